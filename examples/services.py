@@ -1,6 +1,6 @@
 """Writes through one service and router, and reads through another pair: without the header, then with it.
 A third service reads the same writes in PostgreSQL. With a PostgreSQL source, one service writes to the primary and
-others read from a standby.
+others read from a standby. Last, an order in one cluster and its payment in another share one header.
 
 `cargo xtask example` installs what this needs and runs it.
 """
@@ -47,7 +47,9 @@ def running(command: list[str | Path], **environment: str) -> Iterator[subproces
 @contextmanager
 def playground(plimsoll: str, flavor: str) -> Iterator[Path]:
     """Starts a source, a replica and what else the example needs, and yields the file with their addresses."""
-    others = ["--witnesses", "1"] if flavor == "postgresql" else ["--postgres-replicas", "1", "--routers", "2"]
+    others = ["--witnesses", "1"] if flavor == "postgresql" else ["--routers", "2"]
+    if "postgresql" not in flavor:
+        others += ["--postgres-replicas", "1"]
     with tempfile.TemporaryDirectory() as directory:
         ready = Path(directory, "ready.json")
         options = ["--server", flavor, "--replicas", "1", *others]
@@ -152,21 +154,23 @@ def show_routers(stack: ExitStack, cluster: dict[str, Any]) -> tuple[int, int]:
     return without_header, with_header
 
 
-def show_postgres_source(stack: ExitStack, cluster: dict[str, Any]) -> tuple[int, int]:
-    """The same for a PostgreSQL source."""
-    primary, standby = source_and_replica(cluster["servers"])
-    table = "CREATE TABLE shop.orders (id serial PRIMARY KEY, item text NOT NULL)"
-    run_in_postgres(primary, "CREATE SCHEMA shop", table)
-    catch_up(primary, standby)
+def start_shop(stack: ExitStack, cluster: dict[str, Any], max_wait: str) -> str:
     members = [
         {"name": one["name"], "host": one["host"], "port": one["port"], "agent": f"http://{one['agent']['http']}"}
         for one in cluster["servers"]
     ]
     settings = {"COORDINATOR": f"http://{cluster['coordinators'][0]['http']}", "MEMBERS": json.dumps(members)}
     command: list[str | Path] = [sys.executable, EXAMPLES / "python/shop.py"]
-    orders, hasty, patient = (
-        stack.enter_context(service(command, primary, MAX_WAIT=wait, **settings)) for wait in ("0.5", "0.1", "30")
-    )
+    return stack.enter_context(service(command, cluster["servers"][0], MAX_WAIT=max_wait, **settings))
+
+
+def show_postgres_source(stack: ExitStack, cluster: dict[str, Any]) -> tuple[int, int]:
+    """The same for a PostgreSQL source."""
+    primary, standby = source_and_replica(cluster["servers"])
+    table = "CREATE TABLE shop.orders (id serial PRIMARY KEY, item text NOT NULL)"
+    run_in_postgres(primary, "CREATE SCHEMA shop", table)
+    catch_up(primary, standby)
+    orders, hasty, patient = (start_shop(stack, cluster, wait) for wait in ("0.5", "0.1", "30"))
     print(f"One shop (Flask) takes orders:                {orders}")
     print(f"Two others wait 0.1 s and 30 s for a standby: {hasty} {patient}")
 
@@ -180,19 +184,65 @@ def show_postgres_source(stack: ExitStack, cluster: dict[str, Any]) -> tuple[int
     return without_header, with_header
 
 
+def status_of(url: str, headers: dict[str, str]) -> int:
+    try:
+        with HTTP.open(urllib.request.Request(url, headers=headers)) as response:
+            return int(response.status)
+    except urllib.error.HTTPError as error:
+        if error.code != 404:
+            raise
+        return error.code
+
+
+def show_two_clusters(stack: ExitStack, ready: dict[str, Any]) -> tuple[int, int]:
+    """The same for an order in MySQL or MariaDB, and its payment in PostgreSQL."""
+    mysql, postgres = ready["clusters"]
+    stack.enter_context(lagging_replica(mysql["servers"]))
+    primary, standby = source_and_replica(postgres["servers"])
+    run_in_postgres(primary, "CREATE SCHEMA shop", "CREATE TABLE shop.payments (order_id int PRIMARY KEY)")
+    catch_up(primary, standby)
+    run_in_postgres(standby, "SELECT pg_wal_replay_pause()")
+    orders = stack.enter_context(service([sys.executable, EXAMPLES / "python/orders.py"], mysql["routers"][0]))
+    receipts = stack.enter_context(service(["node", EXAMPLES / "node/receipts.js"], mysql["routers"][1]))
+    payments, reader = (start_shop(stack, postgres, "0.1") for _ in range(2))
+    stale = []
+    for title in ("without", "with"):
+        print(f"\nTwo clusters whose replicas are behind, {title} the header")
+        statuses = []
+        for number in range(ORDERS):
+            with HTTP.open(f"{orders}/orders", data=b"item=anchor") as response:
+                order, first = json.load(response)["id"], response.headers[HEADER]
+            with HTTP.open(urllib.request.Request(f"{payments}/payments/{order}", b"", {HEADER: first})) as response:
+                both = response.headers[HEADER]
+            headers = {HEADER: both} if title == "with" else {}
+            statuses += [status_of(url, headers) for url in (f"{receipts}/receipts/{order}", f"{reader}/payments/{order}")]
+            if number == 0:
+                print(f"  POST /orders      -> 201, {HEADER}: {first}")
+                print(f"  POST {f'/payments/{order}':<12} -> 201, {HEADER}: {both}")
+                print(f"  GET the receipt and the payment -> {statuses[0]} and {statuses[1]}")
+        stale.append(statuses.count(404))
+        print(f"  {stale[-1]} of {len(statuses)} reads were stale")
+    return stale[0], stale[1]
+
+
+def check(stack: ExitStack, ready_file: Path) -> None:
+    ready = json.loads(ready_file.read_text())
+    show = show_two_clusters if "clusters" in ready else show_routers if ready["routers"] else show_postgres_source
+    without_header, with_header = show(stack, ready)
+    if with_header or not without_header:
+        sys.exit("expected stale reads without the header, and none with it")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--plimsoll", default="plimsoll", help="the plimsoll binary")
     parser.add_argument("--server", choices=["mariadb", "mysql", "postgresql"], default="mariadb", help="the source")
     parser.add_argument("--ready-file", type=Path, help="use this running playground, which has the same members")
     options = parser.parse_args()
-    with ExitStack() as stack:
-        ready = options.ready_file or stack.enter_context(playground(options.plimsoll, options.server))
-        cluster = json.loads(ready.read_text())
-        show = show_postgres_source if options.server == "postgresql" else show_routers
-        without_header, with_header = show(stack, cluster)
-    if with_header or not without_header:
-        sys.exit("expected stale reads without the header, and none with it")
+    has_second_part = options.server != "postgresql" and not options.ready_file
+    for flavor in [options.server, *([f"{options.server},postgresql"] if has_second_part else [])]:
+        with ExitStack() as stack:
+            check(stack, options.ready_file or stack.enter_context(playground(options.plimsoll, flavor)))
 
 
 if __name__ == "__main__":

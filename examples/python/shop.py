@@ -1,4 +1,4 @@
-"""The service for a PostgreSQL source: takes orders at the primary, and reads receipts from a standby.
+"""The service for a PostgreSQL source: takes orders and payments at the primary, and reads them from a standby.
 Prints its port, then serves until it is stopped.
 """
 
@@ -39,6 +39,19 @@ def receipt(order: int) -> DictRow:
     with cluster.read() as connection:
         select = "SELECT id, item, pg_is_in_recovery() AS standby FROM shop.orders WHERE id = %s"
         row: DictRow | None = connection.execute(select, [order]).fetchone()
+    return row or abort(404)
+
+
+@app.post("/payments/<int:order>")
+def pay(order: int) -> tuple[DictRow, int]:
+    with cluster.write() as connection:
+        return connection.execute("INSERT INTO shop.payments VALUES (%s) RETURNING order_id", [order]).fetchall()[0], 201
+
+
+@app.get("/payments/<int:order>")
+def payment(order: int) -> DictRow:
+    with cluster.read() as connection:
+        row: DictRow | None = connection.execute("SELECT * FROM shop.payments WHERE order_id = %s", [order]).fetchone()
     return row or abort(404)
 
 

@@ -30,7 +30,7 @@ use self::inspect::{config, doctor, events, log, reader, status, tail, verify};
 use self::manual::{completions, explain, help, man, reference};
 use self::membership::{member, quorum, timestamp, upgrade};
 use self::migration::{attach, detach};
-use self::recovery::{accept, adopt, rejoin, replica, restore, rewind};
+use self::recovery::{accept, adopt, hold, rejoin, replica, restore, rewind};
 use self::source::{durability, promote, protect, release, restart, switchover};
 use self::terminal::failure::{Usage, coded, printed};
 use self::terminal::{escape, output};
@@ -74,6 +74,7 @@ enum Command {
     Adopt(adopt::Args),
     Restore(restore::Args),
     BackupPosition(restore::position::Args),
+    Hold(hold::Args),
     Attach(attach::Args),
     Detach(detach::Args),
     Verify(verify::Args),
@@ -156,6 +157,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Adopt(args) => printed(adopt::run(args)),
         Command::Restore(args) => printed(restore::run(args)),
         Command::BackupPosition(args) => printed(restore::position::run(args)),
+        Command::Hold(args) => hold::run(args),
         Command::Attach(args) => printed(attach::run(args)),
         Command::Detach(args) => printed(detach::run(args)),
         Command::Switchover(args) => printed(switchover::run(args)),

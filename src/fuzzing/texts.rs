@@ -5,6 +5,8 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use plimsoll_node::config::Config;
+use plimsoll_node::cut::Cut;
+use plimsoll_node::token_list;
 use wal::ClusterId;
 
 use crate::cli::setup::invitation::Invitation;
@@ -26,6 +28,10 @@ const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 pub fn token(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
         read_token(text);
+        read_list(text);
+        if let Ok(cut) = text.parse::<Cut>() {
+            assert_eq!(cut.to_string().parse(), Ok(cut));
+        }
         drop((text.parse::<Tables>(), text.parse::<ExcludedColumns>(), Cursor::split(text)));
     }
     let cursor = URL_SAFE_NO_PAD.encode([bytes, &crc32fast::hash(bytes).to_be_bytes()].concat());
@@ -33,7 +39,17 @@ pub fn token(bytes: &[u8]) {
     let mut checked = vec![b'a'];
     checked.extend_from_slice(bytes);
     let crc = crc32fast::hash(&checked).to_be_bytes();
-    read_token(&format!("a{}", URL_SAFE_NO_PAD.encode([bytes, &crc].concat())));
+    let token = format!("a{}", URL_SAFE_NO_PAD.encode([bytes, &crc].concat()));
+    read_token(&token);
+    read_list(&format!("b.{token}.{token}"));
+}
+
+fn read_list(text: &str) {
+    if let Ok(Some(own)) = token_list::entry(text, CLUSTER, &[]) {
+        let answer = token_list::updated(Some(text), Some(own)).expect("there is a token");
+        assert_eq!(token_list::entry(&answer, CLUSTER, &[]), Ok(Some(own)));
+    }
+    drop(token_list::updated(Some(text), None));
 }
 
 fn read_token(text: &str) {

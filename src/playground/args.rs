@@ -1,6 +1,7 @@
 //! The command line of `plimsoll playground`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::cleanup::Leftovers;
 use super::hosts::Host;
@@ -36,9 +37,19 @@ enum Engine {
 /// What the cluster consists of.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Start {
-    /// Server flavor.
-    #[arg(long, value_enum, required = true)]
-    server: Option<Engine>,
+    /// Server flavor. Several, separated by commas, are for the clusters in turn.
+    #[arg(long, value_enum, required = true, value_delimiter = ',', action = clap::ArgAction::Set)]
+    server: Vec<Engine>,
+    /// Start N independent clusters, in the directories DIR/1, DIR/2 and so on. The ready file lists
+    /// them under `clusters`. A PostgreSQL cluster ignores the options that only the others have.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=20))]
+    clusters: Option<u8>,
+    /// Which of several clusters this is, from 1.
+    #[arg(skip)]
+    pub number: Option<usize>,
+    /// Order commits between clusters; see `plimsoll timestamp max-clock-skew`.
+    #[arg(long, value_name = "DURATION", value_parser = clock_skew, conflicts_with = "bare")]
+    pub max_clock_skew: Option<Duration>,
     /// Server version, such as 10.11 or 11.8 for MariaDB, and 8.0, 8.4 or 9 for MySQL. Also
     /// searches the installations in $PLIMSOLL_SERVERS/FLAVOR-VERSION. Default: the installed
     /// server.
@@ -146,11 +157,34 @@ const COORDINATORS_MAX: usize = 5;
 impl Start {
     /// The flavor of the servers, or `None` for PostgreSQL.
     pub fn family(&self) -> Option<ServerFamily> {
-        match self.server? {
+        match self.server.first()? {
             Engine::Mariadb => Some(ServerFamily::Mariadb),
             Engine::Mysql => Some(ServerFamily::Mysql),
             Engine::Postgresql => None,
         }
+    }
+
+    /// `None` for a single cluster, whose files are in the directory itself.
+    pub fn cluster_count(&self) -> Option<usize> {
+        self.clusters.map(usize::from).or(Some(self.server.len()).filter(|count| *count > 1))
+    }
+
+    /// One of several clusters, from 0, under `dir`.
+    pub fn of_cluster(&self, index: usize, dir: &Path) -> Start {
+        let (server, number) = (self.server[index % self.server.len()], index + 1);
+        let dir = Some(dir.join(number.to_string()));
+        let mut one = Start {
+            server: vec![server],
+            clusters: None,
+            number: Some(number),
+            dir,
+            ..self.clone()
+        };
+        if one.family().is_none() && self.server.iter().any(|other| *other != server) {
+            (one.routers, one.postgres_replicas, one.server_version) = (0, 0, None);
+            (one.durability, one.server_option) = ("local".to_owned(), Vec::new());
+        }
+        one
     }
 
     /// Refuses the options that need a MySQL or MariaDB source.
@@ -170,6 +204,15 @@ impl Start {
 
     /// Refuses what cannot be had, in one line with the way out.
     pub fn check(&self) -> Result<(), String> {
+        if let Some(count) = self.cluster_count() {
+            if count < self.server.len() {
+                return Err("--server has more flavors than there are clusters".to_owned());
+            }
+            if !self.host.is_empty() {
+                return Err("--host is for a single cluster".to_owned());
+            }
+            return (0..count).try_for_each(|index| self.of_cluster(index, Path::new("")).check());
+        }
         if self.family().is_none() {
             self.check_for_postgres()?;
         }
@@ -212,6 +255,12 @@ impl Start {
         }
         Ok(())
     }
+}
+
+fn clock_skew(text: &str) -> Result<Duration, String> {
+    let skew = plimsoll_node::config::duration(text)?;
+    let is_usable = !skew.is_zero() && skew <= Duration::from_millis(250);
+    if is_usable { Ok(skew) } else { Err("expected more than 0, and at most 250ms".to_owned()) }
 }
 
 fn parse_ack(text: &str) -> Result<AckWhen, String> {

@@ -14,7 +14,7 @@ use super::ports::Reserved;
 use crate::cluster::AckWhen;
 
 /// Name of the cluster, in its tokens and in the ready file.
-pub const CLUSTER: &str = "playground";
+const CLUSTER: &str = "playground";
 /// Account with all privileges, for whoever plays.
 pub const USER: &str = "player";
 /// Account of the agents.
@@ -26,6 +26,9 @@ const ETCD_NODES: usize = 3;
 /// The whole cluster.
 #[derive(Debug)]
 pub struct Layout {
+    /// `cluster.name`.
+    pub name: String,
+    pub max_clock_skew: Option<std::time::Duration>,
     pub dir: PathBuf,
     /// `None` if the servers are PostgreSQL.
     pub family: Option<ServerFamily>,
@@ -173,6 +176,8 @@ impl Layout {
             routers.push(Router { process, listen, http, monitoring });
         }
         let layout = Layout {
+            name: start.number.map_or(CLUSTER.to_owned(), |number| format!("{CLUSTER}-{number}")),
+            max_clock_skew: start.max_clock_skew,
             dir: dir.to_owned(),
             family: start.family(),
             sockets: start.family().is_none().then(|| socket_directory(dir)).flatten(),

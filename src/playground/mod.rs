@@ -29,13 +29,16 @@ mod process;
 mod ready;
 mod roles;
 mod settings;
+mod several;
 mod template;
 mod view;
 
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use tokio_util::sync::CancellationToken;
 
+use self::ready::ReadyFile;
 pub use args::Args;
 pub use installation::ServerFamily;
 #[doc(hidden)]
@@ -66,7 +69,16 @@ pub fn run(args: Args) -> Result<ExitCode> {
                 crate::cli::terminal::output::note(format!("plimsoll: {refusal}"));
                 return Ok(ExitCode::from(2));
             }
-            let ended = runtime.block_on(Box::pin(cluster::run(args.start)));
+            let ended = match args.start.cluster_count() {
+                Some(count) => runtime.block_on(Box::pin(several::run(args.start, count))),
+                None => {
+                    let (file, stop) = (
+                        ReadyFile::own(args.start.ready_file.as_deref())?,
+                        CancellationToken::new(),
+                    );
+                    runtime.block_on(Box::pin(cluster::run(args.start, file, &stop)))
+                }
+            };
             // Requests for views that are under way need not be waited for.
             runtime.shutdown_background();
             ended

@@ -1,13 +1,15 @@
 //! The ready file: where everything is, as JSON, replaced whole.
 
+use std::cell::RefCell;
 use std::io::Write;
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use super::layout::{Agent, CLUSTER, Layout, USER};
+use super::layout::{Agent, Layout, USER};
 use super::postgres::DATABASE;
 use super::view::Roles;
 
@@ -15,7 +17,7 @@ use super::view::Roles;
 /// of a PostgreSQL server's latest postmaster.
 #[derive(Debug, Serialize, PartialEq, Eq)]
 pub struct Ready {
-    cluster: &'static str,
+    cluster: String,
     servers: Vec<ReadyServer>,
     /// Replicas of a MySQL or MariaDB source. Their user can read, but not write.
     postgres: Vec<ReadyServer>,
@@ -162,7 +164,7 @@ impl Ready {
             pid: pid(&router.process),
         });
         Ready {
-            cluster: CLUSTER,
+            cluster: layout.name.clone(),
             servers: servers.collect(),
             postgres: postgres.map(|one| ReadyServer { database: Some(DATABASE), ..one }).collect(),
             witnesses: witnesses.collect(),
@@ -172,16 +174,61 @@ impl Ready {
             routers: routers.collect(),
         }
     }
+}
 
-    /// Replaces `file`: a reader sees the old text or the new one.
-    ///
-    /// # Errors
-    /// The file cannot be written.
-    pub fn write(&self, file: &Path) -> Result<()> {
+/// Where one cluster describes itself, if anywhere.
+pub struct ReadyFile {
+    path: Option<PathBuf>,
+    /// With several clusters: this one's index, and their latest descriptions.
+    among: Option<(usize, Rc<RefCell<Several>>)>,
+}
+
+#[derive(Serialize)]
+struct Several {
+    clusters: Vec<Option<Ready>>,
+}
+
+impl ReadyFile {
+    pub fn own(path: Option<&Path>) -> Result<ReadyFile> {
+        Ok(ReadyFile { path: path.map(std::path::absolute).transpose()?, among: None })
+    }
+
+    /// One for each cluster. The file is written once all are ready.
+    pub fn shared(path: Option<&Path>, count: usize) -> Result<Vec<ReadyFile>> {
+        let all = Rc::new(RefCell::new(Several { clusters: (0..count).map(|_| None).collect() }));
+        let one =
+            |index| Ok(ReadyFile { among: Some((index, all.clone())), ..ReadyFile::own(path)? });
+        (0..count).map(one).collect()
+    }
+
+    pub fn write(&self, ready: Ready) -> Result<()> {
+        let Some((index, all)) = &self.among else { return self.replace(&ready) };
+        let mut all = all.borrow_mut();
+        all.clusters[*index] = Some(ready);
+        if all.clusters.iter().all(Option::is_some) { self.replace(&*all) } else { Ok(()) }
+    }
+
+    /// Each cluster's coordinator, once there are several and all are ready.
+    pub fn coordinators(&self) -> Option<Vec<String>> {
+        let all = self.among.as_ref()?.1.borrow();
+        all.clusters
+            .iter()
+            .map(|one| Some(one.as_ref()?.coordinators.first()?.http.clone()))
+            .collect()
+    }
+
+    pub fn remove(&self) {
+        // It is not there yet if the start failed.
+        drop(self.path.as_ref().map(std::fs::remove_file));
+    }
+
+    /// A reader sees the old text or the new one.
+    fn replace(&self, content: &impl Serialize) -> Result<()> {
+        let Some(file) = &self.path else { return Ok(()) };
         let shown = file.display();
         let name = file.file_name().with_context(|| format!("{shown} is not a file name"))?;
         let beside = file.with_file_name(format!(".{}.new", name.to_string_lossy()));
-        let text = serde_json::to_string_pretty(self).context("cannot encode the ready file")?;
+        let text = serde_json::to_string_pretty(content).context("cannot encode the ready file")?;
         let mut new = super::files::private_file(&beside)?;
         new.write_all(text.as_bytes())
             .with_context(|| format!("cannot write {}", beside.display()))?;
@@ -218,7 +265,10 @@ mod tests {
         for source in ["s1", "s2"] {
             let (timestamps, leader) = (vec!["s2".to_owned()], "coordinator-1".to_owned());
             let roles = Roles { source: source.to_owned(), timestamps, leader };
-            Ready::new(&layout, &roles, pid).write(&file).expect("written");
+            ReadyFile::own(Some(&file))
+                .expect("a path")
+                .write(Ready::new(&layout, &roles, pid))
+                .expect("written");
         }
         let text = std::fs::read_to_string(&file).expect("there");
         let value: serde_json::Value = serde_json::from_str(&text).expect("JSON");

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::layout::{AGENT_USER, Agent, CLUSTER, Coordinator, Layout, Server, USER};
+use super::layout::{AGENT_USER, Agent, Coordinator, Layout, Server, USER};
 use super::postgres::{DATABASE, Instance};
 use crate::cluster::AckWhen;
 
@@ -159,7 +159,7 @@ fn cluster(layout: &Layout) -> String {
     let encryption = if layout.encrypt { "encryption = \"on\"\n" } else { "" };
     format!(
         "[cluster]\nname = {}\nsecret_file = \"{SECRET_FILE}\"\n{encryption}\n",
-        quoted(CLUSTER)
+        quoted(&layout.name)
     )
 }
 

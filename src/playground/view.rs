@@ -79,6 +79,11 @@ pub async fn usable(layout: &Layout) -> Result<Roles> {
     if coordinator["complete"] != Value::Bool(true) {
         bail!("the first epoch is not established yet");
     }
+    if let Some(skew) = layout.max_clock_skew.filter(|_| coordinator["max_clock_skew"].is_null()) {
+        let value = plimsoll_node::config::duration_text(skew);
+        request(leader.http, &format!("/v1/max-clock-skew?value={value}"), true).await?;
+        bail!("max_clock_skew is not set yet");
+    }
     let roles = roles_of(leader, &coordinator)?;
     let source = &roles.source;
     for (agent, _) in layout.agents() {

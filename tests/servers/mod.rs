@@ -13,6 +13,7 @@ mod capture;
 mod changes;
 mod chaos;
 mod clocks;
+mod clusters;
 mod compaction;
 mod compose;
 mod connections;

@@ -56,7 +56,6 @@ impl SharedBoard {
 }
 
 /// A request to the engine, with the way back.
-#[derive(Debug)]
 pub(super) enum Wish {
     Agent {
         ask: Box<Ask>,
@@ -75,7 +74,7 @@ pub(super) enum Wish {
         answer: oneshot::Sender<Finalizing>,
     },
     Control {
-        change: fn(&mut Controls),
+        change: Box<dyn FnOnce(&mut Controls) + Send>,
         answer: oneshot::Sender<()>,
     },
     /// `None`: whoever is the best.
@@ -134,7 +133,11 @@ impl CoreHandle {
     }
 
     /// Changes the controls; durable on return. `None` when the coordinator is stopping.
-    pub(super) async fn control(&self, change: fn(&mut Controls)) -> Option<()> {
+    pub(super) async fn control(
+        &self,
+        change: impl FnOnce(&mut Controls) + Send + 'static,
+    ) -> Option<()> {
+        let change = Box::new(change);
         let (answer, answered) = oneshot::channel();
         self.wishes.send(Wish::Control { change, answer }).await.ok()?;
         answered.await.ok()

@@ -175,6 +175,7 @@ pub(super) async fn serve(
             post(|api| control(api, |now| now.durability = Durability::Local)),
         )
         .route("/v1/durability/quorum", post(quorum_durability))
+        .route("/v1/max-clock-skew", post(max_clock_skew))
         .route("/v1/pause", post(|api| control(api, |now| now.paused = true)))
         .route("/v1/resume", post(|api| control(api, |now| now.paused = false)))
         .route("/v1/secrets", post(plimsoll_node::rotation::serve))
@@ -242,12 +243,10 @@ async fn get_replica(api: Leading, Query(query): Query<After>) -> Response {
             "pass after=TOKEN, with a token from /v1/token of the source's agent",
         );
     };
-    let token = plimsoll_node::token::Token::parse(&after, picture.state.cluster);
-    let token = match token.and_then(|token| token.kept(&picture.state.given_up)) {
+    let (cluster, given_up) = (picture.state.cluster, &picture.state.given_up);
+    let token = match plimsoll_node::token_list::required(&after, cluster, given_up) {
         Ok(token) => token,
-        Err(refused) => {
-            return error(StatusCode::BAD_REQUEST, refused.code(), &refused.to_string());
-        }
+        Err(refused) => return error(StatusCode::BAD_REQUEST, refused.code, &refused.text),
     };
     let routes = {
         let board = api.board.lock();
@@ -559,7 +558,40 @@ async fn quorum_durability(api: Leading) -> Response {
     control(api, |now| now.durability = Durability::Quorum).await
 }
 
-async fn control(api: Leading, change: fn(&mut Controls)) -> Response {
+/// Beyond this, a host's clock is outvoted.
+const CLOCK_SKEW_MAX: Duration = Duration::from_millis(250);
+
+#[derive(Deserialize, JsonSchema)]
+struct Skew {
+    value: String,
+}
+
+async fn max_clock_skew(api: Leading, Query(Skew { value }): Query<Skew>) -> Response {
+    let skew = match plimsoll_node::config::duration(&value) {
+        _ if value == "off" => None,
+        Ok(skew) if skew <= CLOCK_SKEW_MAX => Some(skew).filter(|skew| !skew.is_zero()),
+        _ => {
+            let text = format!(
+                "{value:?} is not usable; write a duration up to 250ms, such as 2ms, or off"
+            );
+            return error(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, &text);
+        }
+    };
+    let (status, extras) = full_status(&api);
+    let mut members = status.members.iter().zip(&extras.members);
+    if let Some((old, _)) =
+        members.find(|(one, more)| one.live && more.version.is_none() && skew.is_some())
+    {
+        let text = format!(
+            "the agent of {} is older than 0.2.0, and would not wait: upgrade it",
+            old.name
+        );
+        return error(StatusCode::CONFLICT, Code::CHANGE_REFUSED, &text);
+    }
+    control(api, move |now| now.max_clock_skew = skew).await
+}
+
+async fn control(api: Leading, change: impl FnOnce(&mut Controls) + Send + 'static) -> Response {
     if let Some(old) = &api.core.picture().old {
         return error(StatusCode::CONFLICT, old.code, &old.text);
     }

@@ -18,3 +18,5 @@ pub mod restore;
 pub mod seed;
 #[doc(hidden)]
 pub mod snapshot;
+#[doc(hidden)]
+pub mod xa_branches;

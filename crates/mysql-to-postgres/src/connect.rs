@@ -20,6 +20,8 @@ pub struct Session {
     client: Client,
     /// Such as `15.8`.
     pub version: String,
+    /// `schema_prefix`.
+    pub prefix: String,
     _connection: AbortOnDropHandle<()>,
 }
 
@@ -49,7 +51,24 @@ impl Session {
             log_in(server, &config.database, None, tls.as_ref().map(|tls| &**tls.config())).await?;
         client.batch_execute(SETTINGS).await?;
         let version = check(&client, &config.database).await?;
-        Ok(Session { client, version, _connection: connection })
+        Ok(Session {
+            client,
+            version,
+            prefix: config.schema_prefix.clone(),
+            _connection: connection,
+        })
+    }
+
+    /// Makes a constant statement use this member's own schema, in place of `plimsoll`.
+    pub(crate) fn own(&self, sql: &str) -> String {
+        let prefix = &self.prefix;
+        sql.replace("plimsoll.", &format!("{prefix}plimsoll."))
+            .replace("\"plimsoll\"", &format!("{prefix}plimsoll"))
+    }
+
+    /// This member's key for an advisory lock. Without a prefix it is `name` in ASCII.
+    pub(crate) fn lock_key(&self, name: [u8; 8]) -> i64 {
+        i64::from_be_bytes(name) ^ i64::from(crc32fast::hash(self.prefix.as_bytes()))
     }
 }
 

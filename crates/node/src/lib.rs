@@ -20,6 +20,10 @@ pub mod metrics;
 pub mod server_tls;
 mod text_file;
 pub mod token;
+#[doc(hidden)]
+pub mod token_list;
+#[doc(hidden)]
+pub mod cut;
 pub mod wall_clock;
 pub mod wire;
 pub mod http;

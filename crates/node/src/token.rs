@@ -95,6 +95,24 @@ impl Token {
     /// # Errors
     /// [`Error`] says what is wrong with it.
     pub fn parse(text: &str, cluster: ClusterId) -> Result<Token, Error> {
+        let Fields { cluster: hash, epoch, timestamp } = Fields::parse(text)?;
+        if hash != hash_of(cluster) {
+            return Err(Error::ForeignCluster { epoch });
+        }
+        Ok(Token { cluster, epoch, timestamp })
+    }
+}
+
+/// A token of any cluster.
+pub(crate) struct Fields {
+    /// The hash of its id.
+    pub cluster: [u8; 4],
+    pub epoch: Epoch,
+    pub timestamp: Timestamp,
+}
+
+impl Fields {
+    pub fn parse(text: &str) -> Result<Fields, Error> {
         let (version, letters) = text.as_bytes().split_first().ok_or(Error::Damaged)?;
         if !version.is_ascii_alphanumeric() {
             return Err(Error::Damaged);
@@ -113,12 +131,9 @@ impl Token {
         let (hash, rest) = body.split_first_chunk::<4>().ok_or(Error::Damaged)?;
         let (epoch, timestamp) = rest.split_first_chunk::<4>().ok_or(Error::Damaged)?;
         let epoch = Epoch::new(u32::from_be_bytes(*epoch)).ok_or(Error::Damaged)?;
-        if *hash != hash_of(cluster) {
-            return Err(Error::ForeignCluster { epoch });
-        }
         let timestamp = timestamp.try_into().map_err(|_| Error::Damaged)?;
         let timestamp = Timestamp::from_bits(u64::from_be_bytes(timestamp));
-        Ok(Token { cluster, epoch, timestamp: timestamp.ok_or(Error::Damaged)? })
+        Ok(Fields { cluster: *hash, epoch, timestamp: timestamp.ok_or(Error::Damaged)? })
     }
 }
 
@@ -149,7 +164,7 @@ impl fmt::Display for Token {
     }
 }
 
-fn hash_of(cluster: ClusterId) -> [u8; 4] {
+pub(crate) fn hash_of(cluster: ClusterId) -> [u8; 4] {
     crc32fast::hash(cluster.bytes()).to_be_bytes()
 }
 

@@ -3,25 +3,17 @@
 
 const { AsyncLocalStorage } = require('node:async_hooks');
 const { DEFAULTS } = require('./options');
+const { UNKNOWN, Tokens, order } = require('./tokens');
 
 const HEADER = 'Plimsoll-Timestamp';
 /** A browser's reads are strong for so long after a request that may have written. */
 const RECENT_SECONDS = 5;
 /** The cookie of a browser that may have written and has no token. Its reads are strong, and `newest` stays empty. */
 const NO_TOKEN = 'none';
-/** Stands for a malformed or missing token. It sorts last, and a read with it is a strong one. */
-const UNKNOWN = `a${'_'.repeat(27)}`;
-const TOKEN = /^a[A-Za-z0-9_-]{27}$/;
 
-/** @type {(token: string) => bigint} */
-const order = (token) => (token ? Buffer.from(token.slice(1), 'base64url').readBigUInt64BE(8) : -1n);
-/** @type {(one: string, other: string) => string} */
-const newer = (one, other) => (order(other) > order(one) ? other : one);
-
-/** Tracks the newest token that a request has received or created. */
+/** Tracks each cluster's newest token that a request has received or created. */
 class Timestamp {
-  /** @type {Set<string>} */
-  #tokens = new Set();
+  #tokens = new Tokens();
   #newest = '';
   #received;
   #options;
@@ -43,11 +35,11 @@ class Timestamp {
     this._mayWriteUnseen = method !== '' && !options.safeMethods.includes(method);
     const wrote = own.includes(NO_TOKEN) || pairs.some(([name]) => name === `${options.cookieName}_recent`);
     this.#strong = strong || wrote || this._mayWriteUnseen;
-    this.replace('', [header, ...own.filter((value) => value !== NO_TOKEN)].join());
+    this.#add([header, ...own.filter((value) => value !== NO_TOKEN)].join());
     this.#received = this.#newest;
   }
 
-  /** Empty, or 28 characters that are safe in SQL comments and headers. */
+  /** Empty, a token, or a list with one for each cluster. It is safe in SQL comments and headers. */
   get newest() {
     return this.#newest;
   }
@@ -63,21 +55,18 @@ class Timestamp {
    */
   add(header) {
     const before = this.#newest;
-    this.replace('', header ?? '');
+    this.#add(header ?? '');
     if (this.#newest !== before) this._writes += 1;
   }
 
   /**
-   * Replaces a token with one that covers all that it could stand for.
+   * Replaces a token with one that covers all that it could stand for in that cluster.
    * @param {string} unusable
    * @param {string} fresh
    */
   replace(unusable, fresh) {
-    const texts = fresh.split(',').map((text) => text.trim());
-    const token = texts.map((text) => (text === '' || TOKEN.test(text) ? text : UNKNOWN)).reduce(newer);
-    this.#tokens.delete(unusable);
-    this.#tokens.add(token);
-    this.#newest = (unusable ? [...this.#tokens] : [this.#newest, token]).reduce(newer);
+    this.#tokens.replace(unusable, fresh);
+    this.#newest = this.#tokens.toString();
   }
 
   /**
@@ -106,6 +95,17 @@ class Timestamp {
 
   get _isStrong() {
     return this.#strong || this._responded || this.#writers.size > 0;
+  }
+
+  /** @param {string} header */
+  #add(header) {
+    this.#tokens.add(header);
+    this.#newest = this.#tokens.toString();
+  }
+
+  /** @param {string} like */
+  _entry(like) {
+    return this.#tokens.entry(like);
   }
 
   /** @param {object} writer */

@@ -107,7 +107,7 @@ class Topology {
    * @type {(standby: Standby, timestamp: Timestamp) => Promise<boolean>}
    */
   async isFresh(standby, timestamp) {
-    const token = timestamp.newest;
+    const token = timestamp._entry(this.#latest.token);
     const began = timestamp._isStrong || !token ? timestamp._began : -Infinity;
     const latest = await this.#tokenSince(Math.max(began, this.#lastWrite, performance.now() - STALENESS_MAX), token);
     if (order(latest) < order(token)) timestamp.replace(token, latest);

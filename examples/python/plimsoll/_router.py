@@ -5,7 +5,8 @@ from contextlib import closing
 from typing import Any
 
 from ._statements import may_write, takes_hint
-from .timestamp import CURRENT, UNKNOWN, Timestamp, _order
+from ._tokens import order
+from .timestamp import CURRENT, UNKNOWN, Timestamp
 
 # A router answers this itself. A server refuses it.
 PROBE = "SET plimsoll_timestamp = ''"
@@ -59,7 +60,7 @@ class Session:
             return
         if not token:
             token = self._show("TIMESTAMP")
-            if _order(token) < _order(timestamp.newest):
+            if order(token) < order(timestamp._entry(token)):
                 token = self._show("GLOBAL TIMESTAMP")
         timestamp._end_write(self, token)
 

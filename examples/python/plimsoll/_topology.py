@@ -15,7 +15,8 @@ from weakref import WeakKeyDictionary
 from ._agents import LOG, Agents, Server
 from ._sockets import Socket, is_closed
 from ._statements import leaves_session_state, may_write
-from .timestamp import CURRENT, UNKNOWN, Timestamp, _order
+from ._tokens import order
+from .timestamp import CURRENT, UNKNOWN, Timestamp
 
 T = TypeVar("T")
 # Calls a function that may wait. In an event loop, it does so in a thread.
@@ -132,11 +133,12 @@ class Topology:
 
     def is_fresh(self, link: Link, timestamp: Timestamp, since: float | None = None) -> bool:
         """Whether the standby has the request's token, and all commits before `since` or the last second."""
-        token, since = timestamp.newest, max(time.monotonic() - _STALENESS_MAX, self._last_write, since or 0)
+        token = timestamp._entry(self._latest[1])
+        since = max(time.monotonic() - _STALENESS_MAX, self._last_write, since or 0)
         if timestamp._is_strong or not token:
             since = max(since, timestamp._began)
         latest = self._token_since(since, token)
-        if _order(latest) < _order(token):
+        if order(latest) < order(token):
             timestamp.replace(token, latest)
         if latest == UNKNOWN:
             return False
@@ -169,7 +171,7 @@ class Topology:
     def _token_since(self, since: float, at_least: str) -> str:
         """A token of the primary. The client's own may be forged, or miss a write that the package did not see."""
         asked, token = self._latest
-        if asked > since and _order(token) >= _order(at_least):
+        if asked > since and order(token) >= order(at_least):
             return token
         # Waiting for a switchover here would outlast the caller's connection to the old primary.
         asked, primaries = time.monotonic(), self.agents.serving("source")
@@ -179,7 +181,7 @@ class Topology:
         return token
 
     def _has_replayed(self, link: Link, token: str, wait: float) -> bool:
-        if _order(token) > _order(link.replayed):
+        if order(token) > order(link.replayed):
             if not self._blocking(lambda: self.agents.has_replayed(link.server, token, wait)):
                 return False
             link.replayed = token

@@ -1,6 +1,5 @@
 """What the reads of one request or job must see. schemas/token.md has the format of a token."""
 
-import base64
 import re
 import threading
 import time
@@ -9,21 +8,17 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 
+from ._tokens import UNKNOWN as UNKNOWN
+from ._tokens import Tokens
+
 HEADER = "Plimsoll-Timestamp"
 COOKIE = "plimsoll_timestamp"
-# Stands for a malformed or missing token. It sorts last, and a read with it is a strong one.
-UNKNOWN = "a" + "_" * 27
 
-_TOKEN = re.compile(r"a[A-Za-z0-9_-]{27}")
 _READ_METHODS = ("GET", "HEAD", "OPTIONS")
 # A browser's reads are strong for so long after a request that may have written.
 _RECENT_SECONDS = 5
 # The cookie of a browser that may have written and has no token. Its reads are strong, and `newest` stays empty.
 _NO_TOKEN = "none"
-
-
-def _order(token: str) -> bytes:
-    return base64.urlsafe_b64decode(token[1:] + "=")[8:16] if token else b""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,7 +50,7 @@ _DEFAULTS = Options()
 
 
 class Timestamp:
-    """Tracks the newest token that a request has received or created. Its threads and tasks may share it."""
+    """Tracks each cluster's newest token that a request has received or created. Its threads and tasks may share it."""
 
     def __init__(
         self,
@@ -69,7 +64,7 @@ class Timestamp:
         self._options = options or _DEFAULTS
         self._began = time.monotonic()
         self._lock = threading.Lock()
-        self._tokens: set[str] = set()
+        self._tokens = Tokens()
         self._newest = ""
         # Connections that have written and have no token for that yet, with the newest token before their write.
         self._writers: dict[object, str] = {}
@@ -82,12 +77,12 @@ class Timestamp:
         values = {value for name, _, value in pairs if name.strip() == own}
         wrote = _NO_TOKEN in values or any(name == f"{own}_recent" for name, _, _ in pairs)
         self._strong = strong or wrote or self._may_write_unseen
-        self.replace("", ",".join([header, *values - {_NO_TOKEN}]))
+        self._add(",".join([header, *sorted(values - {_NO_TOKEN})]))
         self._received = self._newest
 
     @property
     def newest(self) -> str:
-        """Empty, or 28 characters that are safe in SQL comments and headers."""
+        """Empty, a token, or a list with one for each cluster. It is safe in SQL comments and headers."""
         return self._newest
 
     @property
@@ -103,17 +98,14 @@ class Timestamp:
     def add(self, header: str | None) -> None:
         """Takes untrusted, comma-separated tokens, such as the header in another service's response."""
         before = self._newest
-        self.replace("", header or "")
+        self._add(header or "")
         self._writes += self._newest != before
 
     def replace(self, unusable: str, fresh: str) -> None:
-        """Replaces a token with one that covers all that it could stand for."""
-        texts = (text.strip() for text in fresh.split(","))
-        token = max((text if _TOKEN.fullmatch(text) else UNKNOWN for text in texts if text), key=_order, default="")
+        """Replaces a token with one that covers all that it could stand for in that cluster."""
         with self._lock:
-            self._tokens.discard(unusable)
-            self._tokens.add(token)
-            self._newest = max(self._tokens if unusable else (self._newest, token), key=_order)
+            self._tokens.replace(unusable, fresh)
+            self._newest = str(self._tokens)
 
     def headers(self) -> dict[str, str]:
         """The headers for a request to another service."""
@@ -134,6 +126,15 @@ class Timestamp:
     @property
     def _is_strong(self) -> bool:
         return self._strong or self._responded or bool(self._writers)
+
+    def _add(self, header: str) -> None:
+        with self._lock:
+            self._tokens.add(header)
+            self._newest = str(self._tokens)
+
+    def _entry(self, like: str) -> str:
+        with self._lock:
+            return self._tokens.entry(like)
 
     def _begin_write(self, writer: object) -> None:
         self._writers.setdefault(writer, self._newest)

@@ -7,6 +7,7 @@ mod layer;
 mod mysql;
 mod options;
 mod timestamp;
+mod tokens;
 
 pub use layer::{TimestampLayer, TimestampService};
 pub use mysql::{Connection, Output};

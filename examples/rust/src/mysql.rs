@@ -5,7 +5,8 @@ use mysql_async::consts::StatusFlags;
 use mysql_async::prelude::{FromRow, Queryable};
 use mysql_async::{Conn, Error, Params, Pool, Result};
 
-use crate::timestamp::{Timestamp, UNKNOWN};
+use crate::timestamp::Timestamp;
+use crate::tokens::UNKNOWN;
 
 const SESSION_TOKEN: &str = "SHOW PLIMSOLL TIMESTAMP";
 const GLOBAL_TOKEN: &str = "SHOW PLIMSOLL GLOBAL TIMESTAMP";
@@ -115,13 +116,15 @@ impl Connection {
         // A failed statement may have committed: a CALL, or a COMMIT whose outcome is unknown.
         if self.pending && (rows.is_err() || !self.in_transaction()) {
             let token = self.show(SESSION_TOKEN).await?;
-            self.timestamp.end_write(&token);
-            self.pending = false;
             // A forged token from the future must not hide this one.
-            if let Some(later) = self.timestamp.newest().filter(|newest| *newest != token) {
-                let fresh = self.show(GLOBAL_TOKEN).await?;
-                self.timestamp.replace(&later, &fresh);
+            match self.timestamp.later_than(&token) {
+                Some(later) => {
+                    let fresh = self.show(GLOBAL_TOKEN).await?;
+                    self.timestamp.end_write(&later, &fresh);
+                }
+                None => self.timestamp.end_write("", &token),
             }
+            self.pending = false;
             self.note_covered(token);
         }
         Ok(Output { rows: rows?, affected_rows, last_insert_id })

@@ -1,14 +1,12 @@
 //! The tokens of one HTTP request. schemas/token.md has their format.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::{COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use crate::options::Options;
+use crate::tokens::{Tokens, UNKNOWN};
 
 /// The request and response header.
 pub const HEADER: HeaderName = HeaderName::from_static("plimsoll-timestamp");
@@ -17,38 +15,19 @@ const CONSISTENCY: HeaderName = HeaderName::from_static("plimsoll-consistency");
 const RECENT_SECONDS: u32 = 5;
 /// The cookie of a browser that may have written and has no token. Its reads are strong, and `newest` stays empty.
 const NO_TOKEN: &str = "none";
-/// Stands for a malformed or missing token. It sorts last, and a read with it is a strong one.
-pub(crate) const UNKNOWN: &str = "a___________________________";
-
-/// A token's timestamp, for ordering, and its validated text.
-type Token = (u64, String);
-
-/// `None` for an empty text.
-fn parse(text: &str) -> Option<Token> {
-    let text = text.trim();
-    let timestamp = || {
-        let encoded = text.strip_prefix('a').filter(|rest| rest.len() == 27)?;
-        let bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
-        Some(u64::from_be_bytes(bytes.get(8..16)?.try_into().ok()?))
-    };
-    match timestamp() {
-        Some(timestamp) => Some((timestamp, text.to_owned())),
-        None => (!text.is_empty()).then(|| (u64::MAX, UNKNOWN.to_owned())),
-    }
-}
 
 fn joined(headers: &HeaderMap, name: &HeaderName) -> String {
     let values: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
     String::from_utf8_lossy(&values.join(&b',')).into_owned()
 }
 
-/// Tracks the newest token that a request has received or created. Clones share it.
+/// Tracks each cluster's newest token that a request has received or created. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Timestamp(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    tokens: BTreeSet<Token>,
+    tokens: Tokens,
     received: Option<String>,
     /// The tokens cover all of the client's writes, so reads need not be strong.
     complete: bool,
@@ -61,7 +40,7 @@ struct State {
 
 impl State {
     fn newest(&self) -> Option<String> {
-        self.tokens.last().map(|(_, text)| text.clone())
+        self.tokens.text()
     }
 }
 
@@ -74,19 +53,20 @@ impl Timestamp {
         let values = own.clone().filter_map(|rest| rest.strip_prefix('='));
         let wrote = own.any(|rest| rest.starts_with("_recent="))
             || values.clone().any(|value| value == NO_TOKEN);
-        let texts = header.split(',').chain(values.filter(|value| *value != NO_TOKEN));
-        let token = texts.filter_map(parse).max();
+        let texts = std::iter::once(&*header).chain(values.filter(|value| *value != NO_TOKEN));
+        let mut tokens = Tokens::default();
+        tokens.add(&Vec::from_iter(texts).join(","));
         let may_write = !options.safe_methods.contains(method);
         Timestamp(Arc::new(Mutex::new(State {
-            received: token.clone().map(|(_, text)| text),
-            tokens: token.into_iter().collect(),
+            received: tokens.text(),
+            tokens,
             complete: !(may_write || wrote || joined(headers, &CONSISTENCY) == "strong"),
             may_write,
             ..State::default()
         })))
     }
 
-    /// 28 characters that are safe in SQL comments and headers.
+    /// A token, or a list with one for each cluster. It is safe in SQL comments and headers.
     pub fn newest(&self) -> Option<String> {
         self.state().newest()
     }
@@ -103,10 +83,10 @@ impl Timestamp {
 
     /// Keeps the token in the headers of another service's response.
     pub fn receive(&self, headers: &HeaderMap) {
-        let token = joined(headers, &HEADER).split(',').filter_map(parse).max();
         let mut state = self.state();
-        state.wrote |= token.as_ref() > state.tokens.last();
-        state.tokens.extend(token);
+        let before = state.newest();
+        state.tokens.add(&joined(headers, &HEADER));
+        state.wrote |= state.newest() != before;
     }
 
     pub(crate) fn respond(&self, headers: &mut HeaderMap, options: &Options) {
@@ -142,18 +122,22 @@ impl Timestamp {
         self.state().pending += 1;
     }
 
-    pub(crate) fn end_write(&self, token: &str) {
+    pub(crate) fn later_than(&self, token: &str) -> Option<String> {
+        self.state().tokens.later_than(token)
+    }
+
+    /// `token` also covers all that `old` could stand for.
+    pub(crate) fn end_write(&self, old: &str, token: &str) {
         let mut state = self.state();
         state.pending -= 1;
         state.wrote = true;
-        state.tokens.extend(parse(token));
+        state.tokens.replace(old, token);
     }
 
     /// Replaces a token with one that covers all that it could stand for.
     pub(crate) fn replace(&self, old: &str, fresh: &str) {
         let mut state = self.state();
-        state.tokens.retain(|(_, text)| text != old);
-        state.tokens.extend(parse(fresh));
+        state.tokens.replace(old, fresh);
         state.complete &= fresh != UNKNOWN;
     }
 

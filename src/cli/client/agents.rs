@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::api::{Api, CoordinatorAddress};
-use super::discovery::of_member;
+use super::discovery::{Discovery, of_member};
 use crate::coordinator::{MemberStatus, Status};
 use crate::explain::{Code, Coded};
 use crate::http::{Answer, Client};
@@ -35,8 +35,16 @@ impl Agents {
     /// The coordinator does not answer.
     pub fn of(coordinator: CoordinatorAddress, within: Duration) -> anyhow::Result<Agents> {
         let api = Api::new(coordinator)?;
-        let (client, status) = (api.discovery.client(within)?, api.get_json("/v1/status")?);
-        Ok(Agents { client, status, file: api.discovery.file().cloned() })
+        Agents::known(&api.discovery, api.get_json("/v1/status")?, within)
+    }
+
+    /// Those of `status`.
+    pub fn known(
+        discovery: &Discovery,
+        status: Status,
+        within: Duration,
+    ) -> anyhow::Result<Agents> {
+        Ok(Agents { client: discovery.client(within)?, status, file: discovery.file().cloned() })
     }
 
     /// As [`Agents::of`], for a subcommand that a PostgreSQL source does not offer.

@@ -19,8 +19,14 @@ const ELECTION: Duration = Duration::from_secs(10);
 const ELECTION_POLL: Duration = Duration::from_millis(200);
 
 /// Requests that set a state, so that one whose outcome is unknown can be repeated.
-const REPEATABLE: [&str; 5] =
-    ["/v1/pause", "/v1/resume", "/v1/protect/", "/v1/durability/", "/v1/upgrade/finalize"];
+const REPEATABLE: [&str; 6] = [
+    "/v1/pause",
+    "/v1/resume",
+    "/v1/protect/",
+    "/v1/durability/",
+    "/v1/max-clock-skew",
+    "/v1/upgrade/finalize",
+];
 
 /// Which coordinator to ask, and what to show it.
 #[derive(Debug, Clone, clap::Args)]
@@ -29,7 +35,7 @@ pub struct CoordinatorAddress {
     #[arg(long = "coordinator", value_name = "HOST:PORT", help_heading = "Connection options")]
     address: Option<String>,
     #[command(flatten)]
-    credentials: Credentials,
+    pub(crate) credentials: Credentials,
 }
 
 impl CoordinatorAddress {

@@ -2,6 +2,7 @@
 
 pub(crate) mod agents;
 pub(crate) mod api;
+pub(crate) mod clusters;
 pub(crate) mod discovery;
 pub(crate) mod quorum_change;
 pub(crate) mod takeover;

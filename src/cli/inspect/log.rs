@@ -6,6 +6,7 @@
 //! Does not follow a growing log.
 
 pub(crate) mod archive;
+mod cut;
 mod line;
 mod progress;
 mod statements;
@@ -31,7 +32,7 @@ use crate::wall_clock::Time;
 
 /// Inspect, repair or archive an agent's log.
 ///
-/// `dump`, `ls`, `stat`, `verify` and `find` only read, and are safe while the agent runs.
+/// `dump`, `ls`, `stat`, `verify`, `find` and `cut` only read, and are safe while the agent runs.
 #[derive(Debug, Args)]
 pub struct LogArgs {
     #[command(subcommand)]
@@ -100,6 +101,11 @@ enum Verb {
     Archive(archive::Upload),
     /// Restore a log directory from object storage, for inspection or for a new member.
     Fetch(archive::Fetch),
+    /// Print the timestamp to restore several clusters to, if XA transactions span them.
+    ///
+    /// That is the last one up to --until at which none of them is committed in one cluster and only
+    /// prepared in another. Pass it to each `plimsoll restore --until`.
+    Cut(cut::Args),
     /// Find a record by LSN, timestamp, GTID, binlog position, WAL location, time or statement.
     Find {
         /// An agent's log directory: `log` under its data_dir.
@@ -164,6 +170,7 @@ pub fn run(args: LogArgs) -> anyhow::Result<ExitCode> {
         Verb::Fetch(args) => {
             archive::fetch(&args).and_then(|()| verify(&mut out, args.dir(), args.json))
         }
+        Verb::Cut(args) => cut::run(&mut out, &args),
         Verb::Find { dir, what, json } => find(&mut out, &dir, &what, json),
     };
     // What was printed before an error comes out before it.
@@ -315,9 +322,7 @@ fn parse_lsn(text: &str) -> Result<Lsn, String> {
 }
 
 fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
-    let parts = text.split_once('.');
-    let parsed = parts
-        .and_then(|(counter, server)| Timestamp::new(counter.parse().ok()?, server.parse().ok()?));
+    let parsed = plimsoll_node::cut::parse_timestamp(text);
     parsed.ok_or_else(|| format!("{text:?} is not a timestamp; expected COUNTER.SERVER"))
 }
 

@@ -1,5 +1,7 @@
 //! `plimsoll status`: the cluster at a glance.
 
+mod clusters;
+
 use std::fmt::Write as _;
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
@@ -47,6 +49,11 @@ const EVERY: Duration = Duration::from_secs(1);
 pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
+    /// Show one line for each of these clusters, and compare their clocks: configuration files or
+    /// coordinator HTTP addresses, separated by commas. Exits with 1 also if the clocks differ by
+    /// more than max_clock_skew.
+    #[arg(long, value_name = "FILE|HOST:PORT", value_delimiter = ',', conflicts_with_all = ["address", "config", "if_source_died"])]
+    clusters: Vec<String>,
     /// Refresh every second until interrupted.
     #[arg(long)]
     watch: bool,
@@ -63,27 +70,28 @@ pub struct Args {
 /// # Errors
 /// The coordinator does not answer, or standard output is closed.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let api = Api::new(args.coordinator)?;
-    if args.if_source_died {
-        return successors(&api);
+    let api = args.clusters.is_empty().then(|| Api::new(args.coordinator.clone())).transpose()?;
+    if let Some(api) = api.as_ref().filter(|_| args.if_source_died) {
+        return successors(api);
     }
     let terminal = std::io::stdout().is_terminal();
     loop {
-        let shown = if args.json { api.get("/v1/status") } else { table(&api, terminal) };
+        let shown = match &api {
+            Some(api) => report(api, args.json, terminal),
+            None => clusters::report(&args.clusters, &args.coordinator.credentials, args.json),
+        };
         let mut out = std::io::stdout().lock();
         if !args.watch {
-            let text = shown?;
+            let (text, healthy) = shown?;
             writeln!(out, "{}", text.trim_end())?;
-            let status: Status =
-                serde_json::from_str(&text).or_else(|_| api.get_json("/v1/status"))?;
-            return Ok(if status.healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+            return Ok(if healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         if terminal && !args.json {
             // Home and clear: redrawn in place.
             write!(out, "\x1b[H\x1b[2J")?;
         }
         match shown {
-            Ok(text) => writeln!(out, "{}", text.trim_end())?,
+            Ok((text, _)) => writeln!(out, "{}", text.trim_end())?,
             Err(error) => {
                 let Coded { code, text } = coded(&error, Code::SYSTEM);
                 writeln!(out, "{code} {}", clean(&text))?;
@@ -95,9 +103,15 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 }
 
-fn table(api: &Api, colours: bool) -> anyhow::Result<String> {
+/// The text, and whether commits can proceed.
+fn report(api: &Api, json: bool, colours: bool) -> anyhow::Result<(String, bool)> {
+    if json {
+        let text = api.get("/v1/status")?;
+        let status: Status = serde_json::from_str(&text).or_else(|_| api.get_json("/v1/status"))?;
+        return Ok((text, status.healthy));
+    }
     let (status, extras) = fetch(api)?;
-    Ok(render(&status, &extras, colours))
+    Ok((render(&status, &extras, colours), status.healthy))
 }
 
 /// The whole of `/v1/status`.
@@ -186,6 +200,8 @@ fn failover(status: &Status, extras: &Extras) -> Vec<(&'static str, String)> {
         }),
     };
     let mut lines = vec![("mode", mode.to_owned()), ("failover", failover.to_owned())];
+    lines
+        .extend(extras.max_clock_skew.iter().map(|skew| ("clock skew", format!("at most {skew}"))));
     if extras.durability == Durability::Quorum
         || extras.members.iter().any(|one| one.flushes_relaxed)
     {

@@ -8,6 +8,9 @@
 
 mod content;
 mod follower;
+mod inlet;
+mod merge;
+mod merged;
 mod script;
 mod snapshot;
 
@@ -33,8 +36,18 @@ const WITHIN: Duration = Duration::from_secs(60);
 /// Prints changes in commit order (schemas/change.md) and acknowledges them. A named consumer
 /// resumes after its last acknowledgement. With --format sql, the output is a script for the
 /// `mysql` or `mariadb` client that keeps another server in sync (docs/applications/change-feed.md).
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub struct Args {
+    /// Merge the feeds of these clusters in timestamp order: configuration files or coordinator HTTP
+    /// addresses, separated by commas. Each line gets `cluster`. A line with the op `resolved` marks
+    /// a consistent point, and has the --from that resumes there.
+    #[arg(long, value_name = "FILE|HOST:PORT", value_delimiter = ',',
+          conflicts_with_all = ["agent", "config", "snapshot", "snapshot_tables", "place", "without_triggers"])]
+    clusters: Vec<String>,
+    /// With --clusters: print no `resolved` line between the commits of an XA transaction's branches.
+    /// Each agent first reads its whole log for the branches that are prepared.
+    #[arg(long, requires = "clusters")]
+    xa: bool,
     /// HTTP address of any member's agent. Several, separated by commas, are tried in turn.
     /// Default: the configuration file's agent, then the other members.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
@@ -43,7 +56,8 @@ pub struct Args {
     /// stored.
     #[arg(long, value_name = "NAME", value_parser = consumer)]
     consumer: Option<ConsumerName>,
-    /// Where a new consumer starts: after a token, at the oldest record, or at the next change.
+    /// Where a new consumer starts: after a token or timestamp:TIME, at the oldest record, or at the
+    /// next change.
     #[arg(long, value_name = "TOKEN|earliest|latest", required_unless_present_any = ["consumer", "snapshot"])]
     from: Option<String>,
     /// Start with the existing rows, from a consistent snapshot. A consumer that has finished its
@@ -99,7 +113,11 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         Format::Json if args.place.is_some() || args.without_triggers => {
             return Err(usage("--place and --without-triggers are for --format sql"));
         }
+        Format::Json if !args.clusters.is_empty() => return merged::run(args),
         Format::Json => None,
+        Format::Sql if !args.clusters.is_empty() => {
+            return Err(usage("--clusters is for --format json"));
+        }
         Format::Sql
             if args.content.needs_json() || args.resumable || args.snapshot_tables.is_some() =>
         {
@@ -123,7 +141,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     if args.agent.is_empty() {
         args.agent = find_agents(discovery)?;
     }
-    follower::run(client, args, script)
+    follower::run(client, args, script, None)
 }
 
 /// The configuration file's own agent, then the other members.

@@ -3,10 +3,13 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use plimsoll_node::config::{duration, duration_text};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::timestamp_rate;
 use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::cli::inspect::status;
 use crate::cli::terminal::output::say;
 use crate::cluster::MemberName;
 use crate::coordinator::Status;
@@ -15,7 +18,7 @@ use crate::explain::{Code, Coded};
 /// How often the change is looked at.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// Replace or benchmark timestamp servers.
+/// Set max_clock_skew, or replace or benchmark timestamp servers.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -29,6 +32,34 @@ enum What {
     /// Start the agent that hosts the new one first. Waits until the new set of servers is active.
     Replace(Replace),
     Measure(timestamp_rate::Args),
+    /// Order this cluster's commits with those of other clusters.
+    ///
+    /// Each commit then stays invisible until its timestamp is this far in the past, while it is
+    /// replicated. Without an argument, it shows the setting.
+    MaxClockSkew(MaxClockSkew),
+}
+
+#[derive(Debug, clap::Args)]
+struct MaxClockSkew {
+    /// The most that the clocks of any two clusters' hosts differ, such as 500us or 2ms, up to 250ms.
+    #[arg(value_name = "DURATION|off", value_parser = skew)]
+    value: Option<String>,
+    #[command(flatten)]
+    coordinator: CoordinatorAddress,
+}
+
+fn skew(text: &str) -> Result<String, String> {
+    if text == "off" { Ok(text.to_owned()) } else { duration(text).map(duration_text) }
+}
+
+fn max_clock_skew(args: MaxClockSkew) -> anyhow::Result<ExitCode> {
+    let api = Api::new(args.coordinator)?;
+    if let Some(value) = args.value {
+        api.post_json::<IgnoredAny>(&format!("/v1/max-clock-skew?value={value}"))?;
+    }
+    let (_, extras) = status::fetch(&api)?;
+    say(format!("max_clock_skew: {}", extras.max_clock_skew.as_deref().unwrap_or("off")))?;
+    Ok(ExitCode::SUCCESS)
 }
 
 #[derive(Debug, clap::Args)]
@@ -60,6 +91,7 @@ struct Answer {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     match args.what {
         What::Replace(args) => replace(args),
+        What::MaxClockSkew(args) => max_clock_skew(args),
         What::Measure(args) => timestamp_rate::run(args),
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod accept;
 pub(crate) mod adopt;
 mod backup_position;
+pub(crate) mod hold;
 pub(crate) mod rebuild;
 pub(crate) mod rejoin;
 pub(crate) mod replica;

@@ -2,6 +2,7 @@
 
 mod options;
 pub(crate) mod position;
+mod postgres;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,6 +18,7 @@ use super::backup_position::BackupPosition;
 use crate::cli::daemon::role;
 use crate::cli::inspect::log;
 use crate::cli::inspect::log::archive::runtime;
+use crate::cli::terminal::failure::Usage;
 use crate::cli::terminal::output::say;
 use crate::explain::{Code, Coded};
 
@@ -28,13 +30,16 @@ use crate::explain::{Code, Coded};
 ///
 /// A POINT is a time (2026-11-21T12:00:00Z; UTC unless it has a zone), one GTID, a token,
 /// lsn:NUMBER, or `end`. `plimsoll log find DIR --statement 'drop table'` shows a statement's GTID.
+///
+/// timestamp:2026-11-21T12:00:00Z is the same instant in every cluster. With a PostgreSQL source,
+/// that is the only POINT, and the command prints the server's recovery target.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("target").required(true))]
 pub struct Args {
     /// The server with the restored backup: mysql://USER@HOST:PORT, or
-    /// mysql://USER@localhost?socket=PATH.
+    /// mysql://USER@localhost?socket=PATH. Not needed with a PostgreSQL source.
     #[arg(long, value_name = "URL")]
-    server: String,
+    server: Option<String>,
     #[command(flatten)]
     login: Login,
     #[command(flatten)]
@@ -67,11 +72,19 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let _entered = runtime.enter();
     // Before the login, which would fail with a less helpful error.
     let is_wal = |dir: &PathBuf| log::open(dir).is_ok_and(|log| wal::postgres::holds_wal(&log));
-    let is_postgres = matches!(args.server.split_once("://"), Some(("postgres" | "postgresql", _)));
-    if is_postgres || args.records.log.as_ref().is_some_and(is_wal) {
-        return Err(MysqlOnly::Restore.refusal().into());
-    }
-    let server = runtime.block_on(Box::pin(args.login.log_in(&args.server)))?;
+    let scheme = args.server.as_deref().and_then(|url| url.split_once("://"));
+    let is_postgres = matches!(scheme, Some(("postgres" | "postgresql", _)))
+        || args.records.log.as_ref().is_some_and(is_wal);
+    let Some(url) = args.server.as_deref().filter(|_| !is_postgres) else {
+        let is_cut = matches!(target.point, Point::Timestamp(_));
+        let history = is_cut.then(|| args.records.open(&runtime, args.assume_committed, false));
+        return match history.transpose()?.and_then(|history| history.log) {
+            Some(log) if wal::postgres::holds_wal(log.reader()) => postgres::print_target(&log, &target),
+            _ if is_postgres => Err(MysqlOnly::Restore.refusal().into()),
+            _ => Err(Usage("pass --server URL; or for a PostgreSQL source, --log DIR and --until timestamp:TIME".to_owned()).into()),
+        };
+    };
+    let server = runtime.block_on(Box::pin(args.login.log_in(url)))?;
     let origin = args.position.origin()?;
     let history =
         args.records.open(&runtime, args.assume_committed, matches!(target.point, Point::End))?;

@@ -141,9 +141,13 @@ pub(super) fn postgres(config: &PostgresConfig) -> String {
         true => String::new(),
         false => format!("{key} = {}\n", toml::Value::from(patterns.clone())),
     });
+    let prefix = match &*config.schema_prefix {
+        "" => String::new(),
+        prefix => format!("schema_prefix = {}\n", string(prefix)),
+    };
     format!(
         "\n[agent.postgres]\nhost = {host}\nport = {port}\ndatabase = {database}\n{tls}user = {user}\n\
-         password_file = \"{PASSWORD}\"\n{tables}",
+         password_file = \"{PASSWORD}\"\n{prefix}{tables}",
         host = string(&connection.host),
         port = connection.port,
         database = string(database),

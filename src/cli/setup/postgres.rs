@@ -31,6 +31,9 @@ pub(super) struct Tables {
     /// For PostgreSQL: leave these tables out. `*` matches any text. Can be repeated.
     #[arg(long, value_name = "DATABASE.TABLE", value_parser = pattern)]
     pub exclude: Vec<String>,
+    /// For PostgreSQL: begin each schema's name with this, such as eu_, so that several clusters can share the database.
+    #[arg(long, value_name = "TEXT", value_parser = PostgresConfig::prefix)]
+    pub schema_prefix: Option<String>,
 }
 
 fn pattern(text: &str) -> Result<String, &'static str> {
@@ -93,6 +96,7 @@ impl Database {
                 ..Default::default()
             },
             database,
+            schema_prefix: tables.schema_prefix.clone().unwrap_or_default(),
             include: tables.include.clone(),
             exclude: tables.exclude.clone(),
             types: std::collections::BTreeMap::new(),
@@ -138,7 +142,7 @@ impl Database {
             if !is_ours || member != name.as_str() {
                 let which = if is_ours { "this" } else { "another" };
                 let text = format!(
-                    "database {database} is the replica of member {member} of {which} cluster: name another database"
+                    "database {database} is the replica of member {member} of {which} cluster: name another database, or pass --schema-prefix"
                 );
                 return Err(server_refused(clean(&text)).into());
             }
@@ -197,6 +201,7 @@ pub(super) fn is_configured_as(
     (host, *port, user, &config.database) == (&url.host, url.port, &url.user, &url.database)
         && std::mem::discriminant(tls) == std::mem::discriminant(&url.tls)
         && (&config.include, &config.exclude) == (&tables.include, &tables.exclude)
+        && config.schema_prefix == tables.schema_prefix.as_deref().unwrap_or_default()
 }
 
 /// Leaves the accepted password in `config`.

@@ -47,6 +47,9 @@ impl Cluster {
             say!("try: PLIMSOLL_CONFIG={} plimsoll status", file.display());
             say!("dashboard: http://{}/", layout.coordinators[0].http);
         }
+        if let Some(all) = self.ready_file.coordinators().filter(|_| !layout.bare) {
+            say!("all clusters are ready; try: plimsoll status --clusters {}", all.join(","));
+        }
         say!("Ctrl-C stops the cluster and, without --keep, deletes its files");
     }
 

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::args::Start;
 use super::cleanup::{Cleanup, Leftovers};
@@ -21,7 +22,7 @@ use super::layout::{Layout, Server};
 use super::ports::Reserved;
 use super::postgres::{self, Instance};
 use super::process::Process;
-use super::ready::Ready;
+use super::ready::{Ready, ReadyFile};
 use super::view::Roles;
 use super::{files, view};
 
@@ -48,18 +49,23 @@ mod announce;
 mod commands;
 mod restart;
 
-/// Runs a cluster until SIGINT or SIGTERM.
+/// Runs a cluster until SIGINT, SIGTERM or `stop`.
 ///
 /// # Errors
 /// It cannot be started.
-pub async fn run(start: Start) -> Result<ExitCode> {
+pub async fn run(
+    start: Start,
+    ready_file: ReadyFile,
+    stop: &CancellationToken,
+) -> Result<ExitCode> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let folder = Folder::prepare(start.dir.as_deref(), start.keep)?;
-    let mut cluster = Cluster::plan(&start, &folder)?;
+    let mut cluster = Cluster::plan(&start, &folder, ready_file)?;
     let outcome = tokio::select! {
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
+        () = stop.cancelled() => Ok(()),
         outcome = cluster.live(&folder) => outcome,
     };
     say!("stopping");
@@ -77,7 +83,7 @@ struct Cluster {
     program: PathBuf,
     /// The store's program, if several coordinators need one.
     etcd: Option<PathBuf>,
-    ready_file: Option<PathBuf>,
+    ready_file: ReadyFile,
     reserved: Reserved,
     children: BTreeMap<String, Process>,
     /// As the coordinator last said.
@@ -89,7 +95,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn plan(start: &Start, folder: &Folder) -> Result<Cluster> {
+    fn plan(start: &Start, folder: &Folder, ready_file: ReadyFile) -> Result<Cluster> {
         let installation = start
             .family()
             .map(|family| Installation::find(family, start.server_version.as_deref()))
@@ -97,7 +103,6 @@ impl Cluster {
         let mut reserved = Reserved::default();
         let layout = Layout::plan(start, folder.path(), &mut reserved)?;
         let program = std::env::current_exe().context("cannot find the plimsoll executable")?;
-        let ready_file = start.ready_file.as_deref().map(std::path::absolute).transpose()?;
         let source = layout.servers[0].agent.member.clone();
         let leader = layout.coordinators[0].process.clone();
         let roles = Roles { source, timestamps: Vec::new(), leader };
@@ -318,14 +323,11 @@ impl Cluster {
 
     fn write_ready(&mut self) -> Result<()> {
         self.note_postmasters();
-        let Some(file) = &self.ready_file else {
-            return Ok(());
-        };
         let pid = |name: &str| {
             let child = self.children.get(name).map(Process::pid);
             self.postmasters.get(name).copied().or(child).unwrap_or(0)
         };
-        Ready::new(&self.layout, &self.roles, pid).write(file)
+        self.ready_file.write(Ready::new(&self.layout, &self.roles, pid))
     }
 
     /// Ends every child. Roles are asked first; servers are killed, because their data goes too, and
@@ -349,9 +351,6 @@ impl Cluster {
             Some(cleanup) => tokio::task::block_in_place(|| cleanup.finish()),
             None => self.postgres.values().for_each(Instance::remove_shared_memory),
         }
-        if let Some(file) = &self.ready_file {
-            // Not there yet if the start failed.
-            drop(std::fs::remove_file(file));
-        }
+        self.ready_file.remove();
     }
 }

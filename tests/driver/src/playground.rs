@@ -227,7 +227,13 @@ impl Playground {
 
     /// All children, as the ready file has them.
     pub fn pids(&self) -> Result<Vec<u32>> {
-        let ready = self.ready()?;
+        let file: serde_json::Value = serde_json::from_slice(&std::fs::read(self.ready_file())?)?;
+        let all = file["clusters"].as_array().cloned().unwrap_or_else(|| vec![file]);
+        let all = all.into_iter().map(|one| Ok(Playground::pids_of(&serde_json::from_value(one)?)));
+        Ok(all.collect::<Result<Vec<_>>>()?.concat())
+    }
+
+    fn pids_of(ready: &Ready) -> Vec<u32> {
         let servers = ready.servers.iter();
         let servers = servers.flat_map(|one| [one.postmaster().unwrap_or(one.pid), one.agent.pid]);
         let servers = servers.chain(ready.postgres.iter().flat_map(|one| [one.pid, one.agent.pid]));
@@ -235,7 +241,7 @@ impl Playground {
         let coordinators = ready.coordinators.iter().map(|coordinator| coordinator.pid);
         let routers = ready.routers.iter().map(|router| router.pid);
         let etcd = ready.etcd.iter().map(|node| node.pid);
-        Ok(servers.chain(witnesses).chain(coordinators).chain(etcd).chain(routers).collect())
+        servers.chain(witnesses).chain(coordinators).chain(etcd).chain(routers).collect()
     }
 }
 

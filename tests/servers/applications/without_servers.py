@@ -1,13 +1,16 @@
 """The Python and Node packages agree, on known inputs and on seeded random ones."""
 
 import asyncio
+import base64
 import json
 import random
 import re
 import subprocess
+from pathlib import Path
 
 import plimsoll
 from plimsoll import _statements
+from plimsoll._tokens import Tokens
 from plimsoll.timestamp import UNKNOWN
 
 TOKEN = "aYBlseQAAAAMAAAAAEtaHAn3hhcw"
@@ -99,3 +102,41 @@ for given, one, other in zip([*statements, *requests], python, node, strict=True
     assert one == other == known.get(given, one), (given[:200], one, other)
 assert {result[0] for result in python[len(statements) :]} == {"", TOKEN, UNKNOWN}
 assert asyncio.run(respond("GET", TOKEN, "", "websocket"))[0] == UNKNOWN
+
+
+NODE_LISTS = """
+const { Tokens } = require('./examples/node/plimsoll/tokens');
+const run = (steps, tokens = new Tokens()) => {
+  for (const step of steps) step.includes('>') ? tokens.replace(...step.split('>')) : tokens.add(step);
+  return String(tokens);
+};
+console.log(JSON.stringify(JSON.parse(require('node:fs').readFileSync(0)).map((steps) => run(steps))));
+"""
+
+
+def expand(text):
+    def token(name):
+        fields = name[1].encode() * 8 + bytes(7) + name[2].encode() + bytes(4)
+        return "a" + base64.urlsafe_b64encode(fields).decode().rstrip("=")
+
+    return re.sub(r"([A-Z])(\d)", token, text).replace("?", UNKNOWN)
+
+
+def combine(steps):
+    tokens = Tokens()
+    for step in steps:
+        tokens.replace(*step.split(">")) if ">" in step else tokens.add(step)
+    return str(tokens)
+
+
+def random_step():
+    names = [random.choice("ABCDEFGHIJ") + str(random.randrange(10)) for _ in range(random.randrange(1, 9))]
+    return random.choice(["b." + ".".join(names), "c." + ".".join(names), ",".join(names), f"?>{names[0]}", "?"])
+
+
+lines = Path(__file__).with_name("token_lists.txt").read_text().splitlines()
+expected = dict(expand(line).split(" = ") for line in lines if not line.startswith("#"))
+cases = [*expected, *(expand(" ".join(random_step() for _ in range(3))) for _ in range(2000))]
+steps = json.dumps([case.split(" ") for case in cases]).encode()
+for case, other in zip(cases, json.loads(subprocess.check_output(["node", "-e", NODE_LISTS], input=steps)), strict=True):
+    assert combine(case.split(" ")) == other == expected.get(case, other), (case, other)

@@ -6,7 +6,7 @@ pub mod dump;
 mod failovers;
 mod operating;
 mod positions;
-mod readers;
+pub mod readers;
 mod snapshots;
 mod workload;
 

@@ -6,7 +6,7 @@ pub mod changes;
 pub mod clients;
 mod commits;
 mod defaults;
-mod header;
+pub mod header;
 mod held_state;
 mod drivers;
 mod hidden;

@@ -44,11 +44,12 @@ const SAME_ON_BOTH_FLAVORS: [&str; 25] = [
 ];
 
 /// The tests that take about 30 s of processor time or more.
-const LONG: [&str; 12] = [
+const LONG: [&str; 13] = [
     "packaging::crates::every_package",
     "servers::applications::.*::(all_stacks|djangos)",
     "servers::binlog_server::failovers::twenty",
     "servers::chaos::operator::",
+    "servers::clusters::order::fifty",
     "servers::durability::power_loss::",
     "servers::packages::",
     "servers::postgres_source::chaos::nothing_is_lost",

@@ -23,10 +23,11 @@ pub(crate) async fn follow(
     rosters: watch::Sender<Option<Roster>>,
     stop: CancellationToken,
 ) {
-    let mut standing = server.standing();
+    let (mut standing, mut controls) = (server.standing(), link.watch_controls());
     loop {
         if let Some(view) = &*view.borrow_and_update() {
             server.hear(&view.timestamps);
+            server.set_commit_wait(controls.borrow_and_update().max_clock_skew.is_some());
             rosters.send_if_modified(|known| {
                 let now = view.roster();
                 let changed = now.is_some() && *known != now;
@@ -41,6 +42,7 @@ pub(crate) async fn follow(
             () = stop.cancelled() => return,
             // Its end is the link's, and so the agent's.
             Ok(()) = view.changed() => {}
+            Ok(()) = controls.changed() => {}
             moved = server.moved(standing.configuration) => standing = moved,
         }
     }

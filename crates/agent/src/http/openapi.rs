@@ -58,14 +58,22 @@ fn monitoring(api: &mut Api) {
 fn tokens(api: &mut Api) {
     api.get("/v1/token", "token", "Get a read-your-writes token")
         .details("Ask the source's agent. The token covers every COMMIT that returned before.")
-        .query::<Of>(&[("gtid", "Get this transaction's token instead. Any member can answer.")])
+        .query::<Of>(&[
+            ("gtid", "Get this transaction's token instead. Any member can answer."),
+            (
+                "closed",
+                "First commit a heartbeat, so that the token's timestamp is the present time.",
+            ),
+        ])
         .json::<NewToken>(200, "The token.")
         .errors(&[
             (404, "The GTID is not committed in this member's log."),
             (503, "This is not the source, or its log has not caught up in observe mode."),
         ]);
+    api.get("/v1/clock", "clock", "Read this host's wall clock")
+        .json::<WallClock>(200, "The time.");
     api.get("/v1/wait", "wait", "Wait until this member's server has applied a token")
-        .query::<Wait>(&[("after", "The token."), ("timeout", "Default: `1s`. At most `60s`."), ("tables", "At a PostgreSQL replica, wait only for these: `database.table`, separated by commas. Default: all.")])
+        .query::<Wait>(&[("after", "The token, or a list with one of this cluster."), ("timeout", "Default: `1s`. At most `60s`."), ("tables", "At a PostgreSQL replica, wait only for these: `database.table`, separated by commas. Default: all.")])
         .required("after")
         .json::<Applied>(200, "The server has applied everything that the token covers.")
         .errors(&[WITNESS, (503, "The replica serves no reads because its data is in doubt.")])
@@ -173,6 +181,13 @@ struct ReplicaThrottle {
 #[schemars(rename = "Token")]
 struct NewToken {
     token: String,
+}
+
+/// A host's wall clock.
+#[derive(JsonSchema)]
+struct WallClock {
+    /// Microseconds since 1970 UTC.
+    micros: i64,
 }
 
 /// The last record that the server has applied.

@@ -33,6 +33,7 @@ pub(crate) fn routes(parts: Parts) -> Router {
         .route("/metrics", get(metrics::metrics))
         .route("/v1/status", get(status::status))
         .route("/v1/token", get(token::token))
+        .route("/v1/clock", get(token::clock))
         .route("/v1/wait", get(token::wait))
         .route("/v1/throttle", get(throttle::throttle))
         .route("/v1/role", get(status::role))

@@ -10,13 +10,14 @@ use axum::response::{IntoResponse, Response};
 use plimsoll_node::config::duration;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::token::Token;
+use plimsoll_node::token_list;
 use plimsoll_replication::report::MemberRole;
 use plimsoll_replication::ship::serve::AppliedPoint;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
-use wal::{Gtid, Lsn};
+use wal::{Gtid, Lsn, Timestamp};
 
 use super::response::refuse;
 use crate::parts::Parts;
@@ -34,6 +35,8 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 #[serde(deny_unknown_fields)]
 pub(super) struct Of {
     gtid: Option<Gtid>,
+    #[serde(default)]
+    closed: bool,
 }
 
 /// A token that covers everything acknowledged before this request came; with `gtid`, of that
@@ -43,9 +46,10 @@ pub(super) async fn token(
     asked: Result<Query<Of>, QueryRejection>,
 ) -> Response {
     let _reader = parts.shared.readers.enter();
-    match asked {
-        Ok(Query(Of { gtid: None })) => {}
-        Ok(Query(Of { gtid: Some(gtid) })) => return token_of(&parts, gtid).await,
+    let closed = match asked {
+        Ok(Query(Of { gtid: None, closed: false })) => None,
+        Ok(Query(Of { gtid: None, closed: true })) => append_record(&parts).await,
+        Ok(Query(Of { gtid: Some(gtid), .. })) => return token_of(&parts, gtid).await,
         Err(error) => {
             let why = format!(
                 "pass gtid=GTID of one transaction, or no parameter: {}",
@@ -53,7 +57,7 @@ pub(super) async fn token(
             );
             return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
         }
-    }
+    };
     if tokio::time::timeout(CATCH_UP, catch_up(&parts)).await.is_err() {
         let why = "no token: the log has not caught up with the source, which may have COMMITs that did not \
                    wait for the quorum; see `plimsoll status`";
@@ -65,7 +69,7 @@ pub(super) async fn token(
             let token = Token {
                 cluster: parts.log.cluster(),
                 epoch: released.epoch,
-                timestamp: released.timestamp,
+                timestamp: closed.unwrap_or(released.timestamp).max(released.timestamp),
             };
             Json(json!({ "token": token.to_string() })).into_response()
         }
@@ -78,6 +82,18 @@ pub(super) async fn token(
             refuse(StatusCode::SERVICE_UNAVAILABLE, Code::NO_TOKEN, why)
         }
     }
+}
+
+/// At the source, commits a record with a new timestamp, so that the log shows that time has passed (I11).
+async fn append_record(parts: &Parts) -> Option<Timestamp> {
+    parts.shared.let_go().released?;
+    // Without a quorum, the token is an older one.
+    tokio::time::timeout(WAIT_DEFAULT, parts.freshness.closings.ask()).await.ok()?.ok()
+}
+
+/// The wall clock that this host's timestamps follow.
+pub(super) async fn clock(State(parts): State<Parts>) -> Response {
+    Json(json!({ "micros": parts.timekeeping.server.wall_clock() })).into_response()
 }
 
 /// Any PostgreSQL session can switch `synchronous_commit` off unnoticed, so that source is always asked.
@@ -122,10 +138,12 @@ pub(super) async fn wait(
              such as timeout=500ms";
         return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
     };
-    let token = match parts.token(&after) {
-        Ok(token) => token,
-        Err(error) => return refuse(StatusCode::BAD_REQUEST, error.code(), error),
-    };
+    let given_up = parts.view.borrow().as_ref().map(|view| view.given_up.clone());
+    let token =
+        match token_list::required(&after, parts.log.cluster(), &given_up.unwrap_or_default()) {
+            Ok(token) => token,
+            Err(Coded { code, text }) => return refuse(StatusCode::BAD_REQUEST, code, text),
+        };
     let patience = match timeout.as_deref().map(duration).transpose() {
         Ok(patience) => patience.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX),
         Err(error) => {

@@ -1,4 +1,4 @@
-//! Holds a replica's applier at a record, while a verification opens its snapshots.
+//! Holds a replica's applier at a record, for a verification or for `plimsoll hold`.
 
 use std::time::Duration;
 
@@ -48,6 +48,11 @@ impl Hold {
         let told = fed.wait_for(|fed| matches!(fed, Some((Cap::Here, _))));
         let told = tokio::time::timeout(SOON, told).await.ok()?.ok()?;
         told.map(|(_, at)| at)
+    }
+
+    /// What it has been told under the cap.
+    pub fn told(&self) -> Option<Lsn> {
+        self.fed.borrow().and_then(|(_, told)| told)
     }
 
     /// Lets it go on up to `lsn`.

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use wal::{BinlogPosition, Epoch, Lsn, Timestamp};
 
 use super::SourceParts;
+use super::commit_wait::CommitWait;
 use crate::error::{Error, Failure};
 use crate::state::{AppliedWatch, Released, Shared, Topic};
 
@@ -45,8 +46,8 @@ pub(crate) struct Closing {
 
 /// What the stamping half tells the counting half, in order.
 pub(crate) enum FromStamper {
-    /// A frame goes to the log and the members. It completes so many transactions.
-    Shipped(Shipped, u64),
+    /// A frame goes to the log and the members. It completes so many transactions, and has a commit wait until then.
+    Shipped(Shipped, u64, Option<Instant>),
     /// The tail is connected: acknowledge there from now on, what was released before too.
     Connection(Box<dyn Ack>),
     /// The dump connection is being replaced: close its sending half.
@@ -89,6 +90,7 @@ pub(crate) struct Counter {
     shown: Shown,
     pub commit: watch::Sender<Option<Lsn>>,
     acknowledger: Acknowledger,
+    commit_wait: CommitWait,
     /// What is released is in the server too.
     drained: bool,
     await_commit: Vec<(Lsn, oneshot::Sender<()>)>,
@@ -123,6 +125,7 @@ impl Counter {
             shown: parts.freshness.shown.clone(),
             commit,
             acknowledger: Acknowledger::default(),
+            commit_wait: CommitWait::default(),
             drained,
             await_commit: Vec::new(),
             await_release: Vec::new(),
@@ -169,6 +172,7 @@ impl Counter {
                         break Err(error);
                     }
                 }
+                () = self.commit_wait.next(self.tracker.commit()) => {}
                 _ = look.tick() => {
                     stuck_at = self.look(stuck_at);
                     continue;
@@ -186,7 +190,8 @@ impl Counter {
 
     fn told(&mut self, told: FromStamper) {
         match told {
-            FromStamper::Shipped(shipped, transactions) => {
+            FromStamper::Shipped(shipped, transactions, wait) => {
+                self.commit_wait.shipped(shipped.last, wait);
                 self.tail = Some(shipped.last);
                 self.shipped_at.push_back((shipped.last, Instant::now(), transactions));
                 self.acknowledger.shipped(shipped);
@@ -249,7 +254,8 @@ impl Counter {
     }
 
     async fn count(&mut self) -> Result<(), Error> {
-        let Some(commit) = self.tracker.commit() else { return Ok(()) };
+        let passed = self.commit_wait.passed();
+        let Some(commit) = self.tracker.commit().min(passed) else { return Ok(()) };
         self.commit.send_if_modified(|now| {
             let more = *now < Some(commit);
             *now = (*now).max(Some(commit));
@@ -262,7 +268,7 @@ impl Counter {
                 let _ = router.send(closing.timestamp);
             }
         }
-        let Some(release) = self.tracker.release() else { return Ok(()) };
+        let Some(release) = self.tracker.release().min(passed) else { return Ok(()) };
         let acks = self.acks.clone();
         let _open = acks.lock().await;
         while let Some((_, since, count)) =

@@ -6,6 +6,7 @@
 
 pub(crate) mod acknowledge;
 pub(crate) mod catch_up;
+mod commit_wait;
 mod epoch;
 pub(crate) mod interface;
 pub(crate) mod progress;

@@ -21,6 +21,7 @@ pub(super) struct Facts {
     observe: bool,
     paused: bool,
     quorum_durability: bool,
+    commit_wait: bool,
     members: Vec<String>,
     voters: Vec<Voter>,
     policy: Option<String>,
@@ -44,6 +45,7 @@ impl Facts {
             observe: controls.observe,
             paused: controls.paused,
             quorum_durability: controls.durability == Durability::Quorum,
+            commit_wait: controls.max_clock_skew.is_some(),
             members: state.members.iter().map(|member| member.name.to_string()).collect(),
             voters: state.config.iter().flat_map(|config| config.voters.clone()).collect(),
             policy: state.config.as_ref().map(rule::in_words),
@@ -124,6 +126,12 @@ impl Facts {
                 self.quorum_durability,
                 now.quorum_durability,
                 ["quorum durability was switched on", "quorum durability was switched off"],
+            ),
+            (
+                "protection",
+                self.commit_wait,
+                now.commit_wait,
+                ["max_clock_skew was set", "max_clock_skew was switched off"],
             ),
             (
                 "pause",

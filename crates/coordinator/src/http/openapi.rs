@@ -183,6 +183,13 @@ fn modes(api: &mut Api) {
             .json::<Controls>(200, "The setting is stored.")
             .errors(&[(409, "The setting cannot be changed now."), STANDBY]);
     }
+    parsed(api.post("/v1/max-clock-skew", "maxClockSkew", "Order commits between clusters"))
+        .query::<super::Skew>(&[(
+            "value",
+            "The most that the sources' clocks differ, up to `250ms`, or `off`.",
+        )])
+        .json::<Controls>(200, "The setting is stored.")
+        .errors(&[(409, "The setting cannot be changed now."), STANDBY]);
     api.post("/v1/upgrade/finalize", "finalizeUpgrade", "Switch to the newest common log format")
         .json::<Finalized>(200, "The format is active.")
         .errors(&[(409, "The format cannot be changed now."), STANDBY]);

@@ -140,6 +140,7 @@ async fn hear(
                 if told.is_empty() || heard.durability == Durability::Local {
                     controls.durability = heard.durability;
                 }
+                controls.max_clock_skew = controls.max_clock_skew.max(heard.max_clock_skew);
                 controls.never_protected |= heard.never_protected;
                 controls.unprotected = controls.unprotected.take().or(heard.unprotected);
                 controls.event_scheduler = controls.event_scheduler.or(heard.event_scheduler);

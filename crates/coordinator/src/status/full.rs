@@ -41,6 +41,8 @@ pub struct Extras {
     pub paused: bool,
     /// Set with `plimsoll durability`.
     pub durability: Durability,
+    /// Set with `plimsoll timestamp max-clock-skew`, as a duration such as `2ms`; `null` if it is off.
+    pub max_clock_skew: Option<String>,
     /// Automatic failover is switched on: protect mode, not paused, and `promote = "auto"`.
     pub automatic_failover: Option<bool>,
     /// Why the source canceled the last switchover.
@@ -161,6 +163,7 @@ impl Extras {
             mode: if controls.observe { Mode::Observe } else { Mode::Protect },
             paused: controls.paused,
             durability: controls.durability,
+            max_clock_skew: controls.max_clock_skew.map(plimsoll_node::config::duration_text),
             automatic_failover: Some(automatic && !controls.observe && !controls.paused),
             switchover_refused: source.and_then(|entry| entry.details.switchover_refused.clone()),
             commit_timestamp_text: None,

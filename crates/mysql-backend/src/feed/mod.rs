@@ -54,6 +54,8 @@ pub use pattern::matches;
 #[doc(hidden)]
 pub use pieces::chunked_changes;
 pub use pieces::{Pieces, pieces};
+#[doc(hidden)]
+pub use reading::Marks;
 pub use reading::{Feed, Feeds, Language};
 pub use select::{BadTables, Tables};
 #[doc(hidden)]
@@ -63,3 +65,4 @@ pub use unmatched::Filters;
 #[doc(hidden)]
 pub use warning::Warning;
 pub use xa::Unfinished;
+pub(crate) use xa::dialect_at;

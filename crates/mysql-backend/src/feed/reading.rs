@@ -21,6 +21,7 @@ use wal::{
 
 pub use self::feeds::{Feed, Feeds};
 use self::out::{Gone, Out};
+pub use self::progress::Marks;
 use self::shaping::Shaping;
 use super::cascades::Cascades;
 use super::monitor::Monitor;
@@ -56,6 +57,7 @@ struct Reading {
     language: Language,
     convert_charsets: bool,
     report_statements: bool,
+    marks: Marks,
     shaping: Option<Shaping>,
     numbered: Numbered,
     catch_up: Option<CatchUp>,
@@ -93,6 +95,9 @@ impl Reading {
 
     fn all(&mut self) -> Result<(), Error> {
         let mut cursor = None;
+        if self.prepared_at_start()?.is_err() {
+            return Ok(());
+        }
         loop {
             if self.is_past_end(self.next) {
                 let _ = self.finish();
@@ -215,6 +220,9 @@ impl Reading {
         let lsn = record.lsn;
         let token = Token { cluster: self.cluster, epoch, timestamp: record.timestamp };
         let wrong = |source| Error::Changes { lsn, source };
+        if self.xa_step(record)?.is_err() {
+            return Ok(Err(Gone));
+        }
         let told = self.out.count;
         match &record.body {
             Body::Transaction(one) => {

@@ -46,6 +46,27 @@ impl LogDirectory {
         }
         LogDirectory { reader, committed }
     }
+
+    pub fn reader(&self) -> &LogReader {
+        &self.reader
+    }
+
+    /// The last record that `target` includes.
+    pub fn last_record(&self, target: &Target) -> Result<Lsn, Error> {
+        let bound = target.committed_bound(&self.reader, self.committed.unwrap_or(Lsn::FIRST))?;
+        let bound = bound.ok_or_else(|| {
+            refused(
+                "the log ends before the target; use a newer log, or an earlier time".to_owned(),
+            )
+        })?;
+        let last = Lsn::new(bound).filter(|last| Some(*last) >= self.reader.first_lsn());
+        last.ok_or_else(|| {
+            refused(
+                "the log begins after the target; get an older one with `plimsoll log fetch`"
+                    .to_owned(),
+            )
+        })
+    }
 }
 
 /// Where the records come from. At least one is set.

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use plimsoll_mysql::changes::statement::excerpt;
 use plimsoll_mysql::changes::{Change, Changes, Dialect, credentials};
+use plimsoll_node::cut::Cut;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::token::{self, Token};
 use plimsoll_node::wall_clock::Time;
@@ -20,6 +21,8 @@ pub enum Point {
     /// Checked against the log's cluster when it is used.
     Token(String),
     Lsn(Lsn),
+    /// The same instant in every cluster.
+    Timestamp(Cut),
     /// The last committed record.
     End,
 }
@@ -29,6 +32,9 @@ impl FromStr for Point {
 
     fn from_str(text: &str) -> Result<Point, String> {
         let text = text.trim();
+        if Cut::is_meant(text) {
+            return text.parse().map(Point::Timestamp);
+        }
         let lsn = text.strip_prefix("lsn:").and_then(|number| Lsn::new(number.parse().ok()?));
         let token = Token::parse(text, ClusterId::from_bytes([0; 16]));
         let is_token = matches!(token, Ok(_) | Err(token::Error::ForeignCluster { .. }));
@@ -48,7 +54,7 @@ impl FromStr for Point {
             _ if is_token => Ok(Point::Token(text.to_owned())),
             _ if text == "end" => Ok(Point::End),
             _ => lsn.map(Point::Lsn).ok_or_else(|| {
-                "expected a time such as 2026-11-21T12:00:00Z, one GTID, a token, lsn:NUMBER or end"
+                "expected a time such as 2026-11-21T12:00:00Z, one GTID, a token, lsn:NUMBER, timestamp:TIME or end"
                     .to_owned()
             }),
         }
@@ -122,9 +128,50 @@ impl Target {
                 let exact = record.is_some_and(|record| record.timestamp == token.timestamp);
                 (found, exact && self.inclusive)
             }
+            Point::Timestamp(cut) => {
+                let found = find(Find::Timestamp(cut.0))?;
+                let at = |lsn: Option<Lsn>| -> Result<Option<Cut>, wal::Error> {
+                    let kept = lsn.filter(|lsn| Some(*lsn) >= reader.first_lsn());
+                    let record = kept.map(|lsn| reader.record_at(lsn)).transpose()?.flatten();
+                    Ok(record.map(|record| Cut(record.timestamp)))
+                };
+                let before = at(found.and_then(Lsn::previous))?;
+                if before.into_iter().chain([*cut]).any(|one| one.time().is_none()) {
+                    return Err(refused(format!(
+                        "{cut} is from before this cluster's timestamps followed the clock; pass a time without `timestamp:`"
+                    )));
+                }
+                (found, self.inclusive && at(found)? == Some(*cut))
+            }
             Point::End => (None, false),
         };
         Ok(found.map(|lsn| lsn.get() - u64::from(!applied)))
+    }
+
+    /// As [`Target::bound`], in a log that is committed up to `committed`.
+    pub(super) fn committed_bound(
+        &self,
+        reader: &LogReader,
+        committed: Lsn,
+    ) -> Result<Option<u64>, Error> {
+        let bound = match self.point {
+            Point::End => Some(committed.get()),
+            _ => self.bound(reader)?,
+        };
+        // An uncommitted record does not close its timestamp (I11).
+        let needed = match self.point {
+            Point::Timestamp(_) => {
+                Target { inclusive: false, ..self.clone() }.bound(reader)?.map(|last| last + 1)
+            }
+            _ => bound,
+        };
+        match needed.filter(|needed| *needed > committed.get()) {
+            Some(needed) => Err(refused(format!(
+                "the target is at LSN {needed}, but this log is only known to be committed up to LSN \
+                 {committed}. Use another member's log, or pass --assume-committed"
+            ))),
+            None => Ok(bound),
+        }
     }
 
     /// Reads every record from `start` to the target, so that a corrupt one shows before anything is changed.
@@ -134,17 +181,9 @@ impl Target {
         committed: Lsn,
         start: Lsn,
     ) -> Result<Plan, Error> {
-        let bound = match self.point {
-            Point::End => Some(committed.get()),
-            _ => self.bound(reader)?,
+        let Some(bound) = self.committed_bound(reader, committed)? else {
+            return Err(self.not_found(reader, start)?);
         };
-        let Some(bound) = bound else { return Err(self.not_found(reader, start)?) };
-        if bound > committed.get() {
-            return Err(refused(format!(
-                "the target is at LSN {bound}, but this log is only known to be committed up to LSN \
-                 {committed}. Use another member's log, or pass --assume-committed"
-            )));
-        }
         let after_bound = Lsn::after(Lsn::new(bound));
         let mut plan = Plan::default();
         let too_new = |has: String| {
@@ -193,6 +232,9 @@ impl Target {
         };
         let what = match &self.point {
             Point::Gtid(gtid) => format!("{gtid} is not in the log, or is older than the backup"),
+            Point::Timestamp(cut) => {
+                format!("the log ends before {cut}, so it may lack transactions of that cut")
+            }
             _ => "the target is beyond the end of the log".to_owned(),
         };
         Ok(refused(format!(

@@ -84,7 +84,8 @@ impl Replica {
             .keys()
             .filter(|name| !databases.contains_key(*name) && !self.is_copying)
         {
-            moves::drop_schema(&self.session, &names::schema(dropped)).await?;
+            moves::drop_schema(&self.session, &names::schema(&self.selection.prefix, dropped))
+                .await?;
         }
         self.catalog_changed();
         Ok(())
@@ -249,7 +250,9 @@ impl Replica {
                 .collect();
         };
         vec![Move {
-            to: Some(self.place(old.clone().named(&after.name), Some(&old))),
+            to: Some(
+                self.place(old.clone().named(&self.selection.prefix, &after.name), Some(&old)),
+            ),
             from: Some(old),
             steps: Steps::default(),
         }]

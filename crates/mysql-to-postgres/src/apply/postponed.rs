@@ -61,7 +61,9 @@ impl Replica {
             self.catalog.touch(name.as_ref());
             self.catalog.layouts.extend(name.zip(to));
             let mut databases = self.catalog.schema.context.databases.keys();
-            let is_gone = |old: &Layout| databases.all(|name| names::schema(name) != old.schema);
+            let is_gone = |old: &Layout| {
+                databases.all(|name| names::schema(&self.selection.prefix, name) != old.schema)
+            };
             if let Some(old) = from.filter(is_gone).filter(|_| !self.is_copying) {
                 moves::drop_schema(&self.session, &old.schema).await?;
             }
@@ -81,7 +83,7 @@ impl Applier {
         let in_use: BTreeSet<String> = catalog.layouts.values().map(Layout::quoted).collect();
         catalog.dropped.retain(|old| !in_use.contains(&old.quoted()));
         let renames = catalog.misnamed().map(|(name, old)| {
-            let new = old.clone().named(name);
+            let new = old.clone().named(&catalog.prefix, name);
             (Some(name.clone()), Move { from: Some(old.clone()), to: Some(new), ..Move::default() })
         });
         let drops = catalog.dropped.iter().map(|old| (None, Move::drop(old.clone())));

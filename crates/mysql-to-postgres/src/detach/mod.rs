@@ -239,7 +239,7 @@ async fn convert(
             && member.same_data(lsn, written).await?;
         report.coverage = if has_all { Coverage::Complete } else { Coverage::Behind };
     }
-    session.batch_execute(UNINSTALL).await?;
+    session.batch_execute(&session.own(UNINSTALL)).await?;
     detached::mark(session, &member.name, &serde_json::to_string(&report).map_err(refused)?)
         .await?;
     Ok(report)

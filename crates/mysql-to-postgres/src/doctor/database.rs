@@ -34,7 +34,7 @@ pub(super) async fn check(
     });
     match store::owner(session).await? {
         Some(owner) if owner.member != member.as_str() => Err(Error::Refused(format!(
-            "database {database} is the replica of member {}: choose another database",
+            "database {database} is the replica of member {}: choose another database or agent.postgres.schema_prefix",
             owner.member
         ))),
         Some(_) => Ok(()),
@@ -74,9 +74,9 @@ pub(super) async fn check_names(
         .by_hand("drop or rename them, or add the source's tables to agent.postgres.exclude")
     });
     let closed = "SELECT nspname::text, format('GRANT USAGE, CREATE ON SCHEMA %I TO %I', nspname, current_user) \
-        FROM pg_namespace WHERE (nspname::text=ANY($1::text[]) OR nspname='plimsoll') \
+        FROM pg_namespace WHERE (nspname::text=ANY($1::text[]) OR nspname::text=$2||'plimsoll') \
         AND NOT (has_schema_privilege(oid, 'USAGE') AND has_schema_privilege(oid, 'CREATE'))";
-    for row in session.query(closed, &[&schemas]).await? {
+    for row in session.query(closed, &[&schemas, &session.prefix]).await? {
         let (schema, grant): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
         let what = format!("the agent's role cannot create tables in schema {schema}");
         findings.push(

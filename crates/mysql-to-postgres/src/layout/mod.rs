@@ -204,7 +204,7 @@ impl Layout {
         }
         let key = key.map(|(_, key)| key).unwrap_or_default();
         Ok(Layout {
-            schema: names::schema(database),
+            schema: names::schema(&selection.prefix, database),
             name: names::table(name),
             columns,
             key,
@@ -215,12 +215,17 @@ impl Layout {
 
     /// The same under the name that belongs to this table of the source.
     #[must_use]
-    pub fn named(self, table: &TableName) -> Layout {
-        Layout { schema: names::schema(&table.database), name: names::table(&table.name), ..self }
+    pub fn named(self, prefix: &str, table: &TableName) -> Layout {
+        Layout {
+            schema: names::schema(prefix, &table.database),
+            name: names::table(&table.name),
+            ..self
+        }
     }
 
-    pub fn is_named(&self, table: &TableName) -> bool {
-        self.name == names::table(&table.name) && self.schema == names::schema(&table.database)
+    pub fn is_named(&self, prefix: &str, table: &TableName) -> bool {
+        self.name == names::table(&table.name)
+            && self.schema == names::schema(prefix, &table.database)
     }
 
     /// Makes an index's name unique. Indexes and tables share one name space, and an index outlives a RENAME.

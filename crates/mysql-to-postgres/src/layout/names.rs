@@ -27,7 +27,8 @@ fn usable(name: &str, is_reserved: bool) -> String {
 }
 
 /// The schema of a source database.
-pub fn schema(database: &str) -> String {
+pub fn schema(prefix: &str, database: &str) -> String {
+    let database = &format!("{prefix}{database}");
     match database.starts_with("pg_") {
         true => usable(&format!("_{database}"), true),
         false => usable(database, false),
@@ -55,7 +56,7 @@ mod tests {
             (column("xmin"), column("XMIN")),
             ("xmin_d1f593ad".to_owned(), "XMIN".to_owned())
         );
-        assert!(schema("pg_stats").starts_with("_pg_stats_"));
+        assert!(schema("", "pg_stats").starts_with("_pg_stats_"));
         assert_eq!(
             (quoted("a\"b"), literal("a'\\")),
             ("\"a\"\"b\"".to_owned(), "E'a''\\\\'".to_owned())

@@ -22,6 +22,8 @@ pub struct Selection {
     pub replaces: bool,
     /// That of new text columns. `None` is "C".
     pub collation: Option<String>,
+    /// `schema_prefix`.
+    pub prefix: String,
 }
 
 /// `database.table`, and for a shadow table also the names that its original can have.
@@ -78,7 +80,15 @@ impl Selection {
         let PostgresConfig { include, exclude, types, source_types, unfit_values, .. } =
             config.clone();
         let replaces = unfit_values == UnfitValues::Replace;
-        Selection { include, exclude, types, source_types, replaces, collation: None }
+        Selection {
+            include,
+            exclude,
+            types,
+            source_types,
+            replaces,
+            collation: None,
+            prefix: config.schema_prefix.clone(),
+        }
     }
 
     /// A shadow table follows the rules of its original, so that the swap needs no copy and exposes no excluded rows.

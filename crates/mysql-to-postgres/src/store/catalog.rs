@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio_postgres::Client;
 
 use crate::Error;
+use crate::connect::Session;
 use crate::layout::{Counter, Layout, Selection};
 use crate::schema::{Context, ForeignKey, Lost, Schema, Table, TableName};
 
@@ -24,6 +24,8 @@ pub struct Catalog {
     pub counter: Counter,
     /// That of text columns. `None` is "C".
     pub collation: Option<String>,
+    /// `schema_prefix`.
+    pub prefix: String,
     /// The tables whose rows in `plimsoll.tables` are outdated.
     changed: BTreeSet<TableName>,
     is_changed: bool,
@@ -51,15 +53,18 @@ fn json(value: &impl Serialize) -> String {
 }
 
 impl Catalog {
-    pub async fn read(client: &Client) -> Result<Catalog, Error> {
-        let state = client.query_one("SELECT state FROM plimsoll.source", &[]).await?;
+    pub async fn read(client: &Session) -> Result<Catalog, Error> {
+        let state = client.query_one(&client.own("SELECT state FROM plimsoll.source"), &[]).await?;
         let State { context, dropped, incomplete, imprecise, counter, collation } =
             parse(state.try_get(0)?)?;
         let schema = Schema { context, tables: BTreeMap::new() };
         let mut catalog =
             Catalog { schema, dropped, incomplete, imprecise, collation, ..Catalog::default() };
+        catalog.prefix.clone_from(&client.prefix);
         catalog.counter.raise(counter);
-        for row in client.query("SELECT definition, layout FROM plimsoll.tables", &[]).await? {
+        for row in
+            client.query(&client.own("SELECT definition, layout FROM plimsoll.tables"), &[]).await?
+        {
             let table: Table = parse(row.try_get(0)?)?;
             if let Some(layout) = row.try_get(1)? {
                 catalog.layouts.insert(table.name.clone(), parse(layout)?);
@@ -80,7 +85,7 @@ impl Catalog {
     }
 
     /// Writes the changes in the open transaction.
-    pub async fn write(&mut self, client: &Client) -> Result<(), Error> {
+    pub async fn write(&mut self, client: &Session) -> Result<(), Error> {
         let state = State {
             context: self.schema.context.clone(),
             dropped: self.dropped.clone(),
@@ -89,21 +94,23 @@ impl Catalog {
             counter: self.counter.get(),
             collation: self.collation.clone(),
         };
-        client.execute("UPDATE plimsoll.source SET state=$1", &[&json(&state)]).await?;
+        client
+            .execute(&client.own("UPDATE plimsoll.source SET state=$1"), &[&json(&state)])
+            .await?;
         for name in std::mem::take(&mut self.changed) {
             let delete = "DELETE FROM plimsoll.tables WHERE source_database=$1 AND source_table=$2";
-            client.execute(delete, &[&name.database, &name.name]).await?;
+            client.execute(&client.own(delete), &[&name.database, &name.name]).await?;
             let Some(table) = self.schema.tables.get(&name) else { continue };
             let layout = self.layouts.get(&name);
             let (schema, own) =
                 (layout.map(|layout| &layout.schema), layout.map(|layout| &layout.name));
-            let misnamed = layout.filter(|layout| !layout.is_named(&name));
+            let misnamed = layout.filter(|layout| !layout.is_named(&self.prefix, &name));
             let stale = table.why_stale().or(misnamed.map(|_| "it still has its old name"));
             let (stale, layout) = (stale.map(|why| why.replace('\0', "")), layout.map(json));
             let insert = "INSERT INTO plimsoll.tables VALUES ($1,$2,$3,$4,$5,$6,$7)";
             client
                 .execute(
-                    insert,
+                    &client.own(insert),
                     &[&name.database, &name.name, &schema, &own, &stale, &json(table), &layout],
                 )
                 .await?;
@@ -123,7 +130,7 @@ impl Catalog {
 
     /// The tables in PostgreSQL that are still to be renamed.
     pub fn misnamed(&self) -> impl Iterator<Item = (&TableName, &Layout)> {
-        self.layouts.iter().filter(|(name, layout)| !layout.is_named(name))
+        self.layouts.iter().filter(|(name, layout)| !layout.is_named(&self.prefix, name))
     }
 
     /// The quoted names of the tables in PostgreSQL that are still to be dropped or renamed.

@@ -1,10 +1,11 @@
 //! The checkpoint row: how far the log is applied, and whether tokens may be honored.
 
 use plimsoll_node::token::GivenUp;
-use tokio_postgres::{Client, Statement};
+use tokio_postgres::Statement;
 use wal::{Lsn, Timestamp};
 
 use crate::Error;
+use crate::connect::Session;
 
 /// The last record that is applied to all tables that are not stale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,9 +32,9 @@ fn to_sql(lsn: Lsn) -> i64 {
 }
 
 impl Checkpoint {
-    pub async fn read(client: &Client) -> Result<Checkpoint, Error> {
+    pub async fn read(client: &Session) -> Result<Checkpoint, Error> {
         let select = "SELECT lsn, \"timestamp\", unfinished_lsn, complete, ctid::text FROM plimsoll.checkpoint";
-        let row = client.query_one(select, &[]).await?;
+        let row = client.query_one(&client.own(select), &[]).await?;
         let lsn = |number: Option<i64>| Lsn::new(number?.cast_unsigned());
         let timestamp = |bytes: Option<&[u8]>| {
             Timestamp::from_bits(u64::from_be_bytes(bytes?.try_into().ok()?))
@@ -47,7 +48,7 @@ impl Checkpoint {
     /// Changes the row in the open transaction. After a rollback this value is of no more use.
     pub async fn write(
         &mut self,
-        client: &Client,
+        client: &Session,
         (position, complete): (Option<Position>, bool),
         given_up: Option<&[GivenUp]>,
     ) -> Result<(), Error> {
@@ -55,7 +56,7 @@ impl Checkpoint {
                    WHERE ctid=$6::text::tid AND lsn IS NOT DISTINCT FROM $7 RETURNING ctid::text";
         let update = match &self.update {
             Some(update) => update,
-            None => self.update.insert(client.prepare(sql).await?),
+            None => self.update.insert(client.prepare(&client.own(sql)).await?),
         };
         let range = |gone: &GivenUp| {
             [

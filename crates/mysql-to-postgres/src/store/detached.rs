@@ -2,49 +2,56 @@
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
-use tokio_postgres::Client;
 
 use crate::Error;
+use crate::connect::Session;
 
 /// The key of the advisory lock that a session holds while it detaches the database.
-const LOCK: i64 = i64::from_be_bytes(*b"plimsoff");
+const LOCK: [u8; 8] = *b"plimsoff";
 
 /// Makes other sessions wait in [`report`] until this one ends.
-pub async fn announce(client: &Client) -> Result<(), Error> {
-    Ok(client.batch_execute(&format!("SELECT pg_advisory_lock({LOCK})")).await?)
+pub async fn announce(client: &Session) -> Result<(), Error> {
+    Ok(client.batch_execute(&format!("SELECT pg_advisory_lock({})", client.lock_key(LOCK))).await?)
 }
 
 /// Creates the marker in the open transaction.
-pub async fn mark(client: &Client, member: &MemberName, report: &str) -> Result<(), Error> {
+pub async fn mark(client: &Session, member: &MemberName, report: &str) -> Result<(), Error> {
     let create = "CREATE TABLE plimsoll.detached (member text NOT NULL, at timestamptz NOT NULL, report text NOT NULL)";
-    client.batch_execute(create).await?;
+    client.batch_execute(&client.own(create)).await?;
     client
         .execute(
-            "INSERT INTO plimsoll.detached VALUES ($1, now(), $2)",
+            &client.own("INSERT INTO plimsoll.detached VALUES ($1, now(), $2)"),
             &[&member.as_str(), &report],
         )
         .await?;
     Ok(())
 }
 
-async fn exists(client: &Client) -> Result<bool, Error> {
-    client.batch_execute(&format!("SELECT pg_advisory_xact_lock_shared({LOCK})")).await?;
+async fn exists(client: &Session) -> Result<bool, Error> {
+    client
+        .batch_execute(&format!("SELECT pg_advisory_xact_lock_shared({})", client.lock_key(LOCK)))
+        .await?;
     Ok(client
-        .query_one("SELECT to_regclass('plimsoll.detached') IS NOT NULL", &[])
+        .query_one(&client.own("SELECT to_regclass('plimsoll.detached') IS NOT NULL"), &[])
         .await?
         .try_get(0)?)
 }
 
 /// The JSON report, if the database is detached.
-pub async fn report(client: &Client) -> Result<Option<String>, Error> {
+pub async fn report(client: &Session) -> Result<Option<String>, Error> {
     if !exists(client).await? {
         return Ok(None);
     }
-    Ok(Some(client.query_one("SELECT report FROM plimsoll.detached", &[]).await?.try_get(0)?))
+    Ok(Some(
+        client
+            .query_one(&client.own("SELECT report FROM plimsoll.detached"), &[])
+            .await?
+            .try_get(0)?,
+    ))
 }
 
 /// Fails if the database is detached.
-pub(super) async fn refuse(client: &Client) -> Result<(), Error> {
+pub(super) async fn refuse(client: &Session) -> Result<(), Error> {
     let text = "the database is detached, and nothing is applied to it any more: run \
                 `plimsoll member remove`, and stop this member's agent";
     if exists(client).await? {

@@ -1,5 +1,5 @@
 -- Format 1. format_2.sql follows it.
-CREATE SCHEMA IF NOT EXISTS plimsoll;
+CREATE SCHEMA IF NOT EXISTS "plimsoll";
 
 -- One row, changed in each transaction of the applier. Timestamps are 8 bytes, big-endian, as in a token.
 CREATE TABLE plimsoll.checkpoint (
@@ -35,7 +35,7 @@ CREATE TABLE plimsoll.tables (
 ALTER TABLE plimsoll.checkpoint REPLICA IDENTITY FULL;
 ALTER TABLE plimsoll.source REPLICA IDENTITY FULL;
 
-GRANT USAGE ON SCHEMA plimsoll TO PUBLIC;
+GRANT USAGE ON SCHEMA "plimsoll" TO PUBLIC;
 GRANT SELECT ON plimsoll.checkpoint TO PUBLIC;
 
 CREATE OR REPLACE FUNCTION plimsoll.crc32(bytes bytea) RETURNS bytea

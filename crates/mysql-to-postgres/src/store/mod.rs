@@ -18,11 +18,11 @@ use crate::schema::Lost;
 
 /// The version of the schema `plimsoll`.
 const FORMAT: i32 = 2;
-/// The key of the advisory lock that one applier holds in a database: "plimsoll" in ASCII.
-const LOCK: i64 = i64::from_be_bytes(*b"plimsoll");
+/// The advisory lock that one applier holds in a database.
+const LOCK: [u8; 8] = *b"plimsoll";
 /// That of the session that copies tables.
-const COPY_LOCK: i64 = i64::from_be_bytes(*b"plimcopy");
-/// How the name of a table begins while it is loaded.
+const COPY_LOCK: [u8; 8] = *b"plimcopy";
+/// How the name of a table begins while it is loaded, after the `schema_prefix`.
 pub const STAGING: &str = "plimsoll$copy$";
 /// A collation that sorts by bytes and knows the case of all letters, the fastest first.
 const COLLATION: &str = "SELECT coalesce((SELECT collname::text FROM pg_collation WHERE collname='pg_c_utf8'), \
@@ -41,11 +41,12 @@ pub struct Owner {
 pub async fn owner(session: &Session) -> Result<Option<Owner>, Error> {
     detached::refuse(session).await?;
     let exists = "SELECT to_regclass('plimsoll.checkpoint') IS NOT NULL";
-    if !session.query_one(exists, &[]).await?.try_get(0)? {
+    if !session.query_one(&session.own(exists), &[]).await?.try_get(0)? {
         return Ok(None);
     }
-    let row =
-        session.query_one("SELECT format, member, cluster FROM plimsoll.checkpoint", &[]).await?;
+    let row = session
+        .query_one(&session.own("SELECT format, member, cluster FROM plimsoll.checkpoint"), &[])
+        .await?;
     if row.try_get::<_, i32>(0)? > FORMAT {
         return Err(Error::Refused(
             "a newer release has set this database up: upgrade the agent".to_owned(),
@@ -64,7 +65,7 @@ pub async fn drop_staging(session: &Session, release: bool) -> Result<(), Error>
     take(session, COPY_LOCK).await?;
     let left = "SELECT oid::regclass::text FROM pg_class WHERE relkind='r' AND starts_with(relname::text,$1) \
                 AND relowner=(SELECT oid FROM pg_roles WHERE rolname=current_user)";
-    for row in session.query(left, &[&STAGING]).await? {
+    for row in session.query(left, &[&format!("{}{STAGING}", session.prefix)]).await? {
         let dropped = session
             .batch_execute(&format!("DROP TABLE {}", row.try_get::<_, &str>(0)?))
             .await
@@ -75,12 +76,13 @@ pub async fn drop_staging(session: &Session, release: bool) -> Result<(), Error>
         })?;
     }
     if release {
-        session.execute("SELECT pg_advisory_unlock($1)", &[&COPY_LOCK]).await?;
+        session.execute("SELECT pg_advisory_unlock($1)", &[&session.lock_key(COPY_LOCK)]).await?;
     }
     Ok(())
 }
 
-async fn take(session: &Session, lock: i64) -> Result<(), Error> {
+async fn take(session: &Session, lock: [u8; 8]) -> Result<(), Error> {
+    let lock = session.lock_key(lock);
     let end_earlier = "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype='advisory' AND granted \
         AND database=(SELECT oid FROM pg_database WHERE datname=current_database()) \
         AND (classid::bigint<<32 | objid::bigint)=$1 AND objsubid=1 AND pid<>pg_backend_pid()";
@@ -103,7 +105,7 @@ pub async fn open(
     let own = Owner { member: member.to_string(), cluster: cluster.bytes().to_vec() };
     let check = |found: Option<Owner>| match found {
         Some(found) if found != own => Err(Error::Refused(format!(
-            "database {} is the replica of member {} of {} cluster: choose another database, or drop its schemas",
+            "database {} is the replica of member {} of {} cluster: choose another database or agent.postgres.schema_prefix, or drop its schemas",
             config.database,
             found.member,
             if found.cluster == own.cluster { "this" } else { "another" },
@@ -122,12 +124,16 @@ pub async fn open(
 async fn install(session: &Session, new_owner: Option<&Owner>) -> Result<(), Error> {
     session.batch_execute("BEGIN").await?;
     if let Some(Owner { member, cluster }) = new_owner {
-        session.batch_execute(include_str!("install.sql")).await?;
+        session.batch_execute(&session.own(include_str!("install.sql"))).await?;
         let insert = "INSERT INTO plimsoll.checkpoint (format, member, cluster) VALUES (1,$1,$2)";
-        session.execute(insert, &[member, cluster]).await?;
+        session.execute(&session.own(insert), &[member, cluster]).await?;
     }
-    if session.query_one("SELECT format=1 FROM plimsoll.checkpoint", &[]).await?.try_get(0)? {
-        session.batch_execute(include_str!("format_2.sql")).await?;
+    if session
+        .query_one(&session.own("SELECT format=1 FROM plimsoll.checkpoint"), &[])
+        .await?
+        .try_get(0)?
+    {
+        session.batch_execute(&session.own(include_str!("format_2.sql"))).await?;
         let mut catalog = Catalog::read(session).await?;
         // Format 1 has no partitions or expressions.
         catalog.imprecise = new_owner.is_none();
@@ -136,6 +142,18 @@ async fn install(session: &Session, new_owner: Option<&Owner>) -> Result<(), Err
             catalog.collation = session.query_one(COLLATION, &[]).await?.try_get(0)?;
         }
         catalog.write(session).await?;
+    }
+    // Not a new format, so that an older release still opens the database.
+    let is_old = "SELECT prosrc NOT LIKE '%string_to_array%' AND pg_has_role(proowner, 'USAGE') FROM pg_proc \
+                  WHERE oid=to_regproc('plimsoll.wait_for_tables')";
+    let found = session.query_opt(&session.own(is_old), &[]).await?;
+    if found.as_ref().map_or(Ok(true), |row| row.try_get(0))? {
+        session.batch_execute(&session.own(include_str!("wait_for.sql"))).await?;
+    }
+    if found.is_none() {
+        let grant =
+            "GRANT EXECUTE ON PROCEDURE plimsoll.wait_for, plimsoll.wait_for_tables TO PUBLIC";
+        session.batch_execute(&session.own(grant)).await?;
     }
     Ok(session.batch_execute("COMMIT").await?)
 }
@@ -149,14 +167,16 @@ pub async fn request_rebuild(
     let session = open(config, member, cluster).await?;
     if tables.is_empty() {
         let forget = "UPDATE plimsoll.checkpoint SET lsn=NULL, \"timestamp\"=NULL, unfinished_lsn=NULL, complete=false";
-        return Ok(session.batch_execute(forget).await?);
+        return Ok(session.batch_execute(&session.own(forget)).await?);
     }
     let mut catalog = Catalog::read(&session).await?;
     let named = catalog.schema.tables.keys().filter(|name| tables.contains(&name.to_string()));
     for name in named.cloned().collect::<Vec<_>>() {
         catalog.set_lost(&name, Some(Lost::unknown("an operator has asked for a new copy")));
     }
-    session.batch_execute("BEGIN; UPDATE plimsoll.checkpoint SET complete=false").await?;
+    session
+        .batch_execute(&session.own("BEGIN; UPDATE plimsoll.checkpoint SET complete=false"))
+        .await?;
     catalog.write(&session).await?;
     Ok(session.batch_execute("COMMIT").await?)
 }

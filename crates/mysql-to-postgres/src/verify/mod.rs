@@ -138,7 +138,7 @@ impl Run<'_> {
         self.report.records.push(snapshots.export.lsn);
         let (mut plans, mut chosen) = (Vec::new(), Vec::new());
         let stopped = "SELECT source_database, source_table, stale FROM plimsoll.tables WHERE stale IS NOT NULL";
-        for row in snapshots.session.query(stopped, &[]).await? {
+        for row in snapshots.session.query(&snapshots.session.own(stopped), &[]).await? {
             let name = TableName { database: row.try_get(0)?, name: row.try_get(1)? };
             if self.selection.wants(&name) && self.is_asked(&schema, &name) {
                 let known = self.tables.entry(name).or_default();

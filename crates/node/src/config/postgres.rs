@@ -23,6 +23,8 @@ pub struct PostgresConfig {
     pub connection: ServerConfig,
     /// The database that gets a schema for each database of the source.
     pub database: String,
+    /// Precedes the name of each of those schemas, and of the schema `plimsoll`.
+    pub schema_prefix: String,
     /// Patterns for `database.table`, in which `*` matches any text. Empty: all tables.
     pub include: Vec<String>,
     /// Patterns of tables to leave out, even if they are included.
@@ -49,6 +51,10 @@ pub(super) struct RawPostgres {
     port: u16,
     /// The database, in UTF8. Each database of the source becomes a schema in it.
     database: String,
+    /// Lets several clusters share the database. With "eu_", the source's database `shop` becomes the schema `eu_shop`, and
+    /// the agent's own schema is `eu_plimsoll`. A change makes a new copy, and leaves the old one. Default: none.
+    #[serde(default, deserialize_with = "schema_prefix")]
+    schema_prefix: String,
     /// The agent's role, which needs CREATE on the database. Default: "plimsoll".
     #[serde(default = "user")]
     user: String,
@@ -84,6 +90,26 @@ pub(super) struct RawPostgres {
     max_copy_rate: OrOff<SizeText>,
 }
 
+impl PostgresConfig {
+    /// Checks a `schema_prefix`, which SQL then needs no quotes for.
+    ///
+    /// # Errors
+    /// What it should look like.
+    pub fn prefix(text: &str) -> Result<String, String> {
+        let is_plain =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+        let begins_well =
+            text.starts_with(|first: char| first.is_ascii_lowercase()) && !text.starts_with("pg_");
+        match text.is_empty() || begins_well && text.len() <= 24 && text.bytes().all(is_plain) {
+            true => Ok(text.to_owned()),
+            false => Err(format!(
+                "{text:?} is not usable; write up to 24 lower-case letters, digits and underscores, such as \"eu_\", \
+                 beginning with a letter and not with pg_"
+            )),
+        }
+    }
+}
+
 fn default_port() -> u16 {
     5432
 }
@@ -99,6 +125,10 @@ fn check<'a, E: Error>(
         ))),
         None => Ok(()),
     }
+}
+
+fn schema_prefix<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    PostgresConfig::prefix(&String::deserialize(from)?).map_err(D::Error::custom)
 }
 
 fn tables<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
@@ -164,6 +194,7 @@ pub(super) fn validate(raw: RawPostgres, files: &Files) -> Result<PostgresConfig
             "agent.postgres.database",
             non_empty(raw.database, "write the database's name"),
         )?,
+        schema_prefix: raw.schema_prefix,
         include: raw.include,
         exclude: raw.exclude,
         types: raw.types,

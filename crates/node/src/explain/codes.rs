@@ -338,4 +338,5 @@ codes! {
     VERIFY_NO_GTIDS = 914,
     VERIFY_NOT_IN_ORDER = 915,
     VERIFY_NO_TABLE = 916,
+    HOLD = 917,
 }

@@ -52,7 +52,8 @@ impl MysqlOnly {
             ),
             MysqlOnly::Restore => (
                 "`plimsoll restore`",
-                "use PostgreSQL's point-in-time recovery, with a base backup and archive_command",
+                "use PostgreSQL's point-in-time recovery, with a base backup and archive_command; \
+                 --log DIR --until timestamp:TIME prints its target",
             ),
             MysqlOnly::Router => (
                 "the router, with SQL over HTTP,",

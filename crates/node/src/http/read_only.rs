@@ -8,10 +8,11 @@ use serde_json::Value;
 use crate::explain::Code;
 
 /// For all roles. A new route is refused until it is listed here.
-const ROUTES: [&str; 14] = [
+const ROUTES: [&str; 15] = [
     "/metrics",
     "/v1/access",
     "/v1/activity",
+    "/v1/clock",
     "/v1/consumers",
     "/v1/events",
     "/v1/quorum",

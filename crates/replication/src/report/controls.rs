@@ -36,6 +36,9 @@ pub struct Controls {
     pub paused: bool,
     /// `plimsoll durability`.
     pub durability: Durability,
+    /// `plimsoll timestamp max-clock-skew`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_clock_skew: Option<std::time::Duration>,
     /// The members whose servers may relax their flushes now.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub relaxed: BTreeSet<MemberName>,

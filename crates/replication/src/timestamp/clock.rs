@@ -1,17 +1,15 @@
 //! The time that a shipper stamps with [pure]: its own wall clock while a majority of the timestamp servers confirms it,
-//! and otherwise theirs. Between readings it advances by the monotonic clock. No invariant depends on it (I10).
+//! and otherwise theirs. Between readings it advances by the monotonic clock. Only the order between clusters depends on it (I10, I27).
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::time::Duration;
 
 use plimsoll_node::cluster::MemberName;
+pub(super) use plimsoll_node::cut::CLOCK_COUNTERS;
 use tokio::time::Instant;
 
 use super::server_core::RAISE_MAX;
 
-/// The counters that are Unix microseconds: the years 2005 to 2112. Older releases count from 1.
-pub(super) const CLOCK_COUNTERS: Range<u64> = 1 << 50..1 << 52;
 /// Clocks that differ by at most this many microseconds agree.
 const TOLERANCE: i64 = 250_000;
 /// A clock is reported as wrong from this difference on, and until it agrees again.
@@ -51,6 +49,8 @@ pub(super) struct Clock {
     set: Option<(i64, Instant)>,
     /// The members whose wall clocks differ from this one.
     pub wrong: BTreeSet<MemberName>,
+    /// `max_clock_skew`: a clock that differs by more is wrong.
+    pub max_skew: Option<Duration>,
 }
 
 impl Clock {
@@ -89,6 +89,7 @@ impl Clock {
         readings.push(own_reading);
         readings.retain(|(member, reading)| {
             let limit = if self.wrong.contains(*member) { TOLERANCE } else { WRONG };
+            let limit = self.max_skew.map_or(limit, micros).min(limit);
             reading.ahead_of(time, now).saturating_abs() > limit
         });
         self.wrong = readings.into_iter().map(|(member, _)| member.clone()).collect();

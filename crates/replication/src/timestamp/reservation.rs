@@ -21,6 +21,8 @@ const LIFETIME: Duration = Duration::from_secs(2);
 const RENEW_EVERY: Duration = Duration::from_millis(200);
 /// A range reaches this many microseconds past the clock. A successor begins that much ahead of it.
 const AHEAD: u64 = 500_000;
+/// The commit wait does not cover a timestamp that is further ahead of the clock, as after a majority's clocks have stepped back.
+const AHEAD_MAX: Duration = Duration::from_secs(5);
 /// Set in the low byte of a shipper's timestamps, and in no server's id.
 const OF_A_SHIPPER: u8 = 0x80;
 
@@ -81,7 +83,10 @@ impl Reservation {
             {
                 let (mut state, now) = (self.shared.state(), Instant::now());
                 let time = state.clock.at(now);
-                let counters = state.range.take((count - taken.len()) as u64, time, now);
+                // A timestamp below the clock could lie below that of its cause in another cluster (I27).
+                let is_late = state.clock.max_skew.is_some() && !state.range.reaches(time);
+                let wanted = if is_late { 0 } else { count - taken.len() };
+                let counters = state.range.take(wanted as u64, time, now);
                 taken.extend(counters.filter_map(|counter| Timestamp::new(counter, self.low_byte)));
                 if state.range.is_running_out() {
                     self.shared.running_out.notify_one();
@@ -93,6 +98,29 @@ impl Reservation {
             }
             renewed.await;
         }
+    }
+
+    /// Sets `max_clock_skew`.
+    pub fn set_max_skew(&self, max_skew: Option<Duration>) {
+        self.shared.state().clock.max_skew = max_skew;
+    }
+
+    /// With `max_clock_skew`: when every cluster's clock has passed `timestamp`.
+    pub fn passed_at(&self, timestamp: Timestamp) -> Option<Instant> {
+        let clock = &self.shared.state().clock;
+        let (max_skew, now) = (clock.max_skew?, Instant::now());
+        let Some(time) = clock.at(now) else { return Some(now + max_skew) };
+        let left = Duration::from_micros(timestamp.counter() + 1) + max_skew;
+        let left = left.saturating_sub(Duration::from_micros(time));
+        Some(now + if left > AHEAD_MAX + max_skew { max_skew } else { left })
+    }
+
+    /// Whether `max_clock_skew` is set, and cannot be honored because the timestamps do not follow the clock.
+    pub fn is_unordered(&self) -> bool {
+        let State { clock, range, .. } = &*self.shared.state();
+        let ahead = clock.at(Instant::now()).map(|time| range.used.saturating_sub(time));
+        clock.max_skew.is_some()
+            && ahead.is_none_or(|ahead| Duration::from_micros(ahead) > AHEAD_MAX)
     }
 
     /// The members whose wall clocks differ from the time that is stamped.
@@ -163,6 +191,10 @@ impl Range {
         let before = self.used.max(time.saturating_sub(1));
         self.used = before.saturating_add(wanted).min(self.end);
         before + 1..self.used + 1
+    }
+
+    fn reaches(&self, time: Option<u64>) -> bool {
+        time.is_none_or(|time| time <= self.used.max(self.end.saturating_sub(spare())))
     }
 
     fn is_running_out(&self) -> bool {

@@ -41,6 +41,14 @@ impl std::fmt::Debug for WallClock {
     }
 }
 
+/// For the server tests, whose hosts share one clock: `PLIMSOLL_TEST_CLOCK=PART_OF_PATH=MICROSECONDS`. Not in a release.
+fn test_clock_offset(folder: &Path) -> i64 {
+    let setting = std::env::var("PLIMSOLL_TEST_CLOCK").ok().filter(|_| cfg!(feature = "sim"));
+    let setting = setting.as_deref().and_then(|setting| setting.split_once('='));
+    let own = setting.filter(|(part, _)| folder.to_string_lossy().contains(part));
+    own.and_then(|(_, micros)| micros.parse().ok()).unwrap_or(0)
+}
+
 /// A running timestamp server. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Server {
@@ -83,7 +91,8 @@ impl Server {
         let thread = |source| Error::Thread { source };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(thread)?;
-        let clock = WallClock(Arc::new(|| Time::now().micros()));
+        let offset = test_clock_offset(folder);
+        let clock = WallClock(Arc::new(move || Time::now().micros() + offset));
         let (server, keeping) =
             Server::new(&Disk::system(), clock, folder, runtime.handle(), stop)?;
         let (ended, end) = oneshot::channel();
@@ -128,6 +137,12 @@ impl Server {
         self.shared.unsaved.notify_one();
     }
 
+    /// Whether `max_clock_skew` is set.
+    #[doc(hidden)]
+    pub fn set_commit_wait(&self, is_on: bool) {
+        self.shared.core().reserves_short = is_on;
+    }
+
     /// Where it stands, as it is on its disk.
     pub fn standing(&self) -> Standing {
         self.shared.disk.borrow().standing
@@ -140,7 +155,9 @@ impl Server {
         moved.expect("`shared` holds the sender").standing
     }
 
-    pub(super) fn wall_clock(&self) -> i64 {
+    /// This host's wall clock, in Unix microseconds.
+    #[doc(hidden)]
+    pub fn wall_clock(&self) -> i64 {
         self.shared.clock.0()
     }
 

@@ -10,10 +10,8 @@ use super::{Configuration, RUN_COUNT_MAX, Succession};
 fn reserve_size() -> u64 {
     if super::uses_small_ranges() { 1 << 8 } else { 1 << 24 }
 }
-/// With fewer left the next reservation is made ahead, so that no tick waits for the disk.
-fn reserve_low() -> u64 {
-    reserve_size() / 4
-}
+/// With `max_clock_skew`, commits wait until the clock has passed what a restart has skipped: a second.
+const SHORT_RESERVE: u64 = 1 << 20;
 /// A client may raise the counter by this at most: two hundred days at a million a second. More is no
 /// other server's time but a mistake, and the counter cannot be lowered again. Up to the end of
 /// [`CLOCK_COUNTERS`] any step is allowed, whatever this host's clock shows.
@@ -39,6 +37,8 @@ pub(super) struct ServerCore {
     disk: Kept,
     /// What shall be there.
     wanted: Kept,
+    /// Until it is known that `max_clock_skew` is off.
+    pub reserves_short: bool,
 }
 
 /// Why no timestamp is issued.
@@ -59,7 +59,7 @@ pub(super) enum NotIssued {
 impl ServerCore {
     /// A server (re)started with what lies on its disk: all below the limit may have been issued.
     pub fn start(disk: Kept) -> ServerCore {
-        ServerCore { issued: disk.limit, disk, wanted: disk }
+        ServerCore { issued: disk.limit, disk, wanted: disk, reserves_short: true }
     }
 
     /// The configuration that it serves, and its id there. Both are durable, and nothing newer is known.
@@ -131,16 +131,25 @@ impl ServerCore {
             return Err(NotIssued::Reserve(self.wanted.limit));
         }
         self.issued = last;
-        if self.disk.limit - last < reserve_low() {
+        if self.disk.limit - last < self.reserve_low() {
             self.reserve(last);
         }
         Ok(issued)
     }
 
+    fn reserve_size(&self) -> u64 {
+        if self.reserves_short { reserve_size().min(SHORT_RESERVE) } else { reserve_size() }
+    }
+
+    /// With fewer left the next reservation is made ahead, so that no tick waits for the disk.
+    fn reserve_low(&self) -> u64 {
+        self.reserve_size() / 4
+    }
+
     fn reserve(&mut self, counter: u64) {
-        let limit = (counter + reserve_size()).min(Timestamp::MAX_COUNTER);
+        let limit = (counter + self.reserve_size()).min(Timestamp::MAX_COUNTER);
         // One write lasts for a while: `counter` may move on until it is through.
-        if self.wanted.limit < counter + reserve_low() {
+        if self.wanted.limit < counter + self.reserve_low() {
             self.wanted.limit = self.wanted.limit.max(limit);
         }
     }
@@ -198,10 +207,10 @@ mod tests {
         save(&mut core);
         core.tick(1, None, 1).unwrap();
         assert_eq!(core.unsaved(), None);
-        core.tick(1, Timestamp::new(reserve_size() - reserve_low() + 1, 0), 1).unwrap();
+        core.tick(1, Timestamp::new(reserve_size() - core.reserve_low() + 1, 0), 1).unwrap();
         assert_eq!(
             core.unsaved().map(|kept| kept.limit),
-            Some(2 * reserve_size() - reserve_low() + 2)
+            Some(2 * reserve_size() - core.reserve_low() + 2)
         );
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_node::token::Token;
+use plimsoll_node::token_list;
 use tokio::time::Instant;
 
 use super::{Fleet, Target, Unserved};
@@ -20,10 +21,17 @@ impl Fleet {
             .collect()
     }
 
+    /// Reads a token, or this cluster's entry in a list. `None` for a list without one, with which a read is strong.
+    pub(crate) fn entry(&self, text: &str) -> Result<Option<Token>, Unserved> {
+        let picture = &self.shared.state().picture;
+        let cluster = picture.cluster.ok_or_else(|| picture.unknown(Instant::now()))?;
+        Ok(token_list::entry(text, cluster, &picture.given_up)?)
+    }
+
     /// What a read with this `request_token` must see: the token, and every commit that agents have reported. `None` for a
     /// token that is invalid or not known to be committed. Waiting for that one would block a pooled connection.
     pub(crate) fn for_request(&self, text: &str) -> Option<Token> {
-        let token = self.check(text).ok()?;
+        let token = self.entry(text).ok()??;
         let (picture, now) = (&self.shared.state().picture, Instant::now());
         // The replicas learn of a lost source's last commits only with the failover.
         let reported =

@@ -87,16 +87,19 @@ impl Session {
         set: &Assignments,
         parameters: &[Value],
     ) -> Result<(), Stopped> {
-        let wish = set.bind(parameters).map_err(Error::Wish)?;
+        let mut wish = set.bind(parameters).map_err(Error::Wish)?;
+        if let Some(text) = &wish.after
+            && self.shared.fleet.entry(text)?.is_none()
+        {
+            // The list may have lost this cluster's entry.
+            wish.after = Some(Box::pin(self.global_token()).await?);
+        }
         self.reads.limit_given(&self.shared.fleet).await;
         let Some(sql) = &set.for_server else {
             self.reads.set(&wish, &self.shared.fleet)?;
             self.say_ok(command);
             return Ok(());
         };
-        if let Some(token) = &wish.after {
-            self.shared.fleet.check(token)?;
-        }
         let mut rest = Command::of(&query(sql, self.client.has_attributes()));
         self.client.failed = false;
         self.query_boxed(&mut rest).await?;

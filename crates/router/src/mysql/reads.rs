@@ -44,7 +44,7 @@ impl Reads {
     /// A token that is none.
     pub fn set(&mut self, wish: &Wish, fleet: &Fleet) -> Result<(), Unserved> {
         if let Some(text) = &wish.after {
-            self.given = later(self.given, Some(fleet.check(text)?));
+            self.given = later(self.given, fleet.entry(text)?);
         }
         self.level = wish.level.or(self.level);
         self.max_wait = wish.max_wait.or(self.max_wait);
@@ -116,8 +116,10 @@ impl Reads {
         let chosen = wish.level.or(self.level);
         let level = chosen.unwrap_or(self.default_level);
         let Some(text) = wish.request_token() else {
-            let said = wish.after.as_ref().map(|text| fleet.check(text)).transpose()?;
-            return Ok((level, later(self.given, said)));
+            return Ok(match wish.after.as_ref().map(|text| fleet.entry(text)).transpose()? {
+                Some(None) => (Level::Strong, self.given),
+                said => (level, later(self.given, said.flatten())),
+            });
         };
         let is_default = chosen.is_none() && matches!(level, Level::Session | Level::Strong);
         Ok(match fleet.for_request(text) {

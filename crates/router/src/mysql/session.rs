@@ -251,7 +251,7 @@ impl Session {
         verdict.wish = verdict.wish.or(said);
         if let Some(token) = verdict.wish.own_token() {
             // A write waits for nothing; but what it is to follow must be here.
-            self.shared.fleet.check(token)?;
+            self.shared.fleet.entry(token)?;
         }
         // A transaction lives at home, also one that only reads.
         let bound = self.next_at_home || self.facts.transaction != Transaction::None;

@@ -201,7 +201,7 @@ async fn query(
                 Body::Whole(text) => HttpBody::from(text),
                 Body::Stream(stream) => HttpBody::from_stream(ReaderStream::new(stream)),
             };
-            answered(StatusCode::OK, &server, token, body)
+            answered(StatusCode::OK, &server, header_of(&headers, token), body)
         }
         Ok(Err(error)) => error.into_response(),
         Err(_) => broken_off(),
@@ -236,7 +236,12 @@ async fn commit(State(api): State<Api>, Path(name): Path<String>, headers: Heade
         let Ok(done) = done else { return Ok(broken_off()) };
         let (target, token): (Target, Option<Token>) = done?;
         let told = json!({ "timestamp": token.map(|token| token.to_string()) });
-        Ok(answered(StatusCode::OK, target.name.as_str(), token, told.to_string().into()))
+        Ok(answered(
+            StatusCode::OK,
+            target.name.as_str(),
+            header_of(&headers, token),
+            told.to_string().into(),
+        ))
     };
     committing.await.unwrap_or_else(Error::into_response)
 }
@@ -251,9 +256,14 @@ async fn rollback(State(api): State<Api>, Path(name): Path<String>) -> Response 
     }
 }
 
-fn answered(status: StatusCode, server: &str, token: Option<Token>, body: HttpBody) -> Response {
+/// `token`, in the list of tokens that the request has brought, if any.
+fn header_of(request: &HeaderMap, token: Option<Token>) -> Option<String> {
+    let received = request.get(TIMESTAMP).and_then(|value| value.to_str().ok());
+    plimsoll_node::token_list::updated(received.map(str::trim), token)
+}
+
+fn answered(status: StatusCode, server: &str, token: Option<String>, body: HttpBody) -> Response {
     let mut answer = (status, [(header::CONTENT_TYPE, "application/json")], body).into_response();
-    let token = token.map(|token| token.to_string());
     for (name, value) in [(SERVED_BY, Some(server)), (TIMESTAMP, token.as_deref())] {
         // Names and tokens are printable ASCII.
         if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {

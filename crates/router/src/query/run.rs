@@ -89,7 +89,7 @@ impl Api {
 
     /// The token that a request brings. A write waits for nothing; but what it is to follow must be here.
     fn after(&self, wish: &Wish) -> Result<Option<Token>, Error> {
-        Ok(wish.after.as_deref().map(|token| self.fleet.check(token)).transpose()?)
+        Ok(wish.after.as_deref().map(|token| self.fleet.entry(token)).transpose()?.flatten())
     }
 
     /// A server that is fresh enough for a read. A request has no session: its tokens say what it has seen.
@@ -97,6 +97,8 @@ impl Api {
         let level = wish.level.unwrap_or(Level::of(self.config.consistency));
         let need = match (level, self.after(wish)?) {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
+            // A list without this cluster.
+            (_, None) if wish.after.is_some() => Need::Strong,
             (Level::Bounded(age), None) => Need::Within(age),
             (Level::Token, None) => return Err(BadWish::NoToken.into()),
             (_, Some(token)) => Need::After(token.timestamp),

@@ -2,7 +2,7 @@
 
 use crate::feed::{ExcludedColumns, Tables};
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub(super) struct Content {
     /// Only these tables: `db.table`, separated by commas. `*` stands for any characters, as in
     /// `shop.*` or `tenant_*.orders`. Account statements and the DDL of other tables are left out.

@@ -6,8 +6,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use plimsoll_node::cut::{Cut, parse_timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::inlet::Inlet;
+use super::merge::{Content, Item};
 use super::script::Script;
 use super::snapshot::{self, Snapshot};
 use super::{Args, WITHIN};
@@ -34,6 +37,7 @@ struct Head {
     last: bool,
     op: Option<String>,
     token: Option<String>,
+    timestamp: Option<String>,
     error: Option<String>,
     code: Option<Code>,
     /// Of an error: the snapshot can be resumed.
@@ -64,10 +68,17 @@ enum End {
     Refused(Coded),
 }
 
-pub(super) fn run(client: Client, args: Args, script: Option<Script>) -> anyhow::Result<ExitCode> {
+/// With an `inlet`, the lines go there instead of to standard output.
+pub(super) fn run(
+    client: Client,
+    args: Args,
+    script: Option<Script>,
+    inlet: Option<Inlet>,
+) -> anyhow::Result<ExitCode> {
     let mut tail = Tail {
         client,
         script,
+        inlet,
         snapshot: Snapshot::None,
         new: false,
         printed: None,
@@ -110,7 +121,7 @@ pub(super) fn run(client: Client, args: Args, script: Option<Script>) -> anyhow:
 }
 
 fn is_token(from: &str) -> bool {
-    !matches!(from, "earliest" | "latest")
+    !matches!(from, "earliest" | "latest") && !Cut::is_meant(from)
 }
 
 struct Tail {
@@ -118,6 +129,7 @@ struct Tail {
     args: Args,
     /// Of a feed in SQL.
     script: Option<Script>,
+    inlet: Option<Inlet>,
     snapshot: Snapshot,
     /// The coordinator does not know the consumer yet.
     new: bool,
@@ -152,7 +164,8 @@ impl Tail {
         if status != 200 {
             return Ok(refusal(status, &mut lines));
         }
-        let mut out = io::stdout().lock();
+        let mut out: Box<dyn Write> =
+            if self.inlet.is_some() { Box::new(io::sink()) } else { Box::new(io::stdout().lock()) };
         let mut line = Vec::new();
         loop {
             line.clear();
@@ -228,6 +241,12 @@ impl Tail {
         if self.script.is_some() {
             add("format", "sql");
         }
+        if self.inlet.is_some() {
+            add("progress_interval", "10ms");
+        }
+        if self.args.xa {
+            add("xa", "true");
+        }
         if self.args.without_triggers {
             add("without_triggers", "true");
         }
@@ -252,6 +271,23 @@ impl Tail {
                 note(format!("plimsoll tail: warning: {} ({})", warning.message, warning.code));
                 self.warned.insert(warning);
             }
+        }
+        if let Some(inlet) = &mut self.inlet {
+            let timestamp = head.timestamp.as_deref().and_then(parse_timestamp);
+            let timestamp = timestamp.ok_or_else(|| io::Error::other("a line has no timestamp"))?;
+            let content = match head.op.as_deref() {
+                Some("progress") => Content::Progress,
+                Some("xa") => Content::Xa(serde_json::from_slice(line)?),
+                _ if place <= self.printed => return Ok(()),
+                _ => {
+                    self.printed = place;
+                    Content::Change(inlet.labeled(line))
+                }
+            };
+            let end = head.token.filter(|_| progress || head.last);
+            self.whole = end.clone().or(self.whole.take());
+            self.complained = false;
+            return inlet.send(Item { timestamp, end, content });
         }
         // Printed before the feed was lost. A snapshot may have the LSN of the change before it.
         if !progress && !head.snapshot && place <= self.printed {
@@ -303,7 +339,8 @@ impl Tail {
     /// Once, until it goes well again.
     fn complain(&mut self, why: &str) {
         if !self.complained {
-            note(format!("plimsoll tail: {why}"));
+            let cluster = self.inlet.as_ref().map(|inlet| format!("{}: ", inlet.label));
+            note(format!("plimsoll tail: {}{why}", cluster.unwrap_or_default()));
         }
         self.complained = true;
     }

@@ -22,7 +22,7 @@ impl Role {
         let refused = |text: &str| Err(Coded::new(Code::NOT_FOR_POSTGRES, text).into());
         if args.tables != Tables::default() {
             return refused(
-                "--include and --exclude are not available with a PostgreSQL source, whose WAL has all tables",
+                "--schema-prefix, --include and --exclude are not available with a PostgreSQL source, whose WAL has all tables",
             );
         }
         Ok(match (args.server.as_deref(), &args.data_directory) {
@@ -54,7 +54,7 @@ impl Role {
                 "--overwrite and --option-file are not for PostgreSQL, where no table or setting is changed"
             }
             Role::Replica(_) | Role::Witness if args.tables != Tables::default() => {
-                "--include and --exclude are only for a PostgreSQL replica"
+                "--schema-prefix, --include and --exclude are only for a PostgreSQL replica"
             }
             role => return Ok(role),
         };

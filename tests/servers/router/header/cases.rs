@@ -216,6 +216,13 @@ impl Service {
             }
             let replacement =
                 reply.cookie(COOKIE).with_context(|| format!("{token}: {reply:?}"))?;
+            // Another cluster's token stays beside the new one.
+            let replacement = match token == other_cluster {
+                true => replacement
+                    .strip_prefix(&format!("b.{token}."))
+                    .context(replacement.to_owned())?,
+                false => replacement,
+            };
             let real = timestamp(&valid)?..timestamp(&future)?;
             ensure!(real.contains(&timestamp(replacement)?), "{token} {kind}: {reply:?}");
             let next = self.send(&request, &[]).await?;

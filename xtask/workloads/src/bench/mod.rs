@@ -11,6 +11,7 @@ mod apply;
 mod binlog;
 mod capture;
 mod clients;
+mod clusters;
 mod commit;
 mod coordinator_down;
 mod data;
@@ -94,6 +95,8 @@ enum What {
     PostgresSource,
     /// Failover time, idle cost, inspection time and memory at one size and at ten times it.
     Scale,
+    /// Several clusters: the commit wait, one's commits while another is down, and the merged feed's delay and cost.
+    Clusters,
 }
 
 /// Options of `cargo xtask bench`.
@@ -262,6 +265,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Django => "django",
         What::PostgresSource => "postgres-source",
         What::Scale => "scale",
+        What::Clusters => "clusters",
     };
     let mut report = Report::new(name, bench, machine);
     match what {
@@ -294,6 +298,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
                 .await?;
         }
         What::Scale => Box::pin(scale::run(bench, &args.scale_options, &mut report)).await?,
+        What::Clusters => Box::pin(clusters::run(bench, &mut report)).await?,
         What::SlowMember => Box::pin(slow_member::run(bench, &mut report)).await?,
         What::CoordinatorDown => Box::pin(coordinator_down::run(bench, &mut report)).await?,
     }

@@ -1,6 +1,7 @@
 //! The HTTP routes that depend on the engine. Every member has all of them, and refuses those that do not apply to it.
 
 mod allow_rewind;
+pub(crate) mod hold;
 pub(crate) mod mysql_only;
 pub(crate) mod native;
 pub(crate) mod openapi;
@@ -25,6 +26,7 @@ pub(crate) fn routes(engine: &Engine, common: Router) -> Router {
         .route("/v1/restart", get(postgres::outlook).post(postgres::restart))
         .route("/v1/slots", get(postgres::missing_slots))
         .route("/v1/seed/databases", get(seed::databases))
+        .route("/v1/hold", post(hold::hold))
         .route("/v1/native", post(native::native))
         .route("/v1/native/check", post(native::check))
         .with_state(engine.clone())

@@ -39,10 +39,18 @@ pub(crate) fn describe(api: &mut Api) {
     postgres_source(api);
     migration(api);
     verification(api);
+    hold(api);
     recovery_wording(api);
     migration_wording(api);
     verification_wording(api);
     catalog_wording(api);
+}
+
+fn hold(api: &mut Api) {
+    api.post("/v1/hold", "hold", "Stop this replica at a timestamp, for `plimsoll hold`")
+        .body::<super::hold::HoldRequest>(true)
+        .json::<super::hold::HoldAnswer>(200, "The step is done.")
+        .errors(&[(409, "The replica cannot be held, or the lease has ended.")]);
 }
 
 fn change_feed(api: &mut Api) {
@@ -50,7 +58,7 @@ fn change_feed(api: &mut Api) {
     api.get("/v1/changes", "changes", "Stream the change feed")
         .query::<Asked>(&[
             ("consumer", "Resume at this consumer's offset. A new one is created at `from`."),
-            ("from", "A token, `earliest` or `latest`. Required except with `snapshot` or a known consumer."),
+            ("from", "A token, `timestamp:TIME`, `earliest` or `latest`. Required except with `snapshot` or a known consumer."),
             ("snapshot", "Start with the existing rows, in place of `from`. A consumer that has acknowledged a token resumes instead."),
             ("tables", "Only these tables, such as `shop.orders,crm.*,tenant_*.invoices`."),
             ("exclude_columns", "In JSON: leave out these columns, such as `shop.users.password,*.*.ssn`."),
@@ -60,6 +68,8 @@ fn change_feed(api: &mut Api) {
             ("convert_types", "In JSON: give MariaDB's UUID, INET4 and INET6 values as text."),
             ("column_types", "In JSON: add the columns' SQL types to each row."),
             ("describe_ddl", "In JSON: add its kind and tables to each DDL."),
+            ("progress_interval", "How soon a progress line follows records without changes, from `10ms`. Default: `5s`."),
+            ("xa", "In JSON: add a line for each step of an XA branch, and first for those that are prepared at the start."),
             ("format", "Default: `json`."),
             ("without_triggers", "With `format=sql`: leave out DDL for triggers and events."),
             ("convert_charsets", "In JSON: give text in sjis, gbk and the like as strings."),

@@ -155,6 +155,8 @@ impl<S: Source> Reign<'_, S> {
     async fn run(&mut self, start: EpochStart, ascends: bool) -> Result<(), Failure> {
         let position = start.position.clone();
         self.begin_freshness();
+        let mut controls = self.parts.link.watch_controls();
+        self.timestamps.set_max_skew(controls.borrow_and_update().max_clock_skew);
         let first = self.ship(vec![Body::EpochStart(start)]).await?;
         self.complete_when_committed(first).await?;
         match ascends {
@@ -201,6 +203,9 @@ impl<S: Source> Reign<'_, S> {
                 () = self.parts.freshness.closings.asked(), if room => {
                     self.answer_closings().await?;
                     heartbeat.reset();
+                }
+                Ok(()) = controls.changed() => {
+                    self.timestamps.set_max_skew(controls.borrow_and_update().max_clock_skew);
                 }
                 _ = clocks.tick() => self.report_clocks(),
                 Ok(()) = state.changed() => self.follow_mode().await?,

@@ -77,7 +77,9 @@ impl<S: Source> Reign<'_, S> {
         for Stamped { frame, shipped } in self.stamp(bodies, timestamps).await? {
             last = shipped.last;
             // A batch of several frames is counted with its first one.
-            self.tell(FromStamper::Shipped(shipped, std::mem::take(&mut transactions))).await?;
+            let wait = self.timestamps.passed_at(shipped.timestamp);
+            self.tell(FromStamper::Shipped(shipped, std::mem::take(&mut transactions), wait))
+                .await?;
             let before = self.before.replace(frame.last());
             self.window.push(frame.clone());
             let turn = self.own_log.take(before, frame).await?;

@@ -42,13 +42,19 @@ impl<S: Source> Reign<'_, S> {
     pub(super) fn report_clocks(&self) {
         let wrong = self.timestamps.wrong_clocks();
         let names: Vec<&str> = wrong.iter().map(MemberName::as_str).collect();
-        let alarm = (!names.is_empty()).then(|| {
-            let names = names.join(", ");
-            let text = format!(
-                "the clock on {names} differs from the cluster's time; synchronize the hosts with NTP"
-            );
-            Coded::new(Code::CLOCK_WRONG, text)
-        });
+        let (names, has_limit) =
+            (names.join(", "), self.parts.link.controls().max_clock_skew.is_some());
+        let by = if has_limit { " by more than max_clock_skew" } else { "" };
+        let text = if !names.is_empty() {
+            Some(format!(
+                "the clock on {names} differs from the cluster's time{by}; synchronize the hosts with NTP"
+            ))
+        } else if self.timestamps.is_unordered() {
+            Some("the timestamps do not follow the clock, so commits are not ordered with other clusters".to_owned())
+        } else {
+            None
+        };
+        let alarm = text.map(|text| Coded::new(Code::CLOCK_WRONG, text));
         self.parts.shared.alarm(Topic::Clock, alarm);
     }
 

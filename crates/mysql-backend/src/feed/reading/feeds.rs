@@ -12,7 +12,7 @@ use wal::{LogReader, Lsn};
 
 use super::out::Out;
 use super::shaping::Shaping;
-use super::{Language, Reading};
+use super::{Language, Marks, Reading};
 use crate::feed::cascades::Cascades;
 use crate::feed::monitor::Monitor;
 use crate::feed::numbered::Numbered;
@@ -35,6 +35,7 @@ pub struct Feeds {
     convert_charsets: bool,
     report_statements: bool,
     shape: Shape,
+    marks: Marks,
     definitions: Option<Arc<Definitions>>,
     catch_up: Option<CatchUp>,
 }
@@ -59,6 +60,7 @@ impl Feeds {
             convert_charsets: false,
             report_statements: false,
             shape: Shape::default(),
+            marks: Marks::new(None, false),
             definitions: None,
             catch_up: None,
         }
@@ -87,6 +89,12 @@ impl Feeds {
     #[doc(hidden)]
     pub fn shape(self, shape: Shape) -> Feeds {
         Feeds { shape, ..self }
+    }
+
+    /// The same feeds; those opened through the result have these lines.
+    #[doc(hidden)]
+    pub fn marks(self, marks: Marks) -> Feeds {
+        Feeds { marks, ..self }
     }
 
     /// The same feeds; one that is opened through the result ends at a snapshot, with an empty chunk, and has only the
@@ -160,6 +168,7 @@ impl Feeds {
             language,
             convert_charsets: self.convert_charsets,
             report_statements: self.report_statements,
+            marks: self.marks,
             definitions,
             dialect,
             prepared: Prepared::default(),

@@ -78,6 +78,7 @@ impl Job {
         let session = Box::pin(Session::connect(&config)).await?;
         store::drop_staging(&session, false).await?;
         let mut catalog = Catalog::default();
+        catalog.prefix.clone_from(&session.prefix);
         (catalog.schema, catalog.counter) = (schema, counter);
         let position = Position { lsn: export.lsn, timestamp: export.timestamp, unfinished: None };
         let mut replica = Replica::new(session, around, catalog, Some(position)).await?;
@@ -199,7 +200,10 @@ impl Staged {
     /// Gives a table and its indexes names of their own.
     pub fn temporary(&self, layout: Layout) -> Layout {
         let counter = &self.replica.catalog.counter;
-        let mut layout = Layout { name: format!("{}{}", store::STAGING, counter.next()), ..layout };
+        let mut layout = Layout {
+            name: format!("{}{}{}", self.replica.selection.prefix, store::STAGING, counter.next()),
+            ..layout
+        };
         (0..layout.indexes.len()).for_each(|at| layout.number_index(at, counter));
         layout
     }

@@ -147,7 +147,7 @@ async fn replace(
     name: &TableName,
 ) -> Result<Result<(), Coded>, Error> {
     let (table, loaded) = (&copy.catalog.schema.tables[name], &copy.catalog.layouts[name]);
-    let new = loaded.clone().named(name);
+    let new = loaded.clone().named(&main.selection.prefix, name);
     let old = main.catalog.layouts.get(name).cloned().map(Move::drop);
     let all: Vec<Move> = old
         .into_iter()

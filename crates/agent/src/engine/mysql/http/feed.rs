@@ -18,6 +18,7 @@ use bytes::Bytes;
 use plimsoll_mysql_backend::feed::Feed;
 use plimsoll_mysql_backend::feed::snapshot::{Cursor, Options};
 use plimsoll_node::cluster::{ConsumerName, causes};
+use plimsoll_node::cut::Cut;
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::Busy;
 use plimsoll_node::token::Token;
@@ -28,7 +29,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_util::io::ReaderStream;
-use wal::{Find, Lsn};
+use wal::{Find, Lsn, Timestamp};
 
 use super::feed_query::Asked;
 use super::feed_request::{Refused, UNFINISHED, bad, broken_off, no_answer};
@@ -118,7 +119,8 @@ async fn start_of_new(
         }
         None => bad("pass from=TOKEN, earliest or latest, or snapshot=true"),
     })?;
-    let (position, cursor) = Cursor::split(from).map_err(bad)?;
+    let (position, cursor) =
+        if Cut::is_meant(from) { (from, None) } else { Cursor::split(from).map_err(bad)? };
     Ok((behind(parts, position).await?, cursor))
 }
 
@@ -149,6 +151,7 @@ async fn behind(parts: &MysqlParts, from: &str) -> Result<Option<Lsn>, Refused> 
             };
             visible.map(Some).ok_or_else(unknown)
         }
+        cut if Cut::is_meant(cut) => last_within(parts, cut.parse::<Cut>().map_err(bad)?.0).await,
         token => covered(parts, token).await.map(|(_, lsn)| lsn),
     }
 }
@@ -191,9 +194,14 @@ async fn covered(parts: &MysqlParts, text: &str) -> Result<(Token, Option<Lsn>),
     let token = parts
         .token(text)
         .map_err(|error| Refused::new(StatusCode::BAD_REQUEST, error.code(), error))?;
+    Ok((token, last_within(parts, token.timestamp).await?))
+}
+
+/// The last record with this timestamp or a lower one. It is visible here.
+async fn last_within(parts: &MysqlParts, wanted: Timestamp) -> Result<Option<Lsn>, Refused> {
     let reader = parts.log.reader().clone();
     let finding = tokio::task::spawn_blocking(move || {
-        let found = reader.find(&Find::Timestamp(token.timestamp))?;
+        let found = reader.find(&Find::Timestamp(wanted))?;
         let record = found.map(|lsn| reader.record_at(lsn)).transpose()?.flatten();
         Ok::<_, wal::Error>(record.map(|record| (record.lsn, record.timestamp)))
     });
@@ -201,7 +209,7 @@ async fn covered(parts: &MysqlParts, text: &str) -> Result<(Token, Option<Lsn>),
         (Ok(found), _) => found,
         // Older than this log.
         (Err(wal::Error::Gone { .. }), Some(archived)) => {
-            Some(archived.archive.find(token.timestamp).await.map_err(not_archived)?)
+            Some(archived.archive.find(wanted).await.map_err(not_archived)?)
         }
         (Err(error), _) => {
             let code = plimsoll_node::explain::of_log(&error);
@@ -217,9 +225,9 @@ async fn covered(parts: &MysqlParts, text: &str) -> Result<(Token, Option<Lsn>),
     };
     // The first record of that time or a later one: an earlier time is covered by the one before.
     let (lsn, timestamp) = found.ok_or_else(late)?;
-    let covered = if timestamp == token.timestamp { Some(lsn) } else { lsn.previous() };
+    let covered = if timestamp == wanted { Some(lsn) } else { lsn.previous() };
     let visible = parts.log.progress().borrow().visible;
-    if covered > visible { Err(late()) } else { Ok((token, covered)) }
+    if Some(lsn) > visible { Err(late()) } else { Ok(covered) }
 }
 
 /// From the feed to the socket, until either ends. `busy` keeps the connection from counting as idle.

@@ -1,7 +1,8 @@
 //! The query parameters of `GET /v1/changes`.
 
 use plimsoll_mysql_backend::feed::snapshot::Options;
-use plimsoll_mysql_backend::feed::{Shape, Tables};
+use plimsoll_mysql_backend::feed::{Marks, Shape, Tables};
+use plimsoll_node::config::duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -45,6 +46,9 @@ pub(crate) struct Asked {
     /// Add `ddl` to each DDL.
     #[serde(default)]
     describe_ddl: bool,
+    progress_interval: Option<String>,
+    #[serde(default)]
+    xa: bool,
 }
 
 impl Asked {
@@ -73,8 +77,14 @@ impl Asked {
         if self.snapshot && self.from.is_some() {
             return Err(bad("pass either snapshot=true or from"));
         }
+        if sql && self.xa {
+            return Err(bad("xa needs format=json"));
+        }
+        let interval = self.progress_interval.as_deref().map(duration).transpose();
+        let interval = interval.map_err(|why| bad(format!("progress_interval: {why}")))?;
+        let marks = Marks::new(interval, self.xa);
         let options = Options { tables, added, sql, convert_charsets, shape };
-        Ok(Request { options, without_triggers, report_statements, allow_missing })
+        Ok(Request { options, without_triggers, report_statements, allow_missing, marks })
     }
 }
 

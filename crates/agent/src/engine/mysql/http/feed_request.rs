@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use plimsoll_mysql_backend::feed::snapshot::{CatchUp, Options};
 use plimsoll_mysql_backend::feed::sql::Speaker;
-use plimsoll_mysql_backend::feed::{Feed, Filters, Language};
+use plimsoll_mysql_backend::feed::{Feed, Filters, Language, Marks};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report;
@@ -27,6 +27,7 @@ pub(super) struct Request {
     pub report_statements: bool,
     /// Filters that match nothing are not refused.
     pub allow_missing: bool,
+    pub marks: Marks,
 }
 
 impl Request {
@@ -57,7 +58,7 @@ impl Request {
             true => Language::Sql(Speaker::new(catalog(parts), self.without_triggers)),
         };
         let feeds = parts.feeds.convert_charsets(convert_charsets).shape(shape).catch_up(catch_up);
-        let feeds = feeds.definitions(definitions::for_feed(parts));
+        let feeds = feeds.definitions(definitions::for_feed(parts)).marks(self.marks);
         let (log, feeds) = (parts.log.clone(), feeds.report_statements(self.report_statements));
         let archive = parts.archived.as_ref().and_then(Archived::proven);
         let opening = tokio::task::spawn_blocking(move || {

@@ -1,0 +1,65 @@
+-- A procedure, because a function could be called inside the reading statement, whose snapshot is older than the wait.
+CREATE OR REPLACE PROCEDURE plimsoll.wait_for_tables(token text, tables text[], timeout interval DEFAULT '5 seconds')
+LANGUAGE plpgsql SET search_path = pg_catalog AS $$
+DECLARE
+    started timestamptz := clock_timestamp();
+    is_list boolean := split_part(token, '.', 1) IN ('b', 'c');
+    has_malformed boolean := false;
+    entry text;
+    fields bytea;
+    body bytea;
+    applied record;
+    lost bytea;
+BEGIN
+    IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+        RAISE 'plimsoll.wait_for cannot run at isolation level %, whose snapshot is taken before the wait',
+            upper(current_setting('transaction_isolation'))
+            USING ERRCODE = 'invalid_transaction_state', HINT = 'Call it in READ COMMITTED, then begin the transaction.';
+    END IF;
+    SELECT *, plimsoll.obstacle(tables, complete) INTO STRICT applied FROM plimsoll.checkpoint;
+    FOREACH entry IN ARRAY CASE WHEN is_list IS NOT TRUE THEN ARRAY[token]
+        WHEN length(token) <= 233 THEN (string_to_array(token, '.'))[2:] ELSE '{}' END
+    LOOP
+        fields := CASE WHEN entry ~ '^a[A-Za-z0-9_-]{26}[AEIMQUYcgkosw048]$'
+            THEN decode(translate(substr(entry, 2), '-_', '+/') || '=', 'base64') END;
+        IF fields IS NULL OR plimsoll.crc32('a'::bytea || substr(fields, 1, 16)) <> substr(fields, 17) THEN
+            has_malformed := true;
+        ELSIF plimsoll.crc32(applied.cluster) = substr(fields, 1, 4) AND (substr(fields, 9, 8) <= substr(body, 9, 8)) IS NOT TRUE THEN
+            body := fields;
+        END IF;
+    END LOOP;
+    IF body IS NULL AND has_malformed THEN
+        RAISE 'the token is malformed; pass exactly what /v1/token or SHOW PLIMSOLL TIMESTAMP returned'
+            USING ERRCODE = 'invalid_parameter_value';
+    ELSIF body IS NULL AND is_list THEN
+        RAISE 'the list has no token of this cluster, or more than 8 tokens'
+            USING ERRCODE = 'invalid_parameter_value', HINT = 'Read from the source, or wait for a token from /v1/token.';
+    ELSIF body IS NULL THEN
+        RAISE 'the token is from another cluster, or from this one before it was recreated'
+            USING ERRCODE = 'invalid_parameter_value';
+    END IF;
+    WHILE (applied.obstacle IS NULL AND applied."timestamp" >= substr(body, 9, 8)) IS NOT TRUE LOOP
+        IF applied.complete AND applied."timestamp" >= substr(body, 9, 8) AND applied.obstacle LIKE '% is not a replicated table' THEN
+            RAISE '%', applied.obstacle
+                USING ERRCODE = 'undefined_table', HINT = 'Write database.table as the source names it, without quotes.';
+        END IF;
+        IF clock_timestamp() >= started + coalesce(timeout, '5 seconds') THEN
+            RAISE 'timeout: the replica has not applied the token''s transaction%', coalesce(', because ' || applied.obstacle, '')
+                USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'Read from the source, and see plimsoll status.';
+        END IF;
+        PERFORM pg_sleep(CASE WHEN clock_timestamp() < started + '100 ms' THEN 0.001 ELSE 0.01 END);
+        SELECT *, plimsoll.obstacle(tables, complete) INTO STRICT applied FROM plimsoll.checkpoint;
+    END LOOP;
+    FOREACH lost IN ARRAY applied.lost LOOP
+        IF substr(body, 5, 4) <= substr(lost, 1, 4) AND substr(body, 9, 8) > substr(lost, 5) THEN
+            RAISE 'the token''s writes may have been lost in a forced failover; check for them and get a new token'
+                USING ERRCODE = 'invalid_parameter_value';
+        END IF;
+    END LOOP;
+END $$;
+
+CREATE OR REPLACE PROCEDURE plimsoll.wait_for(token text, timeout interval DEFAULT '5 seconds')
+LANGUAGE plpgsql SET search_path = pg_catalog AS $$
+BEGIN
+    CALL plimsoll.wait_for_tables(token, NULL, timeout);
+END $$;

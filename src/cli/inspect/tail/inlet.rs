@@ -1,0 +1,171 @@
+//! One cluster's part in a merged feed: a thread that follows it, and one that acknowledges and asks for heartbeats.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::Context;
+use serde_json::json;
+use wal::Timestamp;
+
+use super::merge::{Content, Item};
+use super::{Args, WITHIN, follower};
+use crate::cli::client::agents::http_address;
+use crate::cli::client::clusters::{Cluster, Heartbeats};
+use crate::cli::terminal::output::note;
+use crate::http::Client;
+
+/// Read ahead of the merge.
+const LINES_AHEAD: usize = 512;
+/// A cluster that is behind another's transaction for this long is asked for a heartbeat.
+const TICK: Duration = Duration::from_millis(10);
+/// After an attempt that no agent answered.
+const RETRY: Duration = Duration::from_millis(200);
+const ACK_WITHIN: Duration = Duration::from_secs(5);
+
+/// What a cluster's threads and the merge share.
+#[derive(Default)]
+pub(super) struct Shared {
+    /// The timestamp of its latest line.
+    received: AtomicU64,
+    /// The same for the latest change in any cluster.
+    wanted: Arc<AtomicU64>,
+    owed: Mutex<Option<String>>,
+}
+
+impl Shared {
+    /// Whether another cluster's transaction waits for this one.
+    pub fn is_behind(&self) -> bool {
+        self.received.load(Ordering::Relaxed) < self.wanted.load(Ordering::Relaxed)
+    }
+
+    /// Has `token` acknowledged in the background.
+    pub fn acknowledge(&self, token: String) {
+        *self.owed.lock().unwrap_or_else(PoisonError::into_inner) = Some(token);
+    }
+}
+
+/// Where the follower puts its lines.
+pub(super) struct Inlet {
+    pub label: String,
+    /// `{"cluster":"NAME",`
+    opening: Vec<u8>,
+    lines: SyncSender<anyhow::Result<Item>>,
+    shared: Arc<Shared>,
+    last_xa: Option<Timestamp>,
+}
+
+impl Inlet {
+    /// A JSON line with the cluster's name in it.
+    pub fn labeled(&self, line: &[u8]) -> Vec<u8> {
+        [&self.opening, line.strip_prefix(b"{").unwrap_or(line)].concat()
+    }
+
+    /// Drops what a new connection repeats. The follower does that for changes.
+    pub fn send(&mut self, item: Item) -> std::io::Result<()> {
+        let (bits, received) =
+            (item.timestamp.bits(), self.shared.received.load(Ordering::Relaxed));
+        match item.content {
+            Content::Progress if bits < received => return Ok(()),
+            Content::Xa(_) if bits < received || Some(item.timestamp) <= self.last_xa => {
+                return Ok(());
+            }
+            Content::Xa(_) => self.last_xa = Some(item.timestamp),
+            Content::Progress | Content::Change(_) => {}
+        }
+        self.shared.received.store(bits, Ordering::Relaxed);
+        if !matches!(item.content, Content::Progress) {
+            self.shared.wanted.fetch_max(bits, Ordering::Relaxed);
+        }
+        self.lines.send(Ok(item)).map_err(|_| std::io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+/// Starts the threads, which end with the process.
+pub(super) fn start(
+    cluster: &Cluster,
+    args: &Args,
+    wanted: &Arc<AtomicU64>,
+) -> anyhow::Result<(Receiver<anyhow::Result<Item>>, Arc<Shared>)> {
+    let shared = Arc::new(Shared { wanted: wanted.clone(), ..Shared::default() });
+    let ((lines, read), label) = (sync_channel(LINES_AHEAD), cluster.label.clone());
+    // The source has the least time to spare.
+    let agents: Vec<String> =
+        cluster.members().into_iter().rev().filter_map(http_address).collect();
+    let attendant = Attendant {
+        label: label.clone(),
+        client: cluster.discovery.client(ACK_WITHIN)?,
+        agents: agents.clone(),
+        path: args.consumer.as_ref().map(|name| format!("/v1/consumers/{name}")),
+        heartbeats: cluster.heartbeats()?,
+        shared: shared.clone(),
+    };
+    let opening = format!("{{\"cluster\":{},", json!(label)).into_bytes();
+    let inlet = Inlet {
+        label: label.clone(),
+        opening,
+        lines: lines.clone(),
+        shared: shared.clone(),
+        last_xa: None,
+    };
+    let (client, args) =
+        (cluster.discovery.client(WITHIN)?, Args { agent: agents, no_ack: true, ..args.clone() });
+    let follow = move || {
+        let ended = follower::run(client, args, None, Some(inlet));
+        let error = ended.err().unwrap_or_else(|| anyhow::anyhow!("no agent has registered"));
+        // The merge may have ended first.
+        drop(lines.send(Err(error.context(format!("cluster {label}")))));
+    };
+    std::thread::Builder::new().spawn(follow).context("cannot start a thread")?;
+    std::thread::Builder::new().spawn(|| attendant.run()).context("cannot start a thread")?;
+    Ok((read, shared))
+}
+
+struct Attendant {
+    label: String,
+    client: Client,
+    agents: Vec<String>,
+    /// Of the consumer.
+    path: Option<String>,
+    heartbeats: Heartbeats,
+    shared: Arc<Shared>,
+}
+
+impl Attendant {
+    fn run(mut self) {
+        let (mut closed, mut owed, mut complained) = (0, None, false);
+        for tick in 0_u64.. {
+            let wanted = self.shared.wanted.load(Ordering::Relaxed);
+            std::thread::sleep(TICK);
+            if wanted > closed.max(self.shared.received.load(Ordering::Relaxed)) {
+                match self.heartbeats.ask() {
+                    Some(timestamp) => closed = timestamp.bits(),
+                    None => std::thread::sleep(RETRY),
+                }
+            }
+            // Each one is a write to the coordinator's store.
+            if tick % 10 == 0 {
+                let newer = self.shared.owed.lock().unwrap_or_else(PoisonError::into_inner).take();
+                owed = newer.or(owed).filter(|token| !self.acknowledge(token));
+                if owed.is_some() && !complained {
+                    note(format!(
+                        "plimsoll tail: {}: cannot acknowledge; trying again",
+                        self.label
+                    ));
+                }
+                complained = owed.is_some();
+            }
+        }
+    }
+
+    fn acknowledge(&mut self, token: &str) -> bool {
+        let (Some(path), Some(agent)) = (&self.path, self.agents.first()) else { return true };
+        let answer = self.client.post(agent, path, Some(&json!({ "token": token })));
+        let is_stored = answer.is_ok_and(|answer| answer.status == 200);
+        if !is_stored {
+            self.agents.rotate_left(1);
+        }
+        is_stored
+    }
+}

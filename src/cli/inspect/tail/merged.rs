@@ -1,0 +1,173 @@
+//! `plimsoll tail --clusters`: prints the merged feed, marks where it is consistent, and names what holds it back.
+
+use std::io::{self, BufWriter, Write};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use plimsoll_node::cut::Cut;
+use plimsoll_node::explain::MysqlOnly;
+use serde_json::json;
+
+use super::Args;
+use super::inlet::{self, Shared};
+use super::merge::{Item, Merge, Next};
+use crate::cli::client::agents::require_mysql;
+use crate::cli::client::clusters::{self, Cluster, in_parallel};
+use crate::cli::terminal::failure::Usage;
+use crate::cli::terminal::output::note;
+use crate::explain::{Code, Coded};
+
+/// While lines come without a pause.
+const RESOLVE_EVERY: Duration = Duration::from_millis(100);
+/// Without changes, so that offsets advance and a reader knows that the feed is alive.
+const IDLE_RESOLVE_EVERY: Duration = Duration::from_secs(5);
+/// What holds the feed back for so long is named.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
+    let is_common =
+        |from: &str| ["earliest", "latest"].contains(&from) || from.parse::<Cut>().is_ok();
+    if !args.from.as_deref().is_none_or(is_common) {
+        let text = "with --clusters, --from takes timestamp:TIME, the `from` of a `resolved` line, earliest or latest";
+        return Err(Usage(text.to_owned()).into());
+    }
+    let clusters = clusters::open_all(&args.clusters, &args.credentials)?;
+    for Cluster { label, status, .. } in &clusters {
+        require_mysql(MysqlOnly::ChangeFeed, status).with_context(|| format!("cluster {label}"))?;
+    }
+    for warning in clusters::order_warnings(&clusters) {
+        note(format!("plimsoll tail: warning: {warning}"));
+    }
+    if args.from.as_deref() == Some("latest") {
+        args.from = Some(now(&clusters)?.to_string());
+    }
+    let wanted = Arc::default();
+    let feeds = clusters.iter().map(|cluster| {
+        let (lines, shared) = inlet::start(cluster, &args, &wanted)?;
+        Ok(Feed { label: cluster.label.clone(), lines, shared })
+    });
+    let printer = Printer {
+        feeds: feeds.collect::<anyhow::Result<_>>()?,
+        merge: Merge::new(clusters.len()),
+        out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
+        acknowledges: args.consumer.is_some() && !args.no_ack,
+        resolved_at: Instant::now(),
+        unresolved_since: None,
+        named_xa: false,
+    };
+    printer.run()
+}
+
+/// A timestamp after this command's start, which every cluster has reached.
+fn now(clusters: &[Cluster]) -> anyhow::Result<Cut> {
+    let ask = |cluster: &Cluster| {
+        let text = format!(
+            "cluster {} has no source now, so --from latest has no timestamp",
+            cluster.label
+        );
+        Ok(Cut(cluster.heartbeats()?.ask().ok_or_else(|| Coded::new(Code::NO_TOKEN, text))?))
+    };
+    let all = in_parallel(clusters, ask).into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+    all.into_iter().min().context("no cluster")
+}
+
+struct Feed {
+    label: String,
+    lines: Receiver<anyhow::Result<Item>>,
+    shared: Arc<Shared>,
+}
+
+struct Printer {
+    feeds: Vec<Feed>,
+    merge: Merge,
+    out: BufWriter<io::StdoutLock<'static>>,
+    acknowledges: bool,
+    resolved_at: Instant,
+    /// When the first change after the last `resolved` line was printed.
+    unresolved_since: Option<Instant>,
+    named_xa: bool,
+}
+
+impl Printer {
+    fn run(mut self) -> anyhow::Result<ExitCode> {
+        loop {
+            match self.merge.step() {
+                Next::Print(line) => {
+                    self.out.write_all(&line)?;
+                    self.unresolved_since.get_or_insert_with(Instant::now);
+                }
+                Next::Skip => {}
+                Next::Need(cluster) => {
+                    let item = match self.feeds[cluster].lines.try_recv() {
+                        Ok(item) => item,
+                        Err(_) => self.wait_for(cluster),
+                    };
+                    self.merge.push(item?);
+                }
+            }
+            self.resolve(RESOLVE_EVERY)?;
+        }
+    }
+
+    fn wait_for(&mut self, cluster: usize) -> anyhow::Result<Item> {
+        self.resolve(Duration::ZERO)?;
+        self.out.flush()?;
+        let (Feed { label, lines, shared }, mut is_named) = (&self.feeds[cluster], false);
+        loop {
+            let was_behind = shared.is_behind();
+            match lines.recv_timeout(PATIENCE) {
+                Ok(item) => {
+                    if is_named && item.is_ok() {
+                        note(format!("plimsoll tail: cluster {label} goes on"));
+                    }
+                    return item;
+                }
+                Err(RecvTimeoutError::Timeout) if was_behind && !is_named => {
+                    note(format!(
+                        "plimsoll tail: cluster {label} holds the feed back; see its `plimsoll status`"
+                    ));
+                    is_named = true;
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => {
+                    anyhow::bail!("the reader of cluster {label} has failed")
+                }
+            }
+        }
+    }
+
+    /// Prints a `resolved` line if changes have waited that long for one, and acknowledges up to it.
+    fn resolve(&mut self, after: Duration) -> io::Result<()> {
+        let waited = self.unresolved_since.map(|since| since.elapsed());
+        if waited.map_or_else(
+            || self.resolved_at.elapsed() < IDLE_RESOLVE_EVERY,
+            |waited| waited < after,
+        ) {
+            return Ok(());
+        }
+        let Some(timestamp) = self.merge.resolved() else {
+            if let Some(id) =
+                self.merge.half_committed().filter(|_| waited > Some(PATIENCE) && !self.named_xa)
+            {
+                note(format!(
+                    "plimsoll tail: nothing is resolved while the XA transaction {id} is half committed"
+                ));
+                self.named_xa = true;
+            }
+            return Ok(());
+        };
+        let line = json!({ "op": "resolved", "timestamp": timestamp.to_string(), "from": Cut(timestamp).to_string() });
+        writeln!(self.out, "{line}")?;
+        self.out.flush()?;
+        (self.resolved_at, self.unresolved_since, self.named_xa) = (Instant::now(), None, false);
+        for (feed, token) in self.feeds.iter().zip(&mut self.merge.tokens) {
+            if let Some(token) = token.take().filter(|_| self.acknowledges) {
+                feed.shared.acknowledge(token);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,103 @@
+//! Two clusters replicate into one PostgreSQL database.
+
+use super::{Hold, MANUAL, list};
+use crate::support::operator::{self, SOON, order};
+use crate::support::postgres::Role;
+use crate::support::{Context, Family, Playground, Result, ensure, http, on_one_family, sql, wait};
+
+on_one_family!(mariadb, Mariadb, each_cluster_has_its_own_schemas);
+
+async fn each_cluster_has_its_own_schemas(family: Family) -> Result<()> {
+    let start = async |prefix: &str| {
+        let option = format!("schema_prefix = \"{prefix}\"");
+        Playground::start_with_postgres(
+            family,
+            &["--witnesses", "1", "--postgres-agent-option", &option],
+        )
+        .await
+    };
+    let (eu, us) = (start("eu_").await?, start("us_").await?);
+    for (play, id) in [(&eu, 1), (&us, 2)] {
+        let table = "CREATE TABLE shop.orders (id INT PRIMARY KEY, item TEXT)";
+        sql::run(
+            &play.source()?,
+            &[
+                "CREATE DATABASE shop",
+                table,
+                &format!("INSERT INTO shop.orders VALUES ({id}, 'old')"),
+            ],
+        )
+        .await?;
+    }
+    // The second agent moves to the first one's database, at first without a prefix of its own.
+    let password = std::fs::read_to_string(eu.dir().join("conf/password"))?;
+    eu.pg1()
+        .connect(Role::Superuser)
+        .await?
+        .batch_execute(
+            "ALTER DEFAULT PRIVILEGES FOR ROLE plimsoll GRANT USAGE ON SCHEMAS TO PUBLIC",
+        )
+        .await?;
+    std::fs::write(us.dir().join("conf/password"), password)?;
+    let port = |play: &Playground| {
+        Ok::<_, anyhow::Error>(format!("port = {}", play.postgres("pg1")?.port))
+    };
+    operator::edit(&us, "pg1-agent", &port(&us)?, &port(&eu)?)?;
+    us.pg1().reconfigure("\"us_\"", "\"eu_\"").await?;
+    us.pg1().alarm("schema_prefix").await?;
+    us.pg1().reconfigure("\"eu_\"", "\"us_\"").await?;
+    tokio::try_join!(eu.pg1().caught_up(), us.pg1().caught_up())?;
+
+    let mut recipes =
+        MANUAL.split("```sql\n").skip(1).filter_map(|block| block.split("```").next());
+    let (view, read) = recipes.next().zip(recipes.next()).context("the manual has no SQL")?;
+    let owner = eu.pg1().connect(Role::Owner).await?;
+    owner.batch_execute(view).await?;
+    let both = [&eu, &us];
+    let mut header = "b".to_owned();
+    for play in both {
+        let statements = [
+            "ALTER TABLE shop.orders ADD note TEXT",
+            "RENAME TABLE shop.orders TO shop.o",
+            "RENAME TABLE shop.o TO shop.orders",
+            "INSERT INTO shop.orders (id, item) VALUES (3, 'new')",
+        ];
+        sql::run(&play.source()?, &statements).await?;
+        header = format!("{header}.{}", http::token(&play.source()?.agent.http).await?);
+    }
+    let all = async || {
+        crate::support::postgres::rows(&owner, "SELECT shard || id FROM public.orders ORDER BY 1")
+            .await
+    };
+    for call in read.lines().filter(|line| line.starts_with("CALL")) {
+        wait::until(call, SOON, async || Ok(owner.execute(call, &[&header]).await?)).await?;
+    }
+    ensure!(all().await? == ["eu1", "eu3", "us2", "us3"], "{:?}", all().await);
+
+    // Both copy at once, and neither ends the other's session or drops its tables.
+    tokio::try_join!(
+        order(&eu, &["member", "rebuild", "pg1", "--yes"]),
+        order(&us, &["member", "rebuild", "pg1", "--yes"])
+    )?;
+    tokio::try_join!(eu.pg1().caught_up(), us.pg1().caught_up())?;
+    let hold = wait::until("a hold", SOON, async || {
+        Hold::start(&list(&both)?, &["--replicas", "pg1"]).await
+    })
+    .await?;
+    for play in both {
+        sql::run(&play.source()?, &["DELETE FROM shop.orders WHERE id = 3"]).await?;
+    }
+    let token = http::token(&us.source()?.agent.http).await?;
+    ensure!(owner.execute("CALL us_plimsoll.wait_for($1, '300 ms')", &[&token]).await.is_err());
+    ensure!(all().await?.len() == 4);
+    hold.end().await?;
+    for play in both {
+        play.pg1().caught_up().await?;
+        order(play, &["verify"]).await?;
+    }
+    order(&us, &["detach", "pg1", "--yes"]).await?;
+    sql::run(&eu.source()?, &["DELETE FROM shop.orders"]).await?;
+    eu.pg1().caught_up().await?;
+    ensure!(all().await? == ["us2"], "{:?}", all().await);
+    tokio::try_join!(eu.end(), us.end()).map(drop)
+}
