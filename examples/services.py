@@ -215,7 +215,9 @@ def show_two_clusters(stack: ExitStack, ready: dict[str, Any]) -> tuple[int, int
             with HTTP.open(urllib.request.Request(f"{payments}/payments/{order}", b"", {HEADER: first})) as response:
                 both = response.headers[HEADER]
             headers = {HEADER: both} if title == "with" else {}
-            statuses += [status_of(url, headers) for url in (f"{receipts}/receipts/{order}", f"{reader}/payments/{order}")]
+            statuses += [
+                status_of(url, headers) for url in (f"{receipts}/receipts/{order}", f"{reader}/payments/{order}")
+            ]
             if number == 0:
                 print(f"  POST /orders      -> 201, {HEADER}: {first}")
                 print(f"  POST {f'/payments/{order}':<12} -> 201, {HEADER}: {both}")

@@ -45,7 +45,9 @@ def receipt(order: int) -> DictRow:
 @app.post("/payments/<int:order>")
 def pay(order: int) -> tuple[DictRow, int]:
     with cluster.write() as connection:
-        return connection.execute("INSERT INTO shop.payments VALUES (%s) RETURNING order_id", [order]).fetchall()[0], 201
+        return connection.execute("INSERT INTO shop.payments VALUES (%s) RETURNING order_id", [order]).fetchall()[
+            0
+        ], 201
 
 
 @app.get("/payments/<int:order>")

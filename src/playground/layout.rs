@@ -168,15 +168,10 @@ impl Layout {
             let (http, peers) = (take(&process)?, take(&process)?);
             etcd.push(Etcd { process, http, peers });
         }
-        let mut routers = Vec::new();
-        for number in 1..=start.routers {
-            let process = format!("router-{number}");
-            let (listen, http) = (take(&process)?, take(&process)?);
-            let monitoring = take(&process)?;
-            routers.push(Router { process, listen, http, monitoring });
-        }
+        let routers = (1..=start.routers).map(|number| Router::plan(number, &mut take));
+        let routers = routers.collect::<Result<_>>()?;
         let layout = Layout {
-            name: start.number.map_or(CLUSTER.to_owned(), |number| format!("{CLUSTER}-{number}")),
+            name: name(start),
             max_clock_skew: start.max_clock_skew,
             dir: dir.to_owned(),
             family: start.family(),
@@ -259,6 +254,14 @@ impl Layout {
     }
 }
 
+impl Router {
+    fn plan(number: usize, take: &mut impl FnMut(&str) -> Result<SocketAddrV4>) -> Result<Router> {
+        let process = format!("router-{number}");
+        let (listen, http, monitoring) = (take(&process)?, take(&process)?, take(&process)?);
+        Ok(Router { process, listen, http, monitoring })
+    }
+}
+
 impl Agent {
     fn plan(
         process: &str,
@@ -284,6 +287,10 @@ impl Agent {
     pub fn log_dir(&self, layout: &Layout) -> PathBuf {
         self.data_dir(layout).join("log")
     }
+}
+
+fn name(start: &Start) -> String {
+    start.number.map_or(CLUSTER.to_owned(), |number| format!("{CLUSTER}-{number}"))
 }
 
 /// Where the standbys' sockets go if they cannot be in the agents' directories.

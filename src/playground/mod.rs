@@ -41,6 +41,7 @@ use tokio_util::sync::CancellationToken;
 use self::ready::ReadyFile;
 pub use args::Args;
 pub use installation::ServerFamily;
+pub(crate) use process::die_with_parent;
 #[doc(hidden)]
 pub use {
     installation::Installation, ports::Reserved as ReservedPorts,

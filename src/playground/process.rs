@@ -140,7 +140,7 @@ fn reap(mut child: Child, alive: &Mutex<bool>) -> ExitStatus {
 
 /// Has the kernel kill the child when its parent is gone, so that a killed playground leaves nothing.
 #[allow(unsafe_code)]
-fn die_with_parent(command: &mut Command) {
+pub(crate) fn die_with_parent(command: &mut Command) {
     let parent = std::process::id();
     let ask = move || {
         // SAFETY: prctl with these arguments takes plain numbers only.

@@ -13,7 +13,7 @@ const BOTH: &str = "[http]\ntoken_file = \"http-token\"\nread_token_file = \"rea
 /// All that it may get from these two roles. A new route belongs here only if it shows no rows and changes nothing.
 const ALLOWED: &str = "/metrics /v1/access /v1/activity /v1/consumers \
     /v1/events /v1/explain/{name} /v1/quorum /v1/role /v1/status /v1/successors /v1/throttle /v1/timestamps \
-    /v1/replica /v1/token /v1/wait";
+    /v1/clock /v1/replica /v1/token /v1/wait";
 
 fn status_of(port: &str, method: &str, path: &str) -> Result<u16> {
     let request = ureq::http::Request::builder()

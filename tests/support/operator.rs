@@ -13,7 +13,8 @@ pub const SOON: Duration = Duration::from_secs(60);
 
 /// Runs `plimsoll`; gives its output, which is the error's text if it fails.
 pub async fn plimsoll(arguments: &[&str]) -> Result<String> {
-    let done = tokio::process::Command::new(PLIMSOLL).args(arguments).output().await?;
+    let mut command = tokio::process::Command::new(PLIMSOLL);
+    let done = command.args(arguments).stdin(std::process::Stdio::null()).output().await?;
     let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
     ensure!(done.status.success(), "plimsoll {arguments:?}: {said}");
     Ok(said)

@@ -196,6 +196,7 @@ impl Parts {
             shared: self.shared.clone(),
             applied: self.applied.clone(),
             measured: self.measured.clone(),
+            hold: self.hold.clone(),
         }
     }
 }

@@ -117,11 +117,18 @@ fn global_id(xid: &str) -> String {
 }
 
 impl Branches {
-    pub fn follow(&mut self, cluster: usize, Event { xid, step, .. }: Event) {
+    /// `may_miss_commits`: another branch could commit unseen, as with ONE PHASE, so a prepared one counts as half committed.
+    pub fn follow(
+        &mut self,
+        cluster: usize,
+        Event { xid, step, .. }: Event,
+        may_miss_commits: bool,
+    ) {
         let id = global_id(&xid);
         let branches = self.prepared.entry(id.clone()).or_default();
         if step == Step::Prepare {
             branches.insert((cluster, xid));
+            self.half_committed.extend(may_miss_commits.then_some(id));
             return;
         }
         branches.remove(&(cluster, xid));
@@ -133,7 +140,7 @@ impl Branches {
         }
     }
 
-    /// The global ids that have a committed branch and a prepared one.
+    /// The global ids that have a prepared branch, and have or may have a committed one.
     pub fn half_committed(&self) -> &BTreeSet<String> {
         &self.half_committed
     }
@@ -167,7 +174,7 @@ mod tests {
         ];
         for (at, (cluster, xid, step, expected)) in (1..).zip(script) {
             let timestamp = Timestamp::new(at, 0).unwrap();
-            branches.follow(cluster, Event { timestamp, xid: xid.to_owned(), step });
+            branches.follow(cluster, Event { timestamp, xid: xid.to_owned(), step }, false);
             assert_eq!(branches.half_committed().len(), expected, "after step {at}");
         }
         assert_eq!(branches.prepared().count(), 0);

@@ -91,6 +91,9 @@ impl Cluster {
         let api = if has_port && !text.contains('/') {
             let named = [text.to_owned()];
             Api::with(Discovery::new(credentials, "--clusters", &named)?, Some(text.to_owned()))?
+        } else if !Path::new(text).exists() {
+            let why = "there is no such file; write a configuration file, or a coordinator's HTTP address as HOST:PORT";
+            return Err(Coded::new(Code::CONFIG_UNREADABLE, why).into());
         } else {
             Api::with(Discovery::with_file(credentials, ConfigFile::read(Path::new(text))?)?, None)?
         };

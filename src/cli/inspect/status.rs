@@ -120,7 +120,10 @@ pub(crate) fn fetch(api: &Api) -> anyhow::Result<(Status, Extras)> {
     let both =
         Status::deserialize(&body).and_then(|status| Ok((status, Extras::deserialize(&body)?)));
     both.map_err(|error| {
-        let text = format!("{} did not return a valid status: {error}", api.name());
+        let text = format!(
+            "{} did not return a valid status ({error}); check that this is its coordinator.http address",
+            api.name()
+        );
         Coded::new(Code::NOT_A_COORDINATOR, text).into()
     })
 }

@@ -12,6 +12,7 @@ mod inlet;
 mod merge;
 mod merged;
 mod script;
+mod silence;
 mod snapshot;
 
 use std::process::ExitCode;
@@ -48,6 +49,10 @@ pub struct Args {
     /// Each agent first reads its whole log for the branches that are prepared.
     #[arg(long, requires = "clusters")]
     xa: bool,
+    /// Also avoid instants at which an XA branch is prepared. Needed if the transaction manager
+    /// commits one branch with ONE PHASE, or outside XA.
+    #[arg(long, requires = "xa")]
+    one_phase: bool,
     /// HTTP address of any member's agent. Several, separated by commas, are tried in turn.
     /// Default: the configuration file's agent, then the other members.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]

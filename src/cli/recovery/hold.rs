@@ -3,13 +3,14 @@
 mod replicas;
 
 use std::ffi::OsString;
+use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_node::cut::Cut;
 use plimsoll_node::wall_clock::Time;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio_util::sync::CancellationToken;
 
 use self::replicas::Replicas;
@@ -19,6 +20,7 @@ use crate::cli::terminal::failure::Usage;
 use crate::cli::terminal::output::{note, say};
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
+use crate::playground::die_with_parent;
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// The replicas stop this long before a time that was asked for.
@@ -51,6 +53,10 @@ pub struct Args {
     /// little later if an XA transaction is half committed then.
     #[arg(long, value_name = "timestamp:TIME")]
     at: Option<Cut>,
+    /// Also avoid instants at which an XA branch is prepared. Needed if the transaction manager
+    /// commits one branch with ONE PHASE, or outside XA.
+    #[arg(long)]
+    one_phase: bool,
     /// How long the replicas may take to get there, in seconds or as a duration such as 5m.
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
     wait: u64,
@@ -82,7 +88,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     cancel_on_signal(stop.clone())?;
     // Dropping it lets the replicas go on.
     let replicas = Replicas::choose(&clusters, &args.replicas, stop.clone())?;
-    let cut = replicas.stop_at(args.at, Duration::from_secs(args.wait))?;
+    let cut = replicas.stop_at(args.at, args.one_phase, Duration::from_secs(args.wait))?;
     let time = cut.time().map(|time| format!(" ({time})")).unwrap_or_default();
     for line in [format!("held at {cut}{time}")].into_iter().chain(replicas.lines()) {
         // Standard output may be the command's backup.
@@ -96,11 +102,27 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         return replicas.renew().map(|()| ExitCode::SUCCESS);
     };
     let mut command = tokio::process::Command::new(program);
-    command.args(arguments).kill_on_drop(true);
-    command
-        .env("PLIMSOLL_TIMESTAMP", cut.to_string())
-        .env("PLIMSOLL_REPLICAS", replicas.addresses().join(" "));
-    let mut child = command.spawn().with_context(|| format!("cannot run {}", program.display()))?;
+    command.args(arguments).env("PLIMSOLL_TIMESTAMP", cut.to_string());
+    command.env("PLIMSOLL_REPLICAS", replicas.addresses().join(" "));
+    supervise(command, &replicas, runtime.handle(), &stop)
+}
+
+/// Runs the command while the replicas stay held.
+fn supervise(
+    mut command: tokio::process::Command,
+    replicas: &Replicas,
+    runtime: &tokio::runtime::Handle,
+    stop: &CancellationToken,
+) -> anyhow::Result<ExitCode> {
+    // Only the terminal's own process group can ask for a password.
+    let has_group = !std::io::stdin().is_terminal();
+    if has_group {
+        command.process_group(0);
+    }
+    die_with_parent(command.as_std_mut());
+    let started = command.kill_on_drop(true).spawn();
+    let mut child = started
+        .with_context(|| format!("cannot run {}", command.as_std().get_program().display()))?;
     let failure = loop {
         let waited = runtime.block_on(tokio::time::timeout(RENEW_EVERY, child.wait()));
         match (replicas.renew(), waited) {
@@ -118,7 +140,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
         // It may have just ended.
-        let _ = kill_process(pid, Signal::TERM);
+        let _ = if has_group {
+            kill_process_group(pid, Signal::TERM)
+        } else {
+            kill_process(pid, Signal::TERM)
+        };
         drop(runtime.block_on(tokio::time::timeout(STOP_WITHIN, child.wait())));
     }
     Err(failure)

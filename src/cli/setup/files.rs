@@ -100,6 +100,13 @@ impl Layout {
 
     /// Refuses the data of a member whose configuration is gone, and secrets that this command did not write.
     pub fn check_unused(&self, joining: bool) -> anyhow::Result<()> {
+        if let Some(other) = self.neighbor() {
+            return Err(host_refused(format!(
+                "{} has its secrets in this directory: pass --config with a directory of its own",
+                other.display()
+            ))
+            .into());
+        }
         let mut foreign =
             vec![self.agent_dir().join("log"), self.coordinator_dir().join("coordinator.redb")];
         let key = self.beside_config(JOIN_KEY);
@@ -116,6 +123,19 @@ impl Layout {
             self.config.display()
         ))
         .into())
+    }
+
+    /// Another agent's configuration in the same directory, as for a second cluster on this host.
+    fn neighbor(&self) -> Option<PathBuf> {
+        let files = fs::read_dir(self.config.parent()?).ok()?.flatten().map(|entry| entry.path());
+        let is_other = |path: &PathBuf| {
+            *path != self.config && path.extension().is_some_and(|end| end == "toml")
+        };
+        let has_agent = |path: &PathBuf| {
+            fs::read_to_string(path)
+                .is_ok_and(|text| text.lines().any(|line| line.trim() == "[agent]"))
+        };
+        files.filter(is_other).find(has_agent).filter(|_| self.beside_config(SECRET).exists())
     }
 
     /// No other `init` or `join` gets further until the result is dropped.

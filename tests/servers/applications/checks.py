@@ -171,6 +171,10 @@ class Stack:
             future = forged(old[HEADER], 8)
             for token in (future, "x */ DROP TABLE item -- "):
                 following = self.read(self.write()[0], {HEADER: token})[1]
+            # Lists with a token of another cluster, alone and beside this one's.
+            name, fresh, _ = self.write()
+            for token in (f"b.{forged(future, 0)}", f"b.{forged(future, 0)}.{fresh[HEADER]}"):
+                self.read(name, {HEADER: token})
             # A job returns no token.
             assert following[HEADER][:6] == old[HEADER][:6] or self.name == "celery", f"{self.name}: {following} stays"
             assert self.write(headers={HEADER: future})[1][HEADER] != future, f"{self.name}: a forged token stays"

@@ -138,5 +138,7 @@ lines = Path(__file__).with_name("token_lists.txt").read_text().splitlines()
 expected = dict(expand(line).split(" = ") for line in lines if not line.startswith("#"))
 cases = [*expected, *(expand(" ".join(random_step() for _ in range(3))) for _ in range(2000))]
 steps = json.dumps([case.split(" ") for case in cases]).encode()
-for case, other in zip(cases, json.loads(subprocess.check_output(["node", "-e", NODE_LISTS], input=steps)), strict=True):
+for case, other in zip(
+    cases, json.loads(subprocess.check_output(["node", "-e", NODE_LISTS], input=steps)), strict=True
+):
     assert combine(case.split(" ")) == other == expected.get(case, other), (case, other)

@@ -8,45 +8,8 @@ use crate::support::{Context, Family, Playground, Result, ensure, http, on_one_f
 on_one_family!(mariadb, Mariadb, each_cluster_has_its_own_schemas);
 
 async fn each_cluster_has_its_own_schemas(family: Family) -> Result<()> {
-    let start = async |prefix: &str| {
-        let option = format!("schema_prefix = \"{prefix}\"");
-        Playground::start_with_postgres(
-            family,
-            &["--witnesses", "1", "--postgres-agent-option", &option],
-        )
-        .await
-    };
-    let (eu, us) = (start("eu_").await?, start("us_").await?);
-    for (play, id) in [(&eu, 1), (&us, 2)] {
-        let table = "CREATE TABLE shop.orders (id INT PRIMARY KEY, item TEXT)";
-        sql::run(
-            &play.source()?,
-            &[
-                "CREATE DATABASE shop",
-                table,
-                &format!("INSERT INTO shop.orders VALUES ({id}, 'old')"),
-            ],
-        )
-        .await?;
-    }
-    // The second agent moves to the first one's database, at first without a prefix of its own.
-    let password = std::fs::read_to_string(eu.dir().join("conf/password"))?;
-    eu.pg1()
-        .connect(Role::Superuser)
-        .await?
-        .batch_execute(
-            "ALTER DEFAULT PRIVILEGES FOR ROLE plimsoll GRANT USAGE ON SCHEMAS TO PUBLIC",
-        )
-        .await?;
-    std::fs::write(us.dir().join("conf/password"), password)?;
-    let port = |play: &Playground| {
-        Ok::<_, anyhow::Error>(format!("port = {}", play.postgres("pg1")?.port))
-    };
-    operator::edit(&us, "pg1-agent", &port(&us)?, &port(&eu)?)?;
-    us.pg1().reconfigure("\"us_\"", "\"eu_\"").await?;
-    us.pg1().alarm("schema_prefix").await?;
-    us.pg1().reconfigure("\"eu_\"", "\"us_\"").await?;
-    tokio::try_join!(eu.pg1().caught_up(), us.pg1().caught_up())?;
+    let (eu, us) = (start(family, "eu_", 1).await?, start(family, "us_", 2).await?);
+    share_one_database(&eu, &us).await?;
 
     let mut recipes =
         MANUAL.split("```sql\n").skip(1).filter_map(|block| block.split("```").next());
@@ -87,8 +50,7 @@ async fn each_cluster_has_its_own_schemas(family: Family) -> Result<()> {
     for play in both {
         sql::run(&play.source()?, &["DELETE FROM shop.orders WHERE id = 3"]).await?;
     }
-    let token = http::token(&us.source()?.agent.http).await?;
-    ensure!(owner.execute("CALL us_plimsoll.wait_for($1, '300 ms')", &[&token]).await.is_err());
+    only_the_listed_cluster_is_waited_for(&owner, &us).await?;
     ensure!(all().await?.len() == 4);
     hold.end().await?;
     for play in both {
@@ -100,4 +62,58 @@ async fn each_cluster_has_its_own_schemas(family: Family) -> Result<()> {
     eu.pg1().caught_up().await?;
     ensure!(all().await? == ["us2"], "{:?}", all().await);
     tokio::try_join!(eu.end(), us.end()).map(drop)
+}
+
+/// The second agent moves to the first one's database, at first without a prefix of its own.
+async fn share_one_database(eu: &Playground, us: &Playground) -> Result<()> {
+    let password = std::fs::read_to_string(eu.dir().join("conf/password"))?;
+    std::fs::write(us.dir().join("conf/password"), password)?;
+    let port = |play: &Playground| {
+        Ok::<_, anyhow::Error>(format!("port = {}", play.postgres("pg1")?.port))
+    };
+    operator::edit(us, "pg1-agent", &port(us)?, &port(eu)?)?;
+    us.pg1().reconfigure("\"us_\"", "\"eu_\"").await?;
+    us.pg1().alarm("schema_prefix").await?;
+    us.pg1().reconfigure("\"eu_\"", "\"us_\"").await?;
+    tokio::try_join!(eu.pg1().caught_up(), us.pg1().caught_up())?;
+    Ok(())
+}
+
+/// `us` has a write that its held replica lacks.
+async fn only_the_listed_cluster_is_waited_for(
+    owner: &tokio_postgres::Client,
+    us: &Playground,
+) -> Result<()> {
+    let token = http::token(&us.source()?.agent.http).await?;
+    ensure!(owner.execute("CALL us_plimsoll.wait_for($1, '300 ms')", &[&token]).await.is_err());
+    ensure!(
+        owner.execute("CALL us_plimsoll.wait_if_listed($1, '300 ms')", &[&token]).await.is_err()
+    );
+    for (header, is_complete) in [
+        (token.clone(), true),
+        (format!("b.{token}"), true),
+        (format!("c.{token}"), false),
+        (format!("a{}", "_".repeat(27)), false),
+    ] {
+        ensure!(
+            owner.execute("CALL eu_plimsoll.wait_if_listed($1)", &[&header]).await.is_ok()
+                == is_complete,
+            "{header}"
+        );
+    }
+    Ok(())
+}
+
+/// A shard with one order.
+async fn start(family: Family, prefix: &str, id: u32) -> Result<Playground> {
+    let option = format!("schema_prefix = \"{prefix}\"");
+    let play = Playground::start_with_postgres(
+        family,
+        &["--witnesses", "1", "--postgres-agent-option", &option],
+    )
+    .await?;
+    let table = "CREATE TABLE shop.orders (id INT PRIMARY KEY, item TEXT)";
+    let row = format!("INSERT INTO shop.orders VALUES ({id}, 'old')");
+    sql::run(&play.source()?, &["CREATE DATABASE shop", table, &row]).await?;
+    Ok(play)
 }

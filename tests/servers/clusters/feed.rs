@@ -8,7 +8,7 @@ use crate::support::{
     Context, Family, Playground, Result, Signal, ensure, http, on_one_family, sql, wait,
 };
 
-on_one_family!(mariadb, Mariadb, it_resumes_and_names_a_cluster_that_is_down);
+on_one_family!(mariadb, Mariadb, it_resumes_and_names_a_cluster_that_is_down it_leaves_an_agent_that_is_frozen);
 
 fn ids(output: &str) -> Vec<u64> {
     json_lines(output)
@@ -97,4 +97,20 @@ async fn it_resumes_and_names_a_cluster_that_is_down(family: Family) -> Result<(
     ensure!(ids(&by_name.output(ends_with(7)).await?) == [5, 6, 7]);
     ensure!(ids(&by_time.output(ends_with(7)).await?) == [4, 5, 6, 7]);
     tokio::try_join!(x.end(), y.end()).map(drop)
+}
+
+async fn it_leaves_an_agent_that_is_frozen(family: Family) -> Result<()> {
+    let play = Playground::start_with_witness(family, &[]).await?;
+    let schema =
+        ["CREATE DATABASE d", "CREATE TABLE d.t (id INT KEY)", "INSERT INTO d.t VALUES (1)"];
+    sql::run(&play.source()?, &schema).await?;
+    let mut feed = tail(&[&play], "feed", &["--from", "earliest"])?;
+    feed.output(ends_with(1)).await?;
+    play.signal("witness-1", Signal::Stop).await?;
+    sql::run(&play.source()?, &["INSERT INTO d.t VALUES (2)"]).await?;
+    ensure!(ids(&feed.output(ends_with(2)).await?) == [1, 2]);
+    let said = std::fs::read_to_string(play.dir().join("feed.err"))?;
+    ensure!(said.contains("has sent nothing"), "{said}");
+    play.signal("witness-1", Signal::Continue).await?;
+    play.end().await
 }

@@ -51,7 +51,7 @@ async fn each_reader_takes_its_own_entry(family: Family) -> Result<()> {
         ensure!(session.query_first(COUNT).await? == Some(expected), "SET with {header}");
         let (count, answer) = over_http(&play, header, COUNT).await?;
         ensure!(
-            count["rows"][0][0] == expected.to_string() && answer.len() > 28,
+            count["rows"] == json!([[expected.to_string()]]) && answer.len() > 28,
             "{header} over HTTP: {count}, {answer}"
         );
     }
@@ -62,6 +62,12 @@ async fn each_reader_takes_its_own_entry(family: Family) -> Result<()> {
     let (_, answer) = over_http(&play, &unlisted, "INSERT INTO d.t VALUES (2)").await?;
     ensure!(answer.strip_prefix(&unlisted).is_some_and(|own| own.len() == 29), "{answer}");
 
+    // A database from before lists gets the new procedure.
+    let outdated = "CREATE OR REPLACE PROCEDURE plimsoll.wait_for_tables(token text, tables text[], \
+                    timeout interval DEFAULT '5 seconds') LANGUAGE plpgsql AS 'BEGIN RAISE ''old''; END'";
+    play.pg1().connect(Role::Owner).await?.batch_execute(outdated).await?;
+    play.restart("pg1-agent").await?;
+    play.pg1().caught_up().await?;
     let reader = play.pg1().connect(Role::Reader).await?;
     reader.execute("CALL plimsoll.wait_for($1, '60 s')", &[&format!("{answer}.junk")]).await?;
     ensure!(play.pg1().rows(COUNT).await? == ["2"]);
@@ -118,7 +124,7 @@ async fn one_playground_runs_the_example_on_two_engines(family: Family) -> Resul
     ensure!(lines.len() == 3 && lines[2][0] == "playground-2" && lines[2][5] == "2ms", "{said}");
     refused(&["status", "--clusters", &format!("{first},{first}")], "twice").await?;
     let said =
-        refused(&["status", "--clusters", &format!("{first},missing.toml")], "UNREACHABLE").await?;
+        refused(&["status", "--clusters", &format!("{first},missing.toml")], "UNKNOWN").await?;
     ensure!(said.contains("playground-1"), "{said}");
     refused(
         &["tail", "--clusters", &format!("{first},{second}"), "--from", "latest"],

@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 
 use super::{Hold, list, refused, skewed};
 use crate::support::operator::{self, SOON, order, plimsoll};
-use crate::support::playground::PLIMSOLL;
+use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::postgres::rows;
 use crate::support::postgres_source::Cluster;
 use crate::support::{
@@ -70,9 +70,22 @@ async fn postgresql_is_held_and_restored_to_the_same_instant(family: Family) -> 
     };
     let (cut, expected) = tokio::select! { failed = write => return failed, last = check => last? };
 
+    // The point's own timeline ends soon after it.
+    operator::switchover(&y, "s2").await?;
+    the_backup_recovers_to(&y, &cut, expected).await?;
+    tokio::try_join!(x.end(), y.end()).map(drop)
+}
+
+async fn the_backup_recovers_to(y: &Cluster, cut: &str, expected: u64) -> Result<()> {
     let log = y.server("s2")?.agent.log.display().to_string();
-    let said = plimsoll(&["restore", "--log", &log, "--until", &cut]).await?;
-    let fetch = format!("restore_command = 'cp {}/pg_wal/%f %p'", y.data("s1")?.display());
+    let said = wait::until("the log has the new timeline", SOON, async || {
+        let said = plimsoll(&["restore", "--log", &log, "--until", cut]).await?;
+        ensure!(said.contains("recovery_target_timeline = '2'"), "{said}");
+        Ok(said)
+    })
+    .await?;
+    refused(&["log", "cut", &log, &log, "--until", cut], "a second log of one cluster").await?;
+    let fetch = format!("restore_command = 'cp {}/pg_wal/%f %p'", y.data("s2")?.display());
     let backup = y.connect("s3").await?;
     for setting in said.lines().filter(|line| line.starts_with("recovery_target")).chain([&*fetch])
     {
@@ -94,7 +107,7 @@ async fn postgresql_is_held_and_restored_to_the_same_instant(family: Family) -> 
     )
     .await?;
     refused(&["restore", "--log", &log, "--until", "timestamp:7.1"], "followed the clock").await?;
-    tokio::try_join!(x.end(), y.end()).map(drop)
+    Ok(())
 }
 
 async fn a_hold_that_is_lost_stops_its_command(family: Family) -> Result<()> {
@@ -123,22 +136,17 @@ async fn a_hold_that_is_lost_stops_its_command(family: Family) -> Result<()> {
     refused(&[&hold[..], &["--at", "timestamp:2020-01-01T00:00:00Z"]].concat(), "PLM917").await?;
     refused(&[&hold[..], &["--replicas", "s1"]].concat(), "not a replica").await?;
 
-    // A branch that the transaction manager has left behind.
-    let branch = |name: &str| {
-        format!(
-            "XA START 'g','{name}'; INSERT INTO d.t VALUES (ORD('{name}')); XA END 'g','{name}'; XA PREPARE 'g','{name}'"
-        )
-    };
-    sql::run(&source, &branch("a").split("; ").collect::<Vec<_>>()).await?;
-    sql::run(&source, &[branch("b").split("; ").collect(), vec!["XA COMMIT 'g','b'"]].concat())
-        .await?;
-    refused(&[&hold[..], &["--wait", "3"]].concat(), "x'67' (format 1) has a committed branch")
-        .await?;
-    wait::until("it commits", SOON, async || sql::run(&source, &["XA COMMIT 'g','a'"]).await)
-        .await?;
+    a_forgotten_branch_is_named(&source, &hold).await?;
 
     let killed = Hold::start(&clusters, &[]).await?;
     refused(&hold, "another hold").await?;
+    operator::status(&play, "it shows the hold", |now| {
+        now["members"][1]["state"] == "held by `plimsoll hold`"
+    })
+    .await?;
+    let said =
+        operator::switchover(&play, "s2").await.err().context("a held replica has taken over")?;
+    ensure!(said.to_string().contains("end `plimsoll hold` first"), "{said}");
     sql::run(&source, &["DELETE FROM d.t"]).await?;
     ensure!(sql::number(&play.server("s2")?, "SELECT COUNT(*) FROM d.t").await? == 3);
     drop(killed);
@@ -146,18 +154,39 @@ async fn a_hold_that_is_lost_stops_its_command(family: Family) -> Result<()> {
 
     let (started, ended) = (play.home().join("started"), play.home().join("ended"));
     let script = format!(
-        "trap 'touch {}; exit 0' TERM; touch {}; while :; do sleep 0.1; done",
+        "(trap 'touch {}; exit 0' TERM; touch {}; while :; do sleep 0.1; done) | cat",
         ended.display(),
         started.display()
     );
     let interrupt = async {
         wait::until("the command runs", SOON, async || Ok(std::fs::metadata(&started)?)).await?;
-        operator::switchover(&play, "s2").await
+        play.restart("s2-agent").await
     };
     let arguments = [&hold[..], &["--", "sh", "-c", &script]].concat();
     tokio::try_join!(refused(&arguments, "discard what the command has read"), interrupt)?;
     ensure!(ended.exists(), "the command got no SIGTERM");
     play.end().await
+}
+
+async fn a_forgotten_branch_is_named(source: &Server, hold: &[&str]) -> Result<()> {
+    let branch = |name: &str| {
+        format!(
+            "XA START 'g','{name}'; INSERT INTO d.t VALUES (ORD('{name}')); XA END 'g','{name}'; XA PREPARE 'g','{name}'"
+        )
+    };
+    sql::run(source, &branch("a").split("; ").collect::<Vec<_>>()).await?;
+    ensure!(plimsoll(&[hold, &["--", "true"]].concat()).await?.contains("use --one-phase"));
+    refused(
+        &[hold, &["--one-phase", "--wait", "3"]].concat(),
+        "x'67' (format 1) has a prepared branch",
+    )
+    .await?;
+    sql::run(source, &[branch("b").split("; ").collect(), vec!["XA COMMIT 'g','b'"]].concat())
+        .await?;
+    refused(&[hold, &["--wait", "3"]].concat(), "x'67' (format 1) has a committed branch").await?;
+    wait::until("it commits", SOON, async || sql::run(source, &["XA COMMIT 'g','a'"]).await)
+        .await?;
+    Ok(())
 }
 
 async fn clocks_that_differ_raise_alarms(family: Family) -> Result<()> {

@@ -211,7 +211,9 @@ async fn restore_cuts(
     let (mut spares, mut logs, mut faults) = (Vec::new(), Vec::new(), Vec::new());
     for ((play, family), dump) in both.into_iter().zip(families).zip(dumps) {
         let spare = Playground::start_with(family, &["--bare", "--replicas", "0"]).await?;
-        sql::unprotect(&spare.source()?, family).await?;
+        if family == Family::Mariadb {
+            sql::unprotect(&spare.source()?, family).await?;
+        }
         programs::load(&spare.source()?, dump).await?;
         logs.push(play.ready()?.witnesses[0].agent.log.display().to_string());
         spares.push(spare);

@@ -56,7 +56,13 @@ async fn join(family: Family, [db1, pg1, pg2]: &mut [Host<'_>; 3]) -> Result<()>
     let again = command(db1, pg1, "--replicas").await?;
     let again =
         format!("{again} --server {taken} --config other/p.toml --name pg3 --agent-port 7011");
-    pg1.run(&again).await?.failed_with("is the replica of member pg1 of this cluster").map(drop)
+    pg1.run(&again).await?.failed_with("is the replica of member pg1 of this cluster")?;
+    let beside = again.replace("other/p.toml", "etc/eu.toml --data-dir eu --schema-prefix eu_");
+    pg1.run(&beside).await?.failed_with("a directory of its own")?;
+    pg1.run(&format!("{again} --schema-prefix EU")).await?.failed_with("lower-case letters")?;
+    pg1.run(&format!("{again} --schema-prefix eu_")).await?.succeeded()?;
+    ensure!(fs::read_to_string(pg1.home.join("other/p.toml"))?.contains("schema_prefix = \"eu_\""));
+    Ok(())
 }
 
 /// `join` with a new invitation of this kind and the password, and without `--server`.

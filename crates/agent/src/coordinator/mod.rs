@@ -19,6 +19,7 @@ use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::{Handle, View};
 use tokio::sync::watch;
 
+use crate::replica::pause::Hold;
 use crate::state::{AppliedWatch, Measured, Shared};
 
 /// The handles that this folder uses.
@@ -33,4 +34,5 @@ pub(crate) struct CoordinatorParts {
     pub shared: Shared,
     pub applied: AppliedWatch,
     pub measured: Measured,
+    pub hold: Hold,
 }

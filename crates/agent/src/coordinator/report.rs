@@ -102,7 +102,11 @@ fn report(parts: &CoordinatorParts) -> Report {
         matched_committed: matched,
         serving: state.serves_reads(),
         waiting_for: state.waiting_for,
-        state: state.phase,
+        state: parts
+            .hold
+            .by_operator()
+            .filter(|_| state.serving)
+            .map_or(state.phase, str::to_owned),
         alarms,
         protection,
         reasons: reasons.unwrap_or_default(),

@@ -9,7 +9,7 @@ use serde_json::to_vec;
 use wal::Timestamp;
 
 use super::{Backend, Engine, mysql, postgres};
-use crate::inquiry::Inquiry;
+use crate::inquiry::{Inquiry, Readiness};
 use crate::peers::interface::LocalServer;
 
 #[async_trait]
@@ -30,6 +30,9 @@ impl LocalServer for Engine {
                 to_vec(&server.standby.borrow().feedback.and(*server.slot_feedback.borrow()))
             }
             (Inquiry::Feedback, _) => to_vec(&Feedback::default()),
+            (Inquiry::Ready { .. }, _) if parts.hold.by_operator().is_some() => {
+                to_vec(&Readiness::Refused("it is held; end `plimsoll hold` first".to_owned()))
+            }
             (Inquiry::Ready { through }, Backend::Postgres(_)) => {
                 to_vec(&postgres::replica::readiness::of(&parts.replica(), through).await)
             }

@@ -1,5 +1,7 @@
 //! Holds a replica's applier at a record, for a verification or for `plimsoll hold`.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -25,11 +27,16 @@ type Fed = Option<(Cap, Option<Lsn>)>;
 pub(crate) struct Hold {
     cap: watch::Sender<Option<Cap>>,
     fed: watch::Sender<Fed>,
+    by_operator: Arc<AtomicBool>,
 }
 
 impl Default for Hold {
     fn default() -> Hold {
-        Hold { cap: watch::Sender::new(None), fed: watch::Sender::new(None) }
+        Hold {
+            cap: watch::Sender::new(None),
+            fed: watch::Sender::new(None),
+            by_operator: Arc::default(),
+        }
     }
 }
 
@@ -40,6 +47,17 @@ impl Hold {
         // What an earlier feed said under a cap of its own is no answer.
         self.fed.send_replace(None);
         self.cap.send_replace(Some(Cap::Here));
+    }
+
+    /// As [`Hold::here`], for `plimsoll hold`, which may last long.
+    pub fn here_for_operator(&self) {
+        self.by_operator.store(true, Ordering::Relaxed);
+        self.here();
+    }
+
+    /// What status and a switchover say during `plimsoll hold`.
+    pub fn by_operator(&self) -> Option<&'static str> {
+        self.by_operator.load(Ordering::Relaxed).then_some("held by `plimsoll hold`")
     }
 
     /// What it has been told, once it stands there. `None` if no applier is fed here.
@@ -62,6 +80,7 @@ impl Hold {
 
     /// Lets it go on.
     pub fn release(&self) {
+        self.by_operator.store(false, Ordering::Relaxed);
         self.cap.send_replace(None);
     }
 

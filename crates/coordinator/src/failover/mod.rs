@@ -99,7 +99,7 @@ pub struct Failover {
     doubted: Option<(String, Instant)>,
     told: Option<Coded>,
     rebalance: Rebalance,
-    /// The source's last `promotion_steps`, and when that changed or it last waited for its quorum.
+    /// The source's last `promotion_steps`, and when that changed, or it last waited for its quorum or to hand over.
     progress: (u64, Instant),
 }
 
@@ -118,7 +118,10 @@ impl Failover {
             let steps = entry.details.promotion_steps.unwrap_or_default();
             let waits =
                 entry.report.as_ref().is_some_and(|(_, report)| !report.waiting_for.is_empty());
-            if waits || steps != self.progress.0 {
+            // A switchover's time counts from its request, and so includes the catching up.
+            let is_closing =
+                picture.state.succession.as_ref().is_some_and(|known| known.step == Step::Closing);
+            if waits || is_closing || steps != self.progress.0 {
                 self.progress = (steps, now);
             }
         }

@@ -416,6 +416,23 @@ fn a_successor_is_given_up_only_for_lack_of_progress() {
 }
 
 #[test]
+fn catching_up_for_a_switchover_does_not_use_up_a_successors_time() {
+    let mut rig = Rig::new(Patience::default());
+    let (asker, shipper) = (Asker(1), rig.reign("s1"));
+    rig.engine.handle(Event::AsksSwitchover { asker, to: name("s2"), now: rig.wall });
+    let given_up_at = (1..100).find(|second| {
+        rig.later(1000);
+        rig.all_well(if *second <= 18 { "s1" } else { "s2" });
+        if *second > 18 {
+            rig.engine.handle(Event::HandedOver { asker, shipper, why_not: None });
+            rig.report("s2", MemberRole::Source, 1000, |report| report.serving = false);
+        }
+        rig.promoted().is_some()
+    });
+    assert_eq!(given_up_at, Some(18 + 16));
+}
+
+#[test]
 fn waiting_for_the_quorum_does_not_use_up_a_successors_time() {
     let mut rig = Rig::new(Patience::default());
     rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });

@@ -99,7 +99,7 @@ pub enum Error {
     },
     /// One at a time.
     #[error(
-        "another verification is running at {member}; it expires within {seconds} s of its last request"
+        "another verification or a hold is running at {member}; it expires within {seconds} s of its last request"
     )]
     Busy {
         /// The member.

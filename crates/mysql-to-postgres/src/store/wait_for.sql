@@ -63,3 +63,20 @@ LANGUAGE plpgsql SET search_path = pg_catalog AS $$
 BEGIN
     CALL plimsoll.wait_for_tables(token, NULL, timeout);
 END $$;
+
+-- For a database that several clusters share. A header that can have lost this cluster's token is refused, as above.
+CREATE OR REPLACE PROCEDURE plimsoll.wait_if_listed(header text, timeout interval DEFAULT '5 seconds')
+LANGUAGE plpgsql SET search_path = pg_catalog AS $$
+BEGIN
+    IF header ~ '^(a[A-Za-z0-9_-]{27}|b(\.a[A-Za-z0-9_-]{27}){0,8})$' AND header !~ 'a_{27}' THEN
+        PERFORM FROM unnest(string_to_array(header, '.')) entry, plimsoll.checkpoint
+            WHERE CASE WHEN entry <> 'b'
+                THEN substr(decode(translate(substr(entry, 2, 8), '-_', '+/'), 'base64'), 1, 4) = plimsoll.crc32(cluster) END;
+        IF NOT FOUND THEN
+            RETURN;
+        END IF;
+    END IF;
+    CALL plimsoll.wait_for_tables(header, NULL, timeout);
+END $$;
+
+GRANT EXECUTE ON PROCEDURE plimsoll.wait_if_listed TO PUBLIC;

@@ -1,7 +1,7 @@
 //! `plimsoll log cut`: the timestamp to restore several clusters to, at which no XA transaction is half committed (I27).
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeSet, BinaryHeap, HashSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,8 +10,8 @@ use anyhow::Context;
 use plimsoll_mysql_backend::restore::{LogDirectory, Point, Target};
 use plimsoll_mysql_backend::xa_branches::{Branches, Event, events};
 use plimsoll_node::cut::Cut;
-use wal::Timestamp;
 use wal::postgres::holds_wal;
+use wal::{ClusterId, Timestamp};
 
 use crate::cli::terminal::output::note;
 use crate::explain::{Code, Coded};
@@ -30,13 +30,20 @@ pub(super) struct Args {
     /// Also count the last records of a crashed member's log, which the quorum may not have committed.
     #[arg(long)]
     assume_committed: bool,
+    /// Also avoid instants at which an XA branch is prepared. Needed if the transaction manager
+    /// commits one branch with ONE PHASE, or outside XA.
+    #[arg(long)]
+    one_phase: bool,
 }
 
 type Events = Box<dyn Iterator<Item = anyhow::Result<Event>>>;
 
 pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<ExitCode> {
-    let opened =
-        args.dirs.iter().map(|dir| open(dir, args).with_context(|| dir.display().to_string()));
+    let mut clusters = HashSet::new();
+    let opened = args
+        .dirs
+        .iter()
+        .map(|dir| open(dir, args, &mut clusters).with_context(|| dir.display().to_string()));
     let mut logs = opened.collect::<anyhow::Result<Vec<Events>>>()?;
     let (mut next, mut order) = (vec![None; logs.len()], BinaryHeap::new());
     let (mut branches, mut unread) = (Branches::default(), Vec::from_iter(0..logs.len()));
@@ -50,7 +57,7 @@ pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<ExitCode>
         let Some(Reverse((timestamp, log))) = order.pop() else { break };
         let before =
             obstacle.take().unwrap_or_else(|| (timestamp, branches.prepared().cloned().collect()));
-        next[log].take().into_iter().for_each(|event| branches.follow(log, event));
+        next[log].take().into_iter().for_each(|event| branches.follow(log, event, args.one_phase));
         // With equal timestamps, a cut cannot lie between the two events.
         let is_tied = order.peek().is_some_and(|Reverse((other, _))| *other == timestamp);
         obstacle = Some(before).filter(|_| is_tied || !branches.half_committed().is_empty());
@@ -65,7 +72,7 @@ pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<ExitCode>
     let time = cut.time().map(|time| format!(" ({time})")).unwrap_or_default();
     if let Some(id) = branches.half_committed().first() {
         let text = format!(
-            "the XA transaction {id} is half committed at that time; the last usable point is {cut}{time}"
+            "the XA transaction {id} is not finished at that time; the last usable point is {cut}{time}"
         );
         if args.until.0.counter() - cut.0.counter() > EARLIER_MAX {
             return Err(Coded::new(
@@ -78,7 +85,7 @@ pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<ExitCode>
     }
     for id in prepared {
         note(format!(
-            "the XA transaction {id} is only prepared there, and is restored in no cluster"
+            "the XA transaction {id} is only prepared there, and is left out. If one of its branches commits in one phase, use --one-phase"
         ));
     }
     writeln!(out, "{cut}")?;
@@ -86,8 +93,12 @@ pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<ExitCode>
 }
 
 /// Checks that the log reaches the point, and returns its XA events up to there.
-fn open(dir: &Path, args: &Args) -> anyhow::Result<Events> {
+fn open(dir: &Path, args: &Args, clusters: &mut HashSet<ClusterId>) -> anyhow::Result<Events> {
     let reader = super::open_copy(dir, false)?;
+    if !clusters.insert(reader.cluster()) {
+        let text = "this is a second log of one cluster; pass one log for each";
+        return Err(Coded::new(Code::RESTORE_TARGET, text).into());
+    }
     let target = Target { point: Point::Timestamp(args.until), inclusive: true };
     let last = LogDirectory::new(reader.clone(), args.assume_committed).last_record(&target)?;
     let Some(first) = reader.first_lsn().filter(|_| !holds_wal(&reader)) else {

@@ -42,8 +42,9 @@ pub(super) fn report(
     }
     let rows = all().map(|((one, text), offset)| match one {
         Ok(one) => row(one, *offset),
-        Err(error) => [text, "UNREACHABLE", "-", "-", "-", "-", "-", &error.code.to_string()]
-            .map(str::to_owned),
+        Err(error) => {
+            [text, "UNKNOWN", "-", "-", "-", "-", "-", &error.code.to_string()].map(str::to_owned)
+        }
     });
     let rows: Vec<_> = [HEADINGS.map(str::to_owned)].into_iter().chain(rows).collect();
     let rows: Vec<_> = rows.into_iter().map(|row| row.map(|cell| clean(&cell))).collect();

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::inlet::Inlet;
 use super::merge::{Content, Item};
 use super::script::Script;
+use super::silence::{SILENCE_MAX, Watched};
 use super::snapshot::{self, Snapshot};
 use super::{Args, WITHIN};
 use crate::cli::terminal::output::note;
@@ -86,6 +87,8 @@ pub(super) fn run(
         owed: None,
         args,
         acked_at: Instant::now(),
+        patience: SILENCE_MAX,
+        reached: None,
         complained: false,
         warned: HashSet::new(),
         stalled: Default::default(),
@@ -105,7 +108,9 @@ pub(super) fn run(
         else {
             break;
         };
-        match tail.follow(&agent)? {
+        let end = tail.follow(&agent)?;
+        tail.inlet.as_mut().map_or(Ok(()), Inlet::flush)?;
+        match end {
             End::Refused(why) => {
                 tail.snapshot.interrupted(&why.text)?;
                 return Err(why.into());
@@ -140,6 +145,10 @@ struct Tail {
     /// The one that is to be acknowledged.
     owed: Option<String>,
     acked_at: Instant,
+    /// With a silent agent.
+    patience: Duration,
+    /// The highest LSN of any line.
+    reached: Option<u64>,
     complained: bool,
     /// A feed repeats its warnings each time that it is opened.
     warned: HashSet<Warning>,
@@ -160,6 +169,10 @@ impl Tail {
             Ok(answer) => answer,
             Err(error) => return Ok(End::Lost(crate::cluster::causes(&error))),
         };
+        // A snapshot, and a large transaction in SQL, have no progress lines.
+        let may_pause =
+            self.script.is_some() || self.args.snapshot || self.args.snapshot_tables.is_some();
+        let body = if may_pause { body } else { Box::new(Watched::new(body, self.patience)?) };
         let mut lines = BufReader::with_capacity(64 << 10, body);
         if status != 200 {
             return Ok(refusal(status, &mut lines));
@@ -172,7 +185,13 @@ impl Tail {
             match (&mut lines).take(LINE_MAX).read_until(b'\n', &mut line) {
                 Ok(_) if line.ends_with(b"\n") => {}
                 Ok(_) => return Ok(End::Lost("the feed has ended".to_owned())),
-                Err(error) => return Ok(End::Lost(error.to_string())),
+                Err(error) => {
+                    // The agent may need longer, to read the archive or its whole log.
+                    if error.kind() == io::ErrorKind::TimedOut {
+                        self.patience = self.patience.saturating_mul(2);
+                    }
+                    return Ok(End::Lost(error.to_string()));
+                }
             }
             let Ok(head) = serde_json::from_slice::<Head>(&line) else {
                 return Ok(End::Lost("the response is not a change feed".to_owned()));
@@ -187,8 +206,9 @@ impl Tail {
             self.take(head, &line, &mut out)?;
             // Whoever waits for the next line has acknowledged the one before.
             let more = lines.buffer().contains(&b'\n');
-            if !more || self.acked_at.elapsed() >= ACK_EVERY {
+            if !more || self.owed.is_some() && self.acked_at.elapsed() >= ACK_EVERY {
                 out.flush()?;
+                self.inlet.as_mut().map_or(Ok(()), Inlet::flush)?;
                 if let Err(why) = self.acknowledge(agent) {
                     // The feed itself goes on; it is tried again behind the next line.
                     self.complain(&format!("{agent}: cannot acknowledge: {why}"));
@@ -266,9 +286,12 @@ impl Tail {
     fn take(&mut self, head: Head, line: &[u8], out: &mut impl Write) -> io::Result<()> {
         let place = head.lsn.map(|lsn| (lsn, head.index));
         let progress = head.op.as_deref() == Some("progress");
+        if head.lsn > self.reached {
+            (self.reached, self.patience) = (head.lsn, SILENCE_MAX);
+        }
         for warning in head.warnings {
             if !self.warned.contains(&warning) {
-                note(format!("plimsoll tail: warning: {} ({})", warning.message, warning.code));
+                self.note(&format!("warning: {} ({})", warning.message, warning.code));
                 self.warned.insert(warning);
             }
         }
@@ -287,7 +310,8 @@ impl Tail {
             let end = head.token.filter(|_| progress || head.last);
             self.whole = end.clone().or(self.whole.take());
             self.complained = false;
-            return inlet.send(Item { timestamp, end, content });
+            inlet.add(Item { timestamp, end, content });
+            return Ok(());
         }
         // Printed before the feed was lost. A snapshot may have the LSN of the change before it.
         if !progress && !head.snapshot && place <= self.printed {
@@ -336,11 +360,15 @@ impl Tail {
         }
     }
 
+    fn note(&self, text: &str) {
+        let cluster = self.inlet.as_ref().map(|inlet| format!("{}: ", inlet.label));
+        note(format!("plimsoll tail: {}{text}", cluster.unwrap_or_default()));
+    }
+
     /// Once, until it goes well again.
     fn complain(&mut self, why: &str) {
         if !self.complained {
-            let cluster = self.inlet.as_ref().map(|inlet| format!("{}: ", inlet.label));
-            note(format!("plimsoll tail: {}{why}", cluster.unwrap_or_default()));
+            self.note(why);
         }
         self.complained = true;
     }

@@ -16,13 +16,16 @@ use crate::cli::client::clusters::{Cluster, Heartbeats};
 use crate::cli::terminal::output::note;
 use crate::http::Client;
 
-/// Read ahead of the merge.
-const LINES_AHEAD: usize = 512;
+/// Read ahead of the merge. Each has the lines of one read, so that no line costs a wake-up.
+const BATCHES_AHEAD: usize = 2;
 /// A cluster that is behind another's transaction for this long is asked for a heartbeat.
 const TICK: Duration = Duration::from_millis(10);
 /// After an attempt that no agent answered.
 const RETRY: Duration = Duration::from_millis(200);
 const ACK_WITHIN: Duration = Duration::from_secs(5);
+
+/// Some lines, or why there are no more.
+pub(super) type Batch = anyhow::Result<Vec<Item>>;
 
 /// What a cluster's threads and the merge share.
 #[derive(Default)]
@@ -51,9 +54,10 @@ pub(super) struct Inlet {
     pub label: String,
     /// `{"cluster":"NAME",`
     opening: Vec<u8>,
-    lines: SyncSender<anyhow::Result<Item>>,
+    lines: SyncSender<Batch>,
     shared: Arc<Shared>,
     last_xa: Option<Timestamp>,
+    batch: Vec<Item>,
 }
 
 impl Inlet {
@@ -63,13 +67,13 @@ impl Inlet {
     }
 
     /// Drops what a new connection repeats. The follower does that for changes.
-    pub fn send(&mut self, item: Item) -> std::io::Result<()> {
+    pub fn add(&mut self, item: Item) {
         let (bits, received) =
             (item.timestamp.bits(), self.shared.received.load(Ordering::Relaxed));
         match item.content {
-            Content::Progress if bits < received => return Ok(()),
+            Content::Progress if bits < received => return,
             Content::Xa(_) if bits < received || Some(item.timestamp) <= self.last_xa => {
-                return Ok(());
+                return;
             }
             Content::Xa(_) => self.last_xa = Some(item.timestamp),
             Content::Progress | Content::Change(_) => {}
@@ -78,7 +82,16 @@ impl Inlet {
         if !matches!(item.content, Content::Progress) {
             self.shared.wanted.fetch_max(bits, Ordering::Relaxed);
         }
-        self.lines.send(Ok(item)).map_err(|_| std::io::ErrorKind::BrokenPipe.into())
+        self.batch.push(item);
+    }
+
+    /// Passes the lines to the merge.
+    pub fn flush(&mut self) -> std::io::Result<()> {
+        let batch = std::mem::take(&mut self.batch);
+        if batch.is_empty() || self.lines.send(Ok(batch)).is_ok() {
+            return Ok(());
+        }
+        Err(std::io::ErrorKind::BrokenPipe.into())
     }
 }
 
@@ -87,9 +100,9 @@ pub(super) fn start(
     cluster: &Cluster,
     args: &Args,
     wanted: &Arc<AtomicU64>,
-) -> anyhow::Result<(Receiver<anyhow::Result<Item>>, Arc<Shared>)> {
+) -> anyhow::Result<(Receiver<Batch>, Arc<Shared>)> {
     let shared = Arc::new(Shared { wanted: wanted.clone(), ..Shared::default() });
-    let ((lines, read), label) = (sync_channel(LINES_AHEAD), cluster.label.clone());
+    let ((lines, read), label) = (sync_channel(BATCHES_AHEAD), cluster.label.clone());
     // The source has the least time to spare.
     let agents: Vec<String> =
         cluster.members().into_iter().rev().filter_map(http_address).collect();
@@ -108,6 +121,7 @@ pub(super) fn start(
         lines: lines.clone(),
         shared: shared.clone(),
         last_xa: None,
+        batch: Vec::new(),
     };
     let (client, args) =
         (cluster.discovery.client(WITHIN)?, Args { agent: agents, no_ack: true, ..args.clone() });

@@ -39,19 +39,21 @@ pub(super) struct Merge {
     pub tokens: Vec<Option<String>>,
     branches: Branches,
     taken: Option<Timestamp>,
-    /// A record has ended. The XA lines before that may be from before the feed's start.
-    has_begun: bool,
+    /// For each cluster, whether a record has ended. The XA lines before that are from before the feed's start.
+    has_begun: Vec<bool>,
+    one_phase: bool,
 }
 
 impl Merge {
-    pub fn new(clusters: usize) -> Merge {
+    pub fn new(clusters: usize, one_phase: bool) -> Merge {
         Merge {
             order: (0..clusters).map(|cluster| Reverse((0, cluster))).collect(),
             next: (0..clusters).map(|_| None).collect(),
             tokens: vec![None; clusters],
             branches: Branches::default(),
             taken: None,
-            has_begun: false,
+            has_begun: vec![false; clusters],
+            one_phase,
         }
     }
 
@@ -71,13 +73,18 @@ impl Merge {
             return Next::Need(cluster);
         };
         *first = Reverse((timestamp.bits().saturating_add(end.is_some().into()), cluster));
-        self.taken = self.taken.max(Some(timestamp));
+        // The feed cannot resume before its start.
+        if end.is_some() || self.taken.is_some() {
+            self.taken = self.taken.max(Some(timestamp));
+        }
         if end.is_some() {
-            (self.tokens[cluster], self.has_begun) = (end, true);
+            (self.tokens[cluster], self.has_begun[cluster]) = (end, true);
         }
         match content {
             Content::Change(line) => return Next::Print(line),
-            Content::Xa(event) => self.branches.follow(cluster, event),
+            Content::Xa(event) => {
+                self.branches.follow(cluster, event, self.one_phase || !self.has_begun[cluster])
+            }
             Content::Progress => {}
         }
         Next::Skip
@@ -86,9 +93,7 @@ impl Merge {
     /// The timestamp up to which everything has been taken, and nothing beyond, if no XA transaction is half committed there.
     pub fn resolved(&self) -> Option<Timestamp> {
         let Reverse((lowest, _)) = self.order.peek()?;
-        self.taken.filter(|taken| {
-            self.has_begun && taken.bits() < *lowest && self.half_committed().is_none()
-        })
+        self.taken.filter(|taken| taken.bits() < *lowest && self.half_committed().is_none())
     }
 
     pub fn half_committed(&self) -> Option<&String> {
@@ -110,7 +115,7 @@ mod tests {
 
     /// The lines, and each resolved timestamp with the number of lines before it.
     fn run(feeds: Vec<Vec<Item>>) -> (Vec<Vec<u8>>, Vec<(u64, usize)>) {
-        let mut merge = Merge::new(feeds.len());
+        let mut merge = Merge::new(feeds.len(), false);
         let mut feeds: Vec<_> = feeds.into_iter().map(Vec::into_iter).collect();
         let (mut lines, mut resolved) = (Vec::new(), Vec::new());
         loop {
@@ -146,6 +151,14 @@ mod tests {
         };
         let (_, resolved) = run(vec![feed(1, 3), feed(2, 5)]);
         assert_eq!(resolved, [(5, 2), (9, 2)]);
+        let begun = |at, feed: Vec<Item>| {
+            [item(at, true, Content::Progress)].into_iter().chain(feed).collect()
+        };
+        let (_, resolved) = run(vec![begun(1, feed(2, 5)), begun(1, feed(3, 6))]);
+        assert_eq!(resolved, [(1, 0), (2, 0), (3, 0), (6, 2), (9, 2)]);
+        // The other branch may have committed before the feed's start.
+        let (_, resolved) = run(vec![begun(4, vec![item(9, true, Content::Progress)]), feed(1, 6)]);
+        assert_eq!(resolved, [(6, 1), (9, 1)]);
     }
 
     proptest! {

@@ -12,7 +12,7 @@ use plimsoll_node::explain::MysqlOnly;
 use serde_json::json;
 
 use super::Args;
-use super::inlet::{self, Shared};
+use super::inlet::{self, Batch, Shared};
 use super::merge::{Item, Merge, Next};
 use crate::cli::client::agents::require_mysql;
 use crate::cli::client::clusters::{self, Cluster, in_parallel};
@@ -47,11 +47,11 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let wanted = Arc::default();
     let feeds = clusters.iter().map(|cluster| {
         let (lines, shared) = inlet::start(cluster, &args, &wanted)?;
-        Ok(Feed { label: cluster.label.clone(), lines, shared })
+        Ok(Feed { label: cluster.label.clone(), lines, batch: Vec::new().into_iter(), shared })
     });
     let printer = Printer {
         feeds: feeds.collect::<anyhow::Result<_>>()?,
-        merge: Merge::new(clusters.len()),
+        merge: Merge::new(clusters.len(), args.one_phase),
         out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
         acknowledges: args.consumer.is_some() && !args.no_ack,
         resolved_at: Instant::now(),
@@ -76,7 +76,8 @@ fn now(clusters: &[Cluster]) -> anyhow::Result<Cut> {
 
 struct Feed {
     label: String,
-    lines: Receiver<anyhow::Result<Item>>,
+    lines: Receiver<Batch>,
+    batch: std::vec::IntoIter<Item>,
     shared: Arc<Shared>,
 }
 
@@ -100,22 +101,23 @@ impl Printer {
                     self.unresolved_since.get_or_insert_with(Instant::now);
                 }
                 Next::Skip => {}
-                Next::Need(cluster) => {
-                    let item = match self.feeds[cluster].lines.try_recv() {
-                        Ok(item) => item,
-                        Err(_) => self.wait_for(cluster),
-                    };
-                    self.merge.push(item?);
-                }
+                Next::Need(cluster) => match self.feeds[cluster].batch.next() {
+                    Some(item) => self.merge.push(item),
+                    None => {
+                        let batch = self.feeds[cluster].lines.try_recv();
+                        let batch = batch.unwrap_or_else(|_| self.wait_for(cluster))?;
+                        self.feeds[cluster].batch = batch.into_iter();
+                    }
+                },
             }
             self.resolve(RESOLVE_EVERY)?;
         }
     }
 
-    fn wait_for(&mut self, cluster: usize) -> anyhow::Result<Item> {
+    fn wait_for(&mut self, cluster: usize) -> Batch {
         self.resolve(Duration::ZERO)?;
         self.out.flush()?;
-        let (Feed { label, lines, shared }, mut is_named) = (&self.feeds[cluster], false);
+        let (Feed { label, lines, shared, .. }, mut is_named) = (&self.feeds[cluster], false);
         loop {
             let was_behind = shared.is_behind();
             match lines.recv_timeout(PATIENCE) {
@@ -149,11 +151,13 @@ impl Printer {
             return Ok(());
         }
         let Some(timestamp) = self.merge.resolved() else {
-            if let Some(id) =
-                self.merge.half_committed().filter(|_| waited > Some(PATIENCE) && !self.named_xa)
-            {
+            if let Some(id) = self.merge.half_committed().filter(|_| {
+                self.resolved_at.elapsed() > PATIENCE
+                    && waited.is_none_or(|waited| waited > PATIENCE)
+                    && !self.named_xa
+            }) {
                 note(format!(
-                    "plimsoll tail: nothing is resolved while the XA transaction {id} is half committed"
+                    "plimsoll tail: nothing is resolved while the XA transaction {id} has a prepared branch"
                 ));
                 self.named_xa = true;
             }

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cli::client::agents::Agents;
 use crate::cli::client::clusters::{Cluster, Heartbeats, in_parallel};
+use crate::cli::terminal::output::note;
 use crate::coordinator::MemberStatus;
 use crate::explain::{Code, Coded};
 
@@ -126,7 +127,12 @@ impl Replicas {
     }
 
     /// Without `at`, the timestamp covers every COMMIT that returned before this call.
-    pub fn stop_at(&self, at: Option<Cut>, within: Duration) -> anyhow::Result<Cut> {
+    pub fn stop_at(
+        &self,
+        at: Option<Cut>,
+        one_phase: bool,
+        within: Duration,
+    ) -> anyhow::Result<Cut> {
         let deadline = Instant::now() + within;
         let mut lowest = Vec::new();
         if at.is_none() {
@@ -143,7 +149,7 @@ impl Replicas {
         }
         let cut = at.or(lowest.into_iter().max()).context("no agent has named a timestamp")?;
         let Some(oldest_prepared) = self.reach(cut, deadline)? else { return Ok(cut) };
-        let later = self.after_xa_commits(oldest_prepared, cut, deadline)?;
+        let later = self.after_xa_commits((oldest_prepared, cut), one_phase, deadline)?;
         self.reach(later, deadline).map(|_| later)
     }
 
@@ -168,7 +174,12 @@ impl Replicas {
     }
 
     /// The first timestamp from `cut` on at which no XA transaction is half committed. The agents' logs are ahead of their servers.
-    fn after_xa_commits(&self, mut from: Cut, cut: Cut, deadline: Instant) -> anyhow::Result<Cut> {
+    fn after_xa_commits(
+        &self,
+        (mut from, cut): (Cut, Cut),
+        one_phase: bool,
+        deadline: Instant,
+    ) -> anyhow::Result<Cut> {
         let (mut branches, mut found) = (Branches::default(), cut);
         loop {
             let answers = self.ask_all(|one| {
@@ -189,18 +200,19 @@ impl Replicas {
             events.sort_by_key(|(_, event)| event.timestamp);
             for (cluster, event) in events {
                 if event.timestamp > found.0 && branches.half_committed().is_empty() {
-                    return Ok(found);
+                    return Ok(warn_of_prepared(&branches, found));
                 }
                 found = found.max(Cut(event.timestamp));
-                branches.follow(cluster, event);
+                branches.follow(cluster, event, one_phase);
             }
             if known >= found && branches.half_committed().is_empty() {
-                return Ok(found);
+                return Ok(warn_of_prepared(&branches, found));
             }
             from = from.max(
                 wal::Timestamp::from_bits(known.0.bits().saturating_add(1)).map_or(known, Cut),
             );
             self.pause(deadline, || match branches.half_committed().first() {
+                Some(id) if one_phase => format!("the XA transaction {id} has a prepared branch"),
                 Some(id) => {
                     format!("the XA transaction {id} has a committed branch and a prepared one")
                 }
@@ -224,6 +236,15 @@ impl Replicas {
         std::thread::sleep(POLL);
         Ok(())
     }
+}
+
+fn warn_of_prepared(branches: &Branches, cut: Cut) -> Cut {
+    if let Some(id) = branches.prepared().next() {
+        note(format!(
+            "the XA transaction {id} is only prepared, and is left out. If one of its branches commits in one phase, use --one-phase"
+        ));
+    }
+    cut
 }
 
 impl Drop for Replicas {

@@ -240,7 +240,8 @@ impl Service {
         let write = self.writing(&[insert(unique())]);
         let reply = self.send(&write, &[(HEADER, &other_cluster)]).await?;
         ensure!(reply.lines == ["changed 1"], "{reply:?}");
-        ensure!(timestamp(reply.token()?)? > timestamp(&valid)?, "{reply:?}");
+        let own = reply.token()?.strip_prefix(&format!("b.{other_cluster}."));
+        ensure!(timestamp(own.context("not a list")?)? > timestamp(&valid)?, "{reply:?}");
         Ok(())
     }
 

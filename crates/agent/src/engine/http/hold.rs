@@ -137,7 +137,7 @@ impl Holding<'_> {
         }
         let begun = parts.verifications.begin(&self.id, parts.config.name.as_str(), &parts.hold);
         begun.map_err(|_| self.refused("another hold or a verification is running there"))?;
-        self.renew(|| parts.hold.here())?;
+        self.renew(|| parts.hold.here_for_operator())?;
         let told = parts.hold.held_at().await.flatten();
         let told = told.ok_or_else(|| self.refused("its applier is not running"))?;
         let at = self.read_log(move |log| cut_at(log, told)).await?;

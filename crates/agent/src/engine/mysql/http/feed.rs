@@ -218,7 +218,7 @@ async fn last_within(parts: &MysqlParts, wanted: Timestamp) -> Result<Option<Lsn
     };
     let late = || {
         let text = format!(
-            "{} has not yet received the transactions that this token covers",
+            "{} has not yet received the transactions up to this token or timestamp",
             parts.config.name
         );
         Refused::new(StatusCode::SERVICE_UNAVAILABLE, Code::REPLICA_LATE, text)
