@@ -1,9 +1,12 @@
 //! What stands between a client's COMMIT and its OK at a server right now.
 
-use super::{Error, SemiSync, Session, Variables};
+use super::{Error, Family, SemiSync, Session, Variables};
 
 /// The semi-sync timeout that agents set, in milliseconds. A shorter one is somebody else's setup.
 const UNLIMITED: u64 = 4_294_967_295;
+
+const VARIABLES: &str =
+    "VARIABLE_NAME LIKE 'rpl_semi_sync%' OR VARIABLE_NAME IN ('read_only', 'event_scheduler')";
 
 /// Semi-sync and `read_only` at one moment. Reading it needs no privilege and takes no lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,8 +28,18 @@ impl CommitGate {
 
     /// Semi-sync's settings and status, `read_only` and `event_scheduler`.
     pub async fn sample(session: &mut Session) -> Result<Variables, Error> {
-        let names = "VARIABLE_NAME LIKE 'rpl_semi_sync%' OR VARIABLE_NAME IN ('read_only', 'event_scheduler')";
-        Variables::with_semi_sync_status(session, names).await
+        if session.family() != Family::Mariadb {
+            return CommitGate::poll(session).await;
+        }
+        // An account statement may be waiting for the ACK of an agent that is not attached yet.
+        let settings =
+            Variables::read(session, &format!("SHOW GLOBAL VARIABLES WHERE {VARIABLES}")).await?;
+        Ok(settings.iter().chain(Variables::semi_sync_status(session).await?.iter()).collect())
+    }
+
+    /// The same in one statement, for frequent use. On MariaDB it waits for any account statement.
+    pub async fn poll(session: &mut Session) -> Result<Variables, Error> {
+        Variables::with_semi_sync_status(session, VARIABLES).await
     }
 
     pub fn of(variables: &Variables) -> CommitGate {

@@ -53,21 +53,19 @@ impl Variables {
         Variables::read(session, "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'").await
     }
 
-    /// The global variables whose `VARIABLE_NAME` meets `condition`, and the semi-sync status.
+    /// The global variables whose `VARIABLE_NAME` meets `condition`, and the semi-sync status, in one statement.
+    /// On MariaDB it waits for any account statement.
     #[doc(hidden)]
     pub async fn with_semi_sync_status(
         session: &mut Session,
         condition: &str,
     ) -> Result<Variables, Error> {
-        if session.family() == Family::Mariadb {
-            // Its `global_status` table waits for any account statement, which may be waiting for our ACK.
-            let sql = format!("SHOW GLOBAL VARIABLES WHERE {condition}");
-            let mut all = Variables::read(session, &sql).await?;
-            all.0.extend(Variables::semi_sync_status(session).await?.0);
-            return Ok(all);
-        }
         // MySQL fills these two tables even with the Performance Schema off.
-        let select = "SELECT VARIABLE_NAME, VARIABLE_VALUE FROM performance_schema";
+        let schema = match session.family() {
+            Family::Mysql => "performance_schema",
+            Family::Mariadb => "information_schema",
+        };
+        let select = format!("SELECT VARIABLE_NAME, VARIABLE_VALUE FROM {schema}");
         let sql = format!(
             "{select}.global_variables WHERE {condition} UNION ALL \
              {select}.global_status WHERE VARIABLE_NAME LIKE 'rpl_semi_sync%'"
@@ -75,7 +73,7 @@ impl Variables {
         Variables::read(session, &sql).await
     }
 
-    async fn read(session: &mut Session, sql: &str) -> Result<Variables, Error> {
+    pub(super) async fn read(session: &mut Session, sql: &str) -> Result<Variables, Error> {
         let rows = session.rows(sql).await?;
         Ok(rows.iter().map(|row| (text(row, 0), text(row, 1))).collect())
     }

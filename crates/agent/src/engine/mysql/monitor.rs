@@ -18,7 +18,7 @@ pub(crate) struct Monitor {
     pub quick: SharedSession,
     /// For statements that may wait a second for a lock, write outside the binlog, or list every table.
     pub slow: SharedSession,
-    /// At a protected source, the commit watch publishes each `CommitGate::sample` here.
+    /// At a protected source, the commit watch publishes each `CommitGate::poll` here.
     pub samples: watch::Sender<Variables>,
 }
 

@@ -117,7 +117,7 @@ async fn sample(
     let (mut history, mut stored) = (History::default(), Some(UNWATCHED));
     loop {
         let asked = Instant::now();
-        let status = CommitGate::sample(session).await?;
+        let status = CommitGate::poll(session).await?;
         let doubt = history.doubt(Sample::of(&status, &parts.shared.now()));
         parts.monitor.samples.send_replace(status);
         if doubt != stored {
