@@ -235,7 +235,10 @@ impl Protection {
             let Err(error) = Box::pin(self.poll(&mut request)).await;
             tracing::debug!(%error, "cannot check the source's protection");
             self.parts.shared.protect(|shield| shield.looked = false);
-            sleep(POLL).await;
+            // Only this session ends the agent's others for a smart shutdown, which refuses logins.
+            // So it connects as soon as the source role has, not up to a poll later.
+            let (mut state, phase) = (self.parts.shared.watch(), self.parts.shared.now().phase);
+            drop(timeout(POLL, state.wait_for(|now| now.phase != phase)).await);
         }
     }
 
