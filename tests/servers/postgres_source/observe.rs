@@ -7,7 +7,8 @@ use crate::support::{Context, Result, Signal, ensure, wait};
 
 on_postgres!(
     the_primary_needs_no_agent_and_may_drop_its_wal,
-    a_primary_that_was_set_back_needs_a_rebuild
+    a_primary_that_was_set_back_needs_a_rebuild,
+    a_smart_shutdown_right_after_a_start_ends
 );
 
 const COUNT: &str = "SELECT count(*) FROM orders";
@@ -103,5 +104,22 @@ async fn a_primary_that_was_set_back_needs_a_rebuild() -> Result<()> {
     operator::alarm(&cluster, "PLM572", "under the same timeline number").await?;
     order(&cluster, &["member", "rebuild", "s1", "--yes"]).await?;
     cluster.shows("s1", COUNT, &["20000"]).await?;
+    cluster.end().await
+}
+
+async fn a_smart_shutdown_right_after_a_start_ends() -> Result<()> {
+    let cluster = Cluster::start_with_witness(&["--observe"]).await?;
+    cluster.rows("s1", "CREATE TABLE orders ()").await?;
+    cluster.caught_up("s2").await?;
+    for _ in 0..8 {
+        operator::stop(&cluster, &["s1"], Signal::Terminate).await?;
+        cluster.restart("s1").await?;
+        // Returns as soon as the agent reads the WAL again.
+        let wait = "DO $$ BEGIN WHILE NOT EXISTS(SELECT FROM pg_stat_replication) LOOP \
+                    PERFORM pg_stat_clear_snapshot(), pg_sleep(0.005); END LOOP; END $$";
+        let sql = format!("SET statement_timeout='60s'; {wait}; INSERT INTO orders DEFAULT VALUES");
+        cluster.connect("s1").await?.batch_execute(&sql).await?;
+    }
+    cluster.shows("s2", COUNT, &["8"]).await?;
     cluster.end().await
 }
