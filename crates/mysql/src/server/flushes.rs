@@ -35,6 +35,18 @@ impl Flushes {
     pub fn are_relaxed(&self) -> bool {
         self.sync_binlog == RELAXED
     }
+
+    /// [`restore`], for a server at which these settings have just been read.
+    pub async fn restore(&self, session: &mut Session) -> Result<(), Error> {
+        if !self.are_relaxed() {
+            return Ok(());
+        }
+        if self.flush_log_at_trx_commit == "2" {
+            restore_redo(session).await?;
+        }
+        // Last, so that a server with another `sync_binlog` has flushed all earlier commits.
+        change(session, "SET GLOBAL sync_binlog=1").await
+    }
 }
 
 /// Whether [`relax`] has given the variable `name` its value.
@@ -55,15 +67,7 @@ pub async fn relax(session: &mut Session) -> Result<(), Error> {
 
 /// Undoes [`relax`], and flushes the redo log. Leaves an operator's own values alone.
 pub async fn restore(session: &mut Session) -> Result<(), Error> {
-    let now = Flushes::read(session).await?;
-    if !now.are_relaxed() {
-        return Ok(());
-    }
-    if now.flush_log_at_trx_commit == "2" {
-        restore_redo(session).await?;
-    }
-    // Last, so that a server with another `sync_binlog` has flushed all earlier commits.
-    change(session, "SET GLOBAL sync_binlog=1").await
+    Flushes::read(session).await?.restore(session).await
 }
 
 /// The first half of [`restore`].

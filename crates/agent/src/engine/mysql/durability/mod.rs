@@ -104,7 +104,15 @@ impl Keeper {
         let (parts, server) = (self.parts.clone(), self.server.connection.clone());
         // The guard reads the two settings in this session too, so it never sees one of them changed alone.
         let mut session = parts.monitor.quick.lock(&server).await?;
-        let (found, login) = (Flushes::read(&mut session).await?, session.login());
+        let (mut found, login) = (Flushes::read(&mut session).await?, session.login());
+        let was_ours = self.relaxed_in == Some(login);
+        if was_ours && !found.are_relaxed() && found.flush_log_at_trx_commit == "2" {
+            // Somebody has set `sync_binlog` alone.
+            flushes::restore_redo(&mut session).await?;
+            found = Flushes::read(&mut session).await?;
+        }
+        // Everything below acts on this one reading. A change after it is found by the next call.
+        self.relaxed_in = found.are_relaxed().then_some(login);
         let mark = parts.power.check(&mut session).await?;
         let is_marked_right = |level| match level {
             Level::Marked => mark == Mark::Current,
@@ -117,15 +125,9 @@ impl Keeper {
         {
             return Ok(true);
         }
-        let was_ours = self.relaxed_in.take() == Some(login);
         if was_ours && self.now.marked && mark != Mark::Current {
             self.mark_after = Instant::now() + LEFT_TO_DUMP;
         }
-        if was_ours && !found.are_relaxed() && found.flush_log_at_trx_commit == "2" {
-            // Somebody has set `sync_binlog` alone.
-            flushes::restore_redo(&mut session).await?;
-        }
-        let found = Flushes::read(&mut session).await?;
         (self.now.relaxed, self.now.marked) = (found.are_relaxed(), mark != Mark::Absent);
         self.now.obstacle = match level {
             _ if mark == Mark::PowerLost => Some("it must be seeded first"),
@@ -139,8 +141,8 @@ impl Keeper {
         let possible = if self.now.obstacle.is_some() { Level::Full } else { level };
         let is_marked_right = is_marked_right(possible);
         if self.now.relaxed && (possible == Level::Full || !is_marked_right) {
-            flushes::restore(&mut session).await?;
-            self.now.relaxed = false;
+            found.restore(&mut session).await?;
+            (self.now.relaxed, self.relaxed_in) = (false, None);
             tracing::info!("the server flushes at every COMMIT again");
         }
         drop(session);
