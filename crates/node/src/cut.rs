@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use wal::Timestamp;
+use wal::{Lsn, Timestamp};
 
 use crate::wall_clock::Time;
 
@@ -25,6 +25,11 @@ impl Cut {
     pub fn time(self) -> Option<Time> {
         let counter = self.0.counter();
         CLOCK_COUNTERS.contains(&counter).then(|| Time::from_micros(counter.cast_signed()))
+    }
+
+    /// The last record that it includes, given the first record with this timestamp or a higher one.
+    pub fn last_record(self, (lsn, timestamp): (Lsn, Timestamp)) -> Option<Lsn> {
+        if timestamp == self.0 { Some(lsn) } else { lsn.previous() }
     }
 }
 

@@ -217,8 +217,17 @@ pub(crate) fn order_warnings(clusters: &[Cluster]) -> Vec<String> {
     if clusters.len() < 2 {
         return Vec::new();
     }
-    let offsets = clusters.iter().zip(in_parallel(clusters, Cluster::clock));
-    let measured: Vec<_> = offsets.filter_map(|(one, offset)| Some((one, offset?))).collect();
-    let alarms = clock_alarms(&measured).into_iter().map(|alarm| alarm.to_string());
-    clusters.iter().filter_map(Cluster::disorder).chain(alarms).collect()
+    let mut warnings: Vec<String> = clusters.iter().filter_map(Cluster::disorder).collect();
+    let mut measured = Vec::new();
+    for (one, offset) in clusters.iter().zip(in_parallel(clusters, Cluster::clock)) {
+        match offset {
+            Some(offset) => measured.push((one, offset)),
+            None => warnings.push(format!(
+                "{}: its source's agent does not answer, so its clock is not compared with the others",
+                one.label
+            )),
+        }
+    }
+    warnings.extend(clock_alarms(&measured).iter().map(Coded::to_string));
+    warnings
 }

@@ -5,12 +5,12 @@ mod replicas;
 use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use plimsoll_node::cut::Cut;
 use plimsoll_node::wall_clock::Time;
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use tokio_util::sync::CancellationToken;
 
 use self::replicas::Replicas;
@@ -25,7 +25,7 @@ use crate::playground::die_with_parent;
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// The replicas stop this long before a time that was asked for.
 const EARLY: i64 = 2_000_000;
-/// For the command to end after SIGTERM.
+/// Between SIGTERM and SIGKILL.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
 
 /// Stop one replica of each cluster at the same timestamp, for a backup or a report.
@@ -139,13 +139,19 @@ fn supervise(
         }
     };
     if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+        let kill = if has_group { kill_process_group } else { kill_process };
         // It may have just ended.
-        let _ = if has_group {
-            kill_process_group(pid, Signal::TERM)
-        } else {
-            kill_process(pid, Signal::TERM)
-        };
+        let _ = kill(pid, Signal::TERM);
+        let deadline = Instant::now() + STOP_WITHIN;
         drop(runtime.block_on(tokio::time::timeout(STOP_WITHIN, child.wait())));
+        // The command's own children may outlive it, and go on reading from replicas that move again.
+        while has_group && test_kill_process_group(pid).is_ok() {
+            if Instant::now() >= deadline {
+                let _ = kill(pid, Signal::KILL);
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
     }
     Err(failure)
 }

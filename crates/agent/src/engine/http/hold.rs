@@ -217,6 +217,6 @@ fn last_within(log: &LogReader, cut: Cut, visible: Option<Lsn>) -> anyhow::Resul
     let Some(record) = found.map(|lsn| log.record_at(lsn)).transpose()?.flatten() else {
         return Ok(None);
     };
-    let last = if record.timestamp == cut.0 { Some(record.lsn) } else { record.lsn.previous() };
+    let last = cut.last_record((record.lsn, record.timestamp));
     last.map(Some).ok_or_else(|| anyhow::anyhow!("{cut} is before the cluster's first record"))
 }

@@ -223,11 +223,9 @@ async fn last_within(parts: &MysqlParts, wanted: Timestamp) -> Result<Option<Lsn
         );
         Refused::new(StatusCode::SERVICE_UNAVAILABLE, Code::REPLICA_LATE, text)
     };
-    // The first record of that time or a later one: an earlier time is covered by the one before.
-    let (lsn, timestamp) = found.ok_or_else(late)?;
-    let covered = if timestamp == wanted { Some(lsn) } else { lsn.previous() };
     let visible = parts.log.progress().borrow().visible;
-    if Some(lsn) > visible { Err(late()) } else { Ok(covered) }
+    let found = found.filter(|(lsn, _)| Some(*lsn) <= visible).ok_or_else(late)?;
+    Ok(Cut(wanted).last_record(found))
 }
 
 /// From the feed to the socket, until either ends. `busy` keeps the connection from counting as idle.
