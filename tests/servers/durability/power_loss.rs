@@ -9,7 +9,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use tokio::sync::watch;
 
-use super::{RELAXED, SEEDING, reach, write_binlog};
+use super::{FULL, RELAXED, SEEDING, reach, write_binlog};
 use crate::servers::full::shell;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, order, protected, start, stop};
@@ -40,6 +40,24 @@ fn nothing_is_lost_on_mysql() {
     run_within(WITHIN, Family::Mysql, nothing_is_lost);
 }
 
+/// It needs a block device: on tmpfs, MariaDB maps its redo log.
+async fn the_redo_log_is_buffered_only_while_relaxed(play: &Playground) -> Result<()> {
+    for (mode, flushes, buffered) in [("quorum", RELAXED, 1), ("local", FULL, 0)] {
+        order(play, &["durability", mode]).await?;
+        reach(play, &SERVERS, flushes).await?;
+        for server in SERVERS {
+            wait::until(&format!("{server} with {mode}"), operator::SOON, async || {
+                let query = "SELECT @@innodb_log_file_buffering";
+                let found = sql::number(&play.server(server)?, query).await?;
+                ensure!(found == buffered, "innodb_log_file_buffering is {found}");
+                Ok(())
+            })
+            .await?;
+        }
+    }
+    Ok(())
+}
+
 async fn nothing_is_lost(family: Family) -> Result<()> {
     let losses = std::env::var("PLIMSOLL_TEST_POWER_LOSSES").map_or(Ok(4), |text| text.parse())?;
     let mut choices = Choices::new("power loss");
@@ -55,6 +73,9 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     write_binlog(&play, "s2").await?;
     protected(&play, "").await?;
     order(&play, &["resume"]).await?;
+    if family == Family::Mariadb {
+        the_redo_log_is_buffered_only_while_relaxed(&play).await?;
+    }
     order(&play, &["durability", "quorum"]).await?;
     let servers = play.ready()?.servers;
     let ledger = Ledger::start_following(&play.source()?, &servers, 4).await?;
