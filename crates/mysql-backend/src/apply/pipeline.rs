@@ -4,17 +4,25 @@
 //! The server stops at the first statement of a packet that fails, so nothing runs after a failed COMMIT (I12). It would
 //! run a second packet regardless, so none is sent ahead.
 
+use std::convert::Infallible;
+use std::time::Duration;
+
 use plimsoll_mysql::server::Family;
 use plimsoll_node::cluster::ErrorClass;
+use tokio::sync::watch;
+use tokio::time::sleep;
 use wal::{Gtid, TransactionClass};
 
 use super::batch::own_statement;
 use super::feed::Apply;
 use super::logged_packets::Encoder;
 use super::schedule::Mark;
-use super::worker::Worker;
-use super::{Error, checkpoint, intent, logged_batch, parked};
+use super::worker::{Reached, Worker};
+use super::{Error, checkpoint, intent, logged_batch, parked, single_byte};
 use crate::gtids::server::log_empty;
+
+/// A report wakes other threads, which takes a fifth as long as a small transaction.
+const REPORT_PAUSE: Duration = Duration::from_millis(1);
 
 impl Worker<'_> {
     /// The GTID under which the transaction goes into this server's binlog.
@@ -33,17 +41,44 @@ impl Worker<'_> {
         if let Some(sql) = self.temporary.keep_session() {
             self.session.execute(sql).await?;
         }
+        let is_latin1 = self.may_parse_as_latin1(applies.iter().map(|(_, apply)| *apply));
+        if is_latin1 {
+            self.session.execute(single_byte::ENTER).await?;
+        }
         let (family, retries) = (self.session.family(), self.temporary.any_open());
         let mut encoder = Encoder::new(family, retries, self.checksum(), self.limit);
+        let (committed, watched) = watch::channel(None);
+        let reporting = report(watched, self.reached);
+        tokio::select! {
+            biased;
+            done = self.commit_each(applies, &mut encoder, &committed) => done?,
+            never = reporting => match never {},
+        }
+        let leave = if is_latin1 { single_byte::LEAVE } else { "" };
+        let ended = self.session.execute_unbounded(format!("{};{leave}", encoder.end())).await;
+        ended.map_err(|error| joined(error.into(), last_mark))?;
+        self.end_logged(last_mark, last, logged_batch::DELETE).await
+    }
+
+    /// The last transaction may still need [`Encoder::end`].
+    async fn commit_each(
+        &mut self,
+        applies: &[(Mark, &Apply)],
+        encoder: &mut Encoder,
+        committed: &watch::Sender<Option<Mark>>,
+    ) -> Result<(), Error> {
         let mut encoded = applies.iter().map(|(_, apply)| encoder.packets(apply, &self.engines));
         let (mut next, mut previous) = (encoded.next(), None::<Mark>);
         for &(mark, apply) in applies {
             let mut packets = next.unwrap_or_default().into_iter();
             // At once, because this transaction may wait for a lock.
-            let report =
-                || previous.into_iter().for_each(|it| (self.reached)(Some(it.lsn), it.timestamp));
+            let note = || {
+                if previous.is_some() {
+                    committed.send_replace(previous);
+                }
+            };
             let executing = async {
-                self.session.execute_observed(&packets.next().unwrap_or_default(), report).await?;
+                self.session.execute_observed(&packets.next().unwrap_or_default(), note).await?;
                 for packet in packets {
                     self.session.execute_unbounded(packet).await?;
                 }
@@ -60,13 +95,11 @@ impl Worker<'_> {
                 _ => error.at(&apply.place),
             })?;
             previous = Some(mark);
-            if retries {
+            if self.temporary.any_open() {
                 self.at = Some(mark.lsn);
             }
         }
-        let ended = self.session.execute_unbounded(encoder.end()).await;
-        ended.map_err(|error| joined(error.into(), last_mark))?;
-        self.end_logged(last_mark, last, logged_batch::DELETE).await
+        Ok(())
     }
 
     /// One transaction of any kind that has a GTID. With `has_intent`, the caller's intent covers a crash.
@@ -113,6 +146,16 @@ impl Worker<'_> {
         let parking = own_statement(apply).map_or(String::new(), |sql| sql + ";");
         self.send(vec![format!("BEGIN;{advance};{parking}{delete};COMMIT").into_bytes()], 1).await
     }
+}
+
+/// Reports the first commit at once, and later ones after a pause.
+async fn report(mut committed: watch::Receiver<Option<Mark>>, reached: &Reached<'_>) -> Infallible {
+    while committed.changed().await.is_ok() {
+        let mark = *committed.borrow_and_update();
+        mark.into_iter().for_each(|it| reached(Some(it.lsn), it.timestamp));
+        sleep(REPORT_PAUSE).await;
+    }
+    std::future::pending().await
 }
 
 /// Whether there is anything to execute now.

@@ -86,6 +86,17 @@ pub fn encode(
 }
 
 impl Worker<'_> {
+    /// An error would leave the character set changed. After a failed batch of several transactions the session is
+    /// closed at once, unless it has temporary tables or overrides to revert.
+    pub fn may_parse_as_latin1<'a>(
+        &self,
+        applies: impl ExactSizeIterator<Item = &'a Apply>,
+    ) -> bool {
+        let closes_on_error =
+            applies.len() > 1 && !self.temporary.any_open() && self.overriding.is_none();
+        closes_on_error && single_byte::applies_to(applies.flat_map(|it| &it.changes.parts))
+    }
+
     /// Executes and commits `applies`, which is not empty, as one server transaction (I8, I12).
     pub async fn send_in_slices(
         &mut self,
@@ -93,13 +104,7 @@ impl Worker<'_> {
         applies: &[&Apply],
     ) -> Result<(), Error> {
         let mut end = end.to_owned();
-        // An error would leave the character set changed. After a failed batch of several transactions the session is
-        // closed at once, unless it has temporary tables or overrides to revert.
-        let closes_on_error =
-            applies.len() > 1 && !self.temporary.any_open() && self.overriding.is_none();
-        if closes_on_error
-            && single_byte::applies_to(applies.iter().flat_map(|it| &it.changes.parts))
-        {
+        if self.may_parse_as_latin1(applies.iter().copied()) {
             begin.push_str(single_byte::ENTER);
             end.insert_str(0, single_byte::LEAVE);
         }
