@@ -153,8 +153,10 @@ async fn a_hold_that_is_lost_stops_its_command(family: Family) -> Result<()> {
     compare::all_equal(&play).await?;
 
     let (started, ended) = (play.home().join("started"), play.home().join("ended"));
+    let survived = play.home().join("survived");
     let script = format!(
-        "(trap 'touch {}; exit 0' TERM; touch {}; while :; do sleep 0.1; done) | cat",
+        "(trap '' TERM; sleep 60; touch {}) & (trap 'touch {}; exit 0' TERM; touch {}; while :; do sleep 0.1; done) | cat",
+        survived.display(),
         ended.display(),
         started.display()
     );
@@ -165,6 +167,8 @@ async fn a_hold_that_is_lost_stops_its_command(family: Family) -> Result<()> {
     let arguments = [&hold[..], &["--", "sh", "-c", &script]].concat();
     tokio::try_join!(refused(&arguments, "discard what the command has read"), interrupt)?;
     ensure!(ended.exists(), "the command got no SIGTERM");
+    // It has the same standard output, whose end `refused` has waited for.
+    ensure!(!survived.exists(), "the child that ignores SIGTERM was not killed");
     play.end().await
 }
 
