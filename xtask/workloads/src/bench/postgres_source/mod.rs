@@ -40,7 +40,7 @@ const SETTINGS: [(&str, &str); 6] = [
 enum Part {
     /// pgbench with 1, 16 and 64 clients, against native ANY 1 of two standbys.
     Pgbench,
-    /// The same with a round trip of 2 ms between the hosts.
+    /// The same with a round trip of 2 ms between the hosts. The standbys replay nothing meanwhile.
     Zones,
     /// From the kill of the primary to the next acknowledged write, against Patroni.
     Failover,

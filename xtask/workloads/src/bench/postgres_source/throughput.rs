@@ -132,8 +132,14 @@ impl Side {
         (network, number): (&Network, u32),
         report: &mut Report,
     ) -> Result<()> {
+        // On their own hosts, the standbys would not take the primary's cores.
+        let pauses = network.round_trip.is_some();
+        if pauses {
+            self.at_standbys("SELECT pg_wal_replay_pause()").await?;
+        }
         let output = setup.pgbench(&self.servers[0], number).await?;
         let ended = Instant::now();
+        self.at_standbys("SELECT pg_wal_replay_resume()").await?;
         replayed(&self.servers).await?;
         let behind = ended.elapsed().as_secs_f64();
         self.check_waits().await?;
@@ -143,7 +149,16 @@ impl Side {
         ensure!(rate * least <= f64::from(number), "the delay does not reach the commits");
         let what = network.figure(number);
         report.add(self.name, &what, "tps", rate);
-        report.add(self.name, &format!("{what}, standbys behind at the end"), "s", behind);
+        if !pauses {
+            report.add(self.name, &format!("{what}, standbys behind at the end"), "s", behind);
+        }
+        Ok(())
+    }
+
+    async fn at_standbys(&self, query: &str) -> Result<()> {
+        for standby in &self.servers[1..] {
+            Address::postgres(standby).open().await?.run(query).await?;
+        }
         Ok(())
     }
 
