@@ -9,7 +9,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use tokio::sync::watch;
 
-use super::{FULL, RELAXED, SEEDING, reach, write_binlog};
+use super::{RELAXED, SEEDING, reach, write_binlog};
 use crate::servers::full::shell;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, order, protected, start, stop};
@@ -41,20 +41,21 @@ fn nothing_is_lost_on_mysql() {
 }
 
 /// It needs a block device: on tmpfs, MariaDB maps its redo log.
-async fn the_redo_log_is_buffered_only_while_relaxed(play: &Playground) -> Result<()> {
-    for (mode, flushes, buffered) in [("quorum", RELAXED, 1), ("local", FULL, 0)] {
-        order(play, &["durability", mode]).await?;
-        reach(play, &SERVERS, flushes).await?;
+async fn relax_and_check_redo_buffering(play: &Playground) -> Result<()> {
+    let buffered = async || {
+        let mut all = Vec::new();
         for server in SERVERS {
-            wait::until(&format!("{server} with {mode}"), operator::SOON, async || {
-                let query = "SELECT @@innodb_log_file_buffering";
-                let found = sql::number(&play.server(server)?, query).await?;
-                ensure!(found == buffered, "innodb_log_file_buffering is {found}");
-                Ok(())
-            })
-            .await?;
+            let query = "SELECT @@innodb_log_file_buffering";
+            all.push(sql::number(&play.server(server)?, query).await?);
         }
-    }
+        Result::<_>::Ok(all)
+    };
+    sql::run(&play.server("s3")?, &["SET GLOBAL innodb_log_file_buffering=OFF"]).await?;
+    ensure!(buffered().await? == [0, 0, 0], "the redo log is buffered from the start");
+    order(play, &["durability", "quorum"]).await?;
+    reach(play, &SERVERS, RELAXED).await?;
+    let found = buffered().await?;
+    ensure!(found == [1, 1, 0], "innodb_log_file_buffering is {found:?}");
     Ok(())
 }
 
@@ -74,7 +75,7 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     protected(&play, "").await?;
     order(&play, &["resume"]).await?;
     if family == Family::Mariadb {
-        the_redo_log_is_buffered_only_while_relaxed(&play).await?;
+        relax_and_check_redo_buffering(&play).await?;
     }
     order(&play, &["durability", "quorum"]).await?;
     let servers = play.ready()?.servers;

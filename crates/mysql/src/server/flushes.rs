@@ -44,7 +44,6 @@ impl Flushes {
         if self.flush_log_at_trx_commit == "2" {
             restore_redo(session).await?;
         }
-        buffer_redo(session, false).await?;
         // Last, so that a server with another `sync_binlog` has flushed all earlier commits.
         change(session, "SET GLOBAL sync_binlog=1").await
     }
@@ -61,41 +60,23 @@ pub fn is_relaxed(variables: &Variables, name: &str) -> bool {
 pub async fn relax(session: &mut Session) -> Result<(), Error> {
     // On its own: if it times out, the server must not go on with the rest.
     change(session, FLUSH_REDO).await?;
+    buffer_redo(session).await?;
     let sql =
         format!("SET GLOBAL sync_binlog={RELAXED};SET GLOBAL innodb_flush_log_at_trx_commit=2");
-    change(session, &sql).await?;
-    buffer_redo(session, true).await
+    change(session, &sql).await
 }
 
 /// From 10.8 on, MariaDB writes its redo log with `O_DIRECT`, so a COMMIT waits for the disk even without a flush. It
 /// uses the page cache instead if it starts with `innodb_flush_log_at_trx_commit=2`, but not after `SET GLOBAL`.
 ///
-/// Only speed depends on it, so a refusal is no error.
-pub async fn buffer_redo(session: &mut Session, on: bool) -> Result<(), Error> {
-    if session.family() != Family::Mariadb {
-        return Ok(());
-    }
-    match set_buffering(session, on).await {
-        Err(error) if error.number().is_some() => Ok(()),
-        done => done,
-    }
-}
-
-/// A value from the option file stays. With `innodb_log_archive`, the change can corrupt the redo log (MDEV-39862).
-async fn set_buffering(session: &mut Session, on: bool) -> Result<(), Error> {
-    let sql = "SELECT VARIABLE_NAME, GLOBAL_VALUE, GLOBAL_VALUE_ORIGIN FROM information_schema.SYSTEM_VARIABLES \
-               WHERE VARIABLE_NAME IN ('INNODB_LOG_FILE_BUFFERING','INNODB_LOG_ARCHIVE')";
-    let mut is_due = false;
-    for row in session.rows(sql).await? {
-        match (&*text(&row, 0), &*text(&row, 1), &*text(&row, 2)) {
-            ("INNODB_LOG_ARCHIVE", "ON", _) => return Ok(()),
-            ("INNODB_LOG_FILE_BUFFERING", "OFF", "COMPILE-TIME" | "AUTO" | "SQL") => is_due = on,
-            ("INNODB_LOG_FILE_BUFFERING", "ON", "SQL") => is_due = !on,
-            _ => {}
-        }
-    }
-    if is_due {
-        session.execute(format!("SET GLOBAL innodb_log_file_buffering={}", u8::from(on))).await?;
+/// The server ignores a change back until it restarts. Flushes are as durable either way.
+async fn buffer_redo(session: &mut Session) -> Result<(), Error> {
+    // An operator's value stays. With `innodb_log_archive`, the change can corrupt the redo log (MDEV-39862).
+    let is_due = "SELECT SUM(VARIABLE_NAME='INNODB_LOG_FILE_BUFFERING' AND GLOBAL_VALUE='OFF' \
+                  AND GLOBAL_VALUE_ORIGIN IN ('COMPILE-TIME','AUTO')) > SUM(VARIABLE_NAME='INNODB_LOG_ARCHIVE' \
+                  AND GLOBAL_VALUE='ON') FROM information_schema.SYSTEM_VARIABLES";
+    if session.family() == Family::Mariadb && session.value(is_due).await?.as_deref() == Some("1") {
+        change(session, "SET GLOBAL innodb_log_file_buffering=ON").await?;
     }
     Ok(())
 }

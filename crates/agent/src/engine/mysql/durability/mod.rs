@@ -109,7 +109,6 @@ impl Keeper {
         if was_ours && !found.are_relaxed() && found.flush_log_at_trx_commit == "2" {
             // Somebody has set `sync_binlog` alone.
             flushes::restore_redo(&mut session).await?;
-            flushes::buffer_redo(&mut session, false).await?;
             found = Flushes::read(&mut session).await?;
         }
         // Everything below acts on this one reading. A change after it is found by the next call.
