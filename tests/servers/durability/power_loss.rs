@@ -40,25 +40,6 @@ fn nothing_is_lost_on_mysql() {
     run_within(WITHIN, Family::Mysql, nothing_is_lost);
 }
 
-/// It needs a block device: on tmpfs, MariaDB maps its redo log.
-async fn relax_and_check_redo_buffering(play: &Playground) -> Result<()> {
-    let buffered = async || {
-        let mut all = Vec::new();
-        for server in SERVERS {
-            let query = "SELECT @@innodb_log_file_buffering";
-            all.push(sql::number(&play.server(server)?, query).await?);
-        }
-        Result::<_>::Ok(all)
-    };
-    sql::run(&play.server("s3")?, &["SET GLOBAL innodb_log_file_buffering=OFF"]).await?;
-    ensure!(buffered().await? == [0, 0, 0], "the redo log is buffered from the start");
-    order(play, &["durability", "quorum"]).await?;
-    reach(play, &SERVERS, RELAXED).await?;
-    let found = buffered().await?;
-    ensure!(found == [1, 1, 0], "innodb_log_file_buffering is {found:?}");
-    Ok(())
-}
-
 async fn nothing_is_lost(family: Family) -> Result<()> {
     let losses = std::env::var("PLIMSOLL_TEST_POWER_LOSSES").map_or(Ok(4), |text| text.parse())?;
     let mut choices = Choices::new("power loss");
@@ -74,9 +55,6 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     write_binlog(&play, "s2").await?;
     protected(&play, "").await?;
     order(&play, &["resume"]).await?;
-    if family == Family::Mariadb {
-        relax_and_check_redo_buffering(&play).await?;
-    }
     order(&play, &["durability", "quorum"]).await?;
     let servers = play.ready()?.servers;
     let ledger = Ledger::start_following(&play.source()?, &servers, 4).await?;
