@@ -17,6 +17,7 @@ mod coordinator_down;
 mod data;
 mod delays;
 mod failover;
+mod floor;
 mod group;
 mod header;
 mod host;

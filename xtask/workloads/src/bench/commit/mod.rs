@@ -1,6 +1,5 @@
 //! `commit`: single-row updates by primary key, each its own transaction, against native semi-sync.
 
-mod floor;
 mod separate_hosts;
 mod shared_host;
 
@@ -80,8 +79,8 @@ enum Phase {
 impl Phase {
     fn seconds(self, bench: Bench) -> u32 {
         match self {
-            Phase::WarmUp => bench.size(2, 1),
-            Phase::Counted => bench.size(6, 2),
+            Phase::WarmUp => 1,
+            Phase::Counted => bench.size(4, 2),
         }
     }
 

@@ -10,8 +10,8 @@ use super::super::delays::{Delays, Disk};
 use super::super::report::{Aim, Report};
 use super::super::side::{self, Running, Side};
 use super::super::sysbench::SCHEMA;
-use super::super::{Bench, native, ours};
-use super::{Phase, THREADS, figure, floor, load};
+use super::super::{Bench, floor, native, ours};
+use super::{Phase, THREADS, figure, load};
 use crate::cluster::{Cluster, processor_of};
 
 /// New clusters use TLS.
@@ -75,8 +75,13 @@ impl Hosts {
             Side::Floor => {
                 // The source flushes as on the side that has the aims.
                 native::flush_commits(&source, self.flush.is_zero()).await?;
-                floor::attach(bench.family, &source, &mut delays, (self.round_trip, self.flush))
-                    .await?;
+                floor::mysql::attach(
+                    bench.family,
+                    &source,
+                    &mut delays,
+                    (self.round_trip, self.flush),
+                )
+                .await?;
             }
             _ => locks = restart_agents_and_block_appliers(&running).await?,
         }
