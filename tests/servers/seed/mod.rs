@@ -21,6 +21,28 @@ on_both_families!(
     an_interrupted_copy_starts_over_and_never_serves
 );
 
+#[test]
+fn a_stray_file_stops_the_seed_with_its_fix() {
+    crate::support::run(Family::Mariadb, async |family| {
+        let play = Playground::start(family).await?;
+        let create = ["CREATE DATABASE shop", "CREATE TABLE shop.a (id INT PRIMARY KEY)"];
+        sql::run(&play.source()?, &create).await?;
+        compare::caught_up(&play).await?;
+        let directory = play.dir().join("s2/shop");
+        std::fs::write(directory.join("b.ibd"), "left by a power loss")?;
+        let stopped = rebuild(&play, "s2", &[]).await.err().context("it was seeded")?.to_string();
+        let words = ["`shop` has files that the server does not know", "Move that directory"];
+        ensure!(words.iter().all(|words| stopped.contains(words)), "{stopped}");
+
+        std::fs::rename(&directory, play.dir().join("stray"))?;
+        rebuild(&play, "s2", &[]).await?;
+        sql::run(&play.source()?, &["RENAME TABLE shop.a TO shop.b"]).await?;
+        compare::caught_up(&play).await?;
+        verify::equal(&play).await?;
+        play.end().await
+    });
+}
+
 async fn rebuild(play: &Playground, name: &str, options: &[&str]) -> Result<String> {
     order(play, &[&["member", "rebuild", name, "--yes"], options].concat()).await
 }

@@ -15,6 +15,8 @@ pub(super) const SQL_MODE: &str =
 const LATE_INDEXES_FROM: u64 = 1 << 20;
 /// A function is not declared safe for statement-format logging.
 const UNSAFE_ROUTINE: u16 = 1418;
+/// DROP DATABASE has dropped all that the server knows, but cannot remove the directory.
+const DIRECTORY_LEFT: u16 = 1010;
 
 /// Runs a statement that may take long. `action` names it in the error.
 pub(super) async fn run(
@@ -33,8 +35,7 @@ pub(super) async fn drop_all(session: &mut Session) -> Result<(), Error> {
          AND SCHEMA_NAME<>'plimsoll' AND SCHEMA_NAME NOT LIKE '#mysql50#%'"
     );
     for row in session.rows(databases).await? {
-        let name = quoted(&text(&row, 0));
-        run(session, format!("DROP DATABASE {name}"), &format!("drop database {name}")).await?;
+        drop_database(session, &text(&row, 0)).await?;
     }
     let tables = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA='plimsoll'";
     for name in session.rows(tables).await?.iter().map(|row| text(row, 0)) {
@@ -44,6 +45,22 @@ pub(super) async fn drop_all(session: &mut Session) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// A file that is left may have a table's name, and would stop later DDL. No statement can list or delete it.
+async fn drop_database(session: &mut Session, name: &str) -> Result<(), Error> {
+    let name = quoted(name);
+    let Err(source) = session.execute_unbounded(format!("DROP DATABASE {name}")).await else {
+        return Ok(());
+    };
+    if source.number() != Some(DIRECTORY_LEFT) {
+        return Err(Error::Statement { action: format!("drop database {name}"), source });
+    }
+    Err(Error::Failed(format!(
+        "the directory of database {name} has files that the server does not know, as after a power loss during DDL: \
+         {source}. Move that directory out of the server's data directory, and run `plimsoll member rebuild` for \
+         this member"
+    )))
 }
 
 /// Creates the databases and tables. Returns the indexes that were left out: a table's name and its ALTER TABLE.
