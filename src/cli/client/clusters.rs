@@ -223,7 +223,7 @@ pub(crate) fn order_warnings(clusters: &[Cluster]) -> Vec<String> {
         match offset {
             Some(offset) => measured.push((one, offset)),
             None => warnings.push(format!(
-                "{}: its source's agent does not answer, so its clock is not compared with the others",
+                "{}: its source's agent does not tell its time, so its clock is not compared with the others",
                 one.label
             )),
         }
