@@ -20,6 +20,7 @@ use crate::support::{
 };
 
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
+const STRAY_FILES: &str = "has files that the server does not know";
 const EXTRA_LOSSES: usize = 16;
 const WITHIN: Duration = Duration::from_secs(4 * 60 * 60);
 const RECOVERY: Duration = Duration::from_secs(180);
@@ -40,6 +41,25 @@ fn nothing_is_lost_on_mysql() {
     run_within(WITHIN, Family::Mysql, nothing_is_lost);
 }
 
+/// It needs a block device: on tmpfs, MariaDB maps its redo log.
+async fn relax_and_check_redo_buffering(play: &Playground) -> Result<()> {
+    let buffered = async || {
+        let mut all = Vec::new();
+        for server in SERVERS {
+            let query = "SELECT @@innodb_log_file_buffering";
+            all.push(sql::number(&play.server(server)?, query).await?);
+        }
+        Result::<_>::Ok(all)
+    };
+    sql::run(&play.server("s3")?, &["SET GLOBAL innodb_log_file_buffering=OFF"]).await?;
+    ensure!(buffered().await? == [0, 0, 0], "the redo log is buffered from the start");
+    order(play, &["durability", "quorum"]).await?;
+    reach(play, &SERVERS, RELAXED).await?;
+    let found = buffered().await?;
+    ensure!(found == [1, 1, 0], "innodb_log_file_buffering is {found:?}");
+    Ok(())
+}
+
 async fn nothing_is_lost(family: Family) -> Result<()> {
     let losses = std::env::var("PLIMSOLL_TEST_POWER_LOSSES").map_or(Ok(4), |text| text.parse())?;
     let mut choices = Choices::new("power loss");
@@ -55,6 +75,9 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     write_binlog(&play, "s2").await?;
     protected(&play, "").await?;
     order(&play, &["resume"]).await?;
+    if family == Family::Mariadb {
+        relax_and_check_redo_buffering(&play).await?;
+    }
     order(&play, &["durability", "quorum"]).await?;
     let servers = play.ready()?.servers;
     let ledger = Ledger::start_following(&play.source()?, &servers, 4).await?;
@@ -164,6 +187,9 @@ async fn recover(play: &Playground, held: &mut usize) -> Result<String> {
             .await?;
             *held += 1;
         }
+        for member in members.iter().filter(|one| one["alarms"].to_string().contains(STRAY_FILES)) {
+            remove_stray_files(play, member["name"].as_str().unwrap_or_default()).await?;
+        }
         ensure!(
             members.iter().all(|one| one["serving"] == true && one["not_relaxed"].is_null()),
             "{now}"
@@ -174,6 +200,13 @@ async fn recover(play: &Playground, held: &mut usize) -> Result<String> {
     reach(play, &SERVERS, RELAXED).await?;
     let now = operator::status(play, "protected", |now| now["protection"] == "protected").await?;
     Ok(now["source"].as_str().unwrap_or_default().to_owned())
+}
+
+/// What the alarm asks for. MariaDB may have dropped a table whose file the power loss has brought back.
+async fn remove_stray_files(play: &Playground, host: &str) -> Result<()> {
+    let remove = format!("cd {}/{host} && ls ledger && rm -r ledger", play.dir().display());
+    println!("stray files at {host}: {}", shell(play, &remove).await?);
+    order(play, &["member", "rebuild", host, "--yes"]).await.map(drop)
 }
 
 /// What an operator does with a server that does not start: a new data directory, then a rebuild.

@@ -3,7 +3,7 @@
 //! Relaxed, a server still writes both before COMMIT returns, so only a failure of its host loses anything. The
 //! setting is recognized by its `sync_binlog`, which acts like 0 and which nobody else chooses.
 
-use super::{Error, Session, Variables, text};
+use super::{Error, Family, Session, Variables, text};
 
 /// `sync_binlog` while the flushes are relaxed.
 pub const RELAXED: &str = "4294967295";
@@ -37,7 +37,7 @@ impl Flushes {
     }
 
     /// [`restore`], for a server at which these settings have just been read.
-    pub async fn restore(&self, session: &mut Session) -> Result<(), Error> {
+    pub async fn make_full(&self, session: &mut Session) -> Result<(), Error> {
         if !self.are_relaxed() {
             return Ok(());
         }
@@ -60,14 +60,30 @@ pub fn is_relaxed(variables: &Variables, name: &str) -> bool {
 pub async fn relax(session: &mut Session) -> Result<(), Error> {
     // On its own: if it times out, the server must not go on with the rest.
     change(session, FLUSH_REDO).await?;
+    buffer_redo(session).await?;
     let sql =
         format!("SET GLOBAL sync_binlog={RELAXED};SET GLOBAL innodb_flush_log_at_trx_commit=2");
     change(session, &sql).await
 }
 
+/// From 10.8 on, MariaDB writes its redo log with `O_DIRECT`, so a COMMIT waits for the disk even without a flush. It
+/// uses the page cache instead if it starts with `innodb_flush_log_at_trx_commit=2`, but not after `SET GLOBAL`.
+///
+/// The server ignores a change back until it restarts. Flushes are as durable either way.
+async fn buffer_redo(session: &mut Session) -> Result<(), Error> {
+    // An operator's value stays. With `innodb_log_archive`, the change can corrupt the redo log (MDEV-39862).
+    let is_due = "SELECT SUM(VARIABLE_NAME='INNODB_LOG_FILE_BUFFERING' AND GLOBAL_VALUE='OFF' \
+                  AND GLOBAL_VALUE_ORIGIN IN ('COMPILE-TIME','AUTO')) > SUM(VARIABLE_NAME='INNODB_LOG_ARCHIVE' \
+                  AND GLOBAL_VALUE='ON') FROM information_schema.SYSTEM_VARIABLES";
+    if session.family() == Family::Mariadb && session.value(is_due).await?.as_deref() == Some("1") {
+        change(session, "SET GLOBAL innodb_log_file_buffering=ON").await?;
+    }
+    Ok(())
+}
+
 /// Undoes [`relax`], and flushes the redo log. Leaves an operator's own values alone.
 pub async fn restore(session: &mut Session) -> Result<(), Error> {
-    Flushes::read(session).await?.restore(session).await
+    Flushes::read(session).await?.make_full(session).await
 }
 
 /// The first half of [`restore`].

@@ -141,7 +141,7 @@ impl Keeper {
         let possible = if self.now.obstacle.is_some() { Level::Full } else { level };
         let is_marked_right = is_marked_right(possible);
         if self.now.relaxed && (possible == Level::Full || !is_marked_right) {
-            found.restore(&mut session).await?;
+            found.make_full(&mut session).await?;
             (self.now.relaxed, self.relaxed_in) = (false, None);
             tracing::info!("the server flushes at every COMMIT again");
         }
