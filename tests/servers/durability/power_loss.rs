@@ -1,7 +1,8 @@
 //! Hosts lose power while clients write and change the schema. Nothing acknowledged is lost, and every server ends equal.
 //!
-//! Each host's files are on an ext4 file system of its own. The power loss shuts it down without a flush, so the kernel
-//! discards what it has not written. `PLIMSOLL_TEST_POWER_LOSSES` is the number of losses (`cargo xtask chaos --power-loss`).
+//! Each server and each agent has an ext4 file system of its own, so that one's fsync does not save the other's files. The power
+//! loss shuts them down without a flush, so the kernel discards what it has not written.
+//! `PLIMSOLL_TEST_POWER_LOSSES` is the number of losses (`cargo xtask chaos --power-loss`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,6 +31,14 @@ const LATIN2: &str =
 /// EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH.
 const SHUT_DOWN: &str = "import fcntl,os,struct,sys; \
     [fcntl.ioctl(os.open(path,os.O_RDONLY),0x8004587D,struct.pack('I',2)) for path in sys.argv[1:]]";
+
+/// How often the test had to act as an operator.
+#[derive(Debug, Default)]
+struct Repairs {
+    held_tails: usize,
+    stray_files: usize,
+    reinitialized: usize,
+}
 
 #[test]
 fn nothing_is_lost_on_mariadb() {
@@ -60,6 +69,38 @@ async fn relax_and_check_redo_buffering(play: &Playground) -> Result<()> {
     Ok(())
 }
 
+/// MariaDB leaves the files of DDL to the binlog's fsync. Without one, a temporary file returns and stops the seed.
+async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> Result<()> {
+    let (source, hosts) = (recover(play, repairs).await?, ["s1", "s2"]);
+    ensure!(source == hosts[0]);
+    let syncs = async |host| {
+        let query = "SELECT VARIABLE_VALUE FROM information_schema.GLOBAL_STATUS \
+                     WHERE VARIABLE_NAME = 'COM_DROP_VIEW'";
+        sql::number(&play.server(host)?, query).await
+    };
+    let run = async |statement| {
+        let before = [syncs(hosts[0]).await?, syncs(hosts[1]).await?];
+        sql::run(&play.source()?, &[statement]).await?;
+        wait::until("the agents have had the files synced", RECOVERY, async || {
+            ensure!(syncs(hosts[0]).await? > before[0] && syncs(hosts[1]).await? > before[1]);
+            Ok(())
+        })
+        .await
+    };
+    run("CREATE TABLE czech.t (id INT PRIMARY KEY) SELECT 1 AS id").await?;
+    shell(play, &format!("cd {} && sync -f s1 s2", play.dir().display())).await?;
+    run("ALTER TABLE czech.t FORCE").await?;
+    cut_power(play, &hosts, "none").await?;
+    for host in hosts {
+        let files = shell(play, &format!("ls {}/{host}/czech", play.dir().display())).await?;
+        ensure!(files.split_whitespace().eq(["db.opt", "t.frm", "t.ibd"]), "{host} has {files}");
+        start(play, &[host, &format!("{host}-agent")]).await?;
+    }
+    recover(play, repairs).await?;
+    ensure!(repairs.stray_files == 0);
+    Ok(())
+}
+
 async fn nothing_is_lost(family: Family) -> Result<()> {
     let losses = std::env::var("PLIMSOLL_TEST_POWER_LOSSES").map_or(Ok(4), |text| text.parse())?;
     let mut choices = Choices::new("power loss");
@@ -69,14 +110,16 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     order(&play, &["pause"]).await?;
     for host in SERVERS {
         stop(&play, &[host, &format!("{host}-agent")], Signal::Kill).await?;
-        create_disk(&play, host).await?;
+        create_disks(&play, host).await?;
         start(&play, &[host, &format!("{host}-agent")]).await?;
     }
     write_binlog(&play, "s2").await?;
     protected(&play, "").await?;
     order(&play, &["resume"]).await?;
+    let mut repairs = Repairs::default();
     if family == Family::Mariadb {
         relax_and_check_redo_buffering(&play).await?;
+        lose_power_just_after_ddl(&play, &mut repairs).await?;
     }
     order(&play, &["durability", "quorum"]).await?;
     let servers = play.ready()?.servers;
@@ -90,11 +133,11 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     let migrations = tokio::spawn(migrate(servers, is_migrating));
 
     let mut discarded: BTreeMap<&str, u64> = BTreeMap::new();
-    let (mut loss, mut held, mut reinitialized) = (0, 0, 0);
+    let mut loss = 0;
     // Another test's `sync` can put everything on disk just before a loss.
     while loss < losses || loss < losses + EXTRA_LOSSES && discarded.values().all(|lost| *lost == 0)
     {
-        let source = recover(&play, &mut held).await?;
+        let source = recover(&play, &mut repairs).await?;
         let load = ledger.full_speed();
         // A replica flushes for a second after each DDL statement, so half of the losses meet none.
         // With any flush settings, a power loss during DDL can leave MariaDB unable to start. One server must survive.
@@ -118,11 +161,11 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
         migrating.send_replace(false);
         for host in boot(&play, hosts, &mut choices).await? {
             reinitialize(&play, host).await?;
-            reinitialized += 1;
+            repairs.reinitialized += 1;
         }
         loss += 1;
     }
-    recover(&play, &mut held).await?;
+    recover(&play, &mut repairs).await?;
     migrations.abort();
     let book = ledger.stop().await?;
     for server in SERVERS {
@@ -133,20 +176,15 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     verify::equal(&play).await?;
     let seeded = SERVERS.map(|host| play.words(&format!("{host}-agent")).matches(SEEDING).count());
     println!(
-        "{loss} power losses, {} acknowledged writes, binlog bytes discarded: {discarded:?}, seeded: {seeded:?}, held: {held}, reinitialized: {reinitialized}",
+        "{loss} power losses, {} acknowledged writes, binlog bytes discarded: {discarded:?}, seeded: {seeded:?}, {repairs:?}",
         book.acknowledged.len()
     );
     ensure!(discarded.values().any(|bytes| *bytes > 0), "the power losses discarded nothing");
+    ensure!(repairs.stray_files <= 1 + loss / 20, "stray files are no longer rare");
     ensure!(seeded.iter().any(|times| *times > 0), "nothing was seeded automatically");
-    for host in SERVERS {
-        shell(
-            &play,
-            &format!(
-                "cd {} && umount --lazy {host} {host}-agent {host}.disk",
-                play.dir().display()
-            ),
-        )
-        .await?;
+    for dir in SERVERS.into_iter().flat_map(processes) {
+        shell(&play, &format!("cd {} && umount --lazy {dir} {dir}.disk", play.dir().display()))
+            .await?;
     }
     play.end().await
 }
@@ -159,7 +197,7 @@ async fn boot<'a>(
 ) -> Result<Vec<&'a str>> {
     let mut unstartable = Vec::new();
     for host in hosts {
-        let mut both = [host.to_owned(), format!("{host}-agent")];
+        let mut both = processes(host);
         both.rotate_left(choices.pick(0..2) as usize);
         for process in both {
             let Err(error) = play.restart(&process).await else { continue };
@@ -173,7 +211,7 @@ async fn boot<'a>(
 }
 
 /// Waits until every server applies or takes writes, relaxed. Returns the source.
-async fn recover(play: &Playground, held: &mut usize) -> Result<String> {
+async fn recover(play: &Playground, repairs: &mut Repairs) -> Result<String> {
     wait::until("the cluster recovers", RECOVERY, async || {
         let now = crate::support::http::json(&play.coordinator()?, "/v1/status").await?;
         let members = now["members"].as_array().cloned().unwrap_or_default();
@@ -185,10 +223,11 @@ async fn recover(play: &Playground, held: &mut usize) -> Result<String> {
                 &["member", "rebuild", member["name"].as_str().unwrap_or_default(), "--yes"],
             )
             .await?;
-            *held += 1;
+            repairs.held_tails += 1;
         }
         for member in members.iter().filter(|one| one["alarms"].to_string().contains(STRAY_FILES)) {
             remove_stray_files(play, member["name"].as_str().unwrap_or_default()).await?;
+            repairs.stray_files += 1;
         }
         ensure!(
             members.iter().all(|one| one["serving"] == true && one["not_relaxed"].is_null()),
@@ -261,30 +300,37 @@ async fn migrate(servers: Vec<Server>, mut is_migrating: watch::Receiver<bool>) 
     }
 }
 
-fn mount(host: &str) -> String {
-    format!(
-        "mount -o loop {host}.img {host}.disk && mount --bind {host}.disk/{host} {host} && \
-         mount --bind {host}.disk/{host}-agent {host}-agent"
-    )
+/// A host's processes. Each has a directory of its name.
+fn processes(host: &str) -> [String; 2] {
+    [format!("{host}-agent"), host.to_owned()]
 }
 
-async fn create_disk(play: &Playground, host: &str) -> Result<()> {
-    let script = format!(
-        "cd {} && mkdir {host}.disk {host}.files && mv {host} {host}-agent {host}.files && mkdir {host} {host}-agent && \
-         mkfs.ext4 -q -d {host}.files {host}.img 2G && {}",
-        play.dir().display(),
-        mount(host)
-    );
-    shell(play, &script).await.map(drop)
+fn mount(dir: &str) -> String {
+    format!("mount -o loop {dir}.img {dir}.disk && mount --bind {dir}.disk/{dir} {dir}")
+}
+
+async fn create_disks(play: &Playground, host: &str) -> Result<()> {
+    for dir in processes(host) {
+        let script = format!(
+            "cd {} && mkdir {dir}.disk {dir}.files && mv {dir} {dir}.files && mkdir {dir} && \
+             mkfs.ext4 -q -d {dir}.files {dir}.img 2G && {}",
+            play.dir().display(),
+            mount(&dir)
+        );
+        shell(play, &script).await?;
+    }
+    // Filling a hole makes a flush commit the journal. A server that has run for a while has none in its redo log.
+    let log = play.dir().join(host).join("ib_logfile0");
+    let fill = format!("! test -f {0} || dd if={0} of={0} bs=1M conv=notrunc,fsync", log.display());
+    shell(play, &fill).await.map(drop)
 }
 
 /// `written` names the server's files that reach the disk just in time. Returns the bytes that the binlogs lost.
 async fn cut_power(play: &Playground, hosts: &[&str], written: &str) -> Result<u64> {
-    let mut processes: Vec<String> =
-        hosts.iter().flat_map(|host| [format!("{host}-agent"), (*host).to_owned()]).collect();
+    let dirs: Vec<String> = hosts.iter().flat_map(|host| processes(host)).collect();
     let all = hosts.len() == SERVERS.len();
-    processes.extend(all.then(|| "coordinator-1".to_owned()));
-    stop(play, &processes.iter().map(String::as_str).collect::<Vec<_>>(), Signal::Kill).await?;
+    let killed = dirs.iter().map(String::as_str).chain(all.then_some("coordinator-1"));
+    stop(play, &killed.collect::<Vec<_>>(), Signal::Kill).await?;
     let run = async |script: String| {
         shell(play, &format!("cd {} && {script}", play.dir().display())).await
     };
@@ -297,14 +343,14 @@ async fn cut_power(play: &Playground, hosts: &[&str], written: &str) -> Result<u
     for host in hosts {
         run(format!("cd {host} && (sync {written} 2>/dev/null || true)")).await?;
     }
-    run(format!("python3 -c \"{SHUT_DOWN}\" {}", hosts.join(" "))).await?;
-    for host in hosts {
+    run(format!("python3 -c \"{SHUT_DOWN}\" {}", dirs.join(" "))).await?;
+    for dir in &dirs {
         let unmount = async || {
-            run(format!("for it in {host} {host}-agent {host}.disk; do ! grep -q \" $PWD/$it \" /proc/mounts || umount $it || exit; done")).await
+            run(format!("for it in {dir} {dir}.disk; do ! grep -q \" $PWD/$it \" /proc/mounts || umount $it || exit; done")).await
         };
         // A killed process's threads may still hold files.
         wait::until("the disk is unmounted", RECOVERY, unmount).await?;
-        run(mount(host)).await?;
+        run(mount(dir)).await?;
     }
     if all {
         play.restart("coordinator-1").await?;

@@ -353,9 +353,7 @@ impl Worker<'_> {
             done => done.err(),
         };
         self.leave_context(ddl, &rewrite).await?;
-        if !self.parts.options.replica_binlog {
-            file_sync::after_ddl(&mut self.session).await?;
-        }
+        file_sync::after_ddl(&mut self.session).await?;
         Ok(failed)
     }
 

@@ -37,30 +37,31 @@ pub(super) async fn drop_all(session: &mut Session) -> Result<(), Error> {
     for row in session.rows(databases).await? {
         drop_database(session, &text(&row, 0)).await?;
     }
-    let tables = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA='plimsoll'";
-    for name in session.rows(tables).await?.iter().map(|row| text(row, 0)) {
+    let tables = "SELECT TABLE_NAME,IF(TABLE_TYPE='VIEW','view','table') FROM information_schema.TABLES \
+                  WHERE TABLE_SCHEMA='plimsoll'";
+    for row in session.rows(tables).await? {
+        let (name, kind) = (text(&row, 0), text(&row, 1));
         if name == "requests" || !is_own_table(name.as_bytes()) {
-            let name = format!("plimsoll.{}", quoted(&name));
-            run(session, format!("DROP TABLE {name}"), &format!("drop table {name}")).await?;
+            let drop = format!("drop {kind} plimsoll.{}", quoted(&name));
+            run(session, &drop, &drop).await?;
         }
     }
     Ok(())
 }
 
-/// A file that is left may have a table's name, and would stop later DDL. No statement can list or delete it.
+/// A file that is left may have a table's name, and would stop later DDL. No statement can list it.
 async fn drop_database(session: &mut Session, name: &str) -> Result<(), Error> {
     let name = quoted(name);
-    let Err(source) = session.execute_unbounded(format!("DROP DATABASE {name}")).await else {
-        return Ok(());
-    };
-    if source.number() != Some(DIRECTORY_LEFT) {
-        return Err(Error::Statement { action: format!("drop database {name}"), source });
+    match run(session, format!("DROP DATABASE {name}"), &format!("drop database {name}")).await {
+        Err(Error::Statement { source, .. }) if source.number() == Some(DIRECTORY_LEFT) => {
+            Err(Error::Failed(format!(
+                "the directory of database {name} has files that the server does not know, as after a power loss \
+                 during DDL: {source}. On this member, move that directory out of the data directory, and run \
+                 `plimsoll member rebuild` for it"
+            )))
+        }
+        done => done,
     }
-    Err(Error::Failed(format!(
-        "the directory of database {name} has files that the server does not know, as after a power loss during DDL: \
-         {source}. Move that directory out of the server's data directory, and run `plimsoll member rebuild` for \
-         this member"
-    )))
 }
 
 /// Creates the databases and tables. Returns the indexes that were left out: a table's name and its ALTER TABLE.

@@ -15,6 +15,7 @@ use wal::{BinlogPosition, Body, Lsn};
 use super::drain::drain;
 use super::dump::{Dump, connection};
 use super::executed::Executed;
+use super::file_sync::FileSync;
 use super::prepare::{self, Prepared};
 use super::read_only::ReadOnly;
 use super::save_baseline::Saver;
@@ -55,6 +56,7 @@ pub(crate) async fn run(
     tokio::spawn(backlog::report_progress(parts.clone(), server.connection.clone()));
     let source = Mysql {
         parts: parts.clone(),
+        file_sync: FileSync::start(parts.clone(), server.connection.clone()),
         server,
         control,
         guard: None,
@@ -72,6 +74,7 @@ pub(crate) async fn run(
 /// Its sessions stay open between epochs: waiting COMMITs may use up every connection.
 struct Mysql {
     parts: MysqlParts,
+    file_sync: FileSync,
     server: AgentServer,
     control: Control,
     guard: Option<Guard>,
@@ -174,7 +177,10 @@ impl Source for Mysql {
 
     fn record(&mut self, tailed: Tailed) -> Option<(Body, u64)> {
         let record = self.dump.as_mut().expect("an epoch has resumed").record(tailed);
-        record.inspect(|(body, _)| self.executed.lock().count(body))
+        record.inspect(|(body, _)| {
+            self.executed.lock().count(body);
+            self.file_sync.logged(body);
+        })
     }
 
     fn state_record(&mut self, last: Lsn) -> Option<Body> {
