@@ -12,6 +12,12 @@ use crate::session::{Address, Session};
 
 const BYTES_MAX: f64 = 0.5;
 const MEMORY_MAX: f64 = 256.0;
+/// Names in the report, and in the playground.
+const AGENTS: [(&str, &str); 3] = [
+    ("the primary's agent", "s1-agent"),
+    ("the standby's agent", "s2-agent"),
+    ("the witness", "witness-1"),
+];
 const RESIDENT: &str = "peak resident memory during the large transaction";
 const ANONYMOUS: &str = "peak anonymous memory during the large transaction";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
@@ -34,15 +40,17 @@ pub async fn size(setup: &Setup, report: &mut Report) -> Result<()> {
         [("without full-page images", TOUCH_ALL_PAGES), ("after a checkpoint", "CHECKPOINT")]
     {
         for number in [1, 16] {
-            session.run(statement).await?;
-            replayed(&servers).await?;
-            let before = (log_bytes(&source)?, wal_end(&mut session).await?);
-            setup.pgbench(&servers[0], number).await?;
-            replayed(&servers).await?;
-            let wal = wal_end(&mut session).await? - before.1;
-            let log = log_bytes(&source)? - before.0;
             let what = format!("log bytes per WAL byte, {}, {when}", clients(number));
-            report.add(OURS, &what, "x", log as f64 / wal as f64);
+            for _ in 0..setup.bench.runs {
+                session.run(statement).await?;
+                replayed(&servers).await?;
+                let before = (log_bytes(&source)?, wal_end(&mut session).await?);
+                setup.pgbench(&servers[0], number).await?;
+                replayed(&servers).await?;
+                let wal = wal_end(&mut session).await? - before.1;
+                let log = log_bytes(&source)? - before.0;
+                report.add(OURS, &what, "x", log as f64 / wal as f64);
+            }
             report.hold(&what, OURS, Aim::AtMost(BYTES_MAX))?;
         }
     }
@@ -51,13 +59,18 @@ pub async fn size(setup: &Setup, report: &mut Report) -> Result<()> {
 
 /// The agents' peak memory from the start of one transaction until the standby has replayed it.
 pub async fn memory(setup: &Setup, megabytes: u64, report: &mut Report) -> Result<()> {
+    for _ in 0..setup.bench.runs {
+        Box::pin(memory_once(setup, megabytes, report)).await?;
+    }
+    AGENTS.iter().try_for_each(|(name, _)| report.hold(RESIDENT, name, Aim::AtMost(MEMORY_MAX)))
+}
+
+/// In a new cluster, because the peak covers a process's whole life.
+async fn memory_once(setup: &Setup, megabytes: u64, report: &mut Report) -> Result<()> {
     let cluster = setup.start(&WITH_WITNESS, report).await?;
     let servers = logins(&cluster)?;
-    let agents = [
-        ("the primary's agent", cluster.pid_of("s1-agent")?),
-        ("the standby's agent", cluster.pid_of("s2-agent")?),
-        ("the witness", cluster.pid_of("witness-1")?),
-    ];
+    let [primary, standby, witness] = AGENTS.map(|(_, process)| cluster.pid_of(process));
+    let pids = [primary?, standby?, witness?];
     let mut session = Address::postgres(&servers[0]).open().await?;
     session.run(RANDOM_ROWS).await?;
     let began = Instant::now();
@@ -69,7 +82,7 @@ pub async fn memory(setup: &Setup, megabytes: u64, report: &mut Report) -> Resul
     let mut peaks = [0.0; 3];
     let wal = tokio::select! {
         wal = work => wal?,
-        failed = sample(agents.map(|(_, pid)| pid), &mut peaks) => return failed,
+        failed = sample(pids, &mut peaks) => return failed,
     };
     report.add(OURS, "the large transaction's WAL", "MB", wal as f64 / 1e6);
     report.add(OURS, "from its start until replayed", "s", began.elapsed().as_secs_f64());
@@ -77,10 +90,9 @@ pub async fn memory(setup: &Setup, megabytes: u64, report: &mut Report) -> Resul
     let replayed = Address::postgres(&servers[1]).open().await?.number(count).await?;
     let written = session.number(count).await?;
     ensure!(replayed == written, "the standby has {replayed} of {written} rows");
-    for ((name, pid), anonymous) in agents.into_iter().zip(peaks) {
+    for (((name, _), pid), anonymous) in AGENTS.into_iter().zip(pids).zip(peaks) {
         report.add(name, RESIDENT, "MiB", peak_memory(pid)?);
         report.add(name, ANONYMOUS, "MiB", anonymous);
-        report.hold(RESIDENT, name, Aim::AtMost(MEMORY_MAX))?;
     }
     cluster.end().await
 }
