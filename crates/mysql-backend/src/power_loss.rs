@@ -81,7 +81,7 @@ impl PowerWatch {
     }
 
     /// Stops trusting the server if `error` shows that a power loss has left half of a DDL statement. MariaDB can do that
-    /// also without a binlog (`apply/ddl/file_sync.rs`).
+    /// also without a binlog (`server::data_directory`).
     pub fn distrust_if_torn(&self, error: &crate::apply::Error) -> bool {
         let crate::apply::Error::At { place, source } = error else { return false };
         let crate::apply::Error::Server(refusal) = &**source else { return false };

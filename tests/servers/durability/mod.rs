@@ -49,6 +49,24 @@ async fn write_binlog(play: &Playground, replica: &str) -> Result<()> {
     play.restart(&agent).await
 }
 
+/// The server keeps working in a directory that was moved, but the agent no longer finds it.
+async fn hide_data_directory(play: &Playground) -> Result<()> {
+    let (data, moved) = (play.dir().join("s2"), play.dir().join("moved"));
+    order(play, &["durability", "local"]).await?;
+    reach(play, &["s1", "s2"], FULL).await?;
+    std::fs::rename(&data, &moved)?;
+    order(play, &["durability", "quorum"]).await?;
+    wait::until("the reason is shown", SOON, async || {
+        let said = order(play, &["durability"]).await?;
+        ensure!(said.contains("s2 is not relaxed: its agent must be able to list"), "{said}");
+        Ok(())
+    })
+    .await?;
+    ensure!(flushes(play, "s2").await? == FULL);
+    std::fs::rename(&moved, &data)?;
+    reach(play, &["s1", "s2"], RELAXED).await
+}
+
 async fn flushes_are_relaxed_only_while_that_is_safe(family: Family) -> Result<()> {
     let play = Playground::start_with_witness(family, &["--durability", "quorum"]).await?;
     let (source, both) = (play.source()?, ["s1", "s2"]);
@@ -61,6 +79,10 @@ async fn flushes_are_relaxed_only_while_that_is_safe(family: Family) -> Result<(
     let file = config(&play, "s1-agent");
     let said = operator::plimsoll(&["doctor", "--config", &file.to_string_lossy()]).await?;
     ensure!(!said.contains("sync_binlog=1") && !said.contains("PLM749"), "{said}");
+
+    if family == Family::Mariadb {
+        hide_data_directory(&play).await?;
+    }
 
     play.signal("s2", Signal::Kill).await?;
     reach(&play, &["s1"], FULL).await?;

@@ -17,13 +17,15 @@ use crate::support::operator::{self, order, protected, start, stop};
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{
-    Family, Playground, Result, Signal, compare, ensure, run_within, sql, verify, wait,
+    Context, Family, Playground, Result, Signal, compare, ensure, run_within, sql, verify, wait,
 };
 
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 const STRAY_FILES: &str = "has files that the server does not know";
 const EXTRA_LOSSES: usize = 16;
 const WITHIN: Duration = Duration::from_secs(4 * 60 * 60);
+/// The kernel writes a file back by itself after 30 s.
+const BEFORE_WRITEBACK: Duration = Duration::from_secs(25);
 const RECOVERY: Duration = Duration::from_secs(180);
 /// MariaDB keeps this in a file that it does not sync, also when the server is seeded.
 const LATIN2: &str =
@@ -69,36 +71,49 @@ async fn relax_and_check_redo_buffering(play: &Playground) -> Result<()> {
     Ok(())
 }
 
-/// MariaDB leaves the files of DDL to the binlog's fsync. Without one, a temporary file returns and stops the seed.
+/// Unless the agents sync MariaDB's files, a temporary one returns and stops the seed, and `.par` and `db.opt` are empty.
 async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> Result<()> {
-    let (source, hosts) = (recover(play, repairs).await?, ["s1", "s2"]);
-    ensure!(source == hosts[0]);
-    let syncs = async |host| {
-        let query = "SELECT VARIABLE_VALUE FROM information_schema.GLOBAL_STATUS \
-                     WHERE VARIABLE_NAME = 'COM_DROP_VIEW'";
-        sql::number(&play.server(host)?, query).await
+    let source = play.server(&recover(play, repairs).await?)?;
+    let run = async |script: String| {
+        shell(play, &format!("cd {} && {script}", play.dir().display())).await
     };
-    let run = async |statement| {
-        let before = [syncs(hosts[0]).await?, syncs(hosts[1]).await?];
-        sql::run(&play.source()?, &[statement]).await?;
-        wait::until("the agents have had the files synced", RECOVERY, async || {
-            ensure!(syncs(hosts[0]).await? > before[0] && syncs(hosts[1]).await? > before[1]);
+    // A view in the agents' schema must not stop the seed either.
+    sql::run(&source, &["SET sql_log_bin = 0", "CREATE VIEW plimsoll.v AS SELECT 1"]).await?;
+    let tables = [
+        "CREATE TABLE czech.rebuilt (id INT PRIMARY KEY) SELECT 1 AS id",
+        "CREATE TABLE czech.parts (id INT PRIMARY KEY) PARTITION BY RANGE (id) \
+         (PARTITION p0 VALUES LESS THAN (10)) SELECT 1 AS id",
+    ];
+    sql::run(&source, &tables).await?;
+    compare::caught_up(play).await?;
+    run("sync -f s1 s2 s3".to_owned()).await?;
+    let changes = [
+        "ALTER TABLE czech.parts ADD PARTITION (PARTITION p1 VALUES LESS THAN (20))",
+        "ALTER TABLE czech.rebuilt FORCE",
+    ];
+    sql::run(&source, &changes).await?;
+    // The source syncs in the background. When the second sync has begun, the first has ended.
+    for database in ["russian", "last"] {
+        sql::run(&source, &[&format!("CREATE DATABASE {database} CHARACTER SET koi8r")]).await?;
+        wait::until("the source's file is written", BEFORE_WRITEBACK, async || {
+            let extents = run(format!("filefrag -v {}/{database}/db.opt", source.name)).await?;
+            ensure!(!extents.contains("delalloc"), "{extents}");
             Ok(())
         })
-        .await
-    };
-    run("CREATE TABLE czech.t (id INT PRIMARY KEY) SELECT 1 AS id").await?;
-    shell(play, &format!("cd {} && sync -f s1 s2", play.dir().display())).await?;
-    run("ALTER TABLE czech.t FORCE").await?;
-    cut_power(play, &hosts, "none").await?;
-    for host in hosts {
-        let files = shell(play, &format!("ls {}/{host}/czech", play.dir().display())).await?;
-        ensure!(files.split_whitespace().eq(["db.opt", "t.frm", "t.ibd"]), "{host} has {files}");
+        .await?;
+    }
+    compare::caught_up(play).await?;
+    cut_power(play, &SERVERS, "none").await?;
+    for host in SERVERS {
+        let look = format!(
+            "cd {host} && grep -q koi8r russian/db.opt && test -s czech/parts.par && ! ls czech/\\#sql*"
+        );
+        run(look).await.with_context(|| format!("the files of {host}"))?;
         start(play, &[host, &format!("{host}-agent")]).await?;
     }
     recover(play, repairs).await?;
     ensure!(repairs.stray_files == 0);
-    Ok(())
+    compare::all_equal(play).await
 }
 
 async fn nothing_is_lost(family: Family) -> Result<()> {

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use plimsoll_mysql::binlog::{Event, GtidState, MariadbGtidList, QueryEvent, StatusVars};
+use plimsoll_mysql::server::data_directory::DataDirectory;
 use plimsoll_mysql::server::{self, Family, quote_name, scheduled_events};
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_replication::report::LongTransaction;
@@ -19,7 +20,7 @@ use super::ddl::overrides::{self, Override};
 use super::ddl::own_schema::{self, Substitute};
 use super::ddl::rewrite::{self, Rewrite};
 use super::ddl::scope::{self, Scope};
-use super::ddl::{default_database, file_sync, first_release, outcome, single_statement};
+use super::ddl::{default_database, first_release, outcome, single_statement};
 use super::feed::Apply;
 use super::intent::{self, Intent, Step};
 use super::schedule::Mark;
@@ -353,7 +354,10 @@ impl Worker<'_> {
             done => done.err(),
         };
         self.leave_context(ddl, &rewrite).await?;
-        file_sync::after_ddl(&mut self.session).await?;
+        // Before the checkpoint, so that a power loss makes the applier look at this statement again.
+        if let Some(directory) = DataDirectory::after_ddl(&mut self.session).await? {
+            directory.sync().await;
+        }
         Ok(failed)
     }
 

@@ -79,8 +79,6 @@ pub use checkpoint::{Checkpoint, Role, mark_source, place, read as read_checkpoi
 #[doc(hidden)]
 pub use compact::fuzz as fuzz_compaction;
 #[doc(hidden)]
-pub use ddl::file_sync::after_ddl as sync_files_after_ddl;
-#[doc(hidden)]
 pub use ddl::overrides::revert as revert_temporary_changes;
 #[doc(hidden)]
 pub use ddl::{fuzz_statement, rewrite::APPLIER_COMMENT};

@@ -1,6 +1,6 @@
 //! Routines, views, triggers and events, with the session settings that they were created under.
 
-use plimsoll_mysql::server::{Session, is_own_table, text};
+use plimsoll_mysql::server::{Session, text};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Blob, RELEASE, show_create};
@@ -90,9 +90,6 @@ pub(super) async fn read(session: &mut Session) -> Result<Vec<Program>, Error> {
         let sql = format!("SELECT {list} NOT IN {SYSTEM_DATABASES} ORDER BY {order}");
         for listed in session.rows(sql).await? {
             let [database, name, keyword] = std::array::from_fn(|at| text(&listed, at));
-            if database == "plimsoll" && is_own_table(name.as_bytes()) {
-                continue;
-            }
             let name = format!("{}.{}", quoted(&database), quoted(&name));
             // The settings follow the statement; `sql_mode` and the time zone precede it.
             let at = match kind {

@@ -5,10 +5,6 @@ use super::{Error, Session};
 /// The documented statements themselves, so that page and server cannot differ.
 const SCHEMA: &str = include_str!("checkpoint.sql");
 
-/// A view that exists for a moment after DDL, with quorum durability. A power loss can leave it behind.
-#[doc(hidden)]
-pub const FILE_SYNC_VIEW: &str = "file_sync";
-
 const EXISTING: &str =
     "SELECT table_name FROM information_schema.tables WHERE table_schema = 'plimsoll'";
 
@@ -32,10 +28,10 @@ pub async fn create_schema(session: &mut Session) -> Result<(), Error> {
     })
 }
 
-/// Whether the agent creates a table or view of this name in the `plimsoll` schema.
+/// Whether the agent creates a table of this name in the `plimsoll` schema.
 #[doc(hidden)]
 pub fn is_own_table(name: &[u8]) -> bool {
-    tables().chain([FILE_SYNC_VIEW]).any(|table| table.as_bytes() == name)
+    tables().any(|table| table.as_bytes() == name)
 }
 
 fn tables() -> impl Iterator<Item = &'static str> {

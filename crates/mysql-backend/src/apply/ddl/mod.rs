@@ -3,7 +3,6 @@
 
 pub(super) mod charset;
 pub(super) mod default_database;
-pub(super) mod file_sync;
 pub(super) mod first_release;
 mod grant_tables;
 pub(super) mod grants;

@@ -2,6 +2,7 @@
 
 use std::net::UdpSocket;
 
+use plimsoll_mysql::server::data_directory::DataDirectory;
 use plimsoll_mysql::server::flushes::Flushes;
 use plimsoll_mysql::server::{Error, Family, Session, version};
 use plimsoll_mysql_backend::seed;
@@ -17,19 +18,20 @@ pub(super) async fn find(
     server: &ServerConfig,
     (level, now): (Level, &Flushes),
 ) -> Result<Option<&'static str>, Error> {
-    let is_old = session.family() == Family::Mariadb
+    let is_mariadb = session.family() == Family::Mariadb;
+    let is_old = is_mariadb
         && version::numbers(session.version()).is_none_or(|found| found < MARIADB_ATOMIC_DDL);
     Ok(if is_old {
         Some("it needs MariaDB 10.6 or later")
     } else if !now.are_full() && !now.are_relaxed() {
         Some("set sync_binlog and innodb_flush_log_at_trx_commit to 1 first")
-    } else if level != Level::Marked {
+    } else if level != Level::Marked && !is_mariadb {
         None
     } else if !is_on_this_host(session, server).await? {
-        Some(
-            "its agent must run on the same Linux host, with the same host name, to notice a power loss",
-        )
-    } else if !seed::has_privileges(session).await? {
+        Some("its agent must run on the same Linux host, with the same host name")
+    } else if is_mariadb && !DataDirectory::of(session).await?.can_be_synced() {
+        Some("its agent must be able to list the server's data directory, to sync it after DDL")
+    } else if level == Level::Marked && !seed::has_privileges(session).await? {
         Some("the agent's account needs ALL PRIVILEGES on *.*, to seed it after a power loss")
     } else {
         None

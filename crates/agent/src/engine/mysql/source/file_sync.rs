@@ -1,8 +1,8 @@
-//! With quorum durability, has the source put the files of each DDL statement on disk (I25). COMMITs do not wait for that.
+//! With quorum durability, puts the files of the source's DDL statements on disk (I25). COMMITs do not wait for that.
 
 use std::sync::Arc;
 
-use plimsoll_mysql_backend::apply::sync_files_after_ddl;
+use plimsoll_mysql::server::data_directory::DataDirectory;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_replication::report::Durability;
@@ -39,11 +39,16 @@ async fn run(parts: MysqlParts, server: ServerConfig, due: Arc<Notify>) {
         if parts.link.controls().durability == Durability::Local {
             continue;
         }
-        let sync =
-            async { sync_files_after_ddl(&mut *parts.monitor.slow.lock(&server).await?).await };
-        // As under a backup's lock. The kernel writes the journal within seconds anyway.
-        if let Err(error) = sync.await {
-            tracing::debug!(error = causes(&error), "the files of a DDL statement were not synced");
+        let find = async {
+            DataDirectory::after_ddl(&mut *parts.monitor.quick.lock(&server).await?).await
+        };
+        match find.await {
+            Ok(Some(directory)) => directory.sync().await,
+            Ok(None) => {}
+            Err(error) => tracing::debug!(
+                error = causes(&error),
+                "the files of a DDL statement were not synced"
+            ),
         }
     }
 }

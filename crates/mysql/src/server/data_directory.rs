@@ -1,0 +1,50 @@
+//! Puts the files that a MariaDB DDL statement has written, renamed or deleted on disk (I25).
+//!
+//! MariaDB leaves renames and deletions to the binlog's fsync, which commits the file system's journal, and never syncs
+//! `.par` and `db.opt` files. A power loss can then leave a table unreadable, or bring back a file that no statement can find.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use plimsoll_node::explain::Code;
+
+use super::flushes::Flushes;
+use super::{Error, Family, Session};
+
+/// The path of a server's data directory. It means something only on the server's host.
+#[derive(Debug)]
+pub struct DataDirectory(String);
+
+impl DataDirectory {
+    pub async fn of(session: &mut Session) -> Result<DataDirectory, Error> {
+        Ok(DataDirectory(session.value("SELECT @@datadir").await?.unwrap_or_default()))
+    }
+
+    /// The directory to sync after a DDL statement: that of a relaxed MariaDB.
+    pub async fn after_ddl(session: &mut Session) -> Result<Option<DataDirectory>, Error> {
+        if session.family() == Family::Mariadb && Flushes::read(session).await?.are_relaxed() {
+            return DataDirectory::of(session).await.map(Some);
+        }
+        Ok(None)
+    }
+
+    pub fn can_be_synced(&self) -> bool {
+        self.open().is_ok()
+    }
+
+    /// Syncs its whole file system, because the databases' directories are usually closed to the agent.
+    pub async fn sync(self) {
+        let sync = move || -> io::Result<()> { Ok(rustix::fs::syncfs(self.open()?)?) };
+        // The error may be about another program's file, so it stops nothing.
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(sync).await {
+            tracing::warn!(code = %Code::POWER_LOSS, %error, "cannot make sure that the server's writes are on disk");
+        }
+    }
+
+    fn open(&self) -> io::Result<File> {
+        // In a container, the path may be an empty directory of the agent's image.
+        Path::new(&self.0).join("plimsoll").metadata()?;
+        File::open(&self.0)
+    }
+}
