@@ -71,6 +71,17 @@ async fn relax_and_check_redo_buffering(play: &Playground) -> Result<()> {
     Ok(())
 }
 
+/// Waits until the kernel has begun to write a new database's `db.opt`.
+async fn is_written(play: &Playground, host: &str, database: &str) -> Result<()> {
+    let command = format!("filefrag -v {}/{host}/{database}/db.opt", play.dir().display());
+    wait::until(&format!("{host} has written {database}/db.opt"), BEFORE_WRITEBACK, async || {
+        let extents = shell(play, &command).await?;
+        ensure!(!extents.contains("delalloc"), "{extents}");
+        Ok(())
+    })
+    .await
+}
+
 /// Unless the agents sync MariaDB's files, a temporary one returns and stops the seed, and `.par` and `db.opt` are empty.
 async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> Result<()> {
     let source = play.server(&recover(play, repairs).await?)?;
@@ -95,12 +106,7 @@ async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> 
     // The source syncs in the background. When the second sync has begun, the first has ended.
     for database in ["russian", "last"] {
         sql::run(&source, &[&format!("CREATE DATABASE {database} CHARACTER SET koi8r")]).await?;
-        wait::until("the source's file is written", BEFORE_WRITEBACK, async || {
-            let extents = run(format!("filefrag -v {}/{database}/db.opt", source.name)).await?;
-            ensure!(!extents.contains("delalloc"), "{extents}");
-            Ok(())
-        })
-        .await?;
+        is_written(play, &source.name, database).await?;
     }
     compare::caught_up(play).await?;
     cut_power(play, &SERVERS, "none").await?;
@@ -133,7 +139,12 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     order(&play, &["resume"]).await?;
     let mut repairs = Repairs::default();
     if family == Family::Mariadb {
+        sql::run(&play.source()?, &["CREATE DATABASE unrelaxed"]).await?;
+        compare::caught_up(&play).await?;
         relax_and_check_redo_buffering(&play).await?;
+        for host in SERVERS {
+            is_written(&play, host, "unrelaxed").await?;
+        }
         lose_power_just_after_ddl(&play, &mut repairs).await?;
     }
     order(&play, &["durability", "quorum"]).await?;

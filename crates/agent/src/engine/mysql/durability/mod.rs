@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use plimsoll_mysql::reach::LocalProbe;
+use plimsoll_mysql::server::data_directory::DataDirectory;
 use plimsoll_mysql::server::flushes::{self, Flushes};
 use plimsoll_mysql::server::{CommitGate, Error};
 use plimsoll_mysql_backend::power_loss::{self, Mark};
@@ -177,7 +178,7 @@ impl Keeper {
         let parts = self.parts.clone();
         let mut session = parts.monitor.quick.lock(&self.server.connection).await?;
         // Its holder may be waiting for the session.
-        let Ok(_switching) = timeout(TICK, parts.custody.switches()).await else {
+        let Ok(switching) = timeout(TICK, parts.custody.switches()).await else {
             return Ok(false);
         };
         // The agent hears of `plimsoll release` only a moment later.
@@ -191,6 +192,12 @@ impl Keeper {
         self.relaxed_in = Some(login);
         if !was_relaxed {
             tracing::info!("quorum durability: the server does not flush at COMMIT");
+        }
+        // No sync has followed the DDL that ran with full flushes.
+        let directory = DataDirectory::after_ddl(&mut session).await?;
+        drop((switching, session));
+        if let Some(directory) = directory {
+            directory.sync().await;
         }
         Ok(true)
     }
