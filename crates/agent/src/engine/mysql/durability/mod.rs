@@ -190,9 +190,10 @@ impl Keeper {
         let was_relaxed = std::mem::replace(&mut self.now.relaxed, true);
         flushes::relax(&mut session).await?;
         self.relaxed_in = Some(login);
-        if !was_relaxed {
-            tracing::info!("quorum durability: the server does not flush at COMMIT");
+        if was_relaxed {
+            return Ok(true);
         }
+        tracing::info!("quorum durability: the server does not flush at COMMIT");
         // No sync has followed the DDL that ran with full flushes.
         let directory = DataDirectory::after_ddl(&mut session).await?;
         drop((switching, session));
