@@ -109,6 +109,8 @@ async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> 
         is_written(play, &source.name, database).await?;
     }
     compare::caught_up(play).await?;
+    // On a starved machine, a replica may have had full flushes for a moment.
+    recover(play, repairs).await?;
     cut_power(play, &SERVERS, "none").await?;
     for host in SERVERS {
         let look = format!(
