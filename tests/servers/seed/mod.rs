@@ -31,7 +31,7 @@ fn a_stray_file_stops_the_seed_with_its_fix() {
         let directory = play.dir().join("s2/shop");
         std::fs::write(directory.join("b.ibd"), "left by a power loss")?;
         let stopped = rebuild(&play, "s2", &[]).await.err().context("it was seeded")?.to_string();
-        let words = ["`shop` has files that the server does not know", "Move that directory"];
+        let words = ["`shop` has files that the server does not know", "move that directory"];
         ensure!(words.iter().all(|words| stopped.contains(words)), "{stopped}");
 
         std::fs::rename(&directory, play.dir().join("stray"))?;
