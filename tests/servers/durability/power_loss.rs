@@ -85,9 +85,6 @@ async fn is_written(play: &Playground, host: &str, database: &str) -> Result<()>
 /// Unless the agents sync MariaDB's files, a temporary one returns and stops the seed, and `.par` and `db.opt` are empty.
 async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> Result<()> {
     let source = play.server(&recover(play, repairs).await?)?;
-    let run = async |script: String| {
-        shell(play, &format!("cd {} && {script}", play.dir().display())).await
-    };
     // A view in the agents' schema must not stop the seed either.
     sql::run(&source, &["SET sql_log_bin = 0", "CREATE VIEW plimsoll.v AS SELECT 1"]).await?;
     let tables = [
@@ -97,7 +94,7 @@ async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> 
     ];
     sql::run(&source, &tables).await?;
     compare::caught_up(play).await?;
-    run("sync -f s1 s2 s3".to_owned()).await?;
+    in_directory(play, "sync -f s1 s2 s3").await?;
     let changes = [
         "ALTER TABLE czech.parts ADD PARTITION (PARTITION p1 VALUES LESS THAN (20))",
         "ALTER TABLE czech.rebuilt FORCE",
@@ -116,7 +113,7 @@ async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> 
         let look = format!(
             "cd {host} && grep -q koi8r russian/db.opt && test -s czech/parts.par && ! ls czech/\\#sql*"
         );
-        run(look).await.with_context(|| format!("the files of {host}"))?;
+        in_directory(play, &look).await.with_context(|| format!("the files of {host}"))?;
         start(play, &[host, &format!("{host}-agent")]).await?;
     }
     recover(play, repairs).await?;
@@ -328,6 +325,11 @@ async fn migrate(servers: Vec<Server>, mut is_migrating: watch::Receiver<bool>) 
     }
 }
 
+/// Runs a script in the playground's directory.
+async fn in_directory(play: &Playground, script: &str) -> Result<String> {
+    shell(play, &format!("cd {} && {script}", play.dir().display())).await
+}
+
 /// A host's processes. Each has a directory of its name.
 fn processes(host: &str) -> [String; 2] {
     [format!("{host}-agent"), host.to_owned()]
@@ -359,9 +361,7 @@ async fn cut_power(play: &Playground, hosts: &[&str], written: &str) -> Result<u
     let all = hosts.len() == SERVERS.len();
     let killed = dirs.iter().map(String::as_str).chain(all.then_some("coordinator-1"));
     stop(play, &killed.collect::<Vec<_>>(), Signal::Kill).await?;
-    let run = async |script: String| {
-        shell(play, &format!("cd {} && {script}", play.dir().display())).await
-    };
+    let run = async |script: String| in_directory(play, &script).await;
     let binlogs =
         hosts.iter().map(|host| format!("{host}/binlog.[0-9]*")).collect::<Vec<_>>().join(" ");
     let size = async || -> Result<u64> {

@@ -117,10 +117,8 @@ impl Worker<'_> {
             self.session.execute_unbounded("TRUNCATE TABLE plimsoll.requests").await?;
         }
         if substitute.drop_foreign_tables {
-            let list = "SELECT TABLE_NAME,IF(TABLE_TYPE='VIEW','VIEW','TABLE') \
-                        FROM information_schema.TABLES WHERE TABLE_SCHEMA='plimsoll'";
-            for row in self.session.rows(list).await? {
-                let (name, kind) = (server::text(&row, 0).into_bytes(), server::text(&row, 1));
+            for (kind, name) in server::schema_objects(&mut self.session).await? {
+                let name = name.into_bytes();
                 if !server::is_own_table(&name) {
                     let drop = format!("SET foreign_key_checks=0;DROP {kind} plimsoll.");
                     let sql = [drop.as_bytes(), &quote_name(&name), b";SET foreign_key_checks=1"];

@@ -37,12 +37,9 @@ pub(super) async fn drop_all(session: &mut Session) -> Result<(), Error> {
     for row in session.rows(databases).await? {
         drop_database(session, &text(&row, 0)).await?;
     }
-    let tables = "SELECT TABLE_NAME,IF(TABLE_TYPE='VIEW','view','table') FROM information_schema.TABLES \
-                  WHERE TABLE_SCHEMA='plimsoll'";
-    for row in session.rows(tables).await? {
-        let (name, kind) = (text(&row, 0), text(&row, 1));
+    for (kind, name) in server::schema_objects(session).await? {
         if name == "requests" || !is_own_table(name.as_bytes()) {
-            let drop = format!("drop {kind} plimsoll.{}", quoted(&name));
+            let drop = format!("drop {} plimsoll.{}", kind.to_lowercase(), quoted(&name));
             run(session, &drop, &drop).await?;
         }
     }

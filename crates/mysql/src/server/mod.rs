@@ -68,7 +68,7 @@ pub use release::{
 pub use row_stream::RowStream;
 pub use schema::create_schema;
 #[doc(hidden)]
-pub use schema::is_own_table;
+pub use schema::{is_own_table, schema_objects};
 #[doc(hidden)]
 pub use semi_sync::install_semi_sync;
 pub use semi_sync::{SemiSync, disable_semi_sync, enable_semi_sync, leave_semi_sync, semi_sync};

@@ -34,6 +34,15 @@ pub fn is_own_table(name: &[u8]) -> bool {
     tables().any(|table| table.as_bytes() == name)
 }
 
+/// What the `plimsoll` schema holds now: `TABLE` or `VIEW`, and the name.
+#[doc(hidden)]
+pub async fn schema_objects(session: &mut Session) -> Result<Vec<(String, String)>, Error> {
+    let sql = "SELECT IF(TABLE_TYPE='VIEW','VIEW','TABLE'),TABLE_NAME \
+               FROM information_schema.TABLES WHERE TABLE_SCHEMA='plimsoll'";
+    let rows = session.rows(sql).await?;
+    Ok(rows.iter().map(|row| (super::text(row, 0), super::text(row, 1))).collect())
+}
+
 fn tables() -> impl Iterator<Item = &'static str> {
     let named = SCHEMA.split("CREATE TABLE IF NOT EXISTS plimsoll.").skip(1);
     named.filter_map(|rest| rest.split_whitespace().next())
