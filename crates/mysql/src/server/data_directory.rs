@@ -17,6 +17,7 @@ use super::{Error, Family, Session};
 pub struct DataDirectory(String);
 
 impl DataDirectory {
+    /// Asks the server for `@@datadir`.
     pub async fn of(session: &mut Session) -> Result<DataDirectory, Error> {
         Ok(DataDirectory(session.value("SELECT @@datadir").await?.unwrap_or_default()))
     }
@@ -29,6 +30,7 @@ impl DataDirectory {
         Ok(None)
     }
 
+    /// Whether this process can open it, and finds the schema `plimsoll` in it.
     pub fn can_be_synced(&self) -> bool {
         self.open().is_ok()
     }

@@ -1,5 +1,5 @@
-//! Puts the host's unwritten files on disk. Only this reaches files that the server does not sync, in a directory that the
-//! agent may not read: the binlog that a crash has left, MariaDB's `db.opt`, and MyISAM tables.
+//! Puts the host's unwritten files on disk. Unlike `DataDirectory::sync`, this reaches every file system, also if the
+//! agent may not read the server's directories: the binlog that a crash has left, MariaDB's `db.opt`, and MyISAM tables.
 
 use tokio::sync::oneshot;
 
