@@ -132,6 +132,10 @@ impl Error {
             server::Error::Server { code, message, .. } if CHANGED.contains(&code) => {
                 Error::Changed { what: what.into(), message }
             }
+            server::Error::Server { code, state, message } => {
+                let message = format!("{message} (while reading {})", what.into());
+                Error::Server(server::Error::Server { code, state, message })
+            }
             other => Error::Server(other),
         }
     }
@@ -173,5 +177,20 @@ impl Error {
             | Error::Passed { .. }
             | Error::NoSnapshot { .. } => ErrorClass::Fatal,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_that_cannot_be_opened_is_named() {
+        let (state, message) = ("HY000".to_owned(), "Failed to read from the .par file".to_owned());
+        let refusal = server::Error::Server { code: 1696, state, message };
+        assert_eq!(
+            Error::about("table shop.orders", refusal).to_string(),
+            "the server returned error 1696 (HY000): Failed to read from the .par file (while reading table shop.orders)"
+        );
     }
 }
