@@ -219,10 +219,11 @@ pub fn run(args: &Args) -> Result<()> {
         (What::Log, _) => Family::Mysql,
         (_, family) => family.unwrap_or(Family::Mariadb),
     };
-    servers::install(match family {
-        Family::Mariadb => servers::Mysql::NotNow,
-        Family::Mysql => servers::Mysql::Wanted,
-    })?;
+    // Without the tests' browser and client libraries. Each benchmark installs its own peers.
+    servers::install(servers::Mysql::NotNow)?;
+    if family == Family::Mysql {
+        servers::installer(servers::Source::Mysql)?()?;
+    }
     let runs = match args.what {
         What::PostgresSource => args.runs.unwrap_or(3),
         _ => args.runs.or(args.kills).unwrap_or(5),
