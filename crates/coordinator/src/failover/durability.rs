@@ -1,7 +1,8 @@
 //! Which servers may relax their flushes (I25). Pure.
 //!
 //! A relaxed server that writes a binlog must be seeded after a power loss. So that all hosts may lose power at
-//! once, one promotable replica, the donor, must never need that.
+//! once, one promotable replica, the donor, must never need that. It either flushes its own binlog, or has none and is
+//! relaxed: only then does its agent keep its files and its checkpoint safe.
 
 use std::collections::BTreeSet;
 
@@ -45,17 +46,20 @@ pub(crate) fn refusal(
         flushing(name).is_none_or(|now| now.marked)
             || writes_binlog(name) && controls.relaxed.contains(name)
     };
+    let is_waiting =
+        |name: &MemberName| !writes_binlog(name) && flushing(name).is_some_and(|now| !now.relaxed);
     let replicas = picture.state.members.iter().filter(|one| one.name != picture.state.source);
     let promotable =
         replicas.filter(|one| choose::why_not(one, picture, board, now, false).is_none());
     let donor = promotable
         .map(|one| &one.name)
-        .min_by_key(|name| (writes_binlog(name), may_need_seeding(name), *name));
+        .min_by_key(|name| (is_waiting(name), writes_binlog(name), may_need_seeding(name), *name));
     match donor {
         None => Some("no replica could be promoted"),
         Some(_) if !writes_binlog(member) => None,
+        Some(donor) if is_waiting(donor) => Some("a promotable replica must be relaxed first"),
         Some(donor) if donor == member => {
-            Some("one replica must survive a power loss, and every promotable one writes a binlog")
+            Some("one replica must survive a power loss, and none without a binlog is ready to")
         }
         Some(donor) if may_need_seeding(donor) => Some("a replica is restoring its flushes first"),
         Some(_) => None,

@@ -10,10 +10,11 @@ use std::path::Path;
 use plimsoll_node::explain::Code;
 
 use super::flushes::Flushes;
+use super::page_cache::in_own_thread;
 use super::{Error, Family, Session};
 
 /// The path of a server's data directory. It means something only on the server's host.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataDirectory(String);
 
 impl DataDirectory {
@@ -37,11 +38,13 @@ impl DataDirectory {
 
     /// Syncs its whole file system, because the databases' directories are usually closed to the agent.
     pub async fn sync(self) {
-        let sync = move || -> io::Result<()> { Ok(rustix::fs::syncfs(self.open()?)?) };
-        // The error may be about another program's file, so it stops nothing.
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(sync).await {
-            tracing::warn!(code = %Code::POWER_LOSS, %error, "cannot make sure that the server's writes are on disk");
-        }
+        in_own_thread(move || {
+            // The error may be about another program's file, so it stops nothing.
+            if let Err(error) = self.open().and_then(|open| Ok(rustix::fs::syncfs(open)?)) {
+                tracing::warn!(code = %Code::POWER_LOSS, %error, "cannot make sure that the server's writes are on disk");
+            }
+        })
+        .await;
     }
 
     fn open(&self) -> io::Result<File> {

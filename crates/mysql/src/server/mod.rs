@@ -30,6 +30,8 @@ mod mode;
 mod native;
 #[doc(hidden)]
 pub mod own_gtid;
+#[doc(hidden)]
+pub mod page_cache;
 mod release;
 mod row_stream;
 #[doc(hidden)]

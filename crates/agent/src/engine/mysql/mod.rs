@@ -22,7 +22,6 @@ mod lock_wait;
 pub(crate) mod locks;
 mod monitor;
 pub(crate) mod native;
-mod page_cache;
 pub(crate) mod parts;
 mod queued_ddl;
 pub(crate) mod rejoin;

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::applier_thread::ApplierThread;
 use super::busy_tables::BusyTables;
+use super::durability::file_sync::FileSync;
 use super::eligibility::EligibilityParts;
 use super::eligibility::handle::Eligibility;
 use super::lock_wait::LockWait;
@@ -30,6 +31,7 @@ pub(crate) struct MysqlParts {
     agent: Arc<Parts>,
     pub monitor: Monitor,
     pub power: PowerWatch,
+    pub file_sync: FileSync,
     pub applier: ApplierThread,
     pub rejoin: RejoinParts,
     pub semi_sync: SemiSyncParts,
@@ -75,6 +77,7 @@ impl MysqlParts {
                 catch_up: agent.catch_up.clone(),
                 custody: agent.custody.clone(),
             },
+            file_sync: FileSync::default(),
             applier: ApplierThread::new(power.clone(), stop),
             eligibility: Eligibility::default(),
             verifications: Verifications::default(),

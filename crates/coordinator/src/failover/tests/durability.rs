@@ -7,12 +7,18 @@ impl Rig {
     fn with_quorum_durability(replica_binlog: &[&str]) -> Rig {
         let mut rig = Rig::new(Patience::default());
         rig.controls.durability = Durability::Quorum;
+        ["s2", "s3"].iter().for_each(|member| rig.writes_no_binlog(member, true));
         replica_binlog.iter().for_each(|member| rig.writes_binlog(member, false));
         rig
     }
 
     fn writes_binlog(&mut self, member: &str, marked: bool) {
         let flushing = Flushing { replica_binlog: true, marked, ..Flushing::default() };
+        self.details(member, Details { flushing, ..Details::default() });
+    }
+
+    fn writes_no_binlog(&mut self, member: &str, relaxed: bool) {
+        let flushing = Flushing { relaxed, ..Flushing::default() };
         self.details(member, Details { flushing, ..Details::default() });
     }
 
@@ -59,4 +65,19 @@ fn one_promotable_replica_never_needs_seeding() {
     assert_eq!(rig.relaxed(), "s1 s2");
     rig.all_well("s1");
     assert_eq!(rig.relaxed(), "s1 s2", "s3 keeps that part");
+}
+
+#[test]
+fn a_replica_without_a_binlog_counts_only_while_it_is_relaxed() {
+    let mut rig = Rig::with_quorum_durability(&[]);
+    rig.writes_no_binlog("s2", false);
+    assert_eq!(rig.relaxed(), "s1 s2 s3");
+    rig.writes_no_binlog("s3", false);
+    assert_eq!(rig.relaxed(), "s2 s3");
+
+    rig.writes_binlog("s3", false);
+    assert_eq!(rig.relaxed(), "s2", "s3 may not have heard that it must keep flushing");
+    assert_eq!(rig.relaxed(), "s1 s2");
+    rig.writes_no_binlog("s2", true);
+    assert_eq!(rig.relaxed(), "s1 s2 s3");
 }

@@ -2,6 +2,7 @@
 //!
 //! This is the only code that relaxes them. Whatever switches semi-sync off restores them first, without waiting for it.
 
+pub(super) mod file_sync;
 mod level;
 mod obstacle;
 
@@ -11,7 +12,8 @@ use std::time::Duration;
 use plimsoll_mysql::reach::LocalProbe;
 use plimsoll_mysql::server::data_directory::DataDirectory;
 use plimsoll_mysql::server::flushes::{self, Flushes};
-use plimsoll_mysql::server::{CommitGate, Error};
+use plimsoll_mysql::server::page_cache::flush_page_cache;
+use plimsoll_mysql::server::{CommitGate, Error, Family};
 use plimsoll_mysql_backend::power_loss::{self, Mark};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
@@ -22,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::level::Level;
 use super::flushed_run;
-use super::page_cache::flush_page_cache;
 use super::parts::MysqlParts;
 use crate::state::Grip;
 
@@ -38,8 +39,13 @@ const LEFT_TO_DUMP: Duration = Duration::from_secs(10);
 /// Runs in every role. After `stop` it restores the flushes.
 pub(super) async fn run(parts: MysqlParts, server: AgentServer, stop: CancellationToken) {
     let now = Flushing { replica_binlog: server.replica_binlog, ..Flushing::default() };
+    let file_sync = parts.file_sync.clone();
     let mut keeper = Keeper { parts, server, now, relaxed_in: None, mark_after: Instant::now() };
-    stop.run_until_cancelled(Box::pin(keeper.follow())).await;
+    tokio::select! {
+        () = stop.cancelled() => {}
+        () = Box::pin(keeper.follow()) => {}
+        () = file_sync.run() => {}
+    }
     if (keeper.now.relaxed || keeper.now.marked)
         && let Err(error) = timeout(AT_EXIT, Box::pin(keeper.before_exit()))
             .await
@@ -123,6 +129,7 @@ impl Keeper {
             && found.are_relaxed()
             && found.flush_log_at_trx_commit == "2"
             && is_marked_right(level)
+            && !parts.file_sync.has_lost_access()
         {
             return Ok(true);
         }
@@ -147,6 +154,9 @@ impl Keeper {
             tracing::info!("the server flushes at every COMMIT again");
         }
         drop(session);
+        if !self.now.relaxed {
+            parts.file_sync.set(None);
+        }
         if !is_marked_right {
             self.set_mark(possible == Level::Marked).await?;
         }
@@ -177,8 +187,12 @@ impl Keeper {
     async fn relax(&mut self, level: Level, login: u64) -> Result<bool, Error> {
         let parts = self.parts.clone();
         let mut session = parts.monitor.quick.lock(&self.server.connection).await?;
+        let directory = match session.family() {
+            Family::Mariadb => Some(DataDirectory::of(&mut session).await?),
+            Family::Mysql => None,
+        };
         // Its holder may be waiting for the session.
-        let Ok(switching) = timeout(TICK, parts.custody.switches()).await else {
+        let Ok(_switching) = timeout(TICK, parts.custody.switches()).await else {
             return Ok(false);
         };
         // The agent hears of `plimsoll release` only a moment later.
@@ -190,15 +204,9 @@ impl Keeper {
         let was_relaxed = std::mem::replace(&mut self.now.relaxed, true);
         flushes::relax(&mut session).await?;
         self.relaxed_in = Some(login);
-        if was_relaxed {
-            return Ok(true);
-        }
-        tracing::info!("quorum durability: the server does not flush at COMMIT");
-        // No sync has followed the DDL that ran with full flushes.
-        let directory = DataDirectory::after_ddl(&mut session).await?;
-        drop((switching, session));
-        if let Some(directory) = directory {
-            directory.sync().await;
+        parts.file_sync.set(directory);
+        if !was_relaxed {
+            tracing::info!("quorum durability: the server does not flush at COMMIT");
         }
         Ok(true)
     }

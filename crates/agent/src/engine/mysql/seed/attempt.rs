@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_mysql::server::page_cache::flush_page_cache;
 use plimsoll_mysql_backend::apply::read_log;
 use plimsoll_mysql_backend::gtids::lookup;
 use plimsoll_mysql_backend::gtids::server::ServerGtids;
@@ -18,7 +19,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::SeedParts;
 use super::progress::Progress;
 use crate::engine::mysql::eligibility::handle::Event;
-use crate::engine::mysql::page_cache::flush_page_cache;
 use crate::engine::mysql::rejoin::demote::closed;
 use crate::engine::mysql::rejoin::fence::fence;
 use crate::engine::mysql::rejoin::source_marker::Tenure;

@@ -10,7 +10,6 @@ mod drain;
 pub(crate) mod dump;
 mod enable_writes;
 mod executed;
-mod file_sync;
 mod own_rows;
 mod prepare;
 mod read_only;

@@ -15,7 +15,6 @@ use wal::{BinlogPosition, Body, Lsn};
 use super::drain::drain;
 use super::dump::{Dump, connection};
 use super::executed::Executed;
-use super::file_sync::FileSync;
 use super::prepare::{self, Prepared};
 use super::read_only::ReadOnly;
 use super::save_baseline::Saver;
@@ -56,7 +55,6 @@ pub(crate) async fn run(
     tokio::spawn(backlog::report_progress(parts.clone(), server.connection.clone()));
     let source = Mysql {
         parts: parts.clone(),
-        file_sync: FileSync::start(parts.clone(), server.connection.clone()),
         server,
         control,
         guard: None,
@@ -74,7 +72,6 @@ pub(crate) async fn run(
 /// Its sessions stay open between epochs: waiting COMMITs may use up every connection.
 struct Mysql {
     parts: MysqlParts,
-    file_sync: FileSync,
     server: AgentServer,
     control: Control,
     guard: Option<Guard>,
@@ -179,7 +176,7 @@ impl Source for Mysql {
         let record = self.dump.as_mut().expect("an epoch has resumed").record(tailed);
         record.inspect(|(body, _)| {
             self.executed.lock().count(body);
-            self.file_sync.logged(body);
+            self.parts.file_sync.logged(body);
         })
     }
 
