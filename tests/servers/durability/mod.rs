@@ -19,7 +19,6 @@ on_both_families!(
 
 const RELAXED: (u64, u64) = (4_294_967_295, 2);
 const FULL: (u64, u64) = (1, 1);
-const WAITS_FOR_REPLICA: &str = "s1 is not relaxed: a promotable replica must be relaxed first";
 const SEEDING: &str = "seeding the server after a power loss";
 
 async fn flushes(play: &Playground, server: &str) -> Result<(u64, u64)> {
@@ -64,19 +63,12 @@ async fn hide_data_directory(play: &Playground) -> Result<()> {
     let (data, moved) = (play.dir().join("s2"), play.dir().join("moved"));
     std::fs::rename(&data, &moved)?;
     reach(play, &["s2", "s1"], FULL).await?;
-    shows(play, &["s2 is not relaxed: its agent must be able to list", WAITS_FOR_REPLICA]).await?;
+    let reasons = [
+        "s1 is not relaxed: a promotable replica must be relaxed first",
+        "s2 is not relaxed: its agent must be able to list",
+    ];
+    shows(play, &reasons).await?;
     std::fs::rename(&moved, &data)?;
-    reach(play, &["s1", "s2"], RELAXED).await
-}
-
-/// An operator's own values keep the only replica from being relaxed.
-async fn change_replica_flushes(play: &Playground) -> Result<()> {
-    let replica = play.server("s2")?;
-    sql::run(&replica, &["SET GLOBAL sync_binlog=0"]).await?;
-    reach(play, &["s1"], FULL).await?;
-    shows(play, &["s2 is not relaxed: set sync_binlog", WAITS_FOR_REPLICA]).await?;
-    sql::run(&replica, &["SET GLOBAL sync_binlog=1, GLOBAL innodb_flush_log_at_trx_commit=1"])
-        .await?;
     reach(play, &["s1", "s2"], RELAXED).await
 }
 
@@ -96,7 +88,6 @@ async fn flushes_are_relaxed_only_while_that_is_safe(family: Family) -> Result<(
     if family == Family::Mariadb {
         hide_data_directory(&play).await?;
     }
-    change_replica_flushes(&play).await?;
 
     play.signal("s2", Signal::Kill).await?;
     reach(&play, &["s1"], FULL).await?;

@@ -2,7 +2,7 @@
 //!
 //! A relaxed server that writes a binlog must be seeded after a power loss. So that all hosts may lose power at
 //! once, one promotable replica, the donor, must never need that. It either flushes its own binlog, or has none and is
-//! relaxed: only then does its agent keep its files and its checkpoint safe.
+//! relaxed: only then does its agent sync MariaDB's files after DDL.
 
 use std::collections::BTreeSet;
 
