@@ -39,8 +39,7 @@ async fn each_reader_takes_its_own_entry(family: Family) -> Result<()> {
     for (header, expected) in
         [(&format!("c.{old}.{other}"), 0), (&listed, 1), (&unlisted, 1), (&too_long, 1)]
     {
-        let hinted =
-            format!("/* plimsoll: consistency=token after={header} max_wait=50ms */ {COUNT}");
+        let hinted = format!("/* plimsoll: consistency=token after={header} */ {COUNT}");
         ensure!(sql::number(&router(&play)?, &hinted).await? == expected, "{hinted}");
         let mut session = sql::connect(&router(&play)?).await?;
         session
