@@ -14,6 +14,7 @@ pub(crate) mod definitions;
 mod durability;
 pub(crate) mod eligibility;
 pub(crate) mod event_scheduler;
+mod file_sync;
 mod flushed_run;
 pub(crate) mod health;
 pub(crate) mod http;

@@ -11,9 +11,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::applier_thread::ApplierThread;
 use super::busy_tables::BusyTables;
-use super::durability::file_sync::FileSync;
 use super::eligibility::EligibilityParts;
 use super::eligibility::handle::Eligibility;
+use super::file_sync::FileSync;
 use super::lock_wait::LockWait;
 use super::monitor::Monitor;
 use super::rejoin::RejoinParts;

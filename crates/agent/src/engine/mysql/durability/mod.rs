@@ -2,7 +2,6 @@
 //!
 //! This is the only code that relaxes them. Whatever switches semi-sync off restores them first, without waiting for it.
 
-pub(super) mod file_sync;
 mod level;
 mod obstacle;
 
