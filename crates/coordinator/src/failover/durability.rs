@@ -58,9 +58,9 @@ pub(crate) fn refusal(
         None => Some("no replica could be promoted"),
         Some(_) if !writes_binlog(member) => None,
         Some(donor) if is_waiting(donor) => Some("a promotable replica must be relaxed first"),
-        Some(donor) if donor == member => {
-            Some("one replica must survive a power loss, and none without a binlog is ready to")
-        }
+        Some(donor) if donor == member => Some(
+            "one replica must survive a power loss, and no promotable one without a binlog is relaxed",
+        ),
         Some(donor) if may_need_seeding(donor) => Some("a replica is restoring its flushes first"),
         Some(_) => None,
     }
