@@ -167,9 +167,11 @@ impl Side {
         Ok(())
     }
 
+    /// Retries, because a recovery conflict can cancel the very query that resumes the replay.
     async fn at_standbys(&self, query: &str) -> Result<()> {
         for standby in &self.servers[1..] {
-            Address::postgres(standby).open().await?.run(query).await?;
+            let run = async || Address::postgres(standby).open().await?.run(query).await;
+            wait::until(query, Duration::from_secs(60), run).await?;
         }
         Ok(())
     }
