@@ -99,6 +99,31 @@ async fn a_reset_under_a_living_agent_is_refused(family: Family) -> Result<()> {
     play.end().await
 }
 
+/// MariaDB's SHOW MASTER STATUS waits behind the COMMIT, and keeps its connection even if the client leaves.
+#[test]
+fn the_agent_does_not_use_up_connections_behind_a_stuck_commit() {
+    crate::support::run(Family::Mariadb, async |family| {
+        let play = Playground::start_with_witness(family, &[]).await?;
+        let source = play.source()?;
+        sql::run(&source, ROWS).await?;
+        compare::caught_up(&play).await?;
+        sql::run(&source, &[reset(family)]).await?;
+        let commits = [insert(&source, 98), insert(&source, 99)];
+        let blocked =
+            "SELECT TIME FROM information_schema.PROCESSLIST WHERE INFO='SHOW MASTER STATUS'";
+        let ages = wait::until("a statement has waited for 17 s", SOON * 2, async || {
+            let ages: Vec<u64> = sql::rows(&source, blocked).await?;
+            ensure!(ages.iter().any(|age| *age >= 17), "{ages:?}");
+            Ok(ages)
+        })
+        .await?;
+        commits.iter().for_each(JoinHandle::abort);
+        // One each for the binlog's end and the GTID baseline.
+        ensure!(ages.len() <= 2, "statements have waited for {ages:?} s");
+        play.end().await
+    });
+}
+
 /// The agent says why, the coordinator shows it, no epoch is complete, and no COMMIT returns.
 async fn refused(play: &Playground) -> Result<()> {
     let source = play.source()?;

@@ -357,11 +357,6 @@ fn postgres_url(PostgresServer { host, port, database, .. }: &PostgresServer) ->
     }
 }
 
-/// The API counts a server with an unknown position as lacking the whole log.
-fn knows_lag(member: &MemberStatus) -> bool {
-    member.role == "witness" || member.applied_lsn.is_some()
-}
-
 fn row(
     member: &MemberStatus,
     postgres: Option<&PostgresServer>,
@@ -369,8 +364,7 @@ fn row(
 ) -> [String; COLUMNS] {
     let server = member.server.as_ref().map(|server| format!("{}:{}", server.host, server.port));
     let server = server.or(postgres.map(postgres_url));
-    let lag = member.lag_records.filter(|_| knows_lag(member));
-    let behind = lag.is_some_and(|records| records > 0);
+    let behind = member.lag_records.is_some_and(|records| records > 0);
     let waited = status.waiting_for.contains(&member.name);
     [
         clean(&member.name),
@@ -379,7 +373,7 @@ fn row(
         number(member.written_lsn),
         number(member.flushed_lsn),
         if member.role == "witness" { "-".to_owned() } else { number(member.applied_lsn) },
-        number(lag),
+        number(member.lag_records),
         member
             .lag_seconds
             .filter(|_| behind)
@@ -525,14 +519,6 @@ s2      replica  yes         20       20       20  980  1.2 s  127.0.0.1:3306  w
 s3      witness  yes          -        -        -    -      -  -               disconnected (waited for)
 ";
         assert_eq!(render(&example(), &Extras::default(), false), expected);
-    }
-
-    #[test]
-    fn a_server_without_an_applied_position_shows_no_lag() {
-        for (role, expected) in [("replica", ["-", "-"]), ("witness", ["980", "1.2 s"])] {
-            let member = MemberStatus { applied_lsn: None, ..member("s2", role, Some(20)) };
-            assert_eq!(row(&member, None, &example())[6..=7], expected, "{role}");
-        }
     }
 
     #[test]

@@ -106,6 +106,12 @@ impl Session {
         Ok(session)
     }
 
+    /// Changes the deadline of later statements.
+    #[doc(hidden)]
+    pub fn set_deadline(&mut self, deadline: Duration) {
+        self.deadline = deadline;
+    }
+
     /// The server's family.
     pub fn family(&self) -> Family {
         self.family

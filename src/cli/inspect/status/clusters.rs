@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{clean, knows_lag};
+use super::clean;
 use crate::cli::client::clusters::{Cluster, Offset, clock_alarms, in_parallel, open_each};
 use crate::cli::terminal::failure::coded;
 use crate::explain::{Code, Coded};
@@ -70,8 +70,7 @@ fn row(Cluster { label, status, extras, .. }: &Cluster, offset: Option<Offset>) 
     let or_dash =
         |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or("-".to_owned());
     let live = status.members.iter().filter(|member| member.live).count();
-    let known = status.members.iter().filter(|member| knows_lag(member));
-    let delay = known.filter_map(|member| member.lag_seconds).reduce(f64::max);
+    let delay = status.members.iter().filter_map(|member| member.lag_seconds).reduce(f64::max);
     let millis = |micros: i64| format!("{}.{}", micros.abs() / 1000, micros.abs() % 1000 / 100);
     let clock = offset.map(|Offset { ahead, uncertainty }| {
         format!(

@@ -4,9 +4,20 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Session, quote, text};
 use plimsoll_mysql_backend::feed::sql::LIST;
+use plimsoll_node::config::ServerConfig;
 
 /// A server that does not answer a connection attempt.
 pub(crate) const CONNECT: Duration = Duration::from_secs(5);
+
+/// Opens a session for the binlog's status, which MariaDB gives only after the COMMITs that wait for an ACK. Its
+/// statements may take an hour, because an abandoned one keeps its server connection for as long as they wait.
+pub(crate) async fn open_for_binlog_status(
+    config: &ServerConfig,
+) -> Result<Session, server::Error> {
+    let mut session = Session::open(config, CONNECT).await?;
+    session.set_deadline(Duration::from_secs(3600));
+    Ok(session)
+}
 
 /// A prepared XA transaction at the server, if there is one.
 pub(crate) async fn prepared(session: &mut Session) -> Result<Option<String>, server::Error> {

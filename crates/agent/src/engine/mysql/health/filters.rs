@@ -3,23 +3,21 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql::server;
 use plimsoll_mysql_backend::doctor::{Finding, Role, Verdict, filters};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::MemberRole;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::mysql::monitor::Monitor;
-use crate::engine::mysql::session::CONNECT;
+use crate::engine::mysql::session::open_for_binlog_status;
 use crate::health::HealthParts;
 use crate::state::Topic;
 
 const EVERY: Duration = Duration::from_secs(1);
-/// Long, because each abandoned statement occupies a server connection until the quorum is back.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Watches in every role, until `stop`.
 pub(crate) async fn watch(parts: HealthParts, monitor: Monitor, stop: CancellationToken) {
@@ -55,11 +53,7 @@ async fn check(
 ) -> Result<(), server::Error> {
     let login = Some(monitor.quick.lock(server).await?.login());
     if fixed.login != login {
-        // A session of its own: MariaDB's SHOW MASTER STATUS waits behind COMMITs that wait for an ACK.
-        let Ok(session) = timeout(CONNECT, Session::open(server, STATEMENT_TIMEOUT)).await else {
-            return Ok(());
-        };
-        let mut session = session?;
+        let mut session = open_for_binlog_status(server).await?;
         let binlog = filters::of_binlog(&server::binlog_status(&mut session).await?);
         *fixed = Fixed { login, binlog, hidden: filters::hidden(&mut session, server).await? };
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql::server;
 use plimsoll_node::cluster::causes;
 use tokio::sync::{mpsc, watch};
 use wal::{Disk, Epoch, Lsn};
@@ -11,7 +11,7 @@ use super::executed::Executed;
 use crate::engine::mysql::capture::gtid_baseline::{Baseline, FILE, server_gtids};
 use crate::engine::mysql::capture::reader::Reader;
 use crate::engine::mysql::parts::MysqlParts;
-use crate::engine::mysql::session::CONNECT;
+use crate::engine::mysql::session::open_for_binlog_status;
 use crate::error::Error;
 use crate::source::acknowledge::{FromStamper, reaches};
 use crate::source::progress::Reached;
@@ -47,7 +47,7 @@ impl Saver {
         let now = reached.borrow().clone();
         let captured = now.as_ref().map(|(at, _)| at.clone());
         self.committed(now).await?;
-        let mut session = Session::open(&self.reader.server.connection, CONNECT).await?;
+        let mut session = open_for_binlog_status(&self.reader.server.connection).await?;
         let before = self.executed.lock().set();
         // In this order, all of the GTIDs lie before the position.
         let gtids = server_gtids(&mut session).await?;

@@ -26,7 +26,7 @@ use crate::engine::mysql::health::{port_check, stuck};
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::semi_sync::guard::Guard;
 use crate::engine::mysql::semi_sync::switch;
-use crate::engine::mysql::session::CONNECT;
+use crate::engine::mysql::session::{CONNECT, open_for_binlog_status};
 use crate::error::{Error, Failure};
 use crate::source::interface::{Connection, Resumed, Source, Task};
 use crate::source::progress::Progress;
@@ -93,7 +93,7 @@ async fn binlog_end(
 ) -> Result<(Session, BinlogPosition), Failure> {
     let mut session = match kept {
         Some(session) => session,
-        None => Session::open(&server, CONNECT).await?,
+        None => open_for_binlog_status(&server).await?,
     };
     let end = server::binlog_end(&mut session).await?;
     Ok((session, end))
