@@ -33,8 +33,8 @@ pub(super) fn status(
     let has = if role == MemberRole::Witness { flushed } else { applied.map(|mark| mark.lsn) };
     // A server that is being promoted reports no applied record.
     let has = has.or(entry.and_then(|entry| entry.details.applying.applied));
-    // A PostgreSQL replica with a stale table is at no single record.
-    let is_unknown = has.is_none() && entry.is_some_and(Entry::is_postgres_replica);
+    // Such as a server that is down or being seeded, or a PostgreSQL replica with a stale table.
+    let is_unknown = has.is_none() && role != MemberRole::Witness;
     let lag = said.filter(|_| !is_unknown).map(|_| board.backlog(has));
     MemberStatus {
         name: member.name.to_string(),

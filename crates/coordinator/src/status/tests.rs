@@ -176,6 +176,16 @@ fn a_consumer_that_is_late_is_named() {
 }
 
 #[test]
+fn a_server_without_an_applied_position_has_no_lag() {
+    let mut rig = Rig::well();
+    rig.report("s2", MemberRole::Replica, 100, 0);
+    rig.report("w1", MemberRole::Witness, 0, 0);
+    let members = rig.status().members;
+    assert_eq!((members[1].lag_records, members[1].lag_seconds), (None, None));
+    assert_eq!(members[3].lag_records, Some(100), "an empty log lacks every record");
+}
+
+#[test]
 fn lag_is_of_the_server_or_of_a_witnesss_log() {
     let mut rig = Rig::well();
     rig.later(400);
