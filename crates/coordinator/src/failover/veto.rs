@@ -74,11 +74,18 @@ pub(crate) fn manual(picture: &Picture, board: &Board, now: Instant) -> Option<C
         && board.reached_by(source, Duration::ZERO, now) == Some(true)
         && !probes.contains(&&Probe::ReadOnly);
     (committing || presumed).then(|| {
-        let text = format!(
-            "no failover: the server of {source} is up and commits without waiting for the \
-             cluster. Start its agent, which ships the missing transactions. To discard them \
-             instead, stop that server and run `plimsoll switchover`"
-        );
+        let text = match of_source(picture, board, now) {
+            None => format!(
+                "no failover: the server of {source} is up and commits without waiting for the \
+                 cluster. Start its agent, which ships the missing transactions. To discard them \
+                 instead, stop that server and run `plimsoll switchover`"
+            ),
+            Some(_) => format!(
+                "no failover: the server of {source} is up, and may have committed transactions that \
+                 the log lacks. Resolve its agent's alarms. To go on without them, stop that server \
+                 with SIGKILL and run `plimsoll switchover`"
+            ),
+        };
         Coded::new(Code::SOURCE_MAY_COMMIT, text)
     })
 }

@@ -63,6 +63,19 @@ fn a_source_that_was_seen_unguarded_is_not_replaced_when_it_dies() {
 }
 
 #[test]
+fn nobody_is_told_to_start_an_agent_that_runs() {
+    let mut rig = Rig::new(Patience::default());
+    rig.details("s1", Details { commits: Some(Commits::Asynchronous), ..Details::default() });
+    rig.look();
+    rig.report("s2", MemberRole::Replica, 1000, |now| now.reaches = Some(true));
+    let picture = Picture { controls: rig.controls.clone(), ..Picture::of(&rig.engine, 1) };
+    let advice = |rig: &Rig| veto::manual(&picture, &rig.board, rig.now).unwrap().text;
+    assert!(advice(&rig).contains("Resolve its agent's alarms"), "{}", advice(&rig));
+    rig.board.gone(&name("s1"), ConnectionId(1));
+    assert!(advice(&rig).contains("Start its agent"), "{}", advice(&rig));
+}
+
+#[test]
 fn observe_mode_and_a_pause_rule_out_automatic_failover() {
     for (observe, paused, words) in
         [(true, false, "observe mode"), (false, true, "plimsoll resume")]
