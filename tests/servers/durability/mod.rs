@@ -2,7 +2,9 @@
 
 mod power_loss;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use mysql_async::prelude::Queryable;
 
 use crate::support::ledger::Ledger;
 use crate::support::operator::{
@@ -19,6 +21,8 @@ on_both_families!(
 
 const RELAXED: (u64, u64) = (4_294_967_295, 2);
 const FULL: (u64, u64) = (1, 1);
+/// Shorter than reading the definitions, and long enough for a replica to keep up.
+const DDL_PAUSE: Duration = Duration::from_millis(10);
 const SEEDING: &str = "seeding the server after a power loss";
 
 async fn flushes(play: &Playground, server: &str) -> Result<(u64, u64)> {
@@ -139,6 +143,46 @@ async fn flushes_are_relaxed_only_while_that_is_safe(family: Family) -> Result<(
     let book = ledger.stop().await?;
     ensure!(book.acknowledged == book.attempted, "a client got an error");
     play.end().await
+}
+
+#[test]
+fn automatic_seeding_outlasts_a_burst_of_ddl() {
+    crate::support::run(Family::Mariadb, async |family| {
+        let play = Playground::start_with(family, &["--durability", "quorum"]).await?;
+        let source = play.source()?;
+        sql::run(&source, &["CREATE DATABASE d", "CREATE VIEW d.v AS SELECT 1"]).await?;
+        write_binlog(&play, "s2").await?;
+        compare::caught_up(&play).await?;
+        wait::until("s2 is marked", SOON, async || {
+            ensure!(is_marked(&play, "s2").await?, "not yet");
+            Ok(())
+        })
+        .await?;
+        stop(&play, &["s2-agent", "s2"], Signal::Kill).await?;
+        let migration = async {
+            let mut conn = sql::connect(&source).await?;
+            while !play.words("s2-agent").contains("while the definitions were read") {
+                conn.query_drop("ALTER VIEW d.v AS SELECT 2").await?;
+                tokio::time::sleep(DDL_PAUSE).await;
+            }
+            // Long enough for two more attempts.
+            let until = Instant::now() + Duration::from_secs(7);
+            while Instant::now() < until {
+                conn.query_drop("ALTER VIEW d.v AS SELECT 3").await?;
+                tokio::time::sleep(DDL_PAUSE).await;
+            }
+            Result::<()>::Ok(())
+        };
+        let (started, migrated) =
+            tokio::join!(start(&play, &["s2", "s2-agent"]), tokio::time::timeout(SOON, migration));
+        started?;
+        migrated.context("no attempt was disturbed")??;
+        ensure!(!play.words("s2-agent").contains("seeding has stopped"));
+        operator::promotable(&play, "s2").await?;
+        compare::caught_up(&play).await?;
+        ensure!(sql::number(&play.server("s2")?, "SELECT * FROM d.v").await? == 3);
+        play.end().await
+    });
 }
 
 async fn only_the_loss_of_a_host_makes_a_server_be_seeded(family: Family) -> Result<()> {

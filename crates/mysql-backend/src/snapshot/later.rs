@@ -56,7 +56,8 @@ fn head(sql: &[u8]) -> String {
         _ => None,
     };
     let tokens = Lexer::logged(sql).filter(|token| !matches!(token, Token::Comment(_)));
-    tokens.map_while(word).take(2).collect::<Vec<_>>().join(" ")
+    // The server logs a view's definition with its options first.
+    tokens.map_while(word).take(2).collect::<Vec<_>>().join(" ").replace(" ALGORITHM", " VIEW")
 }
 
 impl Ddl {
@@ -297,6 +298,11 @@ mod tests {
                 "{sql}"
             );
         }
+    }
+
+    #[test]
+    fn a_statement_on_a_view_is_named_as_its_user_wrote_it() {
+        assert_eq!(head(b"ALTER ALGORITHM=UNDEFINED DEFINER=a@b VIEW v AS SELECT 1"), "ALTER VIEW");
     }
 
     #[test]
