@@ -145,20 +145,58 @@ async fn flushes_are_relaxed_only_while_that_is_safe(family: Family) -> Result<(
     play.end().await
 }
 
+/// A cluster that has run `statements`. The host of its replica s2 is down, so s2 is seeded when it starts.
+async fn with_a_failed_host(family: Family, statements: &[&str]) -> Result<Playground> {
+    let play = Playground::start_with(family, &["--durability", "quorum"]).await?;
+    sql::run(&play.source()?, statements).await?;
+    write_binlog(&play, "s2").await?;
+    compare::caught_up(&play).await?;
+    wait::until("s2 is marked", SOON, async || {
+        ensure!(is_marked(&play, "s2").await?, "not yet");
+        Ok(())
+    })
+    .await?;
+    stop(&play, &["s2-agent", "s2"], Signal::Kill).await?;
+    Ok(play)
+}
+
+/// Each attempt may lock tables at the source, and such writes do not end as a migration does.
+#[test]
+fn automatic_seeding_stops_for_a_busy_myisam_table() {
+    crate::support::run(Family::Mariadb, async |family| {
+        let too_large_to_lock = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.m (id INT, pad BINARY(255)) ENGINE=MyISAM",
+            "INSERT INTO d.m SELECT seq, '' FROM d.seq_1_to_40000",
+        ];
+        let play = with_a_failed_host(family, &too_large_to_lock).await?;
+        let writes = async {
+            let mut conn = sql::connect(&play.source()?).await?;
+            while !play.words("s2-agent").contains("seeding has stopped") {
+                for _ in 0..200 {
+                    conn.query_drop("INSERT INTO d.m VALUES (0, '')").await?;
+                }
+            }
+            Result::<()>::Ok(())
+        };
+        let (started, written) =
+            tokio::join!(start(&play, &["s2", "s2-agent"]), tokio::time::timeout(SOON, writes));
+        started?;
+        written.context("seeding has not stopped")??;
+        let said = play.words("s2-agent");
+        ensure!(said.contains("the non-transactional table `d`.`m`"), "{said}");
+        let repeated = |line: &str| line.contains("PLM540") && line.contains("`d`.`m`");
+        ensure!(!said.lines().any(repeated), "an attempt was not counted: {said}");
+        play.end().await
+    });
+}
+
 #[test]
 fn automatic_seeding_outlasts_a_burst_of_ddl() {
     crate::support::run(Family::Mariadb, async |family| {
-        let play = Playground::start_with(family, &["--durability", "quorum"]).await?;
+        let view = ["CREATE DATABASE d", "CREATE VIEW d.v AS SELECT 1"];
+        let play = with_a_failed_host(family, &view).await?;
         let source = play.source()?;
-        sql::run(&source, &["CREATE DATABASE d", "CREATE VIEW d.v AS SELECT 1"]).await?;
-        write_binlog(&play, "s2").await?;
-        compare::caught_up(&play).await?;
-        wait::until("s2 is marked", SOON, async || {
-            ensure!(is_marked(&play, "s2").await?, "not yet");
-            Ok(())
-        })
-        .await?;
-        stop(&play, &["s2-agent", "s2"], Signal::Kill).await?;
         let migration = async {
             let mut conn = sql::connect(&source).await?;
             while !play.words("s2-agent").contains("while the definitions were read") {

@@ -18,6 +18,9 @@ pub struct Ask {
     pub interleave: usize,
     /// Bytes of rows per second, before compression.
     pub max_rate: Option<u64>,
+    /// No operator would repeat this request after a migration. DDL before the copy is then only an interruption.
+    #[serde(default)]
+    pub automatic: bool,
 }
 
 /// What a PostgreSQL replica asks for, other than a snapshot that is valid only as a whole. An older donor sends that anyway.

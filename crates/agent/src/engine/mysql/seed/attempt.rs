@@ -93,13 +93,10 @@ impl Attempt<'_, '_> {
         let (donor, address) = self.donor()?;
         self.progress.donor(donor.as_str());
         let parallel = options.parallel.unwrap_or(PARALLEL);
-        let ask = Ask { interleave: parallel, max_rate: options.max_rate };
-        let opened = Box::pin(Download::start(&parts.identity, &donor, &address, &ask)).await;
-        let (mut download, start) = opened.map_err(|error| match error.code {
-            // Nothing was copied, and no operator is there to repeat the request after a migration.
-            Code::SEED_CHANGED if self.request.after_power_loss => interrupted(error.text),
-            _ => error,
-        })?;
+        let automatic = self.request.after_power_loss;
+        let ask = Ask { interleave: parallel, max_rate: options.max_rate, automatic };
+        let (mut download, start) =
+            Box::pin(Download::start(&parts.identity, &donor, &address, &ask)).await?;
         let source = self.check_log(&start).await?;
         Box::pin(target.check(&start, &source)).await.map_err(coded)?;
         sleep_until(began + NOTICE).await;

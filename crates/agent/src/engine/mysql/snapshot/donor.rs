@@ -118,7 +118,7 @@ async fn export(
         let sending = send_ranges(to, copy, (table, cursor), choice.max_rate);
         return until_closed(from, Box::pin(sending)).await;
     }
-    let ask = Ask { interleave: 1, max_rate: choice.max_rate };
+    let ask = Ask { interleave: 1, max_rate: choice.max_rate, automatic: false };
     let (verdicts, notes) = mpsc::unbounded_channel();
     if contents == Contents::ChangingTables {
         copy.judge_each_table(verdicts);
@@ -127,9 +127,12 @@ async fn export(
 }
 
 async fn seed(to: &mut Sender, message: &Message, parts: &VerifyParts) -> Result<(), Error> {
-    let ask = message.json().map_err(lost)?;
-    let Opened { lsn, timestamp, catalog, prepared, gtids, mut copy } =
-        working(to, Box::pin(open(parts, Contents::Everything))).await?;
+    let ask: Ask = message.json().map_err(lost)?;
+    let opened = working(to, Box::pin(open(parts, Contents::Everything))).await;
+    let Opened { lsn, timestamp, catalog, prepared, gtids, mut copy } = match opened {
+        Err(Error::Changed(why)) if ask.automatic => return Err(Error::Unavailable(why)),
+        opened => opened?,
+    };
     let lower_case_table_names =
         copy.outside().value("SELECT @@lower_case_table_names").await?.unwrap_or_default();
     let (family, tables) = (copy.outside().family(), catalog.tables.clone());
@@ -175,7 +178,7 @@ async fn send_rows(
     (tables, ask): (&[Table], Ask),
     notes: mpsc::UnboundedReceiver<Note>,
 ) -> Result<(), Error> {
-    let Ask { interleave, max_rate } = ask;
+    let Ask { interleave, max_rate, .. } = ask;
     let (batches, received) = mpsc::channel(1);
     let mut reading =
         Box::pin(copy.run(tables, interleave.min(SESSIONS_MAX), batch_bytes(max_rate), batches));
