@@ -160,7 +160,8 @@ groups:
 
       - alert: PlimsollReplicaNotReceiving
         # The log of an idle source grows too, with heartbeats.
-        expr: changes(plimsoll_member_written_lsn[1m]) == 0 and plimsoll_member_lag_records > 0 and plimsoll_member_live == 1
+        expr: |
+          changes(plimsoll_member_written_lsn[1m]) == 0 and plimsoll_member_live == 1 and plimsoll_member_written_lsn < ignoring (member) group_left () plimsoll_cluster_commit_lsn
         for: 1m
         labels: { severity: ticket }
         annotations:

@@ -12,7 +12,7 @@ use crate::roles::authority::Authority;
 use crate::roles::process::Roles;
 use crate::support::ledger::Ledger;
 use crate::support::{
-    Context, Family, Playground, Result, ensure, http, operator, programs, run, wait,
+    Context, Family, Playground, Result, Signal, ensure, http, operator, programs, run, wait,
 };
 
 #[tokio::test]
@@ -74,6 +74,17 @@ async fn alerts(family: Family) -> Result<()> {
         let (_, text) = http::get(&play.coordinator()?, "/metrics").await?;
         ensure!(text.contains(&format!("\nplimsoll_cluster_failover_paused {paused}\n")), "{text}");
     }
+    // An agent that cannot read its server's position reports an alarm, and no lag.
+    play.signal("s2", Signal::Kill).await?;
+    play.restart("s2-agent").await?;
+    wait::until("the lag of s2 is unknown", Duration::from_secs(30), async || {
+        let (_, text) = http::get(&play.server("s2")?.agent.http, "/metrics").await?;
+        ensure!(text.contains("\nplimsoll_alarm{topic=\"applier\"} 1\n"), "{text}");
+        ensure!(!text.contains("\nplimsoll_commit_lsn 0\n"), "no commit is known yet");
+        ensure!(!text.contains("\nplimsoll_lag_seconds "), "it reports a lag");
+        Ok(())
+    })
+    .await?;
     play.end().await
 }
 
@@ -115,12 +126,14 @@ fn metrics_of_grafana() -> Result<BTreeSet<String>> {
 }
 
 /// Words of PromQL and Grafana, labels, and Prometheus' own metric of a scrape.
-const OTHERS: [&str; 18] = [
+const OTHERS: [&str; 20] = [
     "and",
     "by",
     "changes",
     "count",
+    "group_left",
     "histogram_quantile",
+    "ignoring",
     "increase",
     "instance",
     "job",

@@ -74,13 +74,22 @@ tests:
         exp_samples: [{ labels: '{alertname="PlimsollFailoverPaused"}', value: 1 }]
       - { expr: *pages, eval_time: 35m, exp_samples: [] }
 
+  - name: a replica that has the whole log is not reported while commits are blocked
+    interval: 10s
+    input_series:
+      - { series: 'plimsoll_member_written_lsn{member="db2"}', values: 5x30 }
+      - { series: 'plimsoll_member_lag_records{member="db2"}', values: 3x30 }
+      - { series: plimsoll_cluster_commit_lsn, values: 5x30 }
+      - { series: 'plimsoll_member_live{member="db2"}', values: 1x30 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="PlimsollReplicaNotReceiving"}', eval_time: 5m, exp_samples: [] }
+
   - name: the rules that replace those on mysql_slave_status fire for db2 and the reader 7 only
     interval: 10s
     input_series:
       - { series: 'plimsoll_member_written_lsn{member="db2"}', values: 5x30 }
       - { series: 'plimsoll_member_written_lsn{member="db3"}', values: 5+10x30 }
-      - { series: 'plimsoll_member_lag_records{member="db2"}', values: 0+10x30 }
-      - { series: 'plimsoll_member_lag_records{member="db3"}', values: 3x30 }
+      - { series: plimsoll_cluster_commit_lsn, values: 8+10x30 }
       - { series: 'plimsoll_member_live{member="db2"}', values: 1x30 }
       - { series: 'plimsoll_member_live{member="db3"}', values: 1x30 }
       - { series: 'plimsoll_binlog_reader_lag_seconds{member="db2",server_id="7"}', values: 40x8 stale }

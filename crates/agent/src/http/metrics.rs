@@ -48,6 +48,7 @@ fn set_state(parts: &Parts, state: &AgentState) {
         gauge!(names::PROTECTED).set(flag(protection == Protection::Protected));
     }
     if state.role == MemberRole::Replica
+        && parts.applied.now().is_some()
         && let Some(lag) = parts.committed.lag(&parts.applied)
     {
         gauge!(names::LAG).set(lag.as_secs_f64());

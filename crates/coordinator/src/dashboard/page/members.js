@@ -17,11 +17,8 @@ export function health(member, stale) {
   return [member.alarms.length || member.standing !== 'counts' ? 'warn' : 'ok', member.state];
 }
 
-/**
- * The API counts a server with an unknown position as lacking the whole log.
- * @param {Member} member
- */
-export const knowsLag = ({ live, role, applied_lsn }) => live && (role === 'witness' || applied_lsn !== null);
+/** @param {Member} member */
+export const knowsLag = ({ live, lag_records }) => live && lag_records !== null;
 
 /** @param {Member} member */
 export const roleName = ({ role, postgres }) => (postgres ? 'PostgreSQL replica' : role);
