@@ -9,13 +9,16 @@ use plimsoll_node::config::ServerConfig;
 /// A server that does not answer a connection attempt.
 pub(crate) const CONNECT: Duration = Duration::from_secs(5);
 
-/// Opens a session for the binlog's status, which MariaDB gives only after the COMMITs that wait for an ACK. Its
-/// statements may take an hour, because an abandoned one keeps its server connection for as long as they wait.
+/// MariaDB gives the binlog's status only after the COMMITs that wait for an ACK. An abandoned statement keeps its
+/// server connection for as long as they wait, so repeating it sooner would use up connections.
+pub(crate) const BINLOG_STATUS_WAIT: Duration = Duration::from_secs(3600);
+
+/// Opens a session whose statements may take [`BINLOG_STATUS_WAIT`].
 pub(crate) async fn open_for_binlog_status(
     config: &ServerConfig,
 ) -> Result<Session, server::Error> {
     let mut session = Session::open(config, CONNECT).await?;
-    session.set_deadline(Duration::from_secs(3600));
+    session.set_deadline(BINLOG_STATUS_WAIT);
     Ok(session)
 }
 

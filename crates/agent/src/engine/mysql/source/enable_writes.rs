@@ -20,6 +20,7 @@ use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::source_marker::Tenure;
 use crate::engine::mysql::semi_sync::switch;
+use crate::engine::mysql::session::BINLOG_STATUS_WAIT;
 use crate::error::Error;
 use crate::source::acknowledge::{FromStamper, reaches};
 use crate::source::progress::Reached;
@@ -72,7 +73,9 @@ async fn once(
     let mut session = Session::open(server, CONNECT).await?;
     switch::arm(&parts.semi_sync, &mut session).await?;
     let last = if server::is_read_only(&mut session).await? {
+        session.set_deadline(BINLOG_STATUS_WAIT);
         let end = server::binlog_end(&mut session).await?;
+        session.set_deadline(CONNECT);
         let read = |reached: &Reached| reached.as_ref().is_some_and(|(at, _)| *at >= end);
         let found = reached.wait_for(read).await.map_err(|_| Error::RoleTask)?;
         found.as_ref().map(|(_, last)| *last)
