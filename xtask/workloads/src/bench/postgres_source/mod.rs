@@ -170,9 +170,9 @@ async fn replayed(servers: &[Login]) -> Result<()> {
     let end = primary.text("SELECT pg_current_wal_flush_lsn()").await?;
     let query = format!("SELECT greatest('{end}' - pg_last_wal_replay_lsn(), 0)");
     for standby in &servers[1..] {
-        let mut session = Address::postgres(standby).open().await?;
         wait::until("a standby catches up", CATCH_UP_MAX, async || {
-            let behind = session.number(&query).await?;
+            // Each attempt connects: a recovery conflict can end a session, even one that is starting.
+            let behind = Address::postgres(standby).open().await?.number(&query).await?;
             ensure!(behind == 0, "port {} is {behind} bytes behind", standby.port);
             Ok(())
         })
