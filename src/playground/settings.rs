@@ -83,7 +83,11 @@ pub fn options(layout: &Layout, server: &Server, installation: &Installation) ->
             _ => format!("init-file={}\n", layout.conf().join(AT_START).display()),
         },
         semi_sync = if layout.bare || layout.observe { "" } else { semi_sync },
-        open = if layout.bare && server.number == 1 { "read_only=OFF\n" } else { "" },
+        open = if (layout.bare || layout.observe) && server.number == 1 {
+            "read_only=OFF\n"
+        } else {
+            ""
+        },
         needs = installation.needs.join("\n"),
         data = layout.home(&server.name).display(),
         temporary = layout.temporary(server).display(),

@@ -15,6 +15,7 @@ on_both_families!(
     a_first_start_that_fails_never_holds_a_commit,
     a_source_that_was_freed_stays_the_source,
     an_agent_that_cannot_start_an_epoch_is_failed_over_unless_paused,
+    observe_mode_undoes_only_its_own_read_only,
     observe_protect_fail_over_and_release,
 );
 
@@ -105,6 +106,41 @@ async fn an_agent_that_cannot_start_an_epoch_is_failed_over_unless_paused(
     let new = protected(&play, "s1").await?;
     ledger.grows(20, SOON).await?;
     has_all(&play, &new, &ledger.stop().await?).await?;
+    play.end().await
+}
+
+async fn observe_mode_undoes_only_its_own_read_only(family: Family) -> Result<()> {
+    let play = Playground::start_pair(family, &["--observe"]).await?;
+    let read_only = async |name| sql::number(&play.server(name)?, "SELECT @@read_only").await;
+    let restart = async |process, source: usize| {
+        let before = status(&play, "an epoch", |now| now["complete"] == true).await?;
+        start(&play, &[process]).await?;
+        status(&play, "the next epoch ships", |now| {
+            now["epoch"] != before["epoch"] && now["members"][source]["state"] == "shipping"
+        })
+        .await
+    };
+    let source = play.source()?;
+    sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
+    // A prepared XA transaction cancels a switchover after it has set read_only.
+    let xa = ["XA START 'x'", "INSERT INTO d.t VALUES (1)", "XA END 'x'", "XA PREPARE 'x'"];
+    sql::run(&source, &xa).await?;
+    for fenced in [0, 1] {
+        sql::run(&source, &[&format!("SET GLOBAL read_only = {fenced}")]).await?;
+        operator::promotable(&play, "s2").await?;
+        let refused = order(&play, &["switchover"]).await.err().context("it switched over")?;
+        ensure!(refused.to_string().contains("prepared XA"), "{refused}");
+        ensure!(read_only("s1").await? == fenced, "a canceled switchover has changed read_only");
+    }
+    restart("s1-agent", 0).await?;
+    ensure!(read_only("s1").await? == 1, "a restart of the agent has lifted the fence");
+
+    sql::run(&source, &["SET GLOBAL read_only = 0", "XA COMMIT 'x'"]).await?;
+    operator::switchover(&play, "s2").await?;
+    ensure!(read_only("s2").await? == 0, "the promoted replica is read-only");
+    // Its option file has read_only.
+    restart("s2", 1).await?;
+    ensure!(read_only("s2").await? == 1, "a server that started read-only was made writable");
     play.end().await
 }
 

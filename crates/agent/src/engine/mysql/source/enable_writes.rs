@@ -16,6 +16,7 @@ use plimsoll_replication::report::MemberRole;
 use tokio::sync::{mpsc, watch};
 use wal::{BinlogPosition, Epoch, Lsn};
 
+use super::own_read_only;
 use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::source_marker::Tenure;
@@ -88,6 +89,7 @@ async fn once(
     let noted = Tenure { epoch: *epoch, server_uuid }.begin(&parts.config);
     noted.map_err(plimsoll_replication::log::Error::Log)?;
     event_scheduler::take_over(&mut session, &parts.config.data_dir).await?;
+    own_read_only::before_promotion(parts, &mut session).await?;
     // I8: before it is opened, its checkpoint says what it is.
     let (cluster, me) = (parts.log.cluster(), &parts.config.name);
     apply::mark_source(&mut session, cluster, me, *epoch, from).await?;
@@ -96,6 +98,5 @@ async fn once(
     if prepared > 0 {
         tracing::info!(prepared, "XA transactions of the former source are prepared here");
     }
-    event_scheduler::make_writable(&parts.shared, &parts.link, &mut session).await?;
-    Ok(())
+    own_read_only::undo(parts, &mut session).await
 }

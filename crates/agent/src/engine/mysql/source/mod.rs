@@ -10,6 +10,7 @@ mod drain;
 pub(crate) mod dump;
 mod enable_writes;
 mod executed;
+mod own_read_only;
 mod own_rows;
 mod prepare;
 mod read_only;

@@ -11,6 +11,7 @@ use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 
 use super::executed::Executed;
+use super::own_read_only;
 use super::prepare::inbound_channel;
 use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
@@ -53,6 +54,7 @@ impl Writes for ReadOnly {
         // Keeps the position current from now on.
         let _watching = self.progress.reached.subscribe();
         let mut session = Session::open(server, CLOSE_WITHIN).await?;
+        own_read_only::before_switchover(parts, &mut session).await?;
         let id = session.id();
         if let Err(error) = server::set_read_only(&mut session, true).await {
             // Our own statement, which no COMMIT stands behind: it would close the server later.
@@ -96,7 +98,7 @@ impl Writes for ReadOnly {
         loop {
             let opened = async {
                 let mut session = Session::open(server, CONNECT).await?;
-                event_scheduler::make_writable(&parts.shared, &parts.link, &mut session).await
+                own_read_only::undo(parts, &mut session).await
             };
             match opened.await {
                 Ok(()) => return,

@@ -129,7 +129,9 @@ impl Protection {
             self.server.set_synchronous(session, false).await?;
             tracing::info!("protection is off: COMMITs do not wait for the quorum");
         }
-        if mode == Mode::Observe && !state.in_recovery && self.server.step().is_none() {
+        // In a cluster that was never protected, the file is another tool's fence.
+        let is_ours = !self.parts.link.controls().never_protected;
+        if mode == Mode::Observe && is_ours && !state.in_recovery && self.server.step().is_none() {
             self.server.directory.set_standby_signal(false)?;
         }
         // Last, and only once the server has reloaded: `plimsoll protect off` returns when it sees this.
