@@ -11,7 +11,7 @@ use crate::support::{
     Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
 };
 
-on_both_families!(there_and_back);
+on_both_families!(there_and_back, attach_leaves_no_commit_without_an_ack);
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -62,6 +62,50 @@ async fn there_and_back(family: Family) -> Result<()> {
         Ok(())
     })
     .await?;
+    finish(play, ledger).await
+}
+
+async fn attach_leaves_no_commit_without_an_ack(family: Family) -> Result<()> {
+    let play = Playground::start_pair(family, &["--observe"]).await?;
+    let (source, replica) = (play.source()?, play.server("s2")?);
+    let ledger = Ledger::start(&source, 1).await?;
+    let password = play.dir().join("replication-password").to_string_lossy().into_owned();
+    std::fs::write(&password, &source.password)?;
+    let detach =
+        ["detach", "--replica", "s2", "--user", &source.user, "--password-file", &password];
+    verb(&play, &detach).await?;
+    let (up, down) =
+        if family == Family::Mysql { ("source", "replica") } else { ("master", "slave") };
+    for (server, side) in [(&source, up), (&replica, down)] {
+        if family == Family::Mysql {
+            let install =
+                format!("INSTALL PLUGIN rpl_semi_sync_{side} SONAME 'semisync_{side}.so'");
+            sql::run(server, &["SET sql_log_bin = 0", &install]).await?;
+        }
+    }
+    let set = |name: &str| format!("SET GLOBAL rpl_semi_sync_{up}_{name}");
+    sql::run(&source, &[&set("timeout = 3600000"), &set("enabled = 1")]).await?;
+    let acknowledge = format!("SET GLOBAL rpl_semi_sync_{down}_enabled = 1");
+    sql::run(&replica, &["STOP REPLICA", &acknowledge, "START REPLICA"]).await?;
+    ledger.grows(20, SOON).await?;
+    let unacknowledged = async || {
+        let query = format!("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_{up}_no_tx'");
+        sql::rows::<(String, u64)>(&source, &query).await
+    };
+    let before = unacknowledged().await?;
+
+    if family == Family::Mysql {
+        sql::run(&source, &[&set("wait_for_replica_count = 2")]).await?;
+        let refused = verb(&play, &["attach"]).await.err().context("attached with a count of 2")?;
+        ensure!(refused.to_string().contains("wait_for_replica_count=1"), "{refused}");
+        sql::run(&source, &[&set("wait_for_replica_count = 1")]).await?;
+    }
+    let said = verb(&play, &["attach"]).await?;
+    ledger.grows(20, SOON).await.context("after attach")?;
+    ensure!(said.contains("s2 stays a native replica"), "{said}");
+    verb(&play, &["protect", "on"]).await?;
+    promotable(&play, "s2").await?;
+    ensure!(unacknowledged().await? == before, "a COMMIT returned without any ACK");
     finish(play, ledger).await
 }
 

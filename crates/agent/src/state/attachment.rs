@@ -43,8 +43,8 @@ pub(crate) struct Custody {
     off: watch::Sender<bool>,
     pub grip: watch::Sender<Grip>,
     file: PathBuf,
-    /// One at a time.
-    pub turn: Arc<Mutex<()>>,
+    /// One at a time. Counts the steps.
+    pub turn: Arc<Mutex<u64>>,
     /// Whoever switches semi-sync has it: a reign that begins, or a verb.
     switch: Arc<Mutex<()>>,
 }

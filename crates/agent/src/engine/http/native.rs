@@ -11,7 +11,7 @@ use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
 
 use crate::engine::mysql::native::account_check::can_replicate;
-use crate::engine::mysql::native::{replica, source};
+use crate::engine::mysql::native::{attach, replica, source};
 use crate::engine::native::NativeParts;
 use crate::engine::native::request::{Ask, Done};
 use crate::engine::postgres::native::{primary, standby};
@@ -43,7 +43,8 @@ pub(super) async fn native(
 
 async fn answer(engine: &Engine, ask: Ask) -> Result<Response, Failure> {
     let parts = &engine.native();
-    let _turn = parts.custody.turn.lock().await;
+    let mut step = parts.custody.turn.lock().await;
+    *step += 1;
     let name = &parts.config.name;
     let source = parts.view.borrow().as_ref().map(|view| view.source.clone());
     let leads = source.as_ref() == Some(name);
@@ -62,7 +63,7 @@ async fn answer(engine: &Engine, ask: Ask) -> Result<Response, Failure> {
     }
     match &engine.backend {
         Backend::Postgres(server) => Box::pin(of_postgres(parts, server, ask, leads)).await,
-        Backend::Mysql(server) => Ok(Box::pin(of_mysql(parts, server, ask, leads)).await?),
+        Backend::Mysql(server) => Ok(Box::pin(of_mysql(parts, server, ask, leads, *step)).await?),
         Backend::Witness | Backend::PostgresReplica(_) => Err(Error::RoleTask.into()),
     }
 }
@@ -72,6 +73,7 @@ async fn of_mysql(
     server: &AgentServer,
     ask: Ask,
     leads: bool,
+    step: u64,
 ) -> Result<Response, Error> {
     let done = match ask {
         Ask::Place => return Ok(Json(source::place(parts, server).await?).into_response()),
@@ -80,7 +82,7 @@ async fn of_mysql(
         Ask::Take if leads => source::take(parts, server).await?,
         Ask::Hold => source::hold(parts, server).await?,
         Ask::Follow { upstream, from } => replica::follow(parts, server, &upstream, from).await?,
-        Ask::Take => replica::take(parts, server).await?,
+        Ask::Take => attach::attach(parts, server, step).await?,
     };
     Ok(Json(Done { done }).into_response())
 }

@@ -28,7 +28,7 @@ pub(crate) async fn run(parts: HealthParts, stop: CancellationToken) {
 
 /// Logs in at another member's server. Without TLS settings, a server with `require_secure_transport` gets
 /// unverified TLS. Older MariaDB refuses as for a wrong password, so any refusal is retried the other way.
-pub(super) async fn log_in(
+pub(crate) async fn log_in(
     source: &ServerConfig,
     tls_first: &mut bool,
 ) -> Result<Session, server::Error> {

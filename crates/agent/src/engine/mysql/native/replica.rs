@@ -177,7 +177,7 @@ fn is_whole(name: &MemberName, native: &Native) -> Result<(), Error> {
 
 /// Stops native replication between two transactions, finds that place in the log, and lets our applier go on there.
 /// Where it is not found, native replication goes on.
-pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
+pub(super) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
     let mut session = Session::open(&server.connection, DEADLINE).await?;
     let runs = match server::native(&mut session).await?.as_slice() {
