@@ -8,6 +8,8 @@ mod compatibility;
 mod coverage;
 mod differential;
 mod hostile;
+#[cfg(test)]
+mod import_cycles;
 mod manual;
 mod openapi;
 mod packaging;

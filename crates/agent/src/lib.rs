@@ -16,8 +16,6 @@ mod engine;
 mod error;
 mod health;
 mod http;
-#[cfg(test)]
-mod import_cycles;
 mod inquiry;
 mod parts;
 mod peers;

@@ -11,11 +11,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::agents;
-use super::engine::{Replacing, State, Wanted};
-use super::run::Turns;
-use super::seat::Seat;
-use super::store::{
+use crate::api::agents;
+use crate::engine::{Replacing, State, Wanted};
+use crate::leader::election::Turns;
+use crate::leader::term::Seat;
+use crate::store::{
     Document, DocumentStore, Error, Leader, Lease, Revision, Store, load_state, save_state,
 };
 

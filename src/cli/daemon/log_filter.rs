@@ -138,6 +138,15 @@ const MOVED: &[(&str, &str, &str)] = &[
     ("plimsoll_postgres::physical", "plimsoll_postgres", "directory"),
 ];
 
+/// A module of c0fcdae that wrote log lines, and where they are written now.
+const RENAMED: &[(&str, &str)] = &[
+    ("plimsoll_coordinator::agents", "plimsoll_coordinator::api::agents"),
+    ("plimsoll_coordinator::core", "plimsoll_coordinator::leader::task"),
+    ("plimsoll_coordinator::history::recorder", "plimsoll_coordinator::leader::recorder"),
+    ("plimsoll_coordinator::run", "plimsoll_coordinator::leader::election"),
+    ("plimsoll_coordinator::watching", "plimsoll_coordinator::leader::recovery"),
+];
+
 /// `filter`, with a copy of each directive for every new target that its old target stands for.
 /// `EnvFilter` still parses the result, so an invalid filter stays invalid.
 pub(crate) fn translate(filter: &str) -> String {
@@ -173,7 +182,7 @@ fn new_targets(target: &str) -> Vec<String> {
     found
 }
 
-/// The modules that `target` selected in 4017f12, and no longer selects by itself.
+/// The modules that `target` selected in 4017f12 or c0fcdae, and no longer selects by itself.
 fn moved_targets(target: &str) -> Vec<String> {
     let mut found = Vec::new();
     for (from, to, names) in MOVED {
@@ -181,6 +190,11 @@ fn moved_targets(target: &str) -> Vec<String> {
             let old = format!("{from}::{name}");
             let inner = target.strip_prefix(&old).or(old.starts_with(target).then_some(""));
             found.extend(inner.map(|inner| format!("{to}::{name}{inner}")));
+        }
+    }
+    for (old, new) in RENAMED {
+        if old.starts_with(target) || found.iter().any(|moved| old.starts_with(moved)) {
+            found.push((*new).to_owned());
         }
     }
     found.retain(|new| !new.starts_with(target));
@@ -218,7 +232,7 @@ mod tests {
                 "plimsoll::cli::daemon::role",
                 "plimsoll_replication::ship::sender",
                 "plimsoll_coordinator::failover::detect",
-                "plimsoll_coordinator::run",
+                "plimsoll_coordinator::leader::election",
                 "plimsoll_agent::source::epoch::ship",
                 "plimsoll_agent::source::epoch::membership",
                 "plimsoll_agent::source::role",
@@ -234,6 +248,8 @@ mod tests {
             ("info", "IIIIIIIII"),
             ("info,plimsoll::ship=debug", "IDIIIIIII"),
             ("plimsoll=debug", "DDDDDDDD-"),
+            ("plimsoll::coordinator::run=debug", "---D-----"),
+            ("plimsoll_coordinator::run=debug", "---D-----"),
             ("plimsoll::cli=debug", "D--------"),
             ("plimsoll::cli::role=debug", "D--------"),
             ("plimsoll::ship::sender", "-D-------"),
@@ -276,7 +292,11 @@ mod tests {
         let moved = MOVED[1..]
             .iter()
             .flat_map(|(_, to, names)| names.split(' ').map(move |name| format!("{to}::{name}")));
-        for new in &renamed.chain(moved).collect::<Vec<_>>() {
+        for new in &renamed
+            .chain(moved)
+            .chain(RENAMED.iter().map(|(_, new)| (*new).to_owned()))
+            .collect::<Vec<_>>()
+        {
             let (name, module) = new.split_once("::").unwrap_or((new, "lib"));
             let folder = name.strip_prefix("plimsoll_").unwrap().replace('_', "-");
             let path = crates.join(folder).join("src").join(module.replace("::", "/"));

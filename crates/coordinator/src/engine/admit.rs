@@ -7,7 +7,7 @@ use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::Registration;
 
 use super::{Engine, State};
-use crate::routing::DatabaseEngine;
+use crate::database_engine::DatabaseEngine;
 
 /// The engine of the source; `None` while a new cluster has not heard of its server.
 fn source_engine(

@@ -20,10 +20,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::duration::time_to_apply;
-use crate::board::{Board, Entry};
-use crate::delays::{Delays, millis};
 use crate::engine::{Fall, Member};
-use crate::picture::Picture;
+use crate::observed::delays::{Delays, millis};
+use crate::observed::reports::{Board, Entry};
+use crate::observed::snapshot::Picture;
 
 const NEVER_PROMOTED: &str = "a PostgreSQL replica is never promoted";
 

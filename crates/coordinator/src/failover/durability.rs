@@ -11,8 +11,8 @@ use plimsoll_replication::report::{Controls, Durability};
 use tokio::time::Instant;
 
 use super::choose;
-use crate::board::Board;
-use crate::picture::Picture;
+use crate::observed::reports::Board;
+use crate::observed::snapshot::Picture;
 
 /// The members that may relax, under `controls`.
 pub(crate) fn permitted(

@@ -4,7 +4,7 @@ use plimsoll_replication::performance::Performance;
 use plimsoll_replication::report::LongTransaction;
 use wal::Lsn;
 
-use crate::board::{Board, Entry};
+use crate::observed::reports::{Board, Entry};
 
 /// For a record, at a server that was never seen to be behind.
 const GUESS_SECONDS: f64 = 0.001;

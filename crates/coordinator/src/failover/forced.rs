@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use wal::{Lsn, Timestamp};
 
 use super::choose;
-use crate::board::Board;
 use crate::engine::Step;
-use crate::picture::Picture;
+use crate::observed::reports::Board;
+use crate::observed::snapshot::Picture;
 
 /// How it would be afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -24,10 +24,10 @@ use tokio::time::Instant;
 
 use self::detect::{Cause, Seen, Sight};
 use self::rebalance::Rebalance;
-use super::board::Board;
-use super::delays::Delays;
-use super::engine::{Fall, Step};
-use super::picture::Picture;
+use crate::engine::{Fall, Step};
+use crate::observed::delays::Delays;
+use crate::observed::reports::Board;
+use crate::observed::snapshot::Picture;
 
 /// How patient one is with a source.
 #[derive(Debug, Clone)]

@@ -9,8 +9,8 @@ use plimsoll_node::cluster::MemberName;
 use tokio::time::Instant;
 
 use super::choose::Candidate;
-use crate::delays::{Delays, millis};
-use crate::picture::Picture;
+use crate::observed::delays::{Delays, millis};
+use crate::observed::snapshot::Picture;
 
 /// COMMITs must take so many times as long here...
 const SLOWER: u64 = 2;

@@ -10,8 +10,8 @@ use plimsoll_replication::report::{
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn, Timestamp};
 
 use super::*;
-use crate::board::ConnectionId;
 use crate::engine::{Asker, Engine, Event, Member, Settings, State, Wanted};
+use crate::observed::reports::ConnectionId;
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([9; 16]);
 const LIFE: Incarnation = Incarnation::from_bytes([1; 16]);

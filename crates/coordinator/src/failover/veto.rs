@@ -7,8 +7,8 @@ use plimsoll_replication::report::{Commits, Controls, Details, MemberRole, Probe
 use tokio::time::Instant;
 
 use super::detect::Cause;
-use crate::board::Board;
-use crate::picture::Picture;
+use crate::observed::reports::Board;
+use crate::observed::snapshot::Picture;
 
 /// The controls, updated with what agents have registered and reported.
 pub(crate) fn record(picture: &Picture, board: &Board, now: Instant) -> Controls {

@@ -12,7 +12,7 @@ use crate::engine::{Accession, State, Step};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Facts {
+pub(crate) struct Facts {
     pub cluster: Option<ClusterId>,
     succession: Option<Accession>,
     /// That change of source replaced a failed one.

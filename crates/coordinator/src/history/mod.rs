@@ -4,8 +4,7 @@
 //! The history is stored apart from that state, together with the facts that it has seen. So older versions
 //! ignore it, and a change that a dying leader did not record is recorded by the next one.
 
-mod facts;
-mod recorder;
+pub(crate) mod facts;
 
 use std::collections::VecDeque;
 
@@ -14,7 +13,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::facts::Facts;
-pub(crate) use self::recorder::{Current, record};
 
 /// With [`TEXT_MAX`], far below etcd's limit of 1.5 MiB for a request.
 const EVENTS_MAX: usize = 500;
@@ -37,7 +35,7 @@ pub struct HistoryEvent {
 }
 
 impl HistoryEvent {
-    fn new(time: Time, kind: &str, mut text: String) -> HistoryEvent {
+    pub(crate) fn new(time: Time, kind: &str, mut text: String) -> HistoryEvent {
         text.truncate(text.floor_char_boundary(TEXT_MAX));
         HistoryEvent { time: time.to_string(), kind: kind.to_owned(), text }
     }
@@ -59,7 +57,7 @@ impl History {
         self.events.iter().skip(self.events.len().saturating_sub(limit)).cloned().collect()
     }
 
-    fn push(&mut self, event: HistoryEvent) {
+    pub(crate) fn push(&mut self, event: HistoryEvent) {
         // A coordinator that keeps restarting is listed once.
         self.events.pop_back_if(|last| last.kind == "coordinator" && last.text == event.text);
         while self.events.len() >= EVENTS_MAX {
@@ -70,7 +68,7 @@ impl History {
     }
 
     /// Records the changes up to `now`; returns whether there were any. `cause`: see `Board::cause`.
-    fn follow(&mut self, now: Facts, cause: Option<&(i64, String)>, time: Time) -> bool {
+    pub(crate) fn follow(&mut self, now: Facts, cause: Option<&(i64, String)>, time: Time) -> bool {
         if self.seen == now {
             return false;
         }

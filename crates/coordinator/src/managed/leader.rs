@@ -9,7 +9,7 @@ use tracing::{debug, info};
 use super::peers::{Peers, Roster};
 use super::plan::{Facts, Step};
 use crate::engine;
-use crate::seat::Term;
+use crate::leader::term::Term;
 use crate::store::{Error, EtcdStore};
 
 /// Longer than a hello is valid, so that no node is removed because of an old one.

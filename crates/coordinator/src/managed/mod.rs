@@ -31,10 +31,9 @@ pub use self::node::etcd_is_installed;
 use self::node::{Directory, Node, Process};
 pub(crate) use self::peers::Peers;
 pub use self::peers::SHARED_KEYS;
-pub use self::plan::{CoordinatorState, CoordinatorStatus};
 use self::transfer::Transfer;
-use crate::run::Outputs;
-use crate::seat::Seat;
+use crate::leader::election::Outputs;
+use crate::leader::term::Seat;
 use crate::store::{
     Configured, DocumentStore, EMBEDDED_FILE, EmbeddedStore, EtcdStore, Leader, Lease, Store,
 };

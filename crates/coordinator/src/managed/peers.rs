@@ -300,7 +300,7 @@ impl Peers {
         let mut links: BTreeMap<String, DropGuard> = BTreeMap::new();
         loop {
             let hears = self.live().into_iter().map(|one| one.address.listen).collect();
-            let installed = super::etcd_is_installed();
+            let installed = super::node::etcd_is_installed();
             self.update(|own| (own.hears, own.installed) = (hears, installed));
             let addresses = self.addresses();
             links.retain(|address, _| addresses.contains(address));

@@ -27,9 +27,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use self::rebuild::{Told, rebuild};
-use super::engine::{Settings, State};
-use super::run::settings;
-use super::store::{Configured, Document, DocumentStore, Error, Lease, Store};
+use crate::engine::{Settings, State};
+use crate::leader::election::settings;
+use crate::store::{Configured, Document, DocumentStore, Error, Lease, Store};
 
 /// An agent that says less in this time comes again.
 const TELLS_WITHIN: Duration = Duration::from_secs(5);

@@ -10,10 +10,10 @@ use tokio::time::Instant;
 
 use super::member::standing;
 use super::{ConsumerStatus, MemberStatus, TimestampStatus};
-use crate::board::{Board, Entry};
-use crate::delays::{WEIGH_ANEW, outweighed};
 use crate::engine::Member;
-use crate::picture::Picture;
+use crate::observed::delays::{WEIGH_ANEW, outweighed};
+use crate::observed::reports::{Board, Entry};
+use crate::observed::snapshot::Picture;
 
 /// A consumer acknowledges every few seconds, also where nothing happens.
 const CONSUMER_LATE_SECONDS: f64 = 300.0;

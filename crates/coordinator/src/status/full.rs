@@ -11,12 +11,12 @@ use wal::Timestamp;
 
 use super::Status;
 use super::risks::{Cluster, Risk, differences};
-use crate::board::Board;
+use crate::database_engine::DatabaseEngine;
 use crate::engine::Member;
 use crate::failover::{choose, durability};
-use crate::managed::CoordinatorStatus;
-use crate::picture::Picture;
-use crate::routing::DatabaseEngine;
+use crate::observed::coordinators::CoordinatorStatus;
+use crate::observed::reports::Board;
+use crate::observed::snapshot::Picture;
 
 /// Whether COMMITs are meant to wait for the quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

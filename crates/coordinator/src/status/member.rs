@@ -8,9 +8,9 @@ use plimsoll_replication::report::{MemberRole, Report, ServerAddress, Standing};
 use tokio::time::Instant;
 
 use super::{MemberStatus, ServerStatus};
-use crate::board::{Board, Entry};
 use crate::engine::Member;
-use crate::picture::Picture;
+use crate::observed::reports::{Board, Entry};
+use crate::observed::snapshot::Picture;
 
 pub(super) fn status(
     member: &Member,

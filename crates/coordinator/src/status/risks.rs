@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Extras, Mode, Status};
-use crate::board::Board;
-use crate::picture::Picture;
+use crate::observed::reports::Board;
+use crate::observed::snapshot::Picture;
 
 /// One failure that the cluster would not survive now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

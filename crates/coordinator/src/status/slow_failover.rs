@@ -8,9 +8,9 @@ use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::MemberRole;
 use tokio::time::Instant;
 
-use crate::board::{Board, Entry};
 use crate::failover::{choose, duration};
-use crate::picture::Picture;
+use crate::observed::reports::{Board, Entry};
+use crate::observed::snapshot::Picture;
 
 /// After less lag, the apply rate may still be that of another workload.
 const LAG_MIN: Duration = Duration::from_secs(2);

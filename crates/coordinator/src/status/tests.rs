@@ -11,10 +11,11 @@ use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn, Timestamp};
 
 use super::full::schema;
 use super::*;
-use crate::board::ConnectionId;
+use crate::database_engine::DatabaseEngine;
 use crate::engine::{Asker, Engine, Event, Member, Settings, Wanted};
 use crate::failover::choose;
-use crate::routing::{DatabaseEngine, Nearest, Route, routes};
+use crate::observed::reports::ConnectionId;
+use crate::status::routing::{Nearest, Route, routes};
 
 mod postgres;
 
@@ -117,7 +118,7 @@ impl Rig {
         status("orders", &self.picture(), &self.board, self.now)
     }
 
-    fn routes(&self, after: u64) -> Result<Vec<Route>, Box<crate::routing::NoRoute>> {
+    fn routes(&self, after: u64) -> Result<Vec<Route>, Box<crate::status::routing::NoRoute>> {
         let after = Timestamp::from_bits(after).unwrap();
         routes(&self.picture(), &self.board, DatabaseEngine::Mysql, after, self.now)
     }
@@ -312,9 +313,9 @@ fn a_former_source_is_not_listed_as_a_source() {
 #[test]
 fn a_removed_member_has_no_metrics() {
     let mut status = Rig::well().status();
-    assert!(crate::metrics::of_leader(&status, &Extras::default()).contains("w1"));
+    assert!(crate::status::metrics::of_leader(&status, &Extras::default()).contains("w1"));
     status.members.pop();
-    assert!(!crate::metrics::of_leader(&status, &Extras::default()).contains("w1"));
+    assert!(!crate::status::metrics::of_leader(&status, &Extras::default()).contains("w1"));
 }
 
 #[test]

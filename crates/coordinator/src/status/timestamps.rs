@@ -5,8 +5,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::board::Board;
-use crate::picture::Picture;
+use crate::observed::reports::Board;
+use crate::observed::snapshot::Picture;
 
 /// The state of the timestamp service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

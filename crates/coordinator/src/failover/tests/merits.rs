@@ -6,7 +6,7 @@ use plimsoll_replication::performance::{Performance, Quantiles};
 use plimsoll_replication::quorum::weights::Weighing;
 
 use super::*;
-use crate::delays::Delays;
+use crate::observed::delays::Delays;
 
 const ALL: [&str; 4] = ["s1", "s2", "s3", "w1"];
 

@@ -9,9 +9,9 @@ use plimsoll_replication::performance::Performance;
 use plimsoll_replication::quorum::{rule, weights};
 use tokio::time::Instant;
 
-use super::board::Board;
-use super::engine::State;
-use super::picture::Picture;
+use crate::engine::State;
+use crate::observed::reports::Board;
+use crate::observed::snapshot::Picture;
 
 /// A member that is so much faster than one which weighs more is worth a word. Less changes with the hour.
 const FASTER: f64 = 1.5;

@@ -7,17 +7,17 @@ use plimsoll_node::explain::Code;
 use plimsoll_node::metrics as names;
 use plimsoll_replication::report::{BinlogServer, Protection};
 
-use super::status::{Extras, MemberStatus, Status};
+use crate::status::{Extras, MemberStatus, Status};
 
 /// A standby reports nothing about the cluster, because its view is out of date.
-pub(super) fn of_standby() -> String {
+pub(crate) fn of_standby() -> String {
     render(|| {
         describe_gauge!(names::COORDINATOR_LEADS, LEADS);
         gauge!(names::COORDINATOR_LEADS).set(flag(false));
     })
 }
 
-pub(super) fn of_leader(status: &Status, extras: &Extras) -> String {
+pub(crate) fn of_leader(status: &Status, extras: &Extras) -> String {
     render(|| {
         describe();
         set(status);

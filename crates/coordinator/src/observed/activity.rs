@@ -7,11 +7,9 @@ use plimsoll_node::cluster::MemberName;
 use plimsoll_replication::report::CommitTotals;
 use schemars::JsonSchema;
 use serde::Serialize;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
-use crate::seat::Term;
-
-const EVERY: Duration = Duration::from_secs(1);
+pub(crate) const EVERY: Duration = Duration::from_secs(1);
 /// Five minutes.
 const SAMPLES_MAX: usize = 300;
 
@@ -37,7 +35,12 @@ pub(crate) struct Activity {
 }
 
 impl Activity {
-    fn add(&mut self, source: MemberName, report: Option<(Instant, CommitTotals)>, now: Instant) {
+    pub fn add(
+        &mut self,
+        source: MemberName,
+        report: Option<(Instant, CommitTotals)>,
+        now: Instant,
+    ) {
         let last = self.last.take().filter(|(member, ..)| *member == source);
         let change = last.zip(report).and_then(|((_, then, before), (at, totals))| {
             let count = totals.transactions.checked_sub(before.transactions)? as f64;
@@ -62,21 +65,6 @@ impl Activity {
             ..sample.clone()
         };
         self.samples.iter().map(aged).collect()
-    }
-}
-
-/// Takes samples until it is dropped.
-pub(crate) async fn sample(term: &Term) {
-    let mut every = tokio::time::interval(EVERY);
-    every.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        every.tick().await;
-        let (source, now) = (term.core.picture().state.source.clone(), Instant::now());
-        let mut board = term.board.lock();
-        let entry = board.member(&source).filter(|entry| entry.live(now));
-        let report =
-            entry.and_then(|entry| Some((entry.report.as_ref()?.0, entry.details.totals?)));
-        board.activity.add(source, report, now);
     }
 }
 

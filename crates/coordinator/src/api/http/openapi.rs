@@ -14,9 +14,9 @@ use serde_json::Value;
 use super::{Accepted, After, NewMember, NewRule, To, With};
 use crate::failover::choose::Candidate;
 use crate::failover::forced::Outlook;
-use crate::routing::{self, Nearest, NoRoute};
+use crate::status::routing::{self, Nearest, NoRoute};
+use crate::status::throttle::Throttle;
 use crate::status::{Extras, MemberExtras, MemberStatus, Mode, Status};
-use crate::throttle::Throttle;
 
 pub(super) const STANDBY: (u16, &str) =
     (503, "This coordinator is not the leader, or is stopping.");

@@ -7,15 +7,15 @@ use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use plimsoll_node::wall_clock::Time;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::facts::Facts;
-use super::{History, HistoryEvent};
-use crate::activity;
 use crate::engine::Step;
-use crate::seat::{Seat, Term};
+use crate::history::facts::Facts;
+use crate::history::{History, HistoryEvent};
+use crate::leader::term::{Seat, Term};
+use crate::observed::activity;
 use crate::store::Configured;
 
 const RETRY: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ pub(crate) async fn record(
                 save(&term, &store, current.subscribe())
             );
         };
-        let both = async { tokio::join!(history, activity::sample(&term)) };
+        let both = async { tokio::join!(history, sample(&term)) };
         term.over.run_until_cancelled(both).await;
         current.send_replace(None);
     }
@@ -116,5 +116,20 @@ async fn save(term: &Term, store: &Configured, mut current: watch::Receiver<Curr
             sleep(RETRY).await;
             current.mark_changed();
         }
+    }
+}
+
+/// Samples the commit rate until it is dropped.
+async fn sample(term: &Term) {
+    let mut every = tokio::time::interval(activity::EVERY);
+    every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        every.tick().await;
+        let (source, now) = (term.core.picture().state.source.clone(), Instant::now());
+        let mut board = term.board.lock();
+        let entry = board.member(&source).filter(|entry| entry.live(now));
+        let report =
+            entry.and_then(|entry| Some((entry.report.as_ref()?.0, entry.details.totals?)));
+        board.activity.add(source, report, now);
     }
 }

@@ -16,11 +16,11 @@ use tokio::time::{Instant, MissedTickBehavior, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::board::ConnectionId;
-use super::core::{CoreHandle, SharedBoard};
-use super::managed::Peers;
-use super::picture::Picture;
-use super::seat::{self, Seat, Tenure, Term};
+use crate::leader::task::{CoreHandle, SharedBoard, Tenure};
+use crate::leader::term::{self, Seat, Term};
+use crate::managed::Peers;
+use crate::observed::reports::ConnectionId;
+use crate::observed::snapshot::Picture;
 
 /// Connections at a time; each member has one, and its last one while it reconnects.
 const CONNECTIONS: usize = 512;
@@ -30,7 +30,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 const VIEW_EVERY: Duration = Duration::from_secs(1);
 
 /// Serves agents until `stop`.
-pub(super) async fn serve(
+pub(crate) async fn serve(
     listener: Listener,
     seats: watch::Receiver<Seat>,
     peers: Option<Peers>,
@@ -71,7 +71,7 @@ async fn connection(
     if let Some(peers) = peers.as_ref().filter(|_| peer.role == PeerRole::Coordinator) {
         return peers.listen(connection).await;
     }
-    let term = match seat::settled(seats).await.term() {
+    let term = match term::settled(seats).await.term() {
         Ok(term) => term,
         Err(why) => return turn_away(connection, why, peers).await,
     };
@@ -305,7 +305,7 @@ impl Session {
             return Err(old.text.clone());
         }
         // It registers again, and then gets the reason.
-        let refusal = |known| super::engine::refusal(&picture.state, &picture.registered, known);
+        let refusal = |known| crate::engine::refusal(&picture.state, &picture.registered, known);
         if let Some(why) = self.registration.as_ref().and_then(refusal) {
             return Err(why.text);
         }

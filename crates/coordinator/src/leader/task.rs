@@ -12,14 +12,13 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::board::Board;
-use super::engine::{
+use crate::engine::{
     Asker, Command, Engine, Event, Finalizing, Replacing, Settings, State, Switching, Wanted,
 };
-use super::failover::{Failover, Patience};
-use super::picture::Picture;
-use super::seat::Tenure;
-use super::store::{Document, DocumentStore, Error, Revision};
+use crate::failover::{Failover, Patience};
+use crate::observed::reports::Board;
+use crate::observed::snapshot::Picture;
+use crate::store::{Document, DocumentStore, Error, Revision};
 
 /// Requests that wait for the store's fsync. Each agent has one at a time, operators a few: more would
 /// only wait at their own end.
@@ -36,27 +35,38 @@ const TOO_EARLY: &str = "cannot yet tell what would be lost: COMMITs returned a 
      been the leader for less than ten seconds and running members may not have connected yet. \
      Try again shortly; as long as COMMITs return, other members can reach the source";
 
+/// How long this coordinator may answer. Looked at before whatever a stopped process would say late.
+#[derive(Debug, Clone)]
+pub(crate) struct Tenure(pub watch::Receiver<Instant>);
+
+impl Tenure {
+    /// Not beyond the end of the lease.
+    pub fn holds(&self) -> bool {
+        Instant::now() < *self.0.borrow()
+    }
+}
+
 /// The board, shared between the connections that write it and those who read it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SharedBoard {
+pub(crate) struct SharedBoard {
     board: Arc<Mutex<Board>>,
     alert: Arc<Notify>,
 }
 
 impl SharedBoard {
     /// Something was written that may mean that the source is dead, or a new one open.
-    pub(super) fn alert(&self) {
+    pub(crate) fn alert(&self) {
         self.alert.notify_one();
     }
 
     /// Never held across an await. A panic elsewhere leaves at worst an older report.
-    pub(super) fn lock(&self) -> MutexGuard<'_, Board> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Board> {
         self.board.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A request to the engine, with the way back.
-pub(super) enum Wish {
+pub(crate) enum Wish {
     Agent {
         ask: Box<Ask>,
         answer: oneshot::Sender<Reply>,
@@ -86,14 +96,14 @@ pub(super) enum Wish {
 
 /// What the connections and HTTP hold.
 #[derive(Debug, Clone)]
-pub(super) struct CoreHandle {
+pub(crate) struct CoreHandle {
     wishes: mpsc::Sender<Wish>,
     picture: watch::Receiver<Arc<Picture>>,
 }
 
 impl CoreHandle {
     /// `None` when the coordinator is stopping.
-    pub(super) async fn ask(&self, ask: Ask) -> Option<Reply> {
+    pub(crate) async fn ask(&self, ask: Ask) -> Option<Reply> {
         let (answer, answered) = oneshot::channel();
         let ask = Box::new(ask);
         self.wishes.send(Wish::Agent { ask, answer }).await.ok()?;
@@ -101,14 +111,14 @@ impl CoreHandle {
     }
 
     /// `None` when the coordinator is stopping.
-    pub(super) async fn change(&self, wanted: Wanted) -> Option<Replacing> {
+    pub(crate) async fn change(&self, wanted: Wanted) -> Option<Replacing> {
         let (answer, answered) = oneshot::channel();
         self.wishes.send(Wish::Change { wanted, answer }).await.ok()?;
         answered.await.ok()
     }
 
     /// `None` when the coordinator is stopping.
-    pub(super) async fn replace_timestamps(
+    pub(crate) async fn replace_timestamps(
         &self,
         member: MemberName,
         with: MemberName,
@@ -119,21 +129,21 @@ impl CoreHandle {
     }
 
     /// `None` when the coordinator is stopping.
-    pub(super) async fn finalize(&self) -> Option<Finalizing> {
+    pub(crate) async fn finalize(&self) -> Option<Finalizing> {
         let (answer, answered) = oneshot::channel();
         self.wishes.send(Wish::Finalize { answer }).await.ok()?;
         answered.await.ok()
     }
 
     /// `None` when the coordinator is stopping.
-    pub(super) async fn switch(&self, to: Option<MemberName>) -> Option<Switching> {
+    pub(crate) async fn switch(&self, to: Option<MemberName>) -> Option<Switching> {
         let (answer, answered) = oneshot::channel();
         self.wishes.send(Wish::Switch { to, answer }).await.ok()?;
         answered.await.ok()
     }
 
     /// Changes the controls; durable on return. `None` when the coordinator is stopping.
-    pub(super) async fn control(
+    pub(crate) async fn control(
         &self,
         change: impl FnOnce(&mut Controls) + Send + 'static,
     ) -> Option<()> {
@@ -144,16 +154,16 @@ impl CoreHandle {
     }
 
     /// Changes with every view.
-    pub(super) fn watch(&self) -> watch::Receiver<Arc<Picture>> {
+    pub(crate) fn watch(&self) -> watch::Receiver<Arc<Picture>> {
         self.picture.clone()
     }
 
-    pub(super) fn picture(&self) -> Arc<Picture> {
+    pub(crate) fn picture(&self) -> Arc<Picture> {
         self.picture.borrow().clone()
     }
 }
 
-pub(super) enum Answering {
+pub(crate) enum Answering {
     Agent(oneshot::Sender<Reply>),
     Replacer(oneshot::Sender<Replacing>),
     Finalizer(oneshot::Sender<Finalizing>),
@@ -162,7 +172,7 @@ pub(super) enum Answering {
 }
 
 /// What a term is made of.
-pub(super) struct Parts<S> {
+pub(crate) struct Parts<S> {
     pub store: S,
     pub board: SharedBoard,
     pub tenure: Tenure,
@@ -180,24 +190,24 @@ pub(super) struct Parts<S> {
 }
 
 /// Engine and store together.
-pub(super) struct Core<S> {
+pub(crate) struct Core<S> {
     engine: Engine,
     joins: bool,
     controls: Controls,
     store: S,
     tenure: Tenure,
     revision: Option<Revision>,
-    pub(super) board: SharedBoard,
+    pub(crate) board: SharedBoard,
     wishes: mpsc::Receiver<Wish>,
-    pub(super) picture: watch::Sender<Arc<Picture>>,
-    pub(super) failover: Failover,
+    pub(crate) picture: watch::Sender<Arc<Picture>>,
+    pub(crate) failover: Failover,
     /// Run when a new source is open.
-    pub(super) on_promoted: Option<String>,
+    pub(crate) on_promoted: Option<String>,
 }
 
 impl<S: DocumentStore> Core<S> {
     /// Loads or makes the cluster.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         parts: Parts<S>,
         settings: &Settings,
     ) -> Result<(Core<S>, CoreHandle), Error> {
@@ -254,7 +264,7 @@ impl<S: DocumentStore> Core<S> {
     }
 
     /// Until `stop`, or until the store fails: then nothing more may be answered.
-    pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), Error> {
+    pub(crate) async fn run(mut self, stop: CancellationToken) -> Result<(), Error> {
         let mut reached = tokio::time::interval(REACHED_EVERY);
         reached.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut look = tokio::time::interval(LOOK_EVERY);
@@ -374,7 +384,7 @@ impl<S: DocumentStore> Core<S> {
         self.handle(Event::Reached(points), Answering::Nobody).await
     }
 
-    pub(super) async fn handle(&mut self, event: Event, answering: Answering) -> Result<(), Error> {
+    pub(crate) async fn handle(&mut self, event: Event, answering: Answering) -> Result<(), Error> {
         let commands = self.engine.handle(event);
         self.carry_out(commands, answering).await
     }
@@ -441,7 +451,7 @@ impl<S: DocumentStore> Core<S> {
     }
 
     /// Stores changed controls, then publishes them.
-    pub(super) async fn set_controls(&mut self, controls: Controls) -> Result<(), Error> {
+    pub(crate) async fn set_controls(&mut self, controls: Controls) -> Result<(), Error> {
         if controls != self.controls {
             let Controls { observe, paused, unprotected, .. } = &controls;
             let before = &self.controls;
@@ -459,11 +469,11 @@ impl<S: DocumentStore> Core<S> {
     }
 
     /// A process that was stopped for a while goes on where it was.
-    pub(super) fn check_tenure(&self) -> Result<(), Error> {
+    pub(crate) fn check_tenure(&self) -> Result<(), Error> {
         if self.tenure.holds() { Ok(()) } else { Err(Error::Deposed) }
     }
 
-    pub(super) fn publish(&self) {
+    pub(crate) fn publish(&self) {
         let revision = self.revision.unwrap_or(0);
         let controls = self.controls.clone();
         self.picture

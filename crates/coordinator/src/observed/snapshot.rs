@@ -7,7 +7,7 @@ use plimsoll_node::explain::Coded;
 use plimsoll_replication::quorum::explain::{Party, Setting};
 use plimsoll_replication::report::{Controls, Registration, View};
 
-use super::engine::{Engine, Member, State};
+use crate::engine::{Engine, Member, State};
 
 /// A copy, published after every change; readers never hold up the engine.
 #[derive(Debug, Clone)]

@@ -1,5 +1,5 @@
-//! Reads the agent's sources, and fails if files or folders import each other in a cycle, or if an engine is used
-//! outside its folder.
+//! Fails if the agent's files or folders import each other in a cycle, if an engine is used outside its folder, or if
+//! a layer of the coordinator imports a higher one.
 //!
 //! A `mod` line is no import. Everything else is, so a file imports its sibling directly and not through
 //! a re-export of their parent.
@@ -17,11 +17,12 @@ fn read(folder: &Path, parent: &[String], sources: &mut BTreeMap<Module, String>
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
         let module = [parent, &[name.to_owned()]].concat();
+        if ["tests", "sim"].contains(&name) {
+            continue;
+        }
         if path.is_dir() {
             read(&path, &module, sources);
-        } else if path.extension() == Some("rs".as_ref())
-            && !["tests", "import_cycles"].contains(&name)
-        {
+        } else if path.extension() == Some("rs".as_ref()) {
             let text = fs::read_to_string(&path).unwrap();
             let lines = text.lines().take_while(|line| *line != "mod tests {");
             let code: Vec<&str> = lines.filter_map(|line| line.split("//").next()).collect();
@@ -103,10 +104,44 @@ fn cycles(sources: &BTreeMap<Module, String>) -> Vec<String> {
     }
 }
 
-fn agent() -> BTreeMap<Module, String> {
+fn sources_of(name: &str) -> BTreeMap<Module, String> {
     let mut sources = BTreeMap::new();
-    read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &[], &mut sources);
+    read(
+        Path::new(&format!("{}/crates/{name}/src", env!("CARGO_MANIFEST_DIR"))),
+        &[],
+        &mut sources,
+    );
     sources
+}
+
+fn agent() -> BTreeMap<Module, String> {
+    sources_of("agent")
+}
+
+/// The coordinator's imports from a lower layer into a higher one. Its root is the highest.
+fn upward_imports(sources: &BTreeMap<Module, String>) -> Vec<String> {
+    const LAYERS: &str = "database_engine engine store history observed failover leader recover managed status dashboard api run simulated";
+    let layer = |module: &Module| {
+        module.first().map_or(usize::MAX, |name| {
+            LAYERS.split(' ').position(|layer| layer == name).expect("add the module to LAYERS")
+        })
+    };
+    let mut found = Vec::new();
+    for (from, code) in sources {
+        let upward = paths(code)
+            .into_iter()
+            .filter(|path| layer(&resolve(path, from, sources)) > layer(from));
+        found.extend(upward.map(|path| format!("crate::{} uses {path}", from.join("::"))));
+    }
+    found
+}
+
+#[test]
+fn the_coordinator_imports_only_lower_layers() {
+    let mut sources = sources_of("coordinator");
+    assert_eq!(upward_imports(&sources), [""; 0]);
+    sources.get_mut(&vec!["observed".to_owned()]).unwrap().push_str("use super::leader::term;");
+    assert_eq!(upward_imports(&sources).len(), 1);
 }
 
 #[test]

@@ -39,18 +39,19 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::delays::Delays;
-use super::engine::{Finalizing, Member, Replacing, Switching, Wanted};
-use super::failover::choose::{self, Candidate};
-use super::failover::forced::{self, Outlook};
-use super::failover::veto;
-use super::history;
-use super::managed::Peers;
-use super::picture::Picture;
-use super::routing::{self, DatabaseEngine};
-use super::seat::{self, Seat, Term};
-use super::status::{Extras, Status, status};
-use super::throttle::throttle;
+use crate::database_engine::DatabaseEngine;
+use crate::engine::{Finalizing, Member, Replacing, Switching, Wanted};
+use crate::failover::choose::{self, Candidate};
+use crate::failover::forced::{self, Outlook};
+use crate::failover::veto;
+use crate::leader::recorder;
+use crate::leader::term::{self, Seat, Term};
+use crate::managed::Peers;
+use crate::observed::delays::Delays;
+use crate::observed::snapshot::Picture;
+use crate::status::routing;
+use crate::status::throttle::throttle;
+use crate::status::{Extras, Status, status};
 
 /// No request has a body that means anything.
 const BODY_BYTES: usize = 1024;
@@ -58,7 +59,7 @@ const BODY_BYTES: usize = 1024;
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
 
 /// What the handlers see.
-pub(super) struct Api {
+pub(crate) struct Api {
     name: String,
     seats: watch::Receiver<Seat>,
     /// With `coordinator.managed_etcd`.
@@ -70,17 +71,17 @@ pub(super) struct Api {
     /// `coordinator.listen`, if this coordinator has a store of its own.
     sole: Option<String>,
     slow_failover: Duration,
-    history: watch::Receiver<history::Current>,
+    history: watch::Receiver<recorder::Current>,
 }
 
 impl Api {
     /// `name` is the cluster's, from the configuration.
-    pub(super) fn new(
+    pub(crate) fn new(
         name: String,
         (automatic, sole, slow_failover): (bool, Option<String>, Duration),
         (seats, peers): (watch::Receiver<Seat>, Option<Peers>),
         doors: Doors,
-        history: watch::Receiver<history::Current>,
+        history: watch::Receiver<recorder::Current>,
     ) -> Api {
         let turn = AtomicUsize::new(0);
         Api { name, seats, peers, doors, turn, automatic, sole, slow_failover, history }
@@ -97,7 +98,7 @@ impl FromRequestParts<Arc<Api>> for Leading {
     type Rejection = Response;
 
     async fn from_request_parts(_: &mut Parts, api: &Arc<Api>) -> Result<Leading, Response> {
-        let seat = seat::settled(api.seats.clone()).await;
+        let seat = term::settled(api.seats.clone()).await;
         let why = match seat.term() {
             Ok(term) => {
                 if api.peers.is_some() {
@@ -144,7 +145,7 @@ impl Leading {
 }
 
 /// Answers until `stop`.
-pub(super) async fn serve(
+pub(crate) async fn serve(
     listener: BoundedListener,
     door: Door,
     api: Api,
@@ -217,9 +218,9 @@ async fn metrics(leading: Result<Leading, Response>) -> Response {
     let text = match leading {
         Ok(leading) => {
             let (status, extras) = full_status(&leading);
-            super::metrics::of_leader(&status, &extras)
+            crate::status::metrics::of_leader(&status, &extras)
         }
-        Err(_) => super::metrics::of_standby(),
+        Err(_) => crate::status::metrics::of_standby(),
     };
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }

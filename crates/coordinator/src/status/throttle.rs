@@ -6,7 +6,7 @@ use plimsoll_node::explain::Code;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::status::{MemberStatus, Status};
+use crate::status::{MemberStatus, Status};
 
 /// The answer; `error` is the reason to wait.
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]

@@ -1,50 +1,16 @@
 //! `/v1/replica`: who can serve a read after a timestamp. Pure.
 
-use plimsoll_node::cluster::LogFormat;
-use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::explain::Code;
 use plimsoll_replication::report::{MemberRole, PostgresServer};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::time::Instant;
 use wal::Timestamp;
 
-use super::board::Board;
-use super::engine::Member;
-use super::picture::Picture;
-
-/// The kind of a database server. MariaDB counts as `mysql`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-#[schemars(rename = "Engine")]
-#[doc(hidden)]
-pub enum DatabaseEngine {
-    Mysql,
-    Postgresql,
-}
-
-impl DatabaseEngine {
-    /// The engine of the source, and of every member with a server, in a cluster with this format.
-    pub(crate) fn of_source(format: LogFormat) -> DatabaseEngine {
-        if format.is_postgres() { DatabaseEngine::Postgresql } else { DatabaseEngine::Mysql }
-    }
-
-    /// The value of the query parameter `engine`. The default is the source's.
-    pub(crate) fn parse(name: Option<&str>, format: LogFormat) -> Result<DatabaseEngine, Coded> {
-        match name {
-            None => Ok(DatabaseEngine::of_source(format)),
-            Some("postgresql") => Ok(DatabaseEngine::Postgresql),
-            Some("mysql") if !format.is_postgres() => Ok(DatabaseEngine::Mysql),
-            Some("mysql") => Err(Coded::new(
-                Code::NOT_FOR_POSTGRES,
-                "a PostgreSQL source has no MySQL or MariaDB replicas: leave out the parameter engine",
-            )),
-            Some(_) => Err(Coded::new(
-                Code::HTTP_REQUEST,
-                "unknown engine: pass engine=postgresql, or engine=mysql for MySQL and MariaDB",
-            )),
-        }
-    }
-}
+use crate::database_engine::DatabaseEngine;
+use crate::engine::Member;
+use crate::observed::reports::Board;
+use crate::observed::snapshot::Picture;
 
 /// A replica that can serve the read now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]

@@ -1,4 +1,4 @@
-//! Carries out what [`Failover`](super::failover::Failover) decides, and what an operator asks of it.
+//! Carries out what [`Failover`](crate::failover::Failover) decides, and what an operator asks of it.
 
 use plimsoll_mysql::reach::{port_is_open, probe_pause, reachable};
 use plimsoll_node::cluster::MemberName;
@@ -8,14 +8,14 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::core::{Answering, Core, SharedBoard};
-use super::engine::{Asker, Event, Switching};
-use super::failover::{Act, choose, durability, veto};
-use super::store::{DocumentStore, Error};
+use crate::engine::{Asker, Event, Switching};
+use crate::failover::{Act, choose, durability, veto};
+use crate::leader::task::{Answering, Core, SharedBoard};
+use crate::store::{DocumentStore, Error};
 
 impl<S: DocumentStore> Core<S> {
     /// Looks at the source, and acts.
-    pub(super) async fn watch(&mut self) -> Result<(), Error> {
+    pub(crate) async fn watch(&mut self) -> Result<(), Error> {
         self.check_tenure()?;
         let wall = Time::now().micros();
         let loose = {
@@ -102,7 +102,7 @@ impl<S: DocumentStore> Core<S> {
     }
 
     /// An operator's wish: to whom he says, or to the best. A dead source is not asked to close.
-    pub(super) async fn switch(
+    pub(crate) async fn switch(
         &mut self,
         to: Option<MemberName>,
         answer: oneshot::Sender<Switching>,
@@ -152,7 +152,7 @@ impl<S: DocumentStore> Core<S> {
     }
 
     /// Why an operator may not replace the source now.
-    pub(super) fn veto(&self) -> Option<Coded> {
+    pub(crate) fn veto(&self) -> Option<Coded> {
         veto::manual(&self.picture.borrow(), &self.board.lock(), Instant::now())
     }
 

@@ -13,13 +13,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::board::Board;
-use super::picture::Picture;
+use crate::observed::reports::Board;
+use crate::observed::snapshot::Picture;
 
 mod findings;
 mod full;
 mod member;
+pub(crate) mod metrics;
 mod risks;
+pub(crate) mod routing;
+pub(crate) mod throttle;
 pub(crate) mod slow_failover;
 mod timestamps;
 

@@ -8,23 +8,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::core::{CoreHandle, SharedBoard};
-use super::store::Leader;
-
-/// How long this coordinator may answer. Looked at before whatever a stopped process would say late.
-#[derive(Debug, Clone)]
-pub(super) struct Tenure(pub watch::Receiver<Instant>);
-
-impl Tenure {
-    /// Not beyond the end of the lease.
-    pub fn holds(&self) -> bool {
-        Instant::now() < *self.0.borrow()
-    }
-}
+use crate::leader::task::{CoreHandle, SharedBoard, Tenure};
+use crate::store::Leader;
 
 /// One time of leading: begun with what the store holds.
 #[derive(Debug)]
-pub(super) struct Term {
+pub(crate) struct Term {
     pub core: CoreHandle,
     pub board: SharedBoard,
     pub tenure: Tenure,
@@ -65,7 +54,7 @@ impl Term {
 
 /// What this coordinator is at the moment.
 #[derive(Debug, Clone)]
-pub(super) enum Seat {
+pub(crate) enum Seat {
     /// It decides.
     Leads(Arc<Term>),
     /// It has just started.
@@ -82,7 +71,7 @@ pub(super) enum Seat {
 const BEGINS_WITHIN: Duration = Duration::from_secs(1);
 
 /// The seat of now; waits a moment where that is about to be known.
-pub(super) async fn settled(mut seats: watch::Receiver<Seat>) -> Seat {
+pub(crate) async fn settled(mut seats: watch::Receiver<Seat>) -> Seat {
     let known = seats.wait_for(|seat| !matches!(seat, Seat::Begins));
     match timeout(BEGINS_WITHIN, known).await {
         Ok(Ok(seat)) => seat.clone(),

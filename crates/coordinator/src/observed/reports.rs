@@ -15,9 +15,9 @@ use plimsoll_replication::report::{Details, Mark, MemberRole, PostgresServer, Re
 use tokio::time::Instant;
 use wal::{Incarnation, LogPoint, Lsn};
 
-use crate::activity::Activity;
 use crate::engine::Member;
-use crate::managed::CoordinatorStatus;
+use crate::observed::activity::Activity;
+use crate::observed::coordinators::CoordinatorStatus;
 
 /// A member whose newest report is older is not counted on: five reports are missing.
 pub const FRESH_FOR: Duration = Duration::from_secs(1);

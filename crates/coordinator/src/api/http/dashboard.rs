@@ -17,8 +17,8 @@ use tokio::time::{Instant, timeout};
 
 use super::openapi::{STANDBY, parsed};
 use super::{Api, Leading, error};
-use crate::activity::Sample;
 use crate::history::HistoryEvent;
+use crate::observed::activity::Sample;
 
 /// How long a request waits for a new leader to read the history.
 const LOAD_WAIT: Duration = Duration::from_secs(3);

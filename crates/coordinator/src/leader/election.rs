@@ -1,0 +1,190 @@
+//! Leads whenever the store's lease is free, and otherwise stands by.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_node::cluster::{ErrorClass, causes};
+use plimsoll_node::config::{CoordinatorConfig, Promote, StoreConfig};
+use plimsoll_node::explain::Code;
+use plimsoll_replication::report::Knowledge;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::recorder;
+use super::task::{self, Core, SharedBoard, Tenure};
+use super::term::{Seat, Term};
+use crate::engine::{Member, Settings};
+use crate::failover::Patience;
+use crate::store::{Configured, DocumentStore, Error, Lease};
+
+/// Between two renewals of the lease: several may fail before it runs out.
+const RENEW_EVERY: Duration = Duration::from_millis(500);
+/// Between two looks at another one's lease.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// What the ports get from whichever store is in use.
+pub(crate) struct Outputs {
+    pub seat: watch::Sender<Seat>,
+    pub recorded: watch::Sender<recorder::Current>,
+}
+
+impl Outputs {
+    /// Leads or stands by on `store`, until `stop` or a fatal error.
+    pub async fn campaign(
+        &self,
+        config: CoordinatorConfig,
+        store: Configured,
+        stop: CancellationToken,
+    ) -> Result<(), Error> {
+        let (seat, over) = (self.seat.clone(), stop.child_token());
+        let recording =
+            recorder::record(store.clone(), seat.subscribe(), self.recorded.clone(), over.clone());
+        let turns = async {
+            let ended = Box::pin(Turns { config, store, seat }.take(stop)).await;
+            over.cancel();
+            ended
+        };
+        tokio::join!(turns, Box::pin(recording)).0
+    }
+}
+
+/// Leads whenever the lease is to be had.
+pub(crate) struct Turns<S> {
+    pub config: CoordinatorConfig,
+    pub store: S,
+    pub seat: watch::Sender<Seat>,
+}
+
+impl<S: DocumentStore> Turns<S> {
+    /// Until `stop`, or until the store fails in a way that does not pass.
+    pub async fn take(self, stop: CancellationToken) -> Result<(), Error> {
+        let mut known = None;
+        let ended = loop {
+            let Some(lease) = stop.run_until_cancelled(self.store.lease()).await else {
+                break Ok(());
+            };
+            let ended = match lease {
+                Ok(Lease::Ours(until)) => self.term(until, &mut known, &stop).await,
+                Ok(Lease::Theirs(leader)) => {
+                    self.sit(Seat::Behind(leader));
+                    Ok(())
+                }
+                Err(error) => Err(error),
+            };
+            match ended {
+                Err(error) if error.class() == ErrorClass::Fatal => break Err(error),
+                // Another one may lead by now: seen at the next look.
+                Err(error) if error.class() == ErrorClass::Fenced => {}
+                Err(error) => self.sit(Seat::Blind(causes(&error))),
+                Ok(()) => {}
+            }
+            if stop.run_until_cancelled(sleep(LOOK_EVERY)).await.is_none() {
+                break Ok(());
+            }
+        };
+        self.store.release().await;
+        ended
+    }
+
+    /// Tells it once.
+    fn sit(&self, seat: Seat) {
+        let before = self.seat.borrow().clone();
+        match (&before, &seat) {
+            (Seat::Behind(known), Seat::Behind(leader)) if known == leader => return,
+            (_, Seat::Behind(leader)) => info!(leader = leader.http, "standing by"),
+            (Seat::Blind(_), Seat::Blind(_)) => {}
+            (_, Seat::Blind(why)) => {
+                warn!(code = %Code::ETCD, why, "cannot become the leader: the store is unusable");
+            }
+            _ => {}
+        }
+        self.seat.send_replace(seat);
+    }
+
+    /// Leads until the lease is lost, the store fails, or `stop`.
+    async fn term(
+        &self,
+        until: Instant,
+        known: &mut Option<Knowledge>,
+        stop: &CancellationToken,
+    ) -> Result<(), Error> {
+        let config = &self.config;
+        let (renewed, tenure) = watch::channel(until);
+        let (tenure, board) = (Tenure(tenure), SharedBoard::default());
+        let parts = task::Parts {
+            store: self.store.clone(),
+            board: board.clone(),
+            tenure: tenure.clone(),
+            patience: patience(config),
+            on_promoted: config.on_promoted.clone(),
+            known: *known,
+            observe: config.starts_observing,
+            joins: config.join.is_some() || config.managed_etcd.is_some(),
+            // A managed etcd is filled from the embedded store.
+            creates: config.managed_etcd.as_ref().is_none_or(|managed| {
+                managed.first && matches!(config.store, StoreConfig::Folder(_))
+            }),
+        };
+        let (core, handle) = Core::start(parts, &settings(config)).await?;
+        let over = stop.child_token();
+        let pictures = handle.watch();
+        let (http, began) = (config.http.clone(), Instant::now());
+        let term = Term { core: handle, board, tenure, over: over.clone(), http, began };
+        self.seat.send_replace(Seat::Leads(Arc::new(term)));
+        let ended = tokio::select! {
+            ended = core.run(stop.clone()) => ended,
+            () = self.renew(renewed) => Err(Error::Deposed),
+        };
+        over.cancel();
+        *known = Some(pictures.borrow().state.knowledge());
+        self.seat.send_replace(Seat::Begins);
+        if let Err(error) = &ended {
+            info!(error = causes(error), "this coordinator is no longer the leader");
+        }
+        ended
+    }
+
+    /// Returns when the lease has run out, or is another's.
+    async fn renew(&self, renewed: watch::Sender<Instant>) {
+        loop {
+            sleep(RENEW_EVERY).await;
+            let until = *renewed.borrow();
+            match timeout_at(until, self.store.lease()).await {
+                Ok(Ok(Lease::Ours(until))) => drop(renewed.send_replace(until)),
+                Ok(Ok(Lease::Theirs(_))) | Err(_) => return,
+                Ok(Err(error)) if error.class() == ErrorClass::Fenced => return,
+                // Until it has run out, another try may succeed.
+                Ok(Err(error)) => debug!(error = causes(&error), "cannot renew the lease"),
+            }
+        }
+    }
+}
+
+fn patience(config: &CoordinatorConfig) -> Patience {
+    Patience {
+        automatic: config.promote == Promote::Auto,
+        silence: config.silence,
+        agent_grace: config.agent_grace,
+        pause: config.promote_pause,
+        rebalance: config.rebalance,
+    }
+}
+
+pub(crate) fn settings(config: &CoordinatorConfig) -> Settings {
+    let member = |member: &plimsoll_node::config::MemberConfig| Member {
+        name: member.name.clone(),
+        listen: member.listen.clone(),
+        has_server: !member.witness,
+        domain: member.domain.clone(),
+    };
+    Settings {
+        source: config.source.clone(),
+        rule: config.rule(),
+        ack: config.ack,
+        members: config.members.iter().map(member).collect(),
+        timestamps: config.timestamps,
+        shared: matches!(config.store, StoreConfig::Etcd(_)),
+    }
+}
