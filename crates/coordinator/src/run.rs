@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use anyhow::Context;
-use plimsoll_node::config::{CoordinatorConfig, ManagedEtcd, Promote};
+use plimsoll_node::config::{CoordinatorConfig, ManagedEtcd};
 use plimsoll_node::http::{BoundedListener, Door};
 use plimsoll_node::renewal::{Doors, Renewals};
 use plimsoll_node::wire::{self, Identity, Listener, PeerRole};
@@ -19,6 +19,7 @@ use tracing::info;
 
 use crate::api::agents;
 use crate::api::http::{self, Api};
+use crate::failover::policy::Policy;
 use crate::leader::election::Outputs;
 use crate::leader::term::Seat;
 use crate::managed::{Manager, Peers};
@@ -102,9 +103,7 @@ impl Coordinator {
         let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
         let (seat, seats) = watch::channel(Seat::Begins);
         let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
-        let automatic = config.promote == Promote::Auto;
-        let has_own_store = matches!(config.store, plimsoll_node::config::StoreConfig::Folder(_));
-        let sole = (has_own_store && config.managed_etcd.is_none()).then(|| config.listen.clone());
+        let policy = Policy::of(&config);
         let (recorded, events) = watch::channel(None);
         let (name, slow_failover) = (config.cluster.name.clone(), config.slow_failover);
         let (outputs, token) = (Outputs { seat, recorded }, parts.clone());
@@ -122,7 +121,7 @@ impl Coordinator {
         };
         let api = Api::new(
             name,
-            (automatic, sole, slow_failover),
+            (policy, slow_failover),
             (seats.clone(), peers.clone()),
             doors.clone(),
             events,

@@ -2,7 +2,7 @@
 //!
 //! Eligible first: it counts (I16), has a server that applies without an error, and that server could be
 //! a source. Any such one is safe, because the successor adopts the greatest log whoever it is (I7).
-//! Findings against its data (`agent/eligibility`) exclude a replica; one that a lock blocks ranks last.
+//! Findings against its data exclude a replica; one that a lock blocks ranks last.
 //! Among those that are writable soon, logical slots and `agent.promotion` come next.
 //! Then who is writable soonest: what it has still to apply, by the pace that its agent has seen
 //! ([`plimsoll_replication::performance`]), and how fast its server answers. Then who fell less as source, where a COMMIT would take least, and the name. Where

@@ -3,17 +3,17 @@
 //! The agent beside the server sees its process end and says so at once: its port then refuses
 //! connections, which a server that is full, slow or locked does not. Of a host that is gone nothing is
 //! heard; an agent that is gone alone shows by its server's port, which somebody still reaches. Whether
-//! a failed source may be replaced is `veto`'s decision.
+//! a failed source may be replaced is decided in `analysis`.
 
-use std::fmt;
 use std::time::Duration;
 
-use super::Patience;
+use super::cause::Cause;
+use super::policy::Policy;
 
 /// What is seen of the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
-    /// Its agent says that the server takes no connections, or is stuck (`agent/mysql/health/stuck.rs`).
+    /// Its agent says that the server takes no connections, or commits nothing.
     pub gone: bool,
     /// How long nothing was heard of its agent.
     pub silence: Duration,
@@ -38,60 +38,31 @@ pub enum Sight {
     Dead(Cause),
 }
 
-/// Why a source is given up.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
-    /// The process of its server has ended, or hangs.
-    Server,
-    /// Neither its agent nor its server answers anybody.
-    Host,
-    /// Its agent stays away, so COMMITs wait, whether or not its server answers.
-    Agent,
-    /// It was to take over and does not open.
-    Stuck,
-    /// Its agent runs, but cannot start an epoch.
-    CannotStart,
-}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Cause::Server => {
-                "its server accepts no connections or commits nothing: it has crashed or hangs"
-            }
-            Cause::Host => "its agent and its server are both unreachable",
-            Cause::Agent => "its agent has been unreachable for too long",
-            Cause::CannotStart => "its agent cannot start an epoch",
-            Cause::Stuck => "it was promoted but has not made its server writable",
-        })
-    }
-}
-
 /// An agent that lives finds a coordinator that was started again by then: it tries every few seconds.
 pub const REGISTERS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Judges.
-pub fn detect(seen: &Seen, patience: &Patience) -> Sight {
+pub fn detect(seen: &Seen, policy: &Policy) -> Sight {
     if seen.gone {
-        return Sight::Dead(Cause::Server);
+        return Sight::Dead(Cause::ServerDown);
     }
     if seen.stuck {
-        return Sight::Dead(Cause::Stuck);
+        return Sight::Dead(Cause::PromotionStalled);
     }
     if seen.cannot_start {
         return Sight::Dead(Cause::CannotStart);
     }
-    if seen.silence < patience.silence {
+    if seen.silence < policy.silence {
         return Sight::Well;
     }
     // What is silent here may ship all the same.
     let away = seen.silence.min(seen.still);
     let grace = match seen.reached {
-        Some(false) => return Sight::Dead(Cause::Host),
-        Some(true) => patience.agent_grace,
-        None => patience.agent_grace.max(REGISTERS_WITHIN),
+        Some(false) => return Sight::Dead(Cause::HostLost),
+        Some(true) => policy.agent_grace,
+        None => policy.agent_grace.max(REGISTERS_WITHIN),
     };
-    if away >= grace { Sight::Dead(Cause::Agent) } else { Sight::Doubted }
+    if away >= grace { Sight::Dead(Cause::AgentDown) } else { Sight::Doubted }
 }
 
 #[cfg(test)]
@@ -100,7 +71,7 @@ mod tests {
 
     #[test]
     fn each_death_has_its_own_patience() {
-        let patience = Patience::default();
+        let policy = Policy::default();
         let ms = Duration::from_millis;
         let seen = |gone, silence, reached| Seen {
             gone,
@@ -112,17 +83,20 @@ mod tests {
         };
         for (seen, sight) in [
             (seen(false, ms(599), None), Sight::Well),
-            (seen(true, ms(0), None), Sight::Dead(Cause::Server)),
+            (seen(true, ms(0), None), Sight::Dead(Cause::ServerDown)),
             (seen(false, ms(600), None), Sight::Doubted),
-            (seen(false, ms(600), Some(false)), Sight::Dead(Cause::Host)),
+            (seen(false, ms(600), Some(false)), Sight::Dead(Cause::HostLost)),
             (seen(false, ms(9_999), Some(true)), Sight::Doubted),
-            (seen(false, ms(10_000), Some(true)), Sight::Dead(Cause::Agent)),
+            (seen(false, ms(10_000), Some(true)), Sight::Dead(Cause::AgentDown)),
             (seen(false, ms(9_999), None), Sight::Doubted),
-            (seen(false, ms(10_000), None), Sight::Dead(Cause::Agent)),
+            (seen(false, ms(10_000), None), Sight::Dead(Cause::AgentDown)),
             (Seen { still: ms(900), ..seen(false, ms(60_000), Some(true)) }, Sight::Doubted),
-            (Seen { stuck: true, ..seen(false, ms(0), None) }, Sight::Dead(Cause::Stuck)),
+            (
+                Seen { stuck: true, ..seen(false, ms(0), None) },
+                Sight::Dead(Cause::PromotionStalled),
+            ),
         ] {
-            assert_eq!(detect(&seen, &patience), sight, "{seen:?}");
+            assert_eq!(detect(&seen, &policy), sight, "{seen:?}");
         }
     }
 }

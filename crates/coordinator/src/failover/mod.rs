@@ -1,60 +1,38 @@
-//! When the source is dead, and whose server follows it. Pure: what was seen and the time in, acts out.
+//! Failure detection and the change of source. Pure: observations and the time in, decisions out.
 //!
-//! The steps of a change of source, each in a file: **detect** ([`detect`]) and **choose** ([`choose`])
-//! here; the successor's agent then **fences** (`ship/fence.rs`), **fetches** the greatest log
-//! (`ship/fetch.rs`), **drains** (`agent/source/mysql/drain.rs`) and **opens** (`agent/source/mysql/enable_writes.rs`); views **route**
-//! (`coordinator/engine/view.rs`); the old source **rejoins** (`agent/rejoin/demote.rs`). A protected source that was
-//! given up too early is fenced and loses nothing; [`veto`] keeps any other from being replaced.
+//! [`detect`] finds the cause of a failure. [`analysis`] then names the successor, as ranked by [`choose`], or the
+//! obstacles. A protected source that is replaced too early is fenced and loses nothing; [`veto`] keeps any other from
+//! being replaced. docs/internals/protocol.md has the agents' steps that follow.
 
+pub mod analysis;
+pub mod cause;
 pub mod choose;
-pub mod detect;
+mod detect;
 pub(super) mod durability;
 pub(super) mod duration;
 pub mod forced;
+pub mod obstacle;
+pub mod policy;
 mod rebalance;
 pub(super) mod veto;
 
 use std::time::Duration;
 
-use plimsoll_node::cluster::{MemberName, Shipper, Voter};
-use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::quorum::rule;
+use plimsoll_node::cluster::{MemberName, Shipper};
+use plimsoll_node::explain::Coded;
 use plimsoll_replication::report::MemberRole;
 use tokio::time::Instant;
 
-use self::detect::{Cause, Seen, Sight};
+use self::analysis::{Action, Analysis, Question, analyze};
+use self::cause::Cause;
+use self::detect::{Seen, Sight};
+use self::policy::Policy;
 use self::rebalance::Rebalance;
-use crate::engine::{Fall, Step};
+use crate::engine::Step;
+use crate::observed::cluster::Observed;
 use crate::observed::delays::Delays;
 use crate::observed::reports::Board;
 use crate::observed::snapshot::Picture;
-
-/// How patient one is with a source.
-#[derive(Debug, Clone)]
-pub struct Patience {
-    /// Promote without asking. Default: true.
-    pub automatic: bool,
-    /// Without a word of its agent for so long the source is doubted. Default: 600 ms.
-    pub silence: Duration,
-    /// So long an agent may be away while its server still answers. Default: 10 s.
-    pub agent_grace: Duration,
-    /// The least time between two promotions. Default: 5 s.
-    pub pause: Duration,
-    /// Have a source that is well make room for a much better one. Default: false.
-    pub rebalance: bool,
-}
-
-impl Default for Patience {
-    fn default() -> Patience {
-        Patience {
-            automatic: true,
-            silence: Duration::from_millis(600),
-            agent_grace: Duration::from_secs(10),
-            pause: Duration::from_secs(5),
-            rebalance: false,
-        }
-    }
-}
 
 /// A successor that has its quorum, and makes no progress for so long, is given up for another.
 const STALLED_FOR: Duration = Duration::from_secs(15);
@@ -93,7 +71,7 @@ pub enum Act {
 /// What was seen so far; lost with the process, and seen again within a second.
 #[derive(Debug)]
 pub struct Failover {
-    patience: Patience,
+    policy: Policy,
     /// Nobody can have been heard before.
     began: Instant,
     doubted: Option<(String, Instant)>,
@@ -105,13 +83,14 @@ pub struct Failover {
 
 impl Failover {
     /// Of a coordinator that starts now.
-    pub fn new(patience: Patience, now: Instant) -> Failover {
+    pub fn new(policy: Policy, now: Instant) -> Failover {
         let rebalance = Rebalance::default();
-        Failover { patience, began: now, doubted: None, told: None, rebalance, progress: (0, now) }
+        Failover { policy, began: now, doubted: None, told: None, rebalance, progress: (0, now) }
     }
 
-    /// Looks at the source. `wall` is the clock that the store's times are by, in microseconds.
-    pub fn look(&mut self, picture: &Picture, board: &Board, now: Instant, wall: i64) -> Vec<Act> {
+    /// Checks the source, and says what to do.
+    pub fn look(&mut self, observed: Observed<'_>) -> Vec<Act> {
+        let Observed { picture, board, now, .. } = observed;
         let mut acts = Vec::new();
         acts.extend(opened(picture, board).map(Act::Opened));
         if let Some(entry) = board.member(&picture.state.source) {
@@ -131,40 +110,53 @@ impl Failover {
         let nothing = nothing || picture.old.is_some();
         let sight = match nothing {
             true => Sight::Well,
-            false => detect::detect(&self.seen(picture, board, now, wall), &self.patience),
+            false => detect::detect(&self.seen(observed), &self.policy),
         };
-        self.doubt(sight != Sight::Well, picture, now, &mut acts);
+        self.doubt(sight != Sight::Well, observed, &mut acts);
         let trouble = match sight {
-            Sight::Dead(cause) => self.replace(cause, picture, board, (now, wall), &mut acts),
+            Sight::Dead(cause) => self.replace(cause, observed, &mut acts),
             Sight::Well | Sight::Doubted => None,
         };
         if trouble != self.told {
             self.told.clone_from(&trouble);
             acts.push(Act::Tell(trouble));
         }
-        let manual =
-            !self.patience.automatic || picture.controls.paused || picture.controls.observe;
-        if manual || sight != Sight::Well || nothing {
-            return acts;
-        }
-        if veto::of_source(picture, board, now).is_some_and(|source| source.host_stopping) {
-            acts.extend(evacuate(picture, board, now, wall));
-        } else if self.patience.rebalance {
-            let mut ranking = choose::rank(picture, board, now, wall);
-            ranking
-                .retain(|one| choose::gives_up_nothing(&picture.state.source, &one.member, board));
-            let delays = Delays::new(picture, board, now);
-            let better = self.rebalance.look(picture, &delays, &ranking, (now, wall));
-            acts.extend(better.map(|(to, why)| Act::Move { to, why }));
+        let manual = !self.policy.automatic || picture.controls.paused || picture.controls.observe;
+        let settled = picture.state.succession.as_ref().is_none_or(|last| last.step == Step::Open);
+        if !manual && sight == Sight::Well && !nothing && settled {
+            acts.extend(self.planned_move(observed));
         }
         acts
     }
 
-    /// Whether the source cannot be asked to hand over. One that ships without being heard here cannot.
-    pub fn is_dead(&self, picture: &Picture, board: &Board, now: Instant, wall: i64) -> bool {
-        let seen = self.seen(picture, board, now, wall);
-        let seen = Seen { still: seen.silence, ..seen };
-        matches!(detect::detect(&seen, &self.patience), Sight::Dead(_))
+    /// A switchover that the coordinator itself starts: away from a host that shuts down, or to a faster server.
+    fn planned_move(&mut self, observed: Observed<'_>) -> Option<Act> {
+        let Observed { picture, board, now, wall } = observed;
+        let is_stopping = observed.source_report().is_some_and(|source| source.host_stopping);
+        if !is_stopping && !self.policy.rebalance {
+            return None;
+        }
+        let question = Question::Switchover { to: None, failed: None };
+        let Analysis { action, mut ranking } = analyze(observed, &self.policy, question);
+        if is_stopping {
+            let Action::SwitchOver(to) = action else { return None };
+            return Some(Act::Move { to, why: "the source's host is shutting down".to_owned() });
+        }
+        ranking.retain(|one| choose::gives_up_nothing(observed.source(), &one.member, board));
+        let delays = Delays::new(picture, board, now);
+        let (to, why) = self.rebalance.look(picture, &delays, &ranking, (now, wall))?;
+        Some(Act::Move { to, why })
+    }
+
+    /// Decides on an operator's switchover.
+    pub fn switchover(&self, observed: Observed<'_>, to: Option<&MemberName>) -> Action {
+        // A source that this leader does not hear cannot be asked to hand over, even if it commits.
+        let seen = self.seen(observed);
+        let failed = match detect::detect(&Seen { still: seen.silence, ..seen }, &self.policy) {
+            Sight::Dead(cause) => Some(cause),
+            Sight::Well | Sight::Doubted => None,
+        };
+        analyze(observed, &self.policy, Question::Switchover { to, failed }).action
     }
 
     /// Whether every agent that lives has had the time to find this coordinator.
@@ -172,7 +164,8 @@ impl Failover {
         now.duration_since(self.began) >= detect::REGISTERS_WITHIN
     }
 
-    fn seen(&self, picture: &Picture, board: &Board, now: Instant, wall: i64) -> Seen {
+    fn seen(&self, observed: Observed<'_>) -> Seen {
+        let Observed { picture, board, now, wall } = observed;
         let source = &picture.state.source;
         let entry = board.member(source);
         let report = entry.and_then(|entry| entry.report.as_ref());
@@ -180,9 +173,8 @@ impl Failover {
         let silence = now.duration_since(heard);
         let connected = entry.is_some_and(|entry| entry.connected);
         // Of the source before this one the answers say nothing.
-        let address = address(picture);
         let doubted =
-            self.doubted.as_ref().filter(|(doubted, _)| Some(doubted) == address.as_ref());
+            self.doubted.as_ref().filter(|(doubted, _)| Some(doubted) == observed.source_address());
         let asked = doubted.map(|(_, since)| now.duration_since(*since));
         let opening = picture.state.succession.as_ref().filter(|known| known.step == Step::Opening);
         // By another coordinator's clock, perhaps; and while nobody led, it could get no epoch.
@@ -196,105 +188,40 @@ impl Failover {
         Seen {
             gone: said.is_some_and(|report| report.role == MemberRole::Source && report.gone),
             // That a connection ended is a word of its own.
-            silence: if connected { silence } else { silence.max(self.patience.silence) },
+            silence: if connected { silence } else { silence.max(self.policy.silence) },
             still: now.duration_since(board.grew().unwrap_or(self.began)),
             // A host that starts together with this coordinator gets the time to register.
             reached: asked
                 .filter(|_| entry.is_some() || self.has_heard_all(now))
                 .and_then(|asked| board.reached_by(source, asked, now)),
-            cannot_start: veto::of_source(picture, board, now).is_some_and(|now| now.cannot_start),
+            cannot_start: observed.source_report().is_some_and(|now| now.cannot_start),
             stuck: stalled.is_some_and(|stalled| stalled > limit)
                 && said.is_some_and(|report| !report.serving && report.waiting_for.is_empty()),
         }
     }
 
-    fn doubt(&mut self, doubted: bool, picture: &Picture, now: Instant, acts: &mut Vec<Act>) {
-        let address = address(picture).filter(|_| doubted);
+    fn doubt(&mut self, doubted: bool, observed: Observed<'_>, acts: &mut Vec<Act>) {
+        let address = observed.source_address().filter(|_| doubted).cloned();
         if self.doubted.as_ref().map(|(address, _)| address) != address.as_ref() {
-            self.doubted = address.clone().map(|address| (address, now));
+            self.doubted = address.clone().map(|address| (address, observed.now));
             acts.push(Act::Doubt(address));
         }
     }
 
-    /// Chooses, or says why not.
-    fn replace(
-        &self,
-        cause: Cause,
-        picture: &Picture,
-        board: &Board,
-        (now, wall): (Instant, i64),
-        acts: &mut Vec<Act>,
-    ) -> Option<Coded> {
-        let source = &picture.state.source;
-        if picture.state.loose && cause != Cause::Server {
-            let text = format!(
-                "{cause}, but COMMITs at {source} do not wait for the quorum during a migration \
-                 to or from native replication, so its clients may still be writing. Stop its \
-                 server and run `plimsoll switchover`, or start its agent"
-            );
-            return Some(Coded::new(Code::NO_SUCCESSOR, text));
+    /// Promotes a successor, or returns the alarm that says why not.
+    fn replace(&self, cause: Cause, observed: Observed<'_>, acts: &mut Vec<Act>) -> Option<Coded> {
+        let (source, analysis) =
+            (observed.source(), analyze(observed, &self.policy, Question::Failed(cause)));
+        if let Action::Promote(to) = &analysis.action {
+            acts.push(Act::Promote {
+                to: to.clone(),
+                why: format!("the source {source} is considered failed: {cause}"),
+                cause: cause.to_string(),
+                ranking: choose::lines(&analysis.ranking),
+            });
         }
-        if let Some(veto) = veto::automatic(cause, picture, board, now) {
-            return Some(veto);
-        }
-        let why = format!("the source {source} is considered failed: {cause}");
-        // A switchover that is under way has chosen already.
-        let requested = picture.view.handover.as_ref();
-        if !self.patience.automatic && requested.is_none() {
-            let text = format!(
-                "{why}. promote = \"manual\": list the candidates with `plimsoll status \
-                 --if-source-died`, and promote one with `plimsoll switchover`"
-            );
-            return Some(Coded::new(Code::NO_SUCCESSOR, text));
-        }
-        let ranking = choose::rank(picture, board, now, wall);
-        let eligible = || ranking.iter().filter(|one| one.why_not.is_none());
-        let may_choose = self.patience.automatic && !picture.controls.paused;
-        let best = ranking.first().filter(|best| may_choose && best.why_not.is_none());
-        let Some(best) = eligible().find(|one| Some(&one.member) == requested).or(best) else {
-            let text = format!(
-                "{why}, and no replica can be promoted: {}",
-                choose::lines(&ranking).join("; ")
-            );
-            return Some(Coded::new(Code::NO_SUCCESSOR, text));
-        };
-        if let Some(missing) = unfenced(picture, board, now) {
-            let text = format!("{why}, but a new epoch would wait for {missing}");
-            return Some(Coded::new(Code::NO_SUCCESSOR, text));
-        }
-        // One that died before it was open has taken no write yet: nothing flaps.
-        let open =
-            picture.state.succession.as_ref().is_none_or(|known| known.step != Step::Opening);
-        let last = picture.state.falls.last().filter(|_| open && requested.is_none());
-        if last.is_some_and(|fall| since(fall, wall) < self.patience.pause) {
-            let pause = self.patience.pause.as_secs();
-            let text =
-                format!("{why}; waiting, because the last promotion was less than {pause} s ago");
-            return Some(Coded::new(Code::NO_SUCCESSOR, text));
-        }
-        let (to, ranking) = (best.member.clone(), choose::lines(&ranking));
-        acts.push(Act::Promote { to, why, cause: cause.to_string(), ranking });
-        None
+        analysis.obstacles().first().map(|obstacle| obstacle.alarm(source, cause))
     }
-}
-
-/// Where the source's server is, as its agent last said.
-fn address(picture: &Picture) -> Option<String> {
-    picture.controls.servers.get(&picture.state.source).cloned()
-}
-
-/// A switchover away from a host that shuts down, if a successor is ready.
-fn evacuate(picture: &Picture, board: &Board, now: Instant, wall: i64) -> Option<Act> {
-    let settled = picture.state.succession.as_ref().is_none_or(|known| known.step == Step::Open);
-    let best = choose::rank(picture, board, now, wall).into_iter().next()?;
-    let possible = settled && best.why_not.is_none() && unfenced(picture, board, now).is_none();
-    let why = "the source's host is shutting down".to_owned();
-    possible.then_some(Act::Move { to: best.member, why })
-}
-
-/// Between a fall and now; a clock that was set back since says at least that they are apart.
-fn since(fall: &Fall, wall: i64) -> Duration {
-    Duration::from_micros(wall.abs_diff(fall.at))
 }
 
 /// The successor's shipper, when its server takes writes.
@@ -305,21 +232,6 @@ fn opened(picture: &Picture, board: &Board) -> Option<Shipper> {
     let (_, report) = board.member(&state.source)?.report.as_ref()?;
     let open = report.role == MemberRole::Source && report.serving;
     (open && report.shipper == Some(shipper)).then_some(shipper)
-}
-
-/// Whose promises a new epoch would wait for.
-fn unfenced(picture: &Picture, board: &Board, now: Instant) -> Option<String> {
-    let state = &picture.state;
-    let live = |voter: &Voter| {
-        let entry = board.member(&voter.member).filter(|entry| entry.live(now));
-        !state.shortened.contains(voter)
-            && entry.is_some_and(|entry| entry.incarnation == Some(voter.incarnation))
-    };
-    let mut fences = state.fence.iter().chain(&state.config);
-    let missing = fences.find_map(|config| rule::missing_for_fence(config, live));
-    let mut commits = state.config.iter().chain(&state.incoming);
-    let missing = missing.or_else(|| commits.find_map(|one| rule::missing_for_commit(one, live)));
-    missing.map(|missing| missing.to_string())
 }
 
 #[cfg(test)]

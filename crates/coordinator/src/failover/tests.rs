@@ -1,9 +1,11 @@
 mod durability;
 mod injected;
 mod merits;
+mod predictions;
 mod vetoes;
 
-use plimsoll_node::cluster::{AckWhen, GrantId, LogFormats, Rule};
+use plimsoll_node::cluster::{AckWhen, GrantId, LogFormats, Rule, Voter};
+use plimsoll_node::explain::Code;
 use plimsoll_replication::report::{
     Commits, Controls, Details, LogIdentity, Mark, Probe, Registration, Report, ServerAddress,
 };
@@ -52,10 +54,10 @@ fn settings() -> Settings {
 }
 
 impl Rig {
-    fn new(patience: Patience) -> Rig {
+    fn new(policy: Policy) -> Rig {
         let (engine, _) = Engine::start(None, &settings(), CLUSTER);
         let now = Instant::now();
-        let failover = Failover::new(patience, now);
+        let failover = Failover::new(policy, now);
         let board = Board::default();
         let (wall, grants, tail) = (100 * SECOND, 0, None);
         let mut rig =
@@ -77,7 +79,7 @@ impl Rig {
     fn restart_with(&mut self, state: State, members: &[&str]) {
         (self.engine, _) = Engine::start(Some(state), &settings(), CLUSTER);
         self.board = Board::default();
-        self.failover = Failover::new(Patience::default(), self.now);
+        self.failover = Failover::new(Policy::default(), self.now);
         members.iter().for_each(|member| self.register(member));
     }
 
@@ -143,13 +145,20 @@ impl Rig {
         self.wall += i64::try_from(ms).unwrap() * 1000;
     }
 
+    fn picture(&self) -> Picture {
+        Picture { controls: self.controls.clone(), ..Picture::of(&self.engine, 1) }
+    }
+
+    fn observed<'a>(&'a self, picture: &'a Picture) -> Observed<'a> {
+        Observed { picture, board: &self.board, now: self.now, wall: self.wall }
+    }
+
     /// Looks, and carries out what concerns the engine.
     fn look(&mut self) -> Vec<Act> {
-        let mut picture =
-            Picture { controls: self.controls.clone(), ..Picture::of(&self.engine, 1) };
-        self.controls = veto::record(&picture, &self.board, self.now);
-        picture.controls = self.controls.clone();
-        let acts = self.failover.look(&picture, &self.board, self.now, self.wall);
+        self.controls = veto::record(self.observed(&self.picture()));
+        let picture = &self.picture();
+        let observed = Observed { picture, board: &self.board, now: self.now, wall: self.wall };
+        let acts = self.failover.look(observed);
         for act in &acts {
             match act {
                 Act::Promote { to, .. } => {
@@ -180,7 +189,7 @@ impl Rig {
 
 #[test]
 fn a_server_that_died_is_followed_at_once_by_whoever_is_writable_soonest() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     assert_eq!(rig.look(), []);
     rig.report("s2", MemberRole::Replica, 400, |_| {});
     rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
@@ -195,7 +204,7 @@ fn a_server_that_died_is_followed_at_once_by_whoever_is_writable_soonest() {
 
 #[test]
 fn a_silent_host_is_given_up_only_when_nobody_reaches_its_server() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     let others = |rig: &mut Rig, reaches: Option<bool>| {
         for member in ["s2", "s3"] {
             rig.report(member, MemberRole::Replica, 1000, |report| report.reaches = reaches);
@@ -216,7 +225,7 @@ fn a_silent_host_is_given_up_only_when_nobody_reaches_its_server() {
     others(&mut rig, Some(true));
     assert!(rig.promoted().is_some(), "it did not");
 
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.board.gone(&name("s1"), ConnectionId(1));
     rig.look();
     rig.board.tried(false, rig.now);
@@ -226,7 +235,7 @@ fn a_silent_host_is_given_up_only_when_nobody_reaches_its_server() {
 
 #[test]
 fn a_brake_keeps_sources_from_flapping_but_not_a_promotion_from_its_end() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     let gone = |report: &mut Report| report.gone = true;
     rig.report("s1", MemberRole::Source, 1000, gone);
     assert_eq!(rig.promoted().as_deref(), Some("s2"));
@@ -243,17 +252,16 @@ fn a_brake_keeps_sources_from_flapping_but_not_a_promotion_from_its_end() {
     rig.report("s1", MemberRole::Replica, 1000, |_| {});
     rig.report("s2", MemberRole::Replica, 1000, |_| {});
     rig.report("w1", MemberRole::Witness, 0, |_| {});
-    rig.failover.patience.pause = Duration::from_millis(800);
+    rig.failover.policy.pause = Duration::from_millis(800);
     assert_eq!(rig.promoted().as_deref(), Some("s1"), "both fell once; the name decides");
 }
 
 #[test]
 fn a_person_is_told_why_nobody_follows() {
-    let manual = Patience { automatic: false, ..Patience::default() };
-    for (patience, words) in
-        [(manual, "plimsoll switchover"), (Patience::default(), "no replica can")]
+    let manual = Policy { automatic: false, ..Policy::default() };
+    for (policy, words) in [(manual, "plimsoll switchover"), (Policy::default(), "no replica can")]
     {
-        let mut rig = Rig::new(patience);
+        let mut rig = Rig::new(policy);
         for member in ["s2", "s3"] {
             rig.report(member, MemberRole::Replica, 1000, |report| report.serving = false);
         }
@@ -263,7 +271,7 @@ fn a_person_is_told_why_nobody_follows() {
         rig.all_well("s1");
         assert!(rig.look().contains(&Act::Tell(None)), "the server is back");
     }
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.later(1500);
     rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
     rig.report("s2", MemberRole::Replica, 1000, |_| {});
@@ -273,7 +281,7 @@ fn a_person_is_told_why_nobody_follows() {
 
 #[test]
 fn the_ranking_gives_its_reasons() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     let unfit = Coded::new(Code::NOT_A_SOURCE, "log_bin is OFF");
     rig.report("s2", MemberRole::Replica, 1000, |report| report.unfit = Some(unfit.clone()));
     rig.report("s3", MemberRole::Replica, 500, |_| {});
@@ -291,7 +299,7 @@ fn the_ranking_gives_its_reasons() {
 
 #[test]
 fn a_coordinator_that_never_met_the_source_gives_it_time_to_register_and_no_more() {
-    let mut rig = Rig::new(Patience { agent_grace: Duration::ZERO, ..Patience::default() });
+    let mut rig = Rig::new(Policy { agent_grace: Duration::ZERO, ..Policy::default() });
     rig.look();
     rig.restart(&["s2", "s3", "w1"]);
     let others = |rig: &mut Rig| {
@@ -313,7 +321,7 @@ fn a_coordinator_that_never_met_the_source_gives_it_time_to_register_and_no_more
 /// What was committed is not known then, until the next source says so.
 #[test]
 fn a_source_that_died_with_the_store_is_followed() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     let mut state = rig.engine.state().clone();
     state.reached.clear();
     for (tail, follows) in
@@ -334,7 +342,7 @@ fn a_source_that_died_with_the_store_is_followed() {
 
 #[test]
 fn a_successor_has_its_time_whatever_clock_another_coordinator_has() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
     rig.wall += 60 * SECOND;
     rig.restart(&["s1", "s2", "s3", "w1"]);
@@ -350,7 +358,7 @@ fn a_successor_has_its_time_whatever_clock_another_coordinator_has() {
 
 #[test]
 fn an_older_store_decides_nothing() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
     let shipper = Shipper { epoch: Epoch::new(9).unwrap(), grant: GrantId(9) };
     rig.engine.handle(Event::Follows(name("s2"), shipper));
@@ -361,7 +369,7 @@ fn an_older_store_decides_nothing() {
 
 #[test]
 fn a_source_that_ships_is_not_replaced_because_only_the_coordinator_does_not_hear_it() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.board.gone(&name("s1"), ConnectionId(1));
     rig.probed(Probe::Holding);
     let mut second = |committed: u64| {
@@ -379,7 +387,7 @@ fn a_source_that_ships_is_not_replaced_because_only_the_coordinator_does_not_hea
 
 #[test]
 fn what_was_seen_of_one_source_says_nothing_of_the_next() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.board.gone(&name("s1"), ConnectionId(1));
     rig.look();
     rig.later(2000);
@@ -399,7 +407,7 @@ fn what_was_seen_of_one_source_says_nothing_of_the_next() {
 #[test]
 fn a_successor_is_given_up_only_for_lack_of_progress() {
     let given_up_at = |steps: fn(u64) -> Option<u64>| {
-        let mut rig = Rig::new(Patience::default());
+        let mut rig = Rig::new(Policy::default());
         rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
         (1..4000).find(|second| {
             rig.later(1000);
@@ -417,7 +425,7 @@ fn a_successor_is_given_up_only_for_lack_of_progress() {
 
 #[test]
 fn catching_up_for_a_switchover_does_not_use_up_a_successors_time() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     let (asker, shipper) = (Asker(1), rig.reign("s1"));
     rig.engine.handle(Event::AsksSwitchover { asker, to: name("s2"), now: rig.wall });
     let given_up_at = (1..100).find(|second| {
@@ -434,7 +442,7 @@ fn catching_up_for_a_switchover_does_not_use_up_a_successors_time() {
 
 #[test]
 fn waiting_for_the_quorum_does_not_use_up_a_successors_time() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
     for (ms, missing, is_given_up) in [(60_000, 1, false), (14_000, 0, false), (2000, 0, true)] {
         rig.later(ms);
@@ -448,7 +456,7 @@ fn waiting_for_the_quorum_does_not_use_up_a_successors_time() {
 
 #[test]
 fn a_clock_that_was_set_back_holds_nothing_up() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     let gone = |report: &mut Report| report.gone = true;
     rig.report("s1", MemberRole::Source, 1000, gone);
     assert_eq!(rig.promoted().as_deref(), Some("s2"));
@@ -462,7 +470,7 @@ fn a_clock_that_was_set_back_holds_nothing_up() {
 
 #[test]
 fn a_former_source_that_waits_to_follow_is_the_last_resort() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     let gone = |report: &mut Report| report.gone = true;
     let waits = |report: &mut Report| (report.serving, report.former) = (false, true);
     rig.report("s1", MemberRole::Source, 1000, gone);
@@ -478,7 +486,7 @@ fn a_former_source_that_waits_to_follow_is_the_last_resort() {
 /// On the way to native replication and back COMMITs wait for nobody: a source without its agent goes on.
 #[test]
 fn a_source_whose_commits_wait_for_nobody_is_followed_only_once_its_server_is_gone() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.engine.handle(Event::Loose(true));
     rig.board.gone(&name("s1"), ConnectionId(1));
     for _ in 0..200 {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_node::cluster::{ErrorClass, causes};
-use plimsoll_node::config::{CoordinatorConfig, Promote, StoreConfig};
+use plimsoll_node::config::{CoordinatorConfig, StoreConfig};
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::Knowledge;
 use tokio::sync::watch;
@@ -16,7 +16,7 @@ use super::recorder;
 use super::task::{self, Core, SharedBoard, Tenure};
 use super::term::{Seat, Term};
 use crate::engine::{Member, Settings};
-use crate::failover::Patience;
+use crate::failover::policy::Policy;
 use crate::store::{Configured, DocumentStore, Error, Lease};
 
 /// Between two renewals of the lease: several may fail before it runs out.
@@ -117,7 +117,7 @@ impl<S: DocumentStore> Turns<S> {
             store: self.store.clone(),
             board: board.clone(),
             tenure: tenure.clone(),
-            patience: patience(config),
+            policy: Policy::of(config),
             on_promoted: config.on_promoted.clone(),
             known: *known,
             observe: config.starts_observing,
@@ -159,16 +159,6 @@ impl<S: DocumentStore> Turns<S> {
                 Ok(Err(error)) => debug!(error = causes(&error), "cannot renew the lease"),
             }
         }
-    }
-}
-
-fn patience(config: &CoordinatorConfig) -> Patience {
-    Patience {
-        automatic: config.promote == Promote::Auto,
-        silence: config.silence,
-        agent_grace: config.agent_grace,
-        pause: config.promote_pause,
-        rebalance: config.rebalance,
     }
 }
 

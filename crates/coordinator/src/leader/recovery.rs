@@ -9,8 +9,10 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use crate::engine::{Asker, Event, Switching};
-use crate::failover::{Act, choose, durability, veto};
+use crate::failover::analysis::Action;
+use crate::failover::{Act, durability, veto};
 use crate::leader::task::{Answering, Core, SharedBoard};
+use crate::observed::cluster::Observed;
 use crate::store::{DocumentStore, Error};
 
 impl<S: DocumentStore> Core<S> {
@@ -31,7 +33,7 @@ impl<S: DocumentStore> Core<S> {
         }
         let controls = {
             let (picture, board) = (self.picture.borrow(), self.board.lock());
-            let mut controls = veto::record(&picture, &board, Instant::now());
+            let mut controls = veto::record(Observed::now(&picture, &board));
             controls.relaxed = durability::permitted(&picture, &controls, &board, Instant::now());
             let hosts = board.coordinators.iter();
             controls.coordinators.extend(hosts.map(|one| (one.member.clone(), one.listen.clone())));
@@ -41,7 +43,7 @@ impl<S: DocumentStore> Core<S> {
         self.set_controls(controls).await?;
         let acts = {
             let picture = self.picture.borrow();
-            self.failover.look(&picture, &self.board.lock(), Instant::now(), wall)
+            self.failover.look(Observed::now(&picture, &self.board.lock()))
         };
         for act in acts {
             match act {
@@ -101,59 +103,34 @@ impl<S: DocumentStore> Core<S> {
         self.handle(event, Answering::Nobody).await
     }
 
-    /// An operator's wish: to whom he says, or to the best. A dead source is not asked to close.
+    /// An operator's switchover, to the named member or to the best.
     pub(crate) async fn switch(
         &mut self,
         to: Option<MemberName>,
         answer: oneshot::Sender<Switching>,
     ) -> Result<(), Error> {
-        let (wall, now) = (Time::now().micros(), Instant::now());
-        let (ranking, dead) = {
-            let picture = self.picture.borrow();
-            let board = self.board.lock();
-            let ranking = choose::rank(&picture, &board, now, wall);
-            (ranking, self.failover.is_dead(&picture, &board, now, wall))
-        };
-        let from = self.picture.borrow().state.source.clone();
-        let wanted = match &to {
-            Some(to) => ranking.iter().find(|one| one.member == *to),
-            None => ranking.first(),
-        };
-        let refuse = |text: String| Switching::Refused(Coded::new(Code::SWITCHOVER, text));
-        let refused = match wanted {
-            None => Some(refuse(match to {
-                Some(to) if to == from => format!("{to} is the source"),
-                Some(to) => format!("{to} is not a member of this cluster"),
-                None => "there is no other member to promote".to_owned(),
-            })),
-            Some(one) => one
-                .why_not
-                .as_ref()
-                .map(|why| refuse(format!("{} cannot be promoted now: {why}", one.member))),
-        };
-        let (Some(wanted), None) = (wanted, &refused) else {
-            // Gone: the operator broke off.
-            let _ = refused.map(|refused| answer.send(refused));
-            return Ok(());
-        };
-        let to = wanted.member.clone();
-        self.board.lock().cause = Some((wall, "requested by an operator".to_owned()));
-        if dead {
-            if let Some(veto) = self.veto() {
-                let _ = answer.send(Switching::Refused(veto));
-                return Ok(());
-            }
-            self.handle(Event::Succeeds { to: to.clone(), now: wall }, Answering::Nobody).await?;
-            let _ = answer.send(Switching::Started { from, to });
-            return Ok(());
+        let picture = self.picture.borrow().clone();
+        let (from, wall) = (picture.state.source.clone(), Time::now().micros());
+        let action =
+            self.failover.switchover(Observed::now(&picture, &self.board.lock()), to.as_ref());
+        if !matches!(action, Action::Stay(_)) {
+            self.board.lock().cause = Some((wall, "requested by an operator".to_owned()));
         }
-        let event = Event::AsksSwitchover { asker: Asker(0), to, now: wall };
-        self.handle(event, Answering::Switcher(answer)).await
-    }
-
-    /// Why an operator may not replace the source now.
-    pub(crate) fn veto(&self) -> Option<Coded> {
-        veto::manual(&self.picture.borrow(), &self.board.lock(), Instant::now())
+        let outcome = match action {
+            Action::Stay(obstacles) => Switching::Refused(obstacles[0].refusal(&from)),
+            Action::Promote(to) => {
+                self.handle(Event::Succeeds { to: to.clone(), now: wall }, Answering::Nobody)
+                    .await?;
+                Switching::Started { from, to }
+            }
+            Action::SwitchOver(to) => {
+                let event = Event::AsksSwitchover { asker: Asker(0), to, now: wall };
+                return self.handle(event, Answering::Switcher(answer)).await;
+            }
+        };
+        // The operator may have stopped waiting.
+        drop(answer.send(outcome));
+        Ok(())
     }
 
     /// Routers have the view; everybody else is told by the operator's own command.

@@ -15,7 +15,8 @@ use tracing::{info, warn};
 use crate::engine::{
     Asker, Command, Engine, Event, Finalizing, Replacing, Settings, State, Switching, Wanted,
 };
-use crate::failover::{Failover, Patience};
+use crate::failover::Failover;
+use crate::failover::policy::Policy;
 use crate::observed::reports::Board;
 use crate::observed::snapshot::Picture;
 use crate::store::{Document, DocumentStore, Error, Revision};
@@ -176,7 +177,7 @@ pub(crate) struct Parts<S> {
     pub store: S,
     pub board: SharedBoard,
     pub tenure: Tenure,
-    pub patience: Patience,
+    pub policy: Policy,
     /// Run when a new source is open.
     pub on_promoted: Option<String>,
     /// What the store knew when this process led last.
@@ -211,7 +212,7 @@ impl<S: DocumentStore> Core<S> {
         parts: Parts<S>,
         settings: &Settings,
     ) -> Result<(Core<S>, CoreHandle), Error> {
-        let Parts { store, board, tenure, patience, on_promoted, known, observe, joins, creates } =
+        let Parts { store, board, tenure, policy, on_promoted, known, observe, joins, creates } =
             parts;
         let (revision, document) = store.load_document().await?.unzip();
         let (stored, controls) = document.map(|found| (found.state, found.controls)).unzip();
@@ -242,7 +243,7 @@ impl<S: DocumentStore> Core<S> {
         let picture = Arc::new(Picture::of(&engine, revision.unwrap_or(0)));
         let (picture, picture_receiver) = watch::channel(picture);
         let (sender, wishes) = mpsc::channel(INBOX);
-        let failover = Failover::new(patience, Instant::now());
+        let failover = Failover::new(policy, Instant::now());
         let mut core = Core {
             engine,
             joins,

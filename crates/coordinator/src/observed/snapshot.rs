@@ -6,6 +6,7 @@ use plimsoll_node::cluster::{MemberName, Voter};
 use plimsoll_node::explain::Coded;
 use plimsoll_replication::quorum::explain::{Party, Setting};
 use plimsoll_replication::report::{Controls, Registration, View};
+use plimsoll_replication::timestamp::Seat;
 
 use crate::engine::{Engine, Member, State};
 
@@ -59,6 +60,12 @@ impl Picture {
             gone: voters.filter(|voter| self.is_gone(voter)).collect(),
             automatic,
         }
+    }
+
+    /// Whether a timestamp server's agent has registered with another state than the configured one.
+    pub fn has_lost_state(&self, server: &Seat) -> bool {
+        let known = self.registered.get(&server.member).and_then(|known| known.timestamps);
+        known.is_some_and(|standing| standing.instance != server.instance)
     }
 
     fn is_gone(&self, voter: &Voter) -> bool {

@@ -1,16 +1,16 @@
 //! What is wrong, the worst first, and for whom one waits.
 
-use plimsoll_node::cluster::{MemberName, Voter};
+use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::quorum::rule::{self, Missing};
 use plimsoll_replication::report::phase::GONE;
 use plimsoll_replication::report::{Commits, MemberRole};
-use tokio::time::Instant;
 
 use super::member::standing;
 use super::{ConsumerStatus, MemberStatus, TimestampStatus};
 use crate::engine::Member;
+use crate::observed::cluster::Observed;
 use crate::observed::delays::{WEIGH_ANEW, outweighed};
 use crate::observed::reports::{Board, Entry};
 use crate::observed::snapshot::Picture;
@@ -29,16 +29,12 @@ pub(super) struct Findings {
     pub(super) healthy: bool,
 }
 
-pub(super) fn look(
-    picture: &Picture,
-    board: &Board,
-    members: &[MemberStatus],
-    now: Instant,
-) -> Findings {
+pub(super) fn look(observed: Observed<'_>, members: &[MemberStatus]) -> Findings {
+    let Observed { picture, board, .. } = observed;
     let state = &picture.state;
     let mut found = Findings::default();
     found.bootstrap(picture);
-    let missing = missing(picture, board, now);
+    let missing = missing(observed);
     found.quorum(missing.as_ref(), picture.controls.observe);
     found.alarms.extend(board.trouble().cloned());
     found.epoch(picture);
@@ -49,7 +45,7 @@ pub(super) fn look(
     for difference in &picture.differences {
         found.alarm(Code::CONFIG_DIFFERS, difference.as_str());
     }
-    let source = board.member(&state.source).filter(|entry| entry.live(now));
+    let source = observed.live(&state.source);
     if let Some((_, report)) = source.and_then(|entry| entry.report.as_ref()) {
         report.waiting_for.iter().for_each(|member| found.waits_for(member.as_str()));
     }
@@ -65,15 +61,12 @@ pub(super) fn look(
 }
 
 /// For whom commits would wait, as far as reports tell.
-fn missing(picture: &Picture, board: &Board, now: Instant) -> Option<Missing> {
-    let state = &picture.state;
-    let counted = |voter: &Voter| {
-        let entry = board.member(&voter.member).filter(|entry| entry.live(now));
-        !state.shortened.contains(voter)
-            && entry.is_some_and(|entry| entry.incarnation == Some(voter.incarnation))
-    };
-    let configs = state.commit();
-    configs.iter().rev().find_map(|config| rule::missing_for_commit(config, counted))
+fn missing(observed: Observed<'_>) -> Option<Missing> {
+    let configs = observed.picture.state.commit();
+    configs
+        .iter()
+        .rev()
+        .find_map(|config| rule::missing_for_commit(config, |voter| observed.can_vote(voter)))
 }
 
 impl Findings {

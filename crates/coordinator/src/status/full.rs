@@ -6,17 +6,16 @@ use plimsoll_replication::report::{BinlogServer, Durability, PostgresServer, See
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tokio::time::Instant;
 use wal::Timestamp;
 
 use super::Status;
-use super::risks::{Cluster, Risk, differences};
+use super::risks::{Risk, differences, risks};
 use crate::database_engine::DatabaseEngine;
 use crate::engine::Member;
+use crate::failover::policy::Policy;
 use crate::failover::{choose, durability};
+use crate::observed::cluster::Observed;
 use crate::observed::coordinators::CoordinatorStatus;
-use crate::observed::reports::Board;
-use crate::observed::snapshot::Picture;
 
 /// Whether COMMITs are meant to wait for the quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -115,10 +114,9 @@ pub struct MemberExtras {
 }
 
 impl Extras {
-    /// `automatic`: the coordinator is configured to promote without asking.
-    pub(crate) fn of(picture: &Picture, board: &Board, automatic: bool, now: Instant) -> Extras {
-        // The wall clock affects only the order.
-        let ranking = choose::rank(picture, board, now, 0);
+    pub(crate) fn of(observed: Observed<'_>, policy: &Policy) -> Extras {
+        let Observed { picture, board, now, wall } = observed;
+        let ranking = choose::rank(picture, board, now, wall);
         let source = board.member(&picture.state.source);
         let member = |member: &Member| {
             let (name, postgres) = (&member.name, board.postgres(member));
@@ -164,7 +162,7 @@ impl Extras {
             paused: controls.paused,
             durability: controls.durability,
             max_clock_skew: controls.max_clock_skew.map(plimsoll_node::config::duration_text),
-            automatic_failover: Some(automatic && !controls.observe && !controls.paused),
+            automatic_failover: Some(policy.automatic && !controls.observe && !controls.paused),
             switchover_refused: source.and_then(|entry| entry.details.switchover_refused.clone()),
             commit_timestamp_text: None,
             coordinators: board.coordinators.clone(),
@@ -173,19 +171,9 @@ impl Extras {
                 listen: ports.listen.clone(),
                 http: ports.http.clone(),
             })),
-            risks: Vec::new(),
+            risks: risks(observed, policy),
             members: picture.state.members.iter().map(member).collect(),
         }
-    }
-
-    /// Adds `risks`. `sole_coordinator` is this one's address, if no other can take over.
-    pub(crate) fn with_risks(
-        self,
-        (picture, board, status): (&Picture, &Board, &Status),
-        sole_coordinator: Option<&str>,
-    ) -> Extras {
-        let risks = Cluster { picture, board, status, extras: &self, sole_coordinator }.risks();
-        Extras { risks, ..self }
     }
 
     /// The body of `/v1/status`.

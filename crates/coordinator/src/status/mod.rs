@@ -13,6 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::observed::cluster::Observed;
 use crate::observed::reports::Board;
 use crate::observed::snapshot::Picture;
 
@@ -172,14 +173,15 @@ pub struct ServerStatus {
 }
 
 /// The status of now.
-pub fn status(name: &str, picture: &Picture, board: &Board, now: Instant) -> Status {
+pub fn status(name: &str, observed: Observed<'_>) -> Status {
+    let Observed { picture, board, now, .. } = observed;
     let state = &picture.state;
     let commit = board.commit();
     let members: Vec<MemberStatus> =
         state.members.iter().map(|member| member::status(member, picture, board, now)).collect();
     let consumers: Vec<ConsumerStatus> =
         state.consumers.iter().map(|known| consumer(known, board, now)).collect();
-    let mut found = findings::look(picture, board, &members, now);
+    let mut found = findings::look(observed, &members);
     found.consumers(&consumers);
     let timestamps = timestamps::status(picture, board, now);
     found.timestamps(&timestamps);

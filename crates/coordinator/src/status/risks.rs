@@ -1,14 +1,18 @@
 //! The single failures after which writes would not resume by themselves, and how the servers differ.
 
-use plimsoll_node::cluster::{MemberName, Voter};
-use plimsoll_replication::quorum::rule;
-use plimsoll_replication::report::{Commits, Rehearsal};
+use std::mem::discriminant;
+
+use plimsoll_node::cluster::MemberName;
+use plimsoll_replication::report::Rehearsal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Extras, Mode, Status};
+use crate::failover::analysis::{Question, against_commits, analyze};
+use crate::failover::cause::Cause;
+use crate::failover::obstacle::Obstacle;
+use crate::failover::policy::Policy;
+use crate::observed::cluster::Observed;
 use crate::observed::reports::Board;
-use crate::observed::snapshot::Picture;
 
 /// One failure that the cluster would not survive now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -22,115 +26,49 @@ pub struct Risk {
     pub reason: String,
 }
 
-pub(super) struct Cluster<'a> {
-    pub picture: &'a Picture,
-    pub board: &'a Board,
-    pub status: &'a Status,
-    pub extras: &'a Extras,
-    /// `coordinator.listen`, if no other coordinator can take over.
-    pub sole_coordinator: Option<&'a str>,
-}
-
-impl Cluster<'_> {
-    /// The source's first.
-    pub fn risks(&self) -> Vec<Risk> {
-        let source = &self.picture.state.source;
-        let mut risks = Vec::new();
-        let mut add = |member: &MemberName, failure: String, reasons: Vec<String>| {
-            if !reasons.is_empty() {
-                risks.push(Risk {
-                    member: member.to_string(),
-                    failure,
-                    reason: reasons.join("; "),
-                });
-            }
-        };
-        let host = |member: &MemberName| format!("the host of {member} is lost");
-        if let Some(reason) = self.no_failover() {
-            add(source, format!("the source {source} fails"), vec![reason.to_owned()]);
-        } else {
-            let coordinators =
-                self.coordinators_need(source).then(|| "the coordinators need it".to_owned());
-            add(
-                source,
-                host(source),
-                coordinators.into_iter().chain(self.needed(source)).collect(),
-            );
-            let failure = format!("the agent of {source} stops");
-            add(source, failure, self.no_probe().into_iter().collect());
-        }
-        if self.extras.mode == Mode::Protect {
-            for member in self.picture.state.members.iter().filter(|one| one.name != *source) {
-                add(&member.name, host(&member.name), self.needed(&member.name));
-            }
-        }
-        risks
-    }
-
-    fn no_failover(&self) -> Option<&'static str> {
-        let commits = self.picture.controls.commits_at(&self.picture.state.source);
-        Some(match self.extras {
-            Extras { mode: Mode::Observe, .. } => "the cluster is in observe mode",
-            Extras { paused: true, .. } => "automatic failover is paused",
-            Extras { automatic_failover: Some(false), .. } => "promotion is manual",
-            _ if commits == Commits::Asynchronous => "its COMMITs do not wait for the quorum",
-            Extras { members, .. } if members.iter().any(|one| one.promotable) => return None,
-            _ => "no replica can be promoted",
+impl Risk {
+    /// Leaves out the kinds of obstacles that are `known` already. `None` if none remains.
+    fn new(
+        member: &MemberName,
+        failure: String,
+        obstacles: &[Obstacle],
+        known: &[Obstacle],
+    ) -> Option<Risk> {
+        let is_new =
+            |one: &&Obstacle| known.iter().all(|known| discriminant(known) != discriminant(*one));
+        let reasons: Vec<String> =
+            obstacles.iter().filter(is_new).map(Obstacle::to_string).collect();
+        (!reasons.is_empty()).then(|| Risk {
+            member: member.to_string(),
+            failure,
+            reason: reasons.join("; "),
         })
     }
-
-    /// What would be missing without this member, and is not missing already.
-    fn needed(&self, member: &MemberName) -> Vec<String> {
-        let (state, timestamps) = (&self.picture.state, &self.status.timestamps);
-        let is_up = |voter: &Voter| {
-            let mut members = self.status.members.iter();
-            state.counts(&voter.member)
-                && members.any(|one| one.live && one.name == voter.member.as_str())
-        };
-        let remains = |voter: &Voter| voter.member != *member && is_up(voter);
-        let quorum = state.commit().iter().any(|config| {
-            let no_fence =
-                *member == state.source && rule::missing_for_fence(config, remains).is_some();
-            rule::commits(config, is_up) && (no_fence || !rule::commits(config, remains))
-        });
-        let serving = || timestamps.servers.iter().filter(|one| one.state == "serves");
-        let timestamp = serving().count() == timestamps.needed
-            && serving().any(|one| one.member == member.as_str());
-        let reasons = [
-            (quorum, "no quorum would remain"),
-            (timestamp, "too few timestamp servers would remain"),
-        ];
-        reasons.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned()).collect()
-    }
-
-    /// Whether no coordinator could lead without this member's host.
-    fn coordinators_need(&self, member: &MemberName) -> bool {
-        let working = || self.extras.coordinators.iter().filter(|one| one.state.can_lead());
-        let listen = self.picture.state.member(member).map(|one| one.listen.as_str());
-        let shared =
-            self.sole_coordinator.and_then(host).filter(|one| listen.and_then(host) == Some(one));
-        shared.is_some() || working().count() < 3 && working().any(|one| one.member == *member)
-    }
-
-    /// A source whose agent is silent is replaced only after a login there (I19).
-    fn no_probe(&self) -> Option<String> {
-        let state = &self.picture.state;
-        let replicas = state.members.iter().zip(&self.status.members).filter(|(member, status)| {
-            status.live && status.server.is_some() && member.name != state.source
-        });
-        let refusals = replicas.map(|(member, _)| {
-            let (at, refusal) = rehearsal(self.board, &member.name)?.source_refusal.as_ref()?;
-            (*at == state.source).then_some(refusal)
-        });
-        let refusals: Vec<&String> = refusals.collect::<Option<_>>()?;
-        Some(format!("no replica's agent can log in at its server (PLM760): {}", refusals.first()?))
-    }
 }
 
-/// `None` for loopback: a cluster on one machine is a trial.
-fn host(address: &str) -> Option<&str> {
-    let host = address.rsplit_once(':')?.0;
-    (!host.starts_with("127.") && !["localhost", "[::1]"].contains(&host)).then_some(host)
+/// The source's first.
+pub(super) fn risks(observed: Observed<'_>, policy: &Policy) -> Vec<Risk> {
+    let (source, picture) = (observed.source(), observed.picture);
+    let after = |cause| analyze(observed, policy, Question::Supposed(cause)).obstacles().to_vec();
+    let host_lost = |member| format!("the host of {member} is lost");
+    let mut risks = Vec::new();
+    if let Some(first) = after(Cause::ServerDown).get(..1) {
+        risks.push(Risk::new(source, format!("the source {source} fails"), first, &[]));
+    } else {
+        let (host, agent) = (after(Cause::HostLost), after(Cause::AgentDown));
+        risks.push(Risk::new(source, host_lost(source), &host, &[]));
+        risks.push(Risk::new(source, format!("the agent of {source} stops"), &agent, &host));
+    }
+    if !picture.controls.observe {
+        let missing_already = against_commits(observed, None);
+        for member in
+            picture.state.members.iter().map(|one| &one.name).filter(|name| *name != source)
+        {
+            let missing = against_commits(observed, Some(member));
+            risks.push(Risk::new(member, host_lost(member), &missing, &missing_already));
+        }
+    }
+    risks.into_iter().flatten().collect()
 }
 
 fn rehearsal<'a>(board: &'a Board, member: &MemberName) -> Option<&'a Rehearsal> {

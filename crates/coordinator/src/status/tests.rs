@@ -14,6 +14,7 @@ use super::*;
 use crate::database_engine::DatabaseEngine;
 use crate::engine::{Asker, Engine, Event, Member, Settings, Wanted};
 use crate::failover::choose;
+use crate::failover::policy::Policy;
 use crate::observed::reports::ConnectionId;
 use crate::status::routing::{Nearest, Route, routes};
 
@@ -115,7 +116,11 @@ impl Rig {
     }
 
     fn status(&self) -> Status {
-        status("orders", &self.picture(), &self.board, self.now)
+        status("orders", self.observed(&self.picture()))
+    }
+
+    fn observed<'a>(&'a self, picture: &'a Picture) -> Observed<'a> {
+        Observed { picture, board: &self.board, now: self.now, wall: 0 }
     }
 
     fn routes(&self, after: u64) -> Result<Vec<Route>, Box<crate::status::routing::NoRoute>> {
@@ -372,7 +377,7 @@ fn a_blocked_replica_ranks_last_and_one_with_findings_is_not_promotable() {
     let findings = vec![Coded::new(Code::ACCOUNTS_MISSING, "no accounts")];
     rig.board.details(&name("s3"), ConnectionId(1), Details { findings, ..Details::default() });
     assert_eq!(best(&rig), name("s2"));
-    let body = Extras::of(&rig.picture(), &rig.board, true, rig.now).with(&rig.status());
+    let body = Extras::of(rig.observed(&rig.picture()), &Policy::default()).with(&rig.status());
     assert_eq!(body["members"][1]["blocked"], "a lock");
     assert_eq!(body["members"][2]["not_promotable"], "no accounts (PLM534)");
     assert_eq!(serde_json::from_value::<Status>(body).unwrap(), rig.status());
@@ -381,10 +386,9 @@ fn a_blocked_replica_ranks_last_and_one_with_findings_is_not_promotable() {
 #[test]
 fn the_failures_that_would_stop_writes_are_named() {
     let mut rig = Rig::well();
-    let risks = |rig: &Rig, sole| {
-        let (picture, status) = (rig.picture(), rig.status());
-        let extras = Extras::of(&picture, &rig.board, true, rig.now);
-        let risks = extras.with_risks((&picture, &rig.board, &status), sole).risks;
+    let risks = |rig: &Rig, sole: Option<&str>| {
+        let policy = Policy { sole_coordinator: sole.map(str::to_owned), ..Policy::default() };
+        let risks = risks::risks(rig.observed(&rig.picture()), &policy);
         let of_source = risks.into_iter().filter(|risk| risk.member == "s1");
         of_source.map(|risk| format!("{}: {}", risk.failure, risk.reason)).collect::<Vec<_>>()
     };

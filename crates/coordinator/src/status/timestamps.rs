@@ -39,7 +39,7 @@ pub(super) fn status(picture: &Picture, board: &Board, now: Instant) -> Timestam
     let Some(in_force) = &succession.in_force else { return TimestampStatus::default() };
     let state = |seat: &Seat| {
         let live = board.member(&seat.member).is_some_and(|entry| entry.live(now));
-        match is_lost(picture, seat) {
+        match picture.has_lost_state(seat) {
             true => "lost",
             false if live => "serves",
             false => "away",
@@ -56,7 +56,8 @@ pub(super) fn status(picture: &Picture, board: &Board, now: Instant) -> Timestam
             change.made_way.iter().any(|known| known.instance == seat.instance)
         })
     };
-    let waits = in_force.servers.iter().filter(|seat| !made_way(seat) && !is_lost(picture, seat));
+    let waits =
+        in_force.servers.iter().filter(|seat| !made_way(seat) && !picture.has_lost_state(seat));
     TimestampStatus {
         configuration: Some(in_force.number),
         next: succession.change.as_ref().map(|change| change.number),
@@ -64,10 +65,4 @@ pub(super) fn status(picture: &Picture, board: &Board, now: Instant) -> Timestam
         needed: in_force.needed(),
         servers: in_force.servers.iter().map(server).collect(),
     }
-}
-
-/// Its agent has registered with another state than the one that counts.
-fn is_lost(picture: &Picture, seat: &Seat) -> bool {
-    let known = picture.registered.get(&seat.member).and_then(|known| known.timestamps);
-    known.is_some_and(|standing| standing.instance != seat.instance)
 }

@@ -41,12 +41,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::database_engine::DatabaseEngine;
 use crate::engine::{Finalizing, Member, Replacing, Switching, Wanted};
-use crate::failover::choose::{self, Candidate};
+use crate::failover::analysis::{Question, analyze};
+use crate::failover::cause::Cause;
+use crate::failover::choose::Candidate;
 use crate::failover::forced::{self, Outlook};
-use crate::failover::veto;
+use crate::failover::policy::Policy;
+use crate::failover::veto::Evidence;
 use crate::leader::recorder;
 use crate::leader::term::{self, Seat, Term};
 use crate::managed::Peers;
+use crate::observed::cluster::Observed;
 use crate::observed::delays::Delays;
 use crate::observed::snapshot::Picture;
 use crate::status::routing;
@@ -66,10 +70,7 @@ pub(crate) struct Api {
     peers: Option<Peers>,
     doors: Doors,
     turn: AtomicUsize,
-    /// Another server takes over by itself.
-    automatic: bool,
-    /// `coordinator.listen`, if this coordinator has a store of its own.
-    sole: Option<String>,
+    policy: Policy,
     slow_failover: Duration,
     history: watch::Receiver<recorder::Current>,
 }
@@ -78,13 +79,13 @@ impl Api {
     /// `name` is the cluster's, from the configuration.
     pub(crate) fn new(
         name: String,
-        (automatic, sole, slow_failover): (bool, Option<String>, Duration),
+        (policy, slow_failover): (Policy, Duration),
         (seats, peers): (watch::Receiver<Seat>, Option<Peers>),
         doors: Doors,
         history: watch::Receiver<recorder::Current>,
     ) -> Api {
         let turn = AtomicUsize::new(0);
-        Api { name, seats, peers, doors, turn, automatic, sole, slow_failover, history }
+        Api { name, seats, peers, doors, turn, policy, slow_failover, history }
     }
 }
 
@@ -132,7 +133,7 @@ impl Leading {
 
     fn status_of(&self, picture: &Picture) -> Status {
         let api = &self.api;
-        let mut status = status(&api.name, picture, &self.board.lock(), Instant::now());
+        let mut status = status(&api.name, Observed::now(picture, &self.board.lock()));
         status.certificates = api.doors.certificates();
         status.alarms.extend(api.doors.warnings());
         status
@@ -208,8 +209,7 @@ fn full_status(leading: &Leading) -> (Status, Extras) {
         limit,
         Instant::now(),
     ));
-    let extras = Extras::of(&picture, &board, leading.api.automatic, Instant::now())
-        .with_risks((&picture, &board, &status), leading.api.sole.as_deref());
+    let extras = Extras::of(Observed::now(&picture, &board), &leading.api.policy);
     (status, extras)
 }
 
@@ -285,7 +285,7 @@ async fn get_quorum(api: Leading) -> Response {
         let text = "no quorum policy is active yet: the cluster is being set up";
         return error(StatusCode::SERVICE_UNAVAILABLE, Code::BOOTSTRAP, text);
     }
-    let mut explained = explain(&configs, &picture.setting(api.api.automatic));
+    let mut explained = explain(&configs, &picture.setting(api.api.policy.automatic));
     let delays = Delays::new(&picture, &api.board.lock(), Instant::now()).misweighed();
     explained.warnings.extend(delays);
     Json(explained).into_response()
@@ -427,8 +427,8 @@ fn replacing(outcome: Option<Replacing>, member: &str) -> Response {
 /// Who would follow if the source died now, the best first.
 async fn successors(api: Leading) -> Json<Vec<Candidate>> {
     let picture = api.core.picture();
-    let wall = Time::now().micros();
-    Json(choose::rank(&picture, &api.board.lock(), Instant::now(), wall))
+    let question = Question::Supposed(Cause::ServerDown);
+    Json(analyze(Observed::now(&picture, &api.board.lock()), &api.api.policy, question).ranking)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -493,11 +493,12 @@ async fn promote(
 fn look_ahead(api: &Leading, To { to }: To) -> Result<Outlook, Coded> {
     let to = to.map(MemberName::new).transpose();
     let to = to.map_err(|bad| Coded::new(Code::WRONG_MEMBER, bad.to_string()))?;
-    let (picture, wall) = (api.core.picture(), Time::now().micros());
-    if let Some(veto) = veto::manual(&picture, &api.board.lock(), Instant::now()) {
-        return Err(veto);
+    let (picture, board) = (api.core.picture(), api.board.lock());
+    let observed = Observed::now(&picture, &board);
+    if let Some(obstacle) = Evidence::of(observed).still_commits(observed) {
+        return Err(obstacle.refusal(observed.source()));
     }
-    forced::outlook(&picture, &api.board.lock(), to, Instant::now(), wall)
+    forced::outlook(&picture, &board, to, observed.now, observed.wall)
         .map_err(|why| Coded::new(Code::SWITCHOVER, why))
 }
 

@@ -5,7 +5,7 @@ use crate::failover::durability::permitted;
 
 impl Rig {
     fn with_quorum_durability(replica_binlog: &[&str]) -> Rig {
-        let mut rig = Rig::new(Patience::default());
+        let mut rig = Rig::new(Policy::default());
         rig.controls.durability = Durability::Quorum;
         ["s2", "s3"].iter().for_each(|member| rig.writes_no_binlog(member, true));
         replica_binlog.iter().for_each(|member| rig.writes_binlog(member, false));
@@ -35,7 +35,7 @@ impl Rig {
 
 #[test]
 fn servers_relax_only_in_a_protected_cluster_with_a_promotable_replica() {
-    assert_eq!(Rig::new(Patience::default()).relaxed(), "");
+    assert_eq!(Rig::new(Policy::default()).relaxed(), "");
     let mut rig = Rig::with_quorum_durability(&[]);
     assert_eq!(rig.relaxed(), "s1 s2 s3");
     rig.controls.observe = true;

@@ -39,7 +39,7 @@ impl Server {
 
 /// Where each way to choose leads, in seconds: the ranking, least behind, and anybody.
 fn choices(mut below: impl FnMut(u64) -> u64) -> [f64; 3] {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     let committed = 100_000;
     let loaded = below(2);
     let mut seconds = Vec::new();

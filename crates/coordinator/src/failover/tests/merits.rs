@@ -41,7 +41,7 @@ impl Rig {
 
 #[test]
 fn of_two_that_have_everything_the_one_with_the_faster_commits() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     for (member, flush) in [("s1", 100), ("s2", 20_000), ("s3", 500), ("w1", 900)] {
         rig.measures(member, 1000, &measured(flush));
     }
@@ -61,7 +61,7 @@ fn of_two_that_have_everything_the_one_with_the_faster_commits() {
 
 #[test]
 fn slots_and_preference_count_unless_writes_would_wait_long() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     let mut first = |answer_us, promotion, slot_copies| {
         rig.measures("s2", 1000, &measured(100));
         rig.measures("s3", 1000, &Performance { answer_us: Some(answer_us), ..measured(900) });
@@ -79,7 +79,7 @@ fn slots_and_preference_count_unless_writes_would_wait_long() {
 
 #[test]
 fn a_server_that_keeps_up_and_answers_slowly_comes_behind() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.measures("s2", 1000, &Performance { answer_us: Some(10_000), ..measured(100) });
     rig.measures("s3", 1000, &Performance { answer_us: Some(200), ..measured(900) });
     assert_eq!(
@@ -90,7 +90,7 @@ fn a_server_that_keeps_up_and_answers_slowly_comes_behind() {
 
 #[test]
 fn pace_and_stability_come_before_the_commits() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     let pace = |record_ns, new| Performance {
         pace: Some(Pace { record_ns, new }),
         ..measured(if new { 100 } else { 9000 })
@@ -119,7 +119,7 @@ fn pace_and_stability_come_before_the_commits() {
 #[test]
 fn the_replica_with_the_least_left_of_a_long_transaction_comes_first() {
     use plimsoll_replication::report::{Applying, LongTransaction};
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.later(3000);
     let applies = |rig: &mut Rig, member, busy_ms, total_ms: Option<u64>| {
         rig.measures(member, 899, &Performance { busy_ms, ..measured(100) });
@@ -144,7 +144,7 @@ fn the_replica_with_the_least_left_of_a_long_transaction_comes_first() {
 /// Weights are asked for, and stay: what is measured later is only told.
 #[test]
 fn weights_follow_the_figures_when_somebody_says_so() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     assert_eq!(rig.delays(|delays| delays.order()), None);
     let flushes = [("s1", 9000), ("s2", 3000), ("s3", 500), ("w1", 800)];
     for (member, flush) in flushes {
@@ -178,7 +178,7 @@ fn weights_follow_the_figures_when_somebody_says_so() {
 /// Both keep up. That s2 reported last, and so seems to lack less, must not have it follow: it fell before.
 #[test]
 fn what_came_since_a_report_is_no_backlog() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
     rig.engine.handle(Event::Succeeds { to: name("s1"), now: rig.wall });
     let says = |rig: &mut Rig, member, role, has: u64| {
@@ -209,7 +209,7 @@ fn a_source_that_is_well_moves_only_for_a_much_better_one_and_not_at_once() {
     for (rebalance, here, expected) in
         [(true, 30_000, true), (true, 700, false), (false, 30_000, false)]
     {
-        let mut rig = Rig::new(Patience { rebalance, ..Patience::default() });
+        let mut rig = Rig::new(Policy { rebalance, ..Policy::default() });
         let mut moved = Vec::new();
         for minute in 0..=10 {
             for (member, flush) in [("s1", here), ("s2", 20_000), ("s3", 500), ("w1", 900)] {

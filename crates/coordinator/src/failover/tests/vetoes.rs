@@ -46,7 +46,7 @@ fn a_source_is_replaced_only_on_evidence_that_the_log_has_its_commits() {
         (Commits::AgentStopped, true, Probe::ReadOnly, false),
         (Commits::AgentStopped, false, refused(), false),
     ] {
-        let mut rig = Rig::new(Patience::default());
+        let mut rig = Rig::new(Policy::default());
         rig.details("s1", Details { commits: Some(commits), ..Details::default() });
         rig.look();
         let case = format!("{commits:?} {reaches} {probe:?}");
@@ -56,7 +56,7 @@ fn a_source_is_replaced_only_on_evidence_that_the_log_has_its_commits() {
 
 #[test]
 fn a_source_that_was_seen_unguarded_is_not_replaced_when_it_dies() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     assert!(!rig.without_agent(true, Probe::Unguarded));
     rig.restart(&["s2", "s3", "w1"]);
     assert!(!rig.without_agent(false, refused()));
@@ -64,12 +64,15 @@ fn a_source_that_was_seen_unguarded_is_not_replaced_when_it_dies() {
 
 #[test]
 fn nobody_is_told_to_start_an_agent_that_runs() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.details("s1", Details { commits: Some(Commits::Asynchronous), ..Details::default() });
     rig.look();
     rig.report("s2", MemberRole::Replica, 1000, |now| now.reaches = Some(true));
     let picture = Picture { controls: rig.controls.clone(), ..Picture::of(&rig.engine, 1) };
-    let advice = |rig: &Rig| veto::manual(&picture, &rig.board, rig.now).unwrap().text;
+    let advice = |rig: &Rig| {
+        let observed = rig.observed(&picture);
+        veto::Evidence::of(observed).still_commits(observed).unwrap().refusal(&name("s1")).text
+    };
     assert!(advice(&rig).contains("Resolve its agent's alarms"), "{}", advice(&rig));
     rig.board.gone(&name("s1"), ConnectionId(1));
     assert!(advice(&rig).contains("Start its agent"), "{}", advice(&rig));
@@ -80,7 +83,7 @@ fn observe_mode_and_a_pause_rule_out_automatic_failover() {
     for (observe, paused, words) in
         [(true, false, "observe mode"), (false, true, "plimsoll resume")]
     {
-        let mut rig = Rig::new(Patience::default());
+        let mut rig = Rig::new(Policy::default());
         (rig.controls.observe, rig.controls.paused) = (observe, paused);
         rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
         assert!(rig.trouble().unwrap().contains(words));
@@ -90,7 +93,7 @@ fn observe_mode_and_a_pause_rule_out_automatic_failover() {
 
 #[test]
 fn a_release_mark_switches_to_observe_mode_once() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.details("s1", Details { released: Some("noon".to_owned()), ..Details::default() });
     rig.look();
     assert!(std::mem::take(&mut rig.controls.observe));
@@ -100,7 +103,7 @@ fn a_release_mark_switches_to_observe_mode_once() {
 
 #[test]
 fn a_source_that_cannot_start_is_not_replaced_by_a_replica_with_a_full_log_disk() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     let commits = Some(Commits::Protected);
     rig.details("s1", Details { commits, cannot_start: true, ..Details::default() });
     let full = Coded::new(Code::DISK_FULL, "full");
@@ -110,7 +113,7 @@ fn a_source_that_cannot_start_is_not_replaced_by_a_replica_with_a_full_log_disk(
 
 #[test]
 fn a_restart_does_not_hide_what_a_server_may_have_acknowledged() {
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.details("s1", Details { commits: Some(Commits::AgentStopped), ..Details::default() });
     rig.look();
     assert!(!rig.without_agent(false, refused()));
@@ -118,7 +121,7 @@ fn a_restart_does_not_hide_what_a_server_may_have_acknowledged() {
         assert!(!rig.without_agent(true, probe), "it was shut down without its agent");
     }
 
-    let mut rig = Rig::new(Patience::default());
+    let mut rig = Rig::new(Policy::default());
     rig.look();
     rig.restart(&["s2", "s3", "w1"]);
     for probe in [Probe::ReadOnly, Probe::Frozen] {

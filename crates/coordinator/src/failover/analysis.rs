@@ -1,0 +1,204 @@
+//! Whether the source is replaced, and by whom. Failover, switchover, `risks` and `--if-source-died` all ask here.
+
+use std::time::Duration;
+
+use plimsoll_node::cluster::{MemberName, Voter};
+use plimsoll_replication::quorum::rule;
+
+use super::cause::Cause;
+use super::choose::{self, Candidate};
+use super::obstacle::Obstacle;
+use super::policy::Policy;
+use super::veto::Evidence;
+use crate::engine::Step;
+use crate::observed::cluster::Observed;
+
+#[derive(Debug, Clone, Copy)]
+pub enum Question<'a> {
+    /// The source has failed. Is it replaced automatically?
+    Failed(Cause),
+    /// Would it be, if it failed now?
+    Supposed(Cause),
+    /// Can the role move on request, to this member or else to the best? `failed` if the source cannot hand it over.
+    Switchover { to: Option<&'a MemberName>, failed: Option<Cause> },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// The source stays. There is at least one obstacle, and the first is the one to resolve first.
+    Stay(Vec<Obstacle>),
+    /// This member starts an epoch, which fences the source.
+    Promote(MemberName),
+    /// The source stops its writes, and hands over to this member.
+    SwitchOver(MemberName),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Analysis {
+    pub action: Action,
+    /// All other members, the best first.
+    pub ranking: Vec<Candidate>,
+}
+
+impl Analysis {
+    pub fn obstacles(&self) -> &[Obstacle] {
+        match &self.action {
+            Action::Stay(obstacles) => obstacles,
+            Action::Promote(_) | Action::SwitchOver(_) => &[],
+        }
+    }
+}
+
+pub fn analyze(observed: Observed<'_>, policy: &Policy, question: Question<'_>) -> Analysis {
+    let Observed { picture, board, now, wall } = observed;
+    let mut ranking = choose::rank(picture, board, now, wall);
+    let (mut obstacles, target) = match question {
+        Question::Failed(cause) => (
+            against_failover(observed, policy, cause, &Evidence::of(observed)),
+            successor(observed, policy, &ranking),
+        ),
+        Question::Supposed(cause) => (
+            against_failover(observed, policy, cause, &Evidence::after(observed, cause)),
+            successor(observed, policy, &ranking),
+        ),
+        Question::Switchover { to, failed } => (
+            Vec::from_iter(failed.and_then(|_| Evidence::of(observed).still_commits(observed))),
+            requested(observed, to, &ranking),
+        ),
+    };
+    obstacles.extend(target.clone().err());
+    if matches!(question, Question::Supposed(Cause::HostLost))
+        && coordinators_need_source(observed, policy)
+    {
+        obstacles.push(Obstacle::NoCoordinator);
+    }
+    let loses_agent = matches!(question, Question::Supposed(Cause::HostLost | Cause::AgentDown));
+    for obstacle in against_new_epoch(observed, loses_agent.then(|| observed.source())) {
+        for candidate in &mut ranking {
+            candidate.why_not.get_or_insert_with(|| obstacle.refusal(observed.source()).text);
+        }
+        obstacles.push(obstacle);
+    }
+    // It only delays a failover, so a prediction leaves it out.
+    if matches!(question, Question::Failed(_)) && was_just_promoted(observed, policy) {
+        obstacles.push(Obstacle::RecentPromotion(policy.pause));
+    }
+    let action = match (target.ok().filter(|_| obstacles.is_empty()), question) {
+        (None, _) => Action::Stay(obstacles),
+        (Some(to), Question::Switchover { failed: None, .. }) => Action::SwitchOver(to),
+        (Some(to), _) => Action::Promote(to),
+    };
+    Analysis { action, ranking }
+}
+
+/// The settings and the evidence that rule out an automatic failover.
+fn against_failover(
+    observed: Observed<'_>,
+    policy: &Policy,
+    cause: Cause,
+    evidence: &Evidence,
+) -> Vec<Obstacle> {
+    let picture = observed.picture;
+    // A switchover that is under way goes on without the source.
+    let unrequested = picture.view.handover.is_none();
+    let found = [
+        (picture.state.loose && cause != Cause::ServerDown).then_some(Obstacle::Migration),
+        evidence.still_commits(observed),
+        (picture.controls.paused && unrequested).then_some(Obstacle::Paused),
+        evidence.doubt(observed, cause).map(Obstacle::LogMayLack),
+        (!policy.automatic && unrequested).then_some(Obstacle::Manual),
+    ];
+    found.into_iter().flatten().collect()
+}
+
+/// The target of a switchover that is under way, or else the best candidate.
+fn successor(
+    observed: Observed<'_>,
+    policy: &Policy,
+    ranking: &[Candidate],
+) -> Result<MemberName, Obstacle> {
+    let (picture, mut eligible) =
+        (observed.picture, ranking.iter().filter(|one| one.why_not.is_none()));
+    let target = picture.view.handover.as_ref();
+    let may_choose = target.is_none() || policy.automatic && !picture.controls.paused;
+    let chosen = eligible.clone().find(|one| Some(&one.member) == target);
+    match chosen.or(eligible.next().filter(|_| may_choose)) {
+        Some(chosen) => Ok(chosen.member.clone()),
+        None => Err(Obstacle::NoCandidate(choose::lines(ranking).join("; "))),
+    }
+}
+
+fn requested(
+    observed: Observed<'_>,
+    to: Option<&MemberName>,
+    ranking: &[Candidate],
+) -> Result<MemberName, Obstacle> {
+    let found = ranking.iter().find(|one| to.is_none_or(|to| *to == one.member));
+    Err(Obstacle::UnfitTarget(match (found, to) {
+        (Some(Candidate { member, why_not: None, .. }), _) => return Ok(member.clone()),
+        (Some(Candidate { member, why_not: Some(why), .. }), _) => {
+            format!("{member} cannot be promoted now: {why}")
+        }
+        (None, Some(to)) if to == observed.source() => format!("{to} is the source"),
+        (None, Some(to)) => format!("{to} is not a member of this cluster"),
+        (None, None) => "there is no other member to promote".to_owned(),
+    }))
+}
+
+/// What a new epoch would wait for, if `without` were down too: a fence (I6), and then what every commit needs.
+fn against_new_epoch(observed: Observed<'_>, without: Option<&MemberName>) -> Vec<Obstacle> {
+    let state = &observed.picture.state;
+    let is_up = |voter: &Voter| Some(&voter.member) != without && observed.can_vote(voter);
+    let mut found = against_commits(observed, without);
+    let mut fences = state.fence.iter().chain(&state.config);
+    if let Some(missing) = fences.find_map(|config| rule::missing_for_fence(config, is_up)) {
+        found.retain(|obstacle| !matches!(obstacle, Obstacle::NoQuorum(_)));
+        found.insert(0, Obstacle::NoQuorum(missing.to_string()));
+    }
+    found
+}
+
+/// What commits would wait for, if `without` were down too.
+pub fn against_commits(observed: Observed<'_>, without: Option<&MemberName>) -> Vec<Obstacle> {
+    let (picture, state) = (observed.picture, &observed.picture.state);
+    let is_up = |voter: &Voter| Some(&voter.member) != without && observed.can_vote(voter);
+    let mut policies = state.config.iter().chain(&state.incoming);
+    let missing = policies.find_map(|config| rule::missing_for_commit(config, is_up));
+    // During a change, the servers that a new epoch will use are not settled.
+    let timestamps =
+        state.timestamps.in_force.as_ref().filter(|_| state.timestamps.change.is_none());
+    let too_few = timestamps.is_some_and(|all| {
+        let serving = all.servers.iter().filter(|server| {
+            Some(&server.member) != without
+                && observed.live(&server.member).is_some()
+                && !picture.has_lost_state(server)
+        });
+        serving.count() < all.needed()
+    });
+    let quorum = missing.map(|missing| Obstacle::NoQuorum(missing.to_string()));
+    quorum.into_iter().chain(too_few.then_some(Obstacle::NoTimestamps)).collect()
+}
+
+/// Whether no coordinator could lead without the source's host.
+fn coordinators_need_source(observed: Observed<'_>, policy: &Policy) -> bool {
+    let source = observed.source();
+    let mut working = observed.board.coordinators.iter().filter(|one| one.state.can_lead());
+    let its_host = observed.picture.state.member(source).and_then(|member| host(&member.listen));
+    its_host.is_some() && policy.sole_coordinator.as_deref().and_then(host) == its_host
+        || working.clone().count() < 3 && working.any(|one| one.member == *source)
+}
+
+/// `None` for loopback: a cluster on one machine is a trial.
+fn host(address: &str) -> Option<&str> {
+    let host = address.rsplit_once(':')?.0;
+    (!host.starts_with("127.") && !["localhost", "[::1]"].contains(&host)).then_some(host)
+}
+
+/// A source that fails before it is writable has taken no write, and is replaced at once.
+fn was_just_promoted(observed: Observed<'_>, policy: &Policy) -> bool {
+    let state = &observed.picture.state;
+    // The clock may have been set back since.
+    let age = state.falls.last().map(|last| Duration::from_micros(observed.wall.abs_diff(last.at)));
+    state.succession.as_ref().is_none_or(|last| last.step == Step::Open)
+        && age.is_some_and(|age| age < policy.pause)
+}

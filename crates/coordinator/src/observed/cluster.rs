@@ -1,0 +1,54 @@
+//! The stored state and the reports together, at one moment.
+
+use plimsoll_node::cluster::{MemberName, Voter};
+use plimsoll_node::wall_clock::Time;
+use plimsoll_replication::report::{Details, MemberRole};
+use tokio::time::Instant;
+
+use super::reports::{Board, Entry};
+use super::snapshot::Picture;
+
+/// The input of the failover analysis.
+#[derive(Clone, Copy)]
+pub struct Observed<'a> {
+    pub picture: &'a Picture,
+    pub board: &'a Board,
+    pub now: Instant,
+    /// The clock of the stored times, in Unix microseconds.
+    pub wall: i64,
+}
+
+impl<'a> Observed<'a> {
+    /// Reads both clocks.
+    pub fn now(picture: &'a Picture, board: &'a Board) -> Observed<'a> {
+        Observed { picture, board, now: Instant::now(), wall: Time::now().micros() }
+    }
+
+    pub fn source(self) -> &'a MemberName {
+        &self.picture.state.source
+    }
+
+    /// A member that is connected and has reported recently.
+    pub fn live(self, member: &MemberName) -> Option<&'a Entry> {
+        self.board.member(member).filter(|entry| entry.live(self.now))
+    }
+
+    /// What the source's agent reports now, in that role.
+    pub fn source_report(self) -> Option<&'a Details> {
+        let entry = self.live(self.source())?;
+        (entry.report.as_ref()?.1.role == MemberRole::Source).then_some(&entry.details)
+    }
+
+    /// `host:port` of the source's server.
+    pub fn source_address(self) -> Option<&'a String> {
+        self.picture.controls.servers.get(self.source())
+    }
+
+    /// Whether a voter is up, with the log that it votes with (I16).
+    pub fn can_vote(self, voter: &Voter) -> bool {
+        !self.picture.state.shortened.contains(voter)
+            && self
+                .live(&voter.member)
+                .is_some_and(|entry| entry.incarnation == Some(voter.incarnation))
+    }
+}
