@@ -80,7 +80,7 @@ async fn an_idle_agent_holds_few_connections_and_sends_few_statements(
     const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Connections', 'Questions')";
     let play = Playground::start_pair(family, &[]).await?;
     operator::protected(&play, "").await?;
-    let check = async |name: &str, limit: u64| {
+    let check = async |name: &str, limit: u64, logins_max: u64, rate_max: f64| {
         let mut conn = sql::connect(&play.server(name)?).await?;
         // The sessions of the start are closed after some idle seconds. A slow machine only lowers the rate.
         wait::until(&format!("the agent of {name} is idle"), 2 * SOON, async || {
@@ -92,11 +92,15 @@ async fn an_idle_agent_holds_few_connections_and_sends_few_statements(
             let after: Vec<(String, u64)> = conn.query(COUNTERS).await?;
             let (logins, statements) = (after[0].1 - before[0].1, after[1].1 - before[1].1 - 1);
             let rate = statements as f64 / began.elapsed().as_secs_f64();
-            ensure!(logins == 0 && rate <= 15.0, "{logins} logins, {rate:.1} statements a second");
+            ensure!(
+                logins <= logins_max && rate <= rate_max,
+                "{logins} logins, {rate:.1} statements a second"
+            );
             Ok(())
         })
         .await
     };
-    tokio::try_join!(check("s1", 7), check("s2", 3))?;
+    // The source's health check logs in every 4 s.
+    tokio::try_join!(check("s1", 7, 2, 18.0), check("s2", 3, 0, 15.0))?;
     play.end().await
 }

@@ -1,12 +1,14 @@
 /* Preloaded into a cluster: makes one of its processes stuck for as long as a file is there.
  *
  *   $STUCK/disk-PID   no write or flush of a file returns, also in its child processes
+ *   $STUCK/binlog-PID no flush of a binlog returns
  *   $STUCK/acks-PID   semi-sync ACKs count as sent, and are not
  */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
 #include <unistd.h>
@@ -24,13 +26,24 @@ static void wait_for_disk(void) {
     while (is_stuck("disk", getpid()) || is_stuck("disk", getppid())) usleep(50000);
 }
 
-int fsync(int fd) {
+static int is_binlog(int fd) {
+    char link[64], path[4096] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    return readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/binlog.");
+}
+
+static void wait_for_flush(int fd) {
     wait_for_disk();
+    while (is_stuck("binlog", getpid()) && is_binlog(fd)) usleep(50000);
+}
+
+int fsync(int fd) {
+    wait_for_flush(fd);
     return syscall(SYS_fsync, fd);
 }
 
 int fdatasync(int fd) {
-    wait_for_disk();
+    wait_for_flush(fd);
     return syscall(SYS_fdatasync, fd);
 }
 

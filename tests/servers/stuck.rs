@@ -12,7 +12,10 @@ use crate::support::playground::PLIMSOLL;
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Family, Playground, Result, ensure, http, on_both_families, sql};
 
-on_both_families!(a_stuck_source_is_given_up_and_a_locked_one_is_not);
+on_both_families!(
+    a_stuck_source_is_given_up_and_a_locked_one_is_not,
+    status_follows_the_client_and_a_switchover_leaves_a_hung_binlog
+);
 on_postgres!(a_primary_whose_wal_disk_hangs_is_replaced);
 
 const SOON: Duration = Duration::from_secs(60);
@@ -38,6 +41,16 @@ async fn a_primary_whose_wal_disk_hangs_is_replaced() -> Result<()> {
     let cluster = Cluster::start_by(command, &arguments).await?;
     let client = cluster.primary().await?;
     client.batch_execute("CREATE TABLE orders AS SELECT 1 AS id").await?;
+    cluster.set("s1", "default_transaction_read_only", "on").await?;
+    unhealthy(&cluster, "PLM770", "default_transaction_read_only").await?;
+    cluster.set("s1", "default_transaction_read_only", "off").await?;
+    client.batch_execute("BEGIN; LOCK orders").await?;
+    let writer = cluster.primary().await?;
+    let waits = tokio::spawn(async move { writer.batch_execute("UPDATE orders SET id = 1").await });
+    unhealthy(&cluster, "PLM770", "wait for a lock").await?;
+    client.batch_execute("COMMIT").await?;
+    waits.await??;
+    ensure!(operator::protected(&cluster, "").await? == "s1");
     operator::promotable(&cluster, "s2").await?;
     let switch = switches.path().join(format!("disk-{}", cluster.pid_of("s1")?));
     std::fs::write(&switch, "")?;
@@ -65,6 +78,7 @@ async fn a_stuck_source_is_given_up_and_a_locked_one_is_not(family: Family) -> R
     tokio::time::sleep(LOCKED_FOR).await;
     let status = http::json(&play.coordinator()?, "/v1/status").await?;
     ensure!(status["source"] == "s1", "a backup's lock has cost it its place: {status}");
+    unhealthy(&play, "PLM770", "backup lock").await?;
     backup.disconnect().await?;
 
     let mut old = "s1".to_owned();
@@ -77,5 +91,58 @@ async fn a_stuck_source_is_given_up_and_a_locked_one_is_not(family: Family) -> R
         follows(&play, &old).await.context(what)?;
         old = new;
     }
+    finish(play, ledger).await
+}
+
+async fn unhealthy(play: &Playground, code: &str, words: &str) -> Result<()> {
+    let status = operator::alarm(play, code, words).await?;
+    ensure!(status["healthy"] == false && status["source"] == "s1", "{status}");
+    Ok(())
+}
+
+async fn status_follows_the_client_and_a_switchover_leaves_a_hung_binlog(
+    family: Family,
+) -> Result<()> {
+    let (command, switches) = preloaded().await?;
+    let options = ["--replicas", "1", "--witnesses", "1", "--promote", "manual"];
+    let play = Playground::start_on_disk(command, family, &options).await?;
+    let source = play.source()?;
+    let ledger = Ledger::start_following(&source, &play.ready()?.servers, 1).await?;
+    let mut admin = sql::connect(&source).await?;
+    let role = async || anyhow::Ok(http::get(&source.agent.http, "/v1/role").await?.0);
+    for (stop, undo, words, at_load_balancer) in [
+        ("SET GLOBAL read_only = 1", "SET GLOBAL read_only = 0", "read_only is on", 503),
+        ("LOCK TABLES ledger.entries READ", "UNLOCK TABLES", "wait for a lock", 200),
+        (
+            "BEGIN; SELECT COUNT(*) FROM ledger.entries FOR UPDATE",
+            "ROLLBACK",
+            "wait for a lock",
+            200,
+        ),
+    ] {
+        ledger.grows(5, SOON).await?;
+        admin.query_drop(stop).await?;
+        unhealthy(&play, "PLM770", words).await.context(stop)?;
+        ensure!(role().await? == at_load_balancer, "{stop}");
+        admin.query_drop(undo).await?;
+        operator::protected(&play, "").await.context(undo)?;
+    }
+    let mut idle = Vec::new();
+    for _ in 0..10 {
+        idle.push(sql::connect(&source).await?);
+    }
+    admin.query_drop("SET GLOBAL max_connections = 10").await?;
+    unhealthy(&play, "PLM770", "max_connections").await?;
+    ensure!(role().await? == 200, "a load balancer would drop a busy source");
+    admin.query_drop("SET GLOBAL max_connections = DEFAULT").await?;
+    operator::protected(&play, "").await?;
+
+    let switch = switches.path().join(format!("binlog-{}", play.pid_of("s1")?));
+    std::fs::write(&switch, "")?;
+    unhealthy(&play, "PLM228", "the server holds them up").await?;
+    operator::switchover(&play, "s2").await?;
+    ledger.grows(20, SOON).await?;
+    std::fs::remove_file(switch)?;
+    follows(&play, "s1").await?;
     finish(play, ledger).await
 }

@@ -1,7 +1,5 @@
 //! Whether a server can be a member, and what lets its COMMITs return without the quorum. Pure.
 
-use std::time::{Duration, Instant};
-
 use plimsoll_node::explain::{Code, Coded};
 
 use super::NAME;
@@ -197,72 +195,4 @@ pub fn retention(facts: &Facts, state: &State) -> Option<Coded> {
         "the replication slot holds back {retained} MB of WAL that the quorum lacks: {then}"
     );
     (retained > threshold).then(|| Coded::new(Code::WAL_RETAINED, text))
-}
-
-/// Detects a primary that answers queries while its WAL disk hangs.
-#[derive(Debug, Default)]
-pub struct Stall {
-    /// The flush position of the last sample.
-    lsn: u64,
-    /// When sessions began to wait there.
-    since: Option<Instant>,
-    /// When they were last looked for, or the position last moved.
-    checked: Option<Instant>,
-}
-
-impl Stall {
-    /// Longer than a busy disk holds up a COMMIT.
-    const LIMIT: Duration = Duration::from_secs(15);
-    /// Looking for waiting sessions is slow, so a busy server is never asked and an idle one seldom.
-    const CHECK_EVERY: Duration = Duration::from_secs(1);
-
-    /// Takes a sample. Returns whether [`Stall::note_waits`] is due.
-    pub fn needs_check(&mut self, state: &State, now: Instant) -> bool {
-        if state.lsn != self.lsn || state.in_recovery {
-            *self = Stall { lsn: state.lsn, since: None, checked: Some(now) };
-        }
-        self.checked.is_none_or(|checked| now - checked >= Stall::CHECK_EVERY)
-    }
-
-    /// Records whether sessions wait for WAL to be flushed.
-    pub fn note_waits(&mut self, waits: bool, now: Instant) {
-        (self.since, self.checked) = (self.since.or(self.checked).filter(|_| waits), Some(now));
-    }
-
-    /// Whether they have waited for too long at one flush position.
-    pub fn is_stuck(&self) -> bool {
-        self.since.zip(self.checked).is_some_and(|(since, last)| last - since >= Stall::LIMIT)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// For each sample: whether the server is asked for waits, and whether it counts as stuck.
-    fn stalls(samples: [(u64, bool); 3]) -> Vec<(bool, bool)> {
-        let (mut stall, start) = (Stall::default(), Instant::now());
-        let sample = |(second, (lsn, waits))| {
-            let now = start + Duration::from_secs(second);
-            let asked = stall.needs_check(&State { lsn, ..State::default() }, now);
-            if asked {
-                stall.note_waits(waits, now);
-            }
-            (asked, stall.is_stuck())
-        };
-        [0, 8, 16].into_iter().zip(samples).map(sample).collect()
-    }
-
-    #[test]
-    fn only_waiting_without_progress_is_a_stall() {
-        let stuck = |samples| Vec::from_iter(stalls(samples).into_iter().map(|(_, stuck)| stuck));
-        assert_eq!(stuck([(8, true), (8, true), (8, true)]), [false, false, true]);
-        assert_eq!(stuck([(8, true), (16, true), (16, true)]), [false; 3]);
-        assert_eq!(stuck([(8, true), (8, false), (8, true)]), [false; 3]);
-    }
-
-    #[test]
-    fn a_server_that_flushes_wal_is_not_asked_for_waits() {
-        assert_eq!(stalls([(8, true), (16, true), (24, true)]), [(false, false); 3]);
-    }
 }

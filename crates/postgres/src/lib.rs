@@ -6,6 +6,7 @@
 //! data directory. `admin` serves set-up and `plimsoll doctor`.
 #![doc(hidden)]
 
+pub mod activity;
 pub mod admin;
 pub mod capture;
 pub mod checks;

@@ -394,11 +394,6 @@ impl Session {
         }
     }
 
-    /// Whether sessions wait for WAL to be written or flushed. Slow on a server with many connections.
-    pub async fn has_wal_waits(&self) -> Result<bool, Error> {
-        self.holds("SELECT EXISTS(SELECT FROM pg_stat_activity WHERE lower(wait_event) IN ('walwrite','walsync','walinitwrite','walinitsync'))").await
-    }
-
     /// Whether a standby has paused its replay, on request or because of its settings. Fails on a primary.
     pub async fn is_replay_paused(&self) -> Result<bool, Error> {
         self.holds("SELECT pg_is_wal_replay_paused()").await

@@ -90,7 +90,7 @@ const AGENT: &[(&str, &str)] = &[
     ("agent::source", "plimsoll_agent::source::role"),
     ("agent::source", "plimsoll_agent::source::mysql::prepare"),
     ("agent::state", "plimsoll_agent::state::shared"),
-    ("agent::stuck", "plimsoll_agent::mysql::health::stuck"),
+    ("agent::stuck", "plimsoll_agent::health::commits"),
     ("agent::tailing", "plimsoll_agent::mysql::capture::reader"),
     ("agent::undo", "plimsoll_agent::rejoin::undo"),
     ("agent::verification", "plimsoll_agent::verify::lease"),
@@ -140,6 +140,7 @@ const MOVED: &[(&str, &str, &str)] = &[
 
 /// A module of c0fcdae that wrote log lines, and where they are written now.
 const RENAMED: &[(&str, &str)] = &[
+    ("plimsoll_agent::engine::mysql::health::stuck", "plimsoll_agent::health::commits"),
     ("plimsoll_coordinator::agents", "plimsoll_coordinator::api::agents"),
     ("plimsoll_coordinator::core", "plimsoll_coordinator::leader::task"),
     ("plimsoll_coordinator::history::recorder", "plimsoll_coordinator::leader::recorder"),

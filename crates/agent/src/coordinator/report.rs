@@ -88,6 +88,7 @@ fn report(parts: &CoordinatorParts) -> Report {
         (details.log_stalled, details.dump_lost) =
             (log_stalled, writable && !state.shield.attached);
         details.commits = if state.bypassed { Some(Commits::Asynchronous) } else { state.commits };
+        details.health = state.health.clone().filter(|_| writable && !state.gone);
         details.cannot_start = state.cannot_start;
         details.event_scheduler = state.event_scheduler;
         details.released.clone_from(&state.release_mark);

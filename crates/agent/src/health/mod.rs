@@ -1,11 +1,14 @@
 //! Failure detection for any engine. The results go to the coordinator, which decides on a failover.
 //!
-//! `gone` watches the source's own server. `doubted` looks at a source whose agent is silent, from another member.
+//! `commits` and `verdict` measure whether clients can commit at the source, and `gone` notices at once when its server
+//! is down. `doubted` looks at a source whose agent is silent, from another member.
 //! `rehearsal` finds beforehand what would stop a failover.
 
+pub(crate) mod commits;
 pub(crate) mod doubted;
 pub(crate) mod gone;
 pub(crate) mod rehearsal;
+pub(crate) mod verdict;
 
 use std::sync::Arc;
 

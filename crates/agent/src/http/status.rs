@@ -132,6 +132,7 @@ pub(super) async fn role(
         && !is_stale
         && !state.gone
         && !state.stuck
+        && !state.refuses_writes
         && !state.shuts_down
         && state.drains_until.is_none_or(|until| until < tokio::time::Instant::now());
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

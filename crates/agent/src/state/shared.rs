@@ -72,6 +72,8 @@ impl Shared {
             serving: false,
             gone: false,
             stuck: false,
+            health: None,
+            refuses_writes: false,
             shuts_down: false,
             recovering: None,
             drains_until: None,
@@ -199,6 +201,7 @@ impl Shared {
             state.serving = false;
             state.shield = Shield::default();
             (state.locked, state.recovering) = (None, None);
+            (state.health, state.stuck, state.refuses_writes) = (None, false, false);
             state.waiting_for.clear();
             state.peers.clear();
         });
@@ -215,7 +218,7 @@ impl Shared {
             self.alarm(*topic, None);
         }
         self.change(|state| {
-            (state.gone, state.stuck, state.unfit) = (false, false, None);
+            (state.gone, state.unfit) = (false, None);
             (state.former, state.goes_on) = (false, None);
             (state.event_scheduler, state.drains_until) = (None, None);
             (state.observing, state.commits, state.acknowledges) = (false, None, true);

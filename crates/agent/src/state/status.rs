@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::message::BinlogPort;
-use plimsoll_replication::report::{Commits, MemberRole, PostgresServer, Protection, Seeding};
+use plimsoll_replication::report::{
+    Commits, MemberRole, PostgresServer, Protection, Seeding, SourceHealth,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -31,6 +33,12 @@ pub(crate) struct AgentState {
     pub gone: bool,
     /// At the source: the server answers, and commits nothing although its quorum is there.
     pub stuck: bool,
+    /// At the source, once it takes writes.
+    #[serde(skip)]
+    pub health: Option<SourceHealth>,
+    /// At the source: someone else has made its server read-only.
+    #[serde(skip)]
+    pub refuses_writes: bool,
     /// A PostgreSQL source refuses logins, while its remaining clients still commit.
     #[serde(skip)]
     pub shuts_down: bool,
@@ -117,8 +125,6 @@ pub(crate) struct Shield {
     pub reasons: Vec<Coded>,
     /// At the last check that the server answered, COMMITs could return without the quorum.
     pub found_unprotected: bool,
-    /// COMMITs wait although all that the server has sent is acknowledged.
-    pub commits_stuck: bool,
 }
 
 impl Shield {

@@ -12,6 +12,16 @@ use super::policy::Policy;
 use super::veto::Evidence;
 use crate::engine::Step;
 use crate::observed::cluster::Observed;
+use crate::observed::delays::Delays;
+
+/// In [`Candidate::falls`]: one failure as source within the last hour.
+const FAILED_RECENTLY: f64 = 0.5;
+/// About three.
+const FAILED_REPEATEDLY: f64 = 2.5;
+/// How much faster a slow source's successor must be expected to commit.
+const FASTER: u64 = 10;
+/// A replica whose own disk is slow lags by more. One that keeps up hears of an idle source's commit point a second late.
+const LAG_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy)]
 pub enum Question<'a> {
@@ -52,6 +62,12 @@ impl Analysis {
 pub fn analyze(observed: Observed<'_>, policy: &Policy, question: Question<'_>) -> Analysis {
     let Observed { picture, board, now, wall } = observed;
     let mut ranking = choose::rank(picture, board, now, wall);
+    if let Question::Failed(cause @ (Cause::CannotCommit | Cause::Slow)) = question {
+        for candidate in ranking.iter_mut().filter(|one| one.why_not.is_none()) {
+            candidate.why_not = would_be_no_better(observed, cause, candidate).map(str::to_owned);
+        }
+        ranking.sort_by_key(|one| one.why_not.is_some());
+    }
     let (mut obstacles, target) = match question {
         Question::Failed(cause) => (
             against_failover(observed, policy, cause, &Evidence::of(observed)),
@@ -89,6 +105,31 @@ pub fn analyze(observed: Observed<'_>, policy: &Policy, question: Question<'_>) 
         (Some(to), _) => Action::Promote(to),
     };
     Analysis { action, ranking }
+}
+
+/// Why the role does not move from a server that still runs to this candidate. Keeps it from going back and forth (I28).
+fn would_be_no_better(
+    observed: Observed<'_>,
+    cause: Cause,
+    candidate: &Candidate,
+) -> Option<&'static str> {
+    let (health, board, member) = (observed.source_health(), observed.board, &candidate.member);
+    let is_new_problem =
+        cause == Cause::CannotCommit && health.is_some_and(|health| health.has_worked);
+    if candidate.falls >= if is_new_problem { FAILED_REPEATEDLY } else { FAILED_RECENTLY } {
+        return Some(
+            "it has recently failed as the source too, so the cause may follow the role; `plimsoll switchover` promotes it anyway",
+        );
+    }
+    let applied =
+        observed.live(member).and_then(|entry| Some(entry.report.as_ref()?.1.applied?.lsn));
+    let slow_us = health.map_or(0, |health| health.slow_commit_ms.saturating_mul(1000));
+    let is_faster = board.behind_for(applied, observed.now) <= LAG_MAX
+        && Delays::new(observed.picture, board, observed.now)
+            .commit_beside(member)
+            .is_some_and(|expected| expected < slow_us / FASTER)
+        && choose::lock(member, board).is_none();
+    (cause == Cause::Slow && !is_faster).then_some("it is not known to be much faster")
 }
 
 /// The settings and the evidence that rule out an automatic failover.

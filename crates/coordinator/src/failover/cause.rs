@@ -14,6 +14,10 @@ pub enum Cause {
     PromotionStalled,
     /// Its agent runs, but cannot start an epoch.
     CannotStart,
+    /// Its server runs, but has committed nothing for a cause on its own host.
+    CannotCommit,
+    /// Its commits take seconds, for a cause on its own host.
+    Slow,
 }
 
 impl fmt::Display for Cause {
@@ -22,6 +26,8 @@ impl fmt::Display for Cause {
             Cause::ServerDown => {
                 "its server accepts no connections or commits nothing: it has crashed or hangs"
             }
+            Cause::CannotCommit => "its server runs, but cannot commit",
+            Cause::Slow => "its commits are far slower than a replica's would be",
             Cause::HostLost => "its agent and its server are both unreachable",
             Cause::AgentDown => "its agent has been unreachable for too long",
             Cause::CannotStart => "its agent cannot start an epoch",

@@ -85,7 +85,7 @@ impl Candidate {
 }
 
 /// The lock that keeps the member's server from taking writes.
-fn lock<'a>(member: &MemberName, board: &'a Board) -> Option<&'a String> {
+pub(super) fn lock<'a>(member: &MemberName, board: &'a Board) -> Option<&'a String> {
     board.member(member)?.details.locked.as_ref()
 }
 

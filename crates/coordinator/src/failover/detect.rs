@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use plimsoll_replication::report::ServerFault;
+
 use super::cause::Cause;
 use super::policy::Policy;
 
@@ -15,6 +17,8 @@ use super::policy::Policy;
 pub struct Seen {
     /// Its agent says that the server takes no connections, or commits nothing.
     pub gone: bool,
+    /// What its agent has measured at a server that runs.
+    pub fault: ServerFault,
     /// How long nothing was heard of its agent.
     pub silence: Duration,
     /// How long no record was committed, as the members say. An idle source commits one each second.
@@ -43,6 +47,9 @@ pub const REGISTERS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Judges.
 pub fn detect(seen: &Seen, policy: &Policy) -> Sight {
+    if seen.fault == ServerFault::Failed {
+        return Sight::Dead(Cause::CannotCommit);
+    }
     if seen.gone {
         return Sight::Dead(Cause::ServerDown);
     }
@@ -75,6 +82,7 @@ mod tests {
         let ms = Duration::from_millis;
         let seen = |gone, silence, reached| Seen {
             gone,
+            fault: ServerFault::None,
             silence,
             still: silence,
             reached,

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use plimsoll_node::cluster::{MemberName, Shipper};
 use plimsoll_node::explain::Coded;
-use plimsoll_replication::report::MemberRole;
+use plimsoll_replication::report::{MemberRole, ServerFault};
 use tokio::time::Instant;
 
 use self::analysis::{Action, Analysis, Question, analyze};
@@ -113,8 +113,15 @@ impl Failover {
             false => detect::detect(&self.seen(observed), &self.policy),
         };
         self.doubt(sight != Sight::Well, observed, &mut acts);
+        let is_slow =
+            observed.source_health().is_some_and(|health| health.fault == ServerFault::Slow);
         let trouble = match sight {
             Sight::Dead(cause) => self.replace(cause, observed, &mut acts),
+            Sight::Well if self.policy.replace_slow_source && is_slow => {
+                // It has not failed, so an obstacle raises no further alarm.
+                self.replace(Cause::Slow, observed, &mut acts);
+                None
+            }
             Sight::Well | Sight::Doubted => None,
         };
         if trouble != self.told {
@@ -123,7 +130,7 @@ impl Failover {
         }
         let manual = !self.policy.automatic || picture.controls.paused || picture.controls.observe;
         let settled = picture.state.succession.as_ref().is_none_or(|last| last.step == Step::Open);
-        if !manual && sight == Sight::Well && !nothing && settled {
+        if !manual && sight == Sight::Well && !nothing && settled && acts.is_empty() {
             acts.extend(self.planned_move(observed));
         }
         acts
@@ -154,6 +161,10 @@ impl Failover {
         let seen = self.seen(observed);
         let failed = match detect::detect(&Seen { still: seen.silence, ..seen }, &self.policy) {
             Sight::Dead(cause) => Some(cause),
+            // It would not become read-only in time. A fence loses nothing if its COMMITs wait for the quorum.
+            Sight::Well if seen.fault != ServerFault::None && observed.source_is_protected() => {
+                Some(Cause::CannotCommit)
+            }
             Sight::Well | Sight::Doubted => None,
         };
         analyze(observed, &self.policy, Question::Switchover { to, failed }).action
@@ -187,6 +198,10 @@ impl Failover {
         let said = report.map(|(_, report)| report).filter(|_| connected);
         Seen {
             gone: said.is_some_and(|report| report.role == MemberRole::Source && report.gone),
+            fault: said
+                .and(entry)
+                .and_then(|entry| entry.details.health.as_ref())
+                .map_or(ServerFault::None, |health| health.fault),
             // That a connection ended is a word of its own.
             silence: if connected { silence } else { silence.max(self.policy.silence) },
             still: now.duration_since(board.grew().unwrap_or(self.began)),

@@ -16,6 +16,8 @@ pub struct Policy {
     pub pause: Duration,
     /// Switch over from a working source to a much faster server.
     pub rebalance: bool,
+    /// Replace a source whose commits take seconds.
+    pub replace_slow_source: bool,
     /// `coordinator.listen`, if no other coordinator can take over.
     pub sole_coordinator: Option<String>,
 }
@@ -30,6 +32,7 @@ impl Policy {
             agent_grace: config.agent_grace,
             pause: config.promote_pause,
             rebalance: config.rebalance,
+            replace_slow_source: config.replace_slow_source,
             sole_coordinator: is_sole.then(|| config.listen.clone()),
         }
     }
@@ -44,6 +47,7 @@ impl Default for Policy {
             agent_grace: Duration::from_secs(10),
             pause: Duration::from_secs(5),
             rebalance: false,
+            replace_slow_source: false,
             sole_coordinator: None,
         }
     }

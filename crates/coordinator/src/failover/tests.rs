@@ -2,6 +2,7 @@ mod durability;
 mod injected;
 mod merits;
 mod predictions;
+mod sick_source;
 mod vetoes;
 
 use plimsoll_node::cluster::{AckWhen, GrantId, LogFormats, Rule, Voter};

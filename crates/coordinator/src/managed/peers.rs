@@ -34,7 +34,7 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
 /// The `[coordinator]` keys that must be equal on all hosts, since any of them may lead.
-pub const SHARED_KEYS: [&str; 7] = [
+pub const SHARED_KEYS: [&str; 8] = [
     "promote",
     "silence",
     "agent_grace",
@@ -42,6 +42,7 @@ pub const SHARED_KEYS: [&str; 7] = [
     "rebalance",
     "on_promoted",
     "slow_failover",
+    "replace_slow_source",
 ];
 
 /// A coordinator's state.
@@ -112,6 +113,7 @@ impl Peers {
             &config.rebalance,
             &config.on_promoted,
             &config.slow_failover,
+            &config.replace_slow_source,
         ];
         let own = Hello {
             member: managed.member.clone(),

@@ -2,7 +2,7 @@
 
 use plimsoll_node::cluster::{MemberName, Voter};
 use plimsoll_node::wall_clock::Time;
-use plimsoll_replication::report::{Details, MemberRole};
+use plimsoll_replication::report::{Commits, Details, MemberRole, SourceHealth};
 use tokio::time::Instant;
 
 use super::reports::{Board, Entry};
@@ -37,6 +37,19 @@ impl<'a> Observed<'a> {
     pub fn source_report(self) -> Option<&'a Details> {
         let entry = self.live(self.source())?;
         (entry.report.as_ref()?.1.role == MemberRole::Source).then_some(&entry.details)
+    }
+
+    /// What that agent has measured at its server.
+    pub fn source_health(self) -> Option<&'a SourceHealth> {
+        self.source_report()?.health.as_ref()
+    }
+
+    /// Whether the source's COMMITs are meant to wait for the quorum, and nothing on record says that they did not.
+    pub fn source_is_protected(self) -> bool {
+        let Picture { controls, state, .. } = self.picture;
+        !controls.observe
+            && !state.loose
+            && controls.commits_at(&state.source) == Commits::Protected
     }
 
     /// `host:port` of the source's server.

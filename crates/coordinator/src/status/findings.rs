@@ -5,14 +5,13 @@ use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::quorum::rule::{self, Missing};
 use plimsoll_replication::report::phase::GONE;
-use plimsoll_replication::report::{Commits, MemberRole};
 
 use super::member::standing;
-use super::{ConsumerStatus, MemberStatus, TimestampStatus};
+use super::{ConsumerStatus, MemberStatus, TimestampStatus, health};
 use crate::engine::Member;
 use crate::observed::cluster::Observed;
 use crate::observed::delays::{WEIGH_ANEW, outweighed};
-use crate::observed::reports::{Board, Entry};
+use crate::observed::reports::Board;
 use crate::observed::snapshot::Picture;
 
 /// A consumer acknowledges every few seconds, also where nothing happens.
@@ -51,12 +50,9 @@ pub(super) fn look(observed: Observed<'_>, members: &[MemberStatus]) -> Findings
     }
     let complete = state.granted.as_ref().is_some_and(|granted| granted.complete);
     let quorum = state.config.is_some() && missing.is_none();
-    // An agent whose server is down, refused or not yet opened reports, but nobody can write; nor where
-    // one that was just named the source still says how it serves as a replica.
-    let report = source.and_then(|entry| entry.report.as_ref()).map(|(_, report)| report);
-    let writable = report.is_some_and(|one| one.role == MemberRole::Source && one.serving);
-    let stalled = source.filter(|_| writable).is_some_and(|source| found.stall(picture, source));
-    found.healthy = quorum && complete && writable && !stalled && picture.old.is_none();
+    let health = health::judge(observed);
+    found.alarms.splice(..0, health.alarms);
+    found.healthy = quorum && complete && health.can_commit && picture.old.is_none();
     found
 }
 
@@ -92,35 +88,6 @@ impl Findings {
             self.alarm(Code::BOOTSTRAP, text);
         }
         self.alarms.extend(picture.old.clone());
-    }
-
-    /// Whether COMMITs wait at a writable source, or its log stands still. Adds an alarm unless the
-    /// source has raised one.
-    fn stall(&mut self, picture: &Picture, source: &Entry) -> bool {
-        const ALARMS: [Code; 3] = [Code::QUORUM_LACKS, Code::NO_TIMESTAMP, Code::COMMITS_STUCK];
-        let (Some((_, report)), details) = (&source.report, &source.details) else { return false };
-        if !report.waiting_for.is_empty()
-            || report.alarms.iter().any(|one| ALARMS.contains(&one.code))
-        {
-            return true;
-        }
-        let asynchronous = picture.controls.observe
-            || picture.state.loose
-            || details.commits == Some(Commits::Asynchronous);
-        let why = match &details.locked {
-            _ if report.gone => "the server is down or commits nothing",
-            Some(lock) => lock,
-            None if details.log_stalled => "nothing has been committed to the log for 3 s",
-            None if details.dump_lost && !asynchronous => {
-                match picture.state.log_format.is_postgres() {
-                    true => "COMMITs wait: the agent has lost its replication connection",
-                    false => "COMMITs wait: the agent has lost its binlog connection",
-                }
-            }
-            None => return false,
-        };
-        self.alarms.insert(0, Coded::new(Code::SOURCE_STALLED, why).of(&picture.state.source));
-        true
     }
 
     fn quorum(&mut self, missing: Option<&Missing>, observe: bool) {

@@ -19,6 +19,7 @@ use crate::observed::snapshot::Picture;
 
 mod findings;
 mod full;
+mod health;
 mod member;
 pub(crate) mod metrics;
 mod risks;
@@ -38,7 +39,7 @@ pub struct Status {
     pub cluster: String,
     /// The cluster's name, from the configuration.
     pub name: String,
-    /// The source is writable, a quorum is available, and nothing is known to block COMMITs.
+    /// There is recent evidence that a client can log in and commit at the source, and no router is cut off from it.
     pub healthy: bool,
     /// Whether a COMMIT returns only when the quorum has it, as reported by the source's agent.
     pub protection: Protection,

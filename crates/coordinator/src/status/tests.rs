@@ -339,7 +339,8 @@ fn weights_from_before_a_change_of_source_are_named() {
 
 #[test]
 fn a_cluster_whose_commits_wait_is_not_healthy() {
-    let causes: [fn(&mut Report, &mut Details); 7] = [
+    let causes: [fn(&mut Report, &mut Details); 8] = [
+        |_, details| details.health.get_or_insert_default().problem = Some("unknown".to_owned()),
         |report, _| report.alarms.push(Coded::new(Code::QUORUM_LACKS, "full log disks")),
         |report, _| report.alarms.push(Coded::new(Code::NO_TIMESTAMP, "no timestamps")),
         |report, _| report.alarms.push(Coded::new(Code::COMMITS_STUCK, "no events")),

@@ -55,6 +55,8 @@ pub struct CoordinatorConfig {
     pub slow_failover: Duration,
     /// A source that is well makes room for another where COMMITs would long have been much faster. Default: false.
     pub rebalance: bool,
+    /// Replace a source whose commits take seconds.
+    pub replace_slow_source: bool,
     /// Run by `sh -c` when a new source is open. Default: nothing.
     pub on_promoted: Option<String>,
     /// A new cluster starts in observe mode. An existing one keeps its mode. Default: false.
@@ -286,6 +288,7 @@ pub(super) fn validate(
         promote_pause: raw.promote_pause.0,
         slow_failover: raw.slow_failover.0,
         rebalance: raw.rebalance,
+        replace_slow_source: raw.replace_slow_source,
         on_promoted: raw.on_promoted,
         starts_observing: raw.initial_mode == RawMode::Observe,
         join,

@@ -303,6 +303,10 @@ pub(super) struct RawCoordinator {
     /// long on another server. At most once an hour. Default: false.
     #[serde(default)]
     pub rebalance: bool,
+    /// Promotes a much faster replica when the source's commits keep taking a second or more, and load does not explain
+    /// that. Otherwise there is only the alarm PLM771. `plimsoll init` turns it on.
+    #[serde(default)]
+    pub replace_slow_source: bool,
     /// Command for `sh -c`, run when a new source accepts writes. Its environment has `PLIMSOLL_SOURCE`,
     /// `PLIMSOLL_SOURCE_HOST`, `PLIMSOLL_SOURCE_PORT` and `PLIMSOLL_FORMER_SOURCE`.
     pub on_promoted: Option<String>,

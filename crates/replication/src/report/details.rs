@@ -8,7 +8,7 @@ use plimsoll_node::explain::Coded;
 use serde::{Deserialize, Serialize};
 use wal::Lsn;
 
-use super::Report;
+use super::{Report, SourceHealth};
 
 /// The `details` object of a report. Older builds send none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,9 @@ pub struct Details {
     pub findings: Vec<Coded>,
     /// The lock that keeps the server from taking writes, and its holder.
     pub locked: Option<String>,
+    /// At a writable source. Older agents measure nothing, and send none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health: Option<SourceHealth>,
     /// At a writable source: not even heartbeats are committed.
     pub log_stalled: bool,
     /// At a writable source: the agent is not connected as its semi-synchronous replica.

@@ -13,6 +13,7 @@ mod coordinators;
 mod details;
 mod error;
 mod handle;
+mod health;
 mod knowledge;
 mod link;
 mod message;
@@ -33,6 +34,8 @@ pub use details::{
 };
 pub use error::Error;
 pub use handle::{Handle, LinkState};
+#[doc(hidden)]
+pub use health::{ServerFault, SourceHealth};
 pub use knowledge::Knowledge;
 pub use link::CoordinatorLink;
 pub use message::{

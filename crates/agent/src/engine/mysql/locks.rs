@@ -11,12 +11,12 @@ use plimsoll_node::config::ServerConfig;
 
 use super::session::CONNECT;
 
-const LOCK_WAIT_TIMEOUT: u16 = 1205;
+pub(super) const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// Sessions that one description names.
 const NAMED: usize = 5;
 /// Tables in use that one check probes.
 const PROBED: usize = 64;
-/// Writes at the source that wait so long for a backup lock make the cluster unhealthy.
+/// Writes at the source that wait so long for a lock count as blocked.
 const SOURCE_WAIT: Duration = Duration::from_secs(2);
 pub(super) const APPLIER: &str = "IS_USED_LOCK('plimsoll.applier')";
 
@@ -57,7 +57,7 @@ async fn is_blocked(session: &mut Session, sql: &[u8]) -> Result<bool, Error> {
 }
 
 /// The rows of a query that needs an optional table or privilege; none if the server refuses it.
-async fn optional(session: &mut Session, sql: &str) -> Result<Vec<Row>, Error> {
+pub(super) async fn optional(session: &mut Session, sql: &str) -> Result<Vec<Row>, Error> {
     match session.rows(sql).await {
         Err(error) if error.number().is_some() => Ok(Vec::new()),
         rows => rows,
@@ -119,19 +119,20 @@ pub(crate) async fn promotion_wait(
     Ok(session.value(sql).await?.map(|_| Lock::Backup))
 }
 
-/// Describes a global read lock that writes at the source are waiting for. Requests no lock itself.
-pub(crate) async fn at_source(session: &mut Session, agent: &str) -> Result<Option<String>, Error> {
-    // Milder backup locks hold up DDL only, under the same state as MariaDB's global read lock.
+/// Names the sessions whose writes at the source wait for a table, metadata or row lock. Requests no lock itself.
+pub(crate) async fn waiting_writers(session: &mut Session) -> Result<Option<String>, Error> {
     let sql = format!(
-        "SELECT 1 FROM information_schema.PROCESSLIST WHERE TIME >= {} AND (STATE IN \
-         ('Waiting for global read lock', 'Waiting for commit lock') OR STATE = 'Waiting for backup lock' \
-         AND LEFT(INFO, 6) IN ('INSERT', 'UPDATE', 'DELETE', 'REPLAC', 'COMMIT')) LIMIT 1",
-        SOURCE_WAIT.as_secs()
+        "SELECT ID, USER, HOST FROM information_schema.PROCESSLIST WHERE TIME >= {} \
+         AND LEFT(INFO, 6) IN ('INSERT', 'UPDATE', 'DELETE', 'REPLAC', 'COMMIT') AND (STATE LIKE 'Waiting for%lock' \
+         OR ID IN (SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX WHERE trx_state = 'LOCK WAIT')) \
+         ORDER BY TIME DESC LIMIT {}",
+        SOURCE_WAIT.as_secs(),
+        NAMED + 1
     );
-    match session.value(sql).await? {
-        Some(_) => Lock::Backup.describe(session, agent).await.map(Some),
-        None => Ok(None),
-    }
+    let rows = optional(session, &sql).await?;
+    Ok((!rows.is_empty()).then(|| {
+        format!("no client commits, and writes wait for a lock in {}", sessions(&rows, " and "))
+    }))
 }
 
 impl Lock {

@@ -56,13 +56,15 @@ impl SharedSession {
     pub async fn lock_on_any_port(&self, server: &ServerConfig) -> Result<Turn<'_>, Error> {
         let late = || Error::Deadline { what: "a status query".to_owned(), waited: CONNECT };
         let mut open = timeout(CONNECT, self.open.lock()).await.map_err(|_| late())?;
-        let session = match open.take().filter(|(session, _)| session.is_reusable()) {
+        let mut session = match open.take().filter(|(session, _)| session.is_reusable()) {
             Some(kept) => kept,
             None => {
                 let login = self.runtime.spawn(connect(server.clone(), self.settings));
                 (login.await.map_err(|_| late())??, rand::random())
             }
         };
+        // The last task may have changed it.
+        session.0.set_deadline(CONNECT);
         Ok(Turn(MutexGuard::map(open, |open| open.insert(session))))
     }
 

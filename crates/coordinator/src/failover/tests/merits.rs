@@ -223,3 +223,20 @@ fn a_source_that_is_well_moves_only_for_a_much_better_one_and_not_at_once() {
         assert_eq!(moved, if expected { vec![10] } else { vec![] }, "{rebalance} {here}");
     }
 }
+
+#[test]
+fn a_slow_source_is_replaced_only_by_a_much_faster_one_and_with_the_setting() {
+    for (replace_slow_source, flush, applied, expected) in [
+        (true, 500, 1000, true),
+        (false, 500, 1000, false),
+        (true, 500_000, 1000, false),
+        (true, 500, 900, false),
+    ] {
+        let mut rig = Rig::new(Policy { replace_slow_source, ..Policy::default() });
+        rig.sick(ServerFault::Slow, true);
+        ["s1", "s2", "s3", "w1"]
+            .iter()
+            .for_each(|member| rig.measures(member, applied, &measured(flush)));
+        assert_eq!(rig.promoted().is_some(), expected, "{replace_slow_source} {flush} {applied}");
+    }
+}

@@ -7,19 +7,18 @@ use std::time::Duration;
 use plimsoll_mysql::server::{self, Session, text};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use wal::LogPoint;
 
 use super::ddl::Ddl;
 use super::handle::Eligibility;
 use super::inventory::{Inventory, Listing};
-use crate::engine::mysql::locks;
 use crate::engine::mysql::monitor::{Monitor, Turn};
 use crate::error::Error;
 use crate::state::{CatchUp, Shared};
 
-/// Between two looks at the process list.
-const PERIOD: Duration = Duration::from_secs(2);
+/// After an inventory could not be taken.
+const RETRY: Duration = Duration::from_secs(2);
 /// An inventory whose DDL is not in the committed log by then is dropped.
 const CAPTURE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -41,24 +40,16 @@ pub(crate) async fn publish(parts: PublishParts, server: ServerConfig) -> Result
     loop {
         let Err(error) = poll(&parts, &server).await;
         tracing::debug!(error = causes(&error), "the source's objects were not listed");
-        parts.shared.change(|state| state.locked = None);
-        sleep(PERIOD).await;
+        sleep(RETRY).await;
     }
 }
 
 async fn poll(parts: &PublishParts, server: &ServerConfig) -> Result<Infallible, server::Error> {
     let hostname = parts.monitor.slow.lock(server).await?.value("SELECT @@hostname").await?;
     let hostname = hostname.unwrap_or_default();
-    let mut due = Instant::now();
     loop {
-        let locked =
-            locks::at_source(&mut *parts.monitor.slow.lock(server).await?, &server.user).await?;
-        parts.shared.change(|state| state.locked = locked);
-        if Instant::now() >= due {
-            let session = parts.monitor.slow.lock(server).await?;
-            due = Instant::now() + take(parts, session, &server.user, &hostname).await?;
-        }
-        sleep(PERIOD).await;
+        let session = parts.monitor.slow.lock(server).await?;
+        sleep(take(parts, session, &server.user, &hostname).await?).await;
     }
 }
 
@@ -69,7 +60,7 @@ async fn take(
     agent: &str,
     hostname: &str,
 ) -> Result<Duration, server::Error> {
-    let Some(from) = parts.shared.let_go().released else { return Ok(Duration::ZERO) };
+    let Some(from) = parts.shared.let_go().released else { return Ok(RETRY) };
     // DDL reaches the dictionary and the binlog at different moments, but both while it is running.
     let mut running = Ddl::default();
     add_running(&mut session, &mut running).await?;
@@ -88,7 +79,7 @@ async fn take(
             Inventory { id: rand::random(), from: from.lsn, through, objects, changing };
         parts.eligibility.published.send_replace(Some(Arc::new(inventory)));
     }
-    Ok(pause.saturating_sub(PERIOD / 2))
+    Ok(pause)
 }
 
 async fn add_running(session: &mut Session, ddl: &mut Ddl) -> Result<(), server::Error> {

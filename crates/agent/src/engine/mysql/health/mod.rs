@@ -1,4 +1,4 @@
-//! Checks of a server: is it down, stuck, shutting down, filtered, or committing without its agent?
+//! Checks of a server: is it down, shutting down, filtered, or committing without its agent?
 //!
 //! The results go to the coordinator, which decides on a failover.
 
@@ -7,5 +7,4 @@ pub(crate) mod port_check;
 pub(crate) mod quiesced;
 pub(crate) mod rehearsal;
 pub(crate) mod source_probe;
-pub(crate) mod stuck;
 pub(crate) mod version;

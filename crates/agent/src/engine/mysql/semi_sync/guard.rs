@@ -53,10 +53,7 @@ impl Guard {
             tracing::debug!(error = %error, "the session for the semi-sync check was lost");
             let text = format!("the server does not answer the semi-sync check: {error}");
             let unknown = Coded::new(Code::UNPROTECTED_UNKNOWN, text);
-            shared
-                .protect(|shield| (shield.reasons, shield.commits_stuck) = (vec![unknown], false));
-            // Whether COMMITs still wait is not known either.
-            shared.alarm(Topic::Binlog, None);
+            shared.protect(|shield| shield.reasons = vec![unknown]);
         }
     }
 
@@ -77,13 +74,10 @@ impl Guard {
             return Ok(());
         }
         let let_go = shared.let_go().clone();
-        let acknowledged = let_go.acknowledged.as_ref().map(|position| position.to_string());
         let mut told = self.memory.look(&Look {
             family: session.family(),
             variables: &variables,
             status: &variables,
-            acknowledged: acknowledged.as_deref(),
-            released: let_go.released.map(|released| released.lsn),
             now: Instant::now(),
             observing,
         });
@@ -108,10 +102,8 @@ impl Guard {
                 state.commits = Some(Commits::Asynchronous);
             }
         });
-        shared.alarm(Topic::Binlog, told.stuck.clone());
         shared.protect(|shield| {
             shield.looked = true;
-            shield.commits_stuck = told.stuck.is_some();
             shield.found_unprotected = !told.reasons.is_empty();
             shield.reasons = told.reasons;
         });

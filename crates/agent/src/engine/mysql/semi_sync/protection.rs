@@ -6,23 +6,15 @@ use plimsoll_mysql::binlog::GtidSet;
 use plimsoll_mysql::server::{Family, SemiSync, Variables};
 use plimsoll_mysql_backend::doctor;
 use plimsoll_node::explain::{Code, Coded};
-use wal::Lsn;
 
 /// So long a COMMIT that returned without an ACK is told of at least: nobody looks each second.
 const TOLD: Duration = Duration::from_secs(30);
-
-/// COMMITs that wait so long although the quorum is there wait for something that does not come.
-const STUCK: Duration = Duration::from_secs(10);
 
 /// One look.
 pub(crate) struct Look<'a> {
     pub family: Family,
     pub variables: &'a Variables,
     pub status: &'a Variables,
-    /// The binlog position that was acknowledged last.
-    pub acknowledged: Option<&'a str>,
-    /// The record that was released last. It grows each second while the quorum is there.
-    pub released: Option<Lsn>,
     pub now: Instant,
     /// Semi-sync is off on purpose.
     pub observing: bool,
@@ -33,8 +25,6 @@ pub(crate) struct Look<'a> {
 pub(crate) struct Told {
     /// Why COMMITs do not depend on our quorum alone.
     pub reasons: Vec<Coded>,
-    /// Why COMMITs wait although the quorum is there.
-    pub stuck: Option<Coded>,
     /// COMMITs that have returned without an ACK since the last look.
     pub passed: u64,
 }
@@ -48,8 +38,6 @@ pub(crate) struct Memory {
     grew: Option<(Instant, u64)>,
     /// Everything that its binlog has held.
     executed: Option<GtidSet>,
-    /// The ACK for which COMMITs wait, since when, and what was released then.
-    waits: Option<(Option<String>, Instant, Option<Lsn>)>,
 }
 
 impl Memory {
@@ -77,7 +65,6 @@ impl Memory {
                         promoted, and rebuild this member";
             told.reasons.push(Coded::new(Code::UNPROTECTED_RESET, text));
         }
-        told.stuck = self.stuck(semi_sync.map_or(0, |now| now.waiting), look);
         if look.observing {
             self.forget_commits();
             told.reasons.retain(|reason| reason.code == Code::UNPROTECTED_RESET);
@@ -86,9 +73,9 @@ impl Memory {
         told
     }
 
-    /// COMMITs that passed or waited so far are no reason for an alarm.
+    /// COMMITs that passed so far are no reason for an alarm.
     pub fn forget_commits(&mut self) {
-        (self.passed, self.grew, self.waits) = (None, None, None);
+        (self.passed, self.grew) = (None, None);
     }
 
     /// COMMITs that passed our last ACK (I3). The first look, and one after the counter began anew,
@@ -118,33 +105,6 @@ impl Memory {
         }
         self.executed = now;
         false
-    }
-
-    fn stuck(&mut self, waiting: u64, look: &Look) -> Option<Coded> {
-        let acknowledged = look.acknowledged.map(str::to_owned);
-        // A counter that was set back while sessions waited runs below zero when they go on.
-        if waiting == 0 || i32::try_from(waiting).is_err() {
-            self.waits = None;
-            return None;
-        }
-        match &self.waits {
-            Some((at, since, released)) if *at == acknowledged => {
-                let long = look.now.duration_since(*since) >= STUCK;
-                let quorum = look.released > *released;
-                (long && quorum).then(|| {
-                    let text = format!(
-                        "{waiting} COMMITs wait at the server although the quorum is available, \
-                         and the server sends nothing to acknowledge: check whether its binlog \
-                         was RESET or a large transaction is still being sent"
-                    );
-                    Coded::new(Code::COMMITS_STUCK, text)
-                })
-            }
-            _ => {
-                self.waits = Some((acknowledged, look.now, look.released));
-                None
-            }
-        }
     }
 }
 
@@ -199,15 +159,13 @@ mod tests {
             at.push((name, value.to_owned()));
         }
 
-        fn look(&mut self, seconds: u64, acknowledged: &str, released: u64) -> Told {
+        fn look(&mut self, seconds: u64) -> Told {
             let variables = self.variables.iter().cloned().collect();
             let status = self.status.iter().cloned().collect();
             self.memory.look(&Look {
                 family: Family::Mariadb,
                 variables: &variables,
                 status: &status,
-                acknowledged: Some(acknowledged),
-                released: Lsn::new(released),
                 now: self.start + Duration::from_secs(seconds),
                 observing: self.observing,
             })
@@ -218,7 +176,7 @@ mod tests {
     fn a_quiet_source_is_protected() {
         let mut rig = Rig::new();
         for second in 0..20 {
-            assert_eq!(rig.look(second, "bin.1:4", 5 + second), Told::default());
+            assert_eq!(rig.look(second), Told::default());
         }
     }
 
@@ -238,71 +196,57 @@ mod tests {
             ("binlog_checksum", "NONE", "CRC32"),
         ] {
             let mut rig = Rig::new();
-            assert_eq!(rig.look(0, "bin.1:4", 5).reasons, [], "{name}");
+            assert_eq!(rig.look(0).reasons, [], "{name}");
             rig.set(name, bad);
-            assert_eq!(rig.look(1, "bin.1:4", 6).reasons.len(), 1, "{name}");
+            assert_eq!(rig.look(1).reasons.len(), 1, "{name}");
             rig.set(name, good);
-            assert_eq!(rig.look(2, "bin.1:4", 7).reasons, [], "{name}");
+            assert_eq!(rig.look(2).reasons, [], "{name}");
         }
     }
 
     #[test]
     fn a_commit_without_our_ack_is_told_of_for_a_while() {
         let mut rig = Rig::new();
-        rig.look(0, "bin.1:4", 5);
+        rig.look(0);
         rig.set("rpl_semi_sync_master_no_tx", "5");
-        let told = rig.look(1, "bin.1:4", 6);
+        let told = rig.look(1);
         assert_eq!(told.passed, 2);
         assert!(told.reasons[0].text.starts_with("2 COMMITs returned"), "{told:?}");
-        assert_eq!(rig.look(2, "bin.1:4", 7).reasons.len(), 1);
-        assert_eq!(rig.look(40, "bin.1:4", 8), Told::default());
+        assert_eq!(rig.look(2).reasons.len(), 1);
+        assert_eq!(rig.look(40), Told::default());
         // A restarted server counts from 0.
         rig.set("rpl_semi_sync_master_no_tx", "0");
-        assert_eq!(rig.look(41, "bin.1:4", 9), Told::default());
+        assert_eq!(rig.look(41), Told::default());
     }
 
     #[test]
     fn observe_mode_reports_only_a_reset() {
         let mut rig = Rig::new();
-        rig.look(0, "bin.1:4", 5);
+        rig.look(0);
         for (observing, enabled, passed) in [(true, "OFF", "5"), (false, "ON", "9")] {
             rig.observing = observing;
             rig.set("rpl_semi_sync_master_enabled", enabled);
             rig.set("rpl_semi_sync_master_no_tx", passed);
-            assert_eq!(rig.look(1, "bin.1:4", 6), Told::default());
+            assert_eq!(rig.look(1), Told::default());
         }
         rig.observing = true;
         rig.set("gtid_binlog_pos", "");
-        assert_eq!(rig.look(2, "bin.1:4", 7).reasons[0].code, Code::UNPROTECTED_RESET);
+        assert_eq!(rig.look(2).reasons[0].code, Code::UNPROTECTED_RESET);
     }
 
     #[test]
     fn a_binlog_that_shrinks_was_reset() {
         for now in ["", "0-1-1", "0-2-2"] {
             let mut rig = Rig::new();
-            rig.look(0, "bin.1:4", 5);
+            rig.look(0);
             rig.set("gtid_binlog_pos", now);
-            assert!(rig.look(1, "bin.1:4", 6).reasons[0].text.contains("RESET"), "{now}");
+            assert!(rig.look(1).reasons[0].text.contains("RESET"), "{now}");
             // It stays so until what was there is there again.
-            assert_eq!(rig.look(2, "bin.1:4", 7).reasons.len(), 1, "{now}");
+            assert_eq!(rig.look(2).reasons.len(), 1, "{now}");
         }
         let mut rig = Rig::new();
-        rig.look(0, "bin.1:4", 5);
+        rig.look(0);
         rig.set("gtid_binlog_pos", "0-1-9,3-1-1");
-        assert_eq!(rig.look(1, "bin.1:4", 6), Told::default());
-    }
-
-    #[test]
-    fn waiting_is_stuck_only_where_the_quorum_goes_on_and_no_ack_does() {
-        let mut rig = Rig::new();
-        rig.set("rpl_semi_sync_master_wait_sessions", "1");
-        assert_eq!(rig.look(0, "bin.1:4", 5).stuck, None);
-        assert_eq!(rig.look(9, "bin.1:4", 14).stuck, None);
-        assert!(rig.look(10, "bin.1:4", 15).stuck.is_some());
-        assert_eq!(rig.look(11, "bin.1:9", 16).stuck, None, "an ACK went out");
-        assert_eq!(rig.look(22, "bin.1:9", 16).stuck, None, "the quorum is away");
-        assert!(rig.look(23, "bin.1:9", 17).stuck.is_some());
-        rig.set("rpl_semi_sync_master_wait_sessions", "0");
-        assert_eq!(rig.look(24, "bin.1:9", 18).stuck, None);
+        assert_eq!(rig.look(1), Told::default());
     }
 }

@@ -5,6 +5,7 @@
 //! switchover.
 
 mod backlog;
+mod commit_probe;
 pub(crate) mod confirm;
 mod drain;
 pub(crate) mod dump;

@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use wal::{BinlogPosition, Body, Lsn};
 
+use super::commit_probe::CommitProbe;
 use super::drain::drain;
 use super::dump::{Dump, connection};
 use super::executed::Executed;
@@ -21,13 +22,14 @@ use super::save_baseline::Saver;
 use super::{backlog, enable_writes, visibility};
 use crate::engine::mysql::capture::attach::open_tail;
 use crate::engine::mysql::eligibility::publish::{PublishParts, publish};
+use crate::engine::mysql::health::port_check;
 use crate::engine::mysql::health::quiesced::Control;
-use crate::engine::mysql::health::{port_check, stuck};
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::semi_sync::guard::Guard;
 use crate::engine::mysql::semi_sync::switch;
 use crate::engine::mysql::session::{CONNECT, open_for_binlog_status};
 use crate::error::{Error, Failure};
+use crate::health::commits;
 use crate::source::interface::{Connection, Resumed, Source, Task};
 use crate::source::progress::Progress;
 use crate::source::{catch_up, role, switchover};
@@ -40,11 +42,6 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     let control = Control::default();
     // They end with this role's thread.
-    tokio::spawn(stuck::watch(
-        server.connection.clone(),
-        parts.monitor.clone(),
-        parts.shared.clone(),
-    ));
     tokio::spawn(visibility::run(parts.clone(), server.connection.clone()));
     tokio::spawn(switch::watch(
         parts.semi_sync.clone(),
@@ -198,7 +195,16 @@ impl Source for Mysql {
             eligibility: parts.eligibility.clone(),
         };
         let (Progress { reached, counter }, asked) = (progress.clone(), server.clone());
-        let mut duties = vec![
+        let probe = CommitProbe {
+            server: server.clone(),
+            session: parts.monitor.slow.clone(),
+            shared: parts.shared.clone(),
+            progress: progress.clone(),
+            meter: Default::default(),
+            large: Default::default(),
+        };
+        let mut duties: Vec<Task<()>> = vec![
+            Box::pin(commits::watch(parts.shared.clone(), probe)),
             Box::pin(catch_up::serve(parts.catch_up.clone(), progress, move |kept| {
                 binlog_end(asked.clone(), kept)
             })),

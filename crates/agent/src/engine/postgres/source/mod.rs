@@ -4,6 +4,7 @@
 //! slots' `upkeep`. `recover` goes on after a crashed backend, `fence` closes a primary that must take no writes, and
 //! `subscriptions` and `decoding` make logical replication wait for the quorum. `skipping` covers version 16, which cannot.
 
+mod commit_probe;
 mod decoding;
 pub(crate) mod fence;
 pub(crate) mod primary;

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use wal::postgres::position;
 use wal::{BinlogPosition, Body, EpochStart, Lsn};
 
+use super::commit_probe::CommitProbe;
 use super::promote::{admit, feed, promote, report_progress};
 use super::protection::Protection;
 use super::recover::Postmaster;
@@ -28,6 +29,7 @@ use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::{Step, Wrote};
 use crate::engine::postgres::verdict::{Verdict, judge, needs_rebuild};
 use crate::error::{self, Failure};
+use crate::health::commits;
 use crate::health::gone::{self, Port};
 use crate::source::acknowledge::{Ack, Sending};
 use crate::source::interface::{Connection, Resumed, Source, Stream, Task};
@@ -373,7 +375,13 @@ impl Source for Primary {
             progress.clone(),
         );
         let requests = protection.parts.catch_up.clone();
+        let probe = CommitProbe {
+            server: protection.server.clone(),
+            control: postmaster.control.subscribe(),
+            meter: Default::default(),
+        };
         vec![
+            Box::pin(commits::watch(protection.parts.shared.clone(), probe)),
             Box::pin(opening),
             Box::pin(catch_up::serve(requests, progress, move |kept| {
                 wal_end(protection.clone(), kept)

@@ -247,7 +247,6 @@ impl Protection {
     /// `request` is the last `plimsoll protect on`, and when it was seen until it is carried out.
     async fn poll(&self, request: &mut (u64, Option<Instant>)) -> Result<Infallible, Error> {
         let (shared, session) = (&self.parts.shared, Session::connect(self.server.config()).await?);
-        let mut stall = checks::Stall::default();
         let (mut facts, mut read) = (Facts::read(&session).await?, Instant::now());
         loop {
             let (state, controls) = (self.follow(&session).await?, self.parts.link.controls());
@@ -260,10 +259,6 @@ impl Protection {
             let is_to_switch = state.names_agent() == (self.mode() == Mode::Observe);
             let reload_error = if is_to_switch { session.reload_error().await? } else { None };
             self.report(&facts, &state, reload_error, request.1.is_some());
-            if stall.needs_check(&state, std::time::Instant::now()) {
-                stall.note_waits(session.has_wal_waits().await?, std::time::Instant::now());
-            }
-            shared.change(|now| now.stuck = stall.is_stuck());
             if request.0 != controls.protect_requests {
                 *request = (controls.protect_requests, Some(Instant::now()));
             }

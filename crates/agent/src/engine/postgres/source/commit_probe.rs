@@ -1,0 +1,69 @@
+//! Follows the COMMITs that are in progress at the primary. It commits nothing itself: that would show in logical
+//! slots, and make an idle server archive WAL.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_postgres::activity::Activity;
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::{Error, Kind};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::engine::postgres::server::Server;
+use crate::health::commits::{LoadMeter, Login, Probe, check_space};
+use crate::health::verdict::{Finding, Load};
+
+const POLL: Duration = Duration::from_millis(100);
+
+pub(super) struct CommitProbe {
+    pub server: Server,
+    pub control: watch::Receiver<Arc<Session>>,
+    pub meter: LoadMeter,
+}
+
+impl Probe for CommitProbe {
+    async fn commit(&mut self, load: &watch::Sender<Load>) -> Result<(), Finding> {
+        let data = &self.server.config().data_directory;
+        check_space([data.clone(), data.join("pg_wal")]).await?;
+        let (session, asked) = (self.control.borrow().clone(), Instant::now());
+        let first = Activity::read(&session).await?;
+        let heavy = self.meter.is_heavy(first.flushed, asked) || first.queries_wait_for_disk;
+        load.send_modify(|load| load.heavy = heavy);
+        let mut now = first.clone();
+        while now.has_commits_waiting_since(&first) {
+            sleep(POLL).await;
+            now = Activity::read(&session).await?;
+        }
+        if now.no_connection_left {
+            Err(Finding::NoLogin(
+                "max_connections is reached, so new clients cannot log in".to_owned(),
+            ))
+        } else if now.read_only_by_default {
+            Err(Finding::Blocked("default_transaction_read_only is on".to_owned()))
+        } else if let Some(pid) = now.blocked_writer {
+            Err(Finding::Blocked(format!(
+                "no client commits, and writes wait for a lock; see pg_blocking_pids({pid})"
+            )))
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn log_in(&mut self) -> Result<Login, Finding> {
+        match Session::connect(self.server.config()).await {
+            Ok(_) => Ok(Login::Accepted),
+            Err(Error { kind: Kind::Login | Kind::Database | Kind::Unfit, .. }) => {
+                Ok(Login::Denied)
+            }
+            Err(Error { kind: Kind::Down, text }) => Err(Finding::NoLogin(text)),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+impl From<Error> for Finding {
+    fn from(Error { kind, text }: Error) -> Finding {
+        if kind == Kind::Timeout { Finding::Broken(text) } else { Finding::Unknown(text) }
+    }
+}

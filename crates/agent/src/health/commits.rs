@@ -1,0 +1,154 @@
+//! Probes the source's server, and reports whether clients can commit there (I28).
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use plimsoll_node::blocking::blocking;
+use plimsoll_replication::report::ServerFault;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::verdict::{Evidence, Finding, Load, TICK, Tick};
+use crate::error::Failure;
+use crate::state::Shared;
+
+const PERIOD: Duration = Duration::from_secs(2);
+/// After a finding, so that its end is noticed soon.
+const RETRY: Duration = Duration::from_millis(500);
+/// Every second probe logs in.
+const LOGIN_AFTER: Duration = Duration::from_secs(3);
+/// Refused logins can lock the agent's account.
+const AFTER_DENIAL: Duration = Duration::from_secs(60);
+/// A disk that moves so many bytes a second is in demand, not broken.
+const HEAVY_IO: f64 = 2e6;
+/// A status query needs no disk. If it takes so long, the processors are overloaded.
+const SLOW_ANSWER: Duration = Duration::from_millis(500);
+/// Too little for a file to grow.
+const NO_SPACE: u64 = 64 << 10;
+
+/// An engine's checks. They write nothing that a replica or a CDC reader would see.
+pub(crate) trait Probe: Send {
+    /// Takes as long as a client's COMMIT would. Sets `load` before it waits.
+    fn commit(
+        &mut self,
+        load: &watch::Sender<Load>,
+    ) -> impl Future<Output = Result<(), Finding>> + Send;
+
+    /// Opens a new connection.
+    fn log_in(&mut self) -> impl Future<Output = Result<Login, Finding>> + Send;
+}
+
+/// The server's answer to a login.
+pub(crate) enum Login {
+    Accepted,
+    /// It refuses the agent's account, which says nothing about other clients.
+    Denied,
+}
+
+/// Runs until it is dropped with its epoch.
+pub(crate) async fn watch(shared: Shared, probe: impl Probe) -> Result<(), Failure> {
+    drop(shared.watch().wait_for(|state| state.serving).await);
+    let (evidence, load) = (watch::Sender::default(), watch::Sender::default());
+    tokio::select! {
+        never = Box::pin(run_probes(probe, &evidence, &load)) => match never {},
+        never = report(&shared, &evidence, &load) => match never {},
+    }
+}
+
+async fn run_probes(
+    mut probe: impl Probe,
+    evidence: &watch::Sender<Evidence>,
+    load: &watch::Sender<Load>,
+) -> Infallible {
+    // The agent has just logged in and written there.
+    let (mut due, mut login_due) = (Instant::now() + RETRY, Instant::now() + LOGIN_AFTER);
+    loop {
+        sleep_until(due).await;
+        let began = Instant::now();
+        evidence.send_modify(Evidence::probe_started);
+        let mut result = probe.commit(load).await;
+        if result.is_ok() && began >= login_due {
+            match probe.log_in().await {
+                Ok(Login::Accepted) => login_due = began + LOGIN_AFTER,
+                Ok(Login::Denied) => login_due = began + AFTER_DENIAL,
+                Err(Finding::Broken(why)) if load.borrow().heavy => {
+                    result = Err(Finding::NoLogin(why))
+                }
+                Err(finding) => result = Err(finding),
+            }
+        }
+        due = began + if result.is_ok() { PERIOD } else { RETRY };
+        evidence.send_modify(|evidence| evidence.probe_ended(result));
+    }
+}
+
+async fn report(
+    shared: &Shared,
+    evidence: &watch::Sender<Evidence>,
+    load: &watch::Sender<Load>,
+) -> Infallible {
+    let (mut before, mut bypassed_at) = (shared.let_go().clone(), None);
+    loop {
+        publish(shared, &evidence.borrow());
+        sleep(TICK).await;
+        let now = shared.let_go().clone();
+        let (received_at, received) = now.received.unzip();
+        if shared.watch().borrow().shield.found_unprotected {
+            bypassed_at = Some(Instant::now());
+        }
+        let tick = Tick {
+            client_commit: now.totals.transactions > before.totals.transactions,
+            changes: now.received != before.received,
+            waits_for_quorum: !now.is_fresh() || now.released.map(|last| last.lsn) < received,
+            // A COMMIT that has bypassed the quorum may not have been sent since.
+            unprotected: shared.server_may_be_ahead() || bypassed_at > received_at,
+            load: *load.borrow(),
+        };
+        evidence.send_modify(|evidence| evidence.tick(tick));
+        before = now;
+    }
+}
+
+fn publish(shared: &Shared, evidence: &Evidence) {
+    let health = evidence.verdict();
+    shared.change(|state| {
+        let before = state.health.take().unwrap_or_default();
+        if (before.problem.is_some(), before.fault) != (health.problem.is_some(), health.fault) {
+            tracing::info!(problem = health.problem, fault = ?health.fault, "the source's health has changed");
+        }
+        state.stuck = health.fault == ServerFault::Failed;
+        state.refuses_writes = matches!(evidence.finding(), Some(Finding::ReadOnly(_)));
+        state.locked = health.problem.clone().filter(|_| matches!(evidence.finding(), Some(Finding::Blocked(_))));
+        state.health = Some(health);
+    });
+}
+
+/// Tells a busy server from a sick one.
+#[derive(Default)]
+pub(crate) struct LoadMeter(Option<(Instant, u64)>);
+
+impl LoadMeter {
+    /// `io_bytes` is a counter of the server, from a query that was sent at `asked`.
+    pub fn is_heavy(&mut self, io_bytes: u64, asked: Instant) -> bool {
+        let last = self.0.replace((asked, io_bytes));
+        asked.elapsed() >= SLOW_ANSWER
+            || last.is_some_and(|(then, bytes)| {
+                io_bytes.saturating_sub(bytes) as f64 > HEAVY_IO * (asked - then).as_secs_f64()
+            })
+    }
+}
+
+/// A full disk shows only when a file must grow, which no probe causes. Ignores a directory that the agent cannot see.
+pub(crate) async fn check_space(directories: [PathBuf; 2]) -> Result<(), Finding> {
+    let is_full = |directory: &PathBuf| {
+        // Some file systems report no size at all.
+        rustix::fs::statvfs(directory).is_ok_and(|disk| {
+            disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < NO_SPACE
+        })
+    };
+    match blocking(move || directories.into_iter().find(is_full)).await {
+        Ok(Some(full)) => Err(Finding::Broken(format!("the disk of {} is full", full.display()))),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,307 @@
+//! Decides from clients' commits and from probes whether a client can commit at the source (I28). Pure.
+//!
+//! Time is counted in ticks, so a pause of the agent itself is never held against the server.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use plimsoll_replication::report::{ServerFault, SourceHealth};
+
+pub(crate) const TICK: Duration = Duration::from_millis(250);
+/// A commit that takes longer is no evidence of health.
+const LATE: Duration = Duration::from_secs(3);
+/// How long a commit counts as evidence.
+const RECENT: Duration = Duration::from_secs(5);
+/// Longer than a busy disk holds up every COMMIT.
+const FAILED_AFTER: Duration = Duration::from_secs(12);
+/// A hundred times a hard disk's flush.
+const SLOW: Duration = Duration::from_secs(1);
+/// A server is slow if at least [`SLOW_PROBES`] slow probes have filled half of this time.
+const SLOW_WINDOW: Duration = Duration::from_secs(30);
+const SLOW_PROBES: usize = 3;
+/// A problem that begins sooner after a promotion has probably come with the role.
+const WORKED_AFTER: Duration = Duration::from_secs(10);
+
+/// Why a probe has not shown that clients can commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Finding {
+    /// This setting makes the server refuse ordinary accounts' writes.
+    ReadOnly(&'static str),
+    /// The server is too busy for a new client, or is shutting down.
+    NoLogin(String),
+    /// A lock or a default stops some writes, and perhaps all.
+    Blocked(String),
+    /// The server or its host is at fault.
+    Broken(String),
+    /// The probe itself has failed.
+    Unknown(String),
+}
+
+impl Finding {
+    fn text(&self) -> String {
+        match self {
+            Finding::ReadOnly(setting) => format!("{setting} is on, so clients cannot write"),
+            Finding::NoLogin(text) | Finding::Blocked(text) | Finding::Broken(text) => text.clone(),
+            Finding::Unknown(error) => {
+                format!("no client commits, and the agent's check fails: {error}")
+            }
+        }
+    }
+}
+
+/// Work that explains slow commits, and would follow the role to another server.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Load {
+    /// The server reads or writes much, or is short of processor time.
+    pub heavy: bool,
+    /// How long a large transaction may hold up the other commits.
+    pub large_commit: Duration,
+}
+
+/// What has happened during one tick.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Tick {
+    /// The quorum has confirmed a client's transaction.
+    pub client_commit: bool,
+    /// The server has sent changes, such as a part of a large transaction.
+    pub changes: bool,
+    /// The server may be waiting for the quorum.
+    pub waits_for_quorum: bool,
+    /// Clients may have received OK for transactions that the log lacks (I19).
+    pub unprotected: bool,
+    pub load: Load,
+}
+
+/// The duration of a probe.
+#[derive(Debug, Clone, Copy, Default)]
+struct Elapsed {
+    total: Duration,
+    /// The part that neither the quorum nor a large transaction explains.
+    server: Duration,
+}
+
+/// One epoch's evidence. Each time counts from when the server took writes.
+#[derive(Debug, Default)]
+pub(crate) struct Evidence {
+    now: Duration,
+    tick: Tick,
+    client_commit: Duration,
+    /// When no client had committed for [`SLOW`].
+    client_gap: Duration,
+    good_probe: Duration,
+    running: Option<Elapsed>,
+    last: Elapsed,
+    finding: Option<Finding>,
+    /// For how long the server alone has kept everything from committing.
+    stalled: Duration,
+    /// The end and the duration of each slow probe in the window.
+    slow: VecDeque<(Duration, Duration)>,
+    worked: Duration,
+}
+
+impl Evidence {
+    pub fn probe_started(&mut self) {
+        self.running = Some(Elapsed::default());
+    }
+
+    pub fn probe_ended(&mut self, result: Result<(), Finding>) {
+        (self.last, self.finding) = (self.running.take().unwrap_or_default(), result.err());
+        if !self.is_broken() {
+            self.stalled = Duration::ZERO;
+        }
+        if self.finding.is_none() {
+            self.good_probe = self.now;
+            if self.last.server >= SLOW {
+                self.slow.push_back((self.now, self.last.server));
+            }
+        }
+    }
+
+    pub fn tick(&mut self, tick: Tick) {
+        (self.now, self.tick) = (self.now + TICK, tick);
+        if tick.client_commit {
+            self.client_commit = self.now;
+        } else if self.now - self.client_commit >= SLOW {
+            self.client_gap = self.now;
+        }
+        let is_large = self.running.is_some_and(|probe| probe.total < tick.load.large_commit);
+        let server_time = if tick.waits_for_quorum || is_large { Duration::ZERO } else { TICK };
+        if let Some(probe) = &mut self.running {
+            *probe = Elapsed { total: probe.total + TICK, server: probe.server + server_time };
+        }
+        // Failing transactions write WAL too.
+        if tick.client_commit || tick.changes && !self.is_broken() {
+            self.stalled = Duration::ZERO;
+        } else if self.running.is_some() || self.is_broken() {
+            self.stalled += server_time;
+        }
+        let (now, is_excused) = (self.now, tick.load.heavy || self.clients_commit_steadily());
+        self.slow.retain(|(ended, _)| !is_excused && now - *ended < SLOW_WINDOW);
+        if self.problem().is_none() {
+            self.worked += TICK;
+        }
+    }
+
+    pub fn finding(&self) -> Option<&Finding> {
+        self.finding.as_ref()
+    }
+
+    pub fn verdict(&self) -> SourceHealth {
+        let (problem, slow_commit) = (self.problem(), self.slow_commit());
+        let is_own_fault = self.is_broken() || self.longest().server >= LATE;
+        let fault = if self.stalled >= FAILED_AFTER && !self.tick.unprotected {
+            ServerFault::Failed
+        } else if slow_commit.is_some() {
+            ServerFault::Slow
+        } else if problem.is_some() && is_own_fault && !self.tick.unprotected {
+            ServerFault::Stalled
+        } else {
+            ServerFault::None
+        };
+        let slow_commit_ms =
+            slow_commit.unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX);
+        SourceHealth { problem, fault, slow_commit_ms, has_worked: self.worked >= WORKED_AFTER }
+    }
+
+    fn problem(&self) -> Option<String> {
+        let no_client_for = self.now - self.client_commit;
+        let finding = self.finding.as_ref().filter(|finding| match finding {
+            // Privileged accounts and open connections may still commit.
+            Finding::ReadOnly(_) | Finding::NoLogin(_) | Finding::Broken(_) => true,
+            Finding::Blocked(_) => no_client_for >= LATE,
+            Finding::Unknown(_) => no_client_for.min(self.now - self.good_probe) >= RECENT,
+        });
+        let Elapsed { total, server } = self.longest();
+        let late = (total >= LATE && !self.clients_commit_steadily()).then(|| {
+            let why = if server * 2 >= total {
+                "the server holds them up; check its disks and its error log"
+            } else if self.tick.load.large_commit.is_zero() {
+                "they wait for the quorum"
+            } else {
+                "a large transaction is committing"
+            };
+            format!("COMMITs take more than {} s: {why}", LATE.as_secs())
+        });
+        finding.map(Finding::text).or(late)
+    }
+
+    /// The running probe or the last one.
+    fn longest(&self) -> Elapsed {
+        self.running.filter(|running| running.total > self.last.total).unwrap_or(self.last)
+    }
+
+    fn clients_commit_steadily(&self) -> bool {
+        self.now - self.client_gap >= LATE
+    }
+
+    fn is_broken(&self) -> bool {
+        matches!(self.finding, Some(Finding::Broken(_)))
+    }
+
+    /// The mean time of the slow probes, if the server is lastingly slow, and still is.
+    fn slow_commit(&self) -> Option<Duration> {
+        let total: Duration = self.slow.iter().map(|(_, took)| *took).sum();
+        let goes_on = self.longest().server >= SLOW || self.now - self.slow.back()?.0 < RECENT;
+        let lasts = self.slow.len() >= SLOW_PROBES && total >= SLOW_WINDOW / 2;
+        total.checked_div(self.slow.len().try_into().ok()?).filter(|_| lasts && goes_on)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HANGS: u32 = 1000;
+
+    /// For one minute, each probe takes `probe_ticks` and finds `finding`. Returns the second in which a problem is
+    /// first reported, and the last fault with the second in which it began.
+    fn minute(
+        probe_ticks: u32,
+        finding: Option<Finding>,
+        tick: Tick,
+    ) -> (Option<u32>, ServerFault, u32) {
+        let (mut evidence, mut problem, mut fault) =
+            (Evidence::default(), None, (ServerFault::None, 0));
+        let (period, result) = ((probe_ticks + 1).max(8), finding.map_or(Ok(()), Err));
+        for count in 0..240 {
+            if count % period == 0 {
+                evidence.probe_started();
+            }
+            if count % period == probe_ticks {
+                evidence.probe_ended(result.clone());
+            }
+            evidence.tick(tick);
+            let (verdict, second) = (evidence.verdict(), (count + 1) / 4);
+            problem = problem.or(verdict.problem.map(|_| second));
+            if verdict.fault != fault.0 {
+                fault = (verdict.fault, second);
+            }
+        }
+        (problem, fault.0, fault.1)
+    }
+
+    #[test]
+    fn a_server_that_hangs_or_is_broken_or_slow_is_at_fault() {
+        let idle = Tick::default();
+        assert_eq!(minute(0, None, idle), (None, ServerFault::None, 0));
+        assert_eq!(minute(HANGS, None, idle), (Some(3), ServerFault::Failed, 12));
+        let full = Some(Finding::Broken("full".to_owned()));
+        assert_eq!(
+            minute(0, full, Tick { changes: true, ..idle }),
+            (Some(0), ServerFault::Failed, 12)
+        );
+        assert_eq!(minute(16, None, idle), (Some(3), ServerFault::Slow, 17));
+        assert_eq!(minute(6, None, idle), (None, ServerFault::Slow, 19));
+        assert_eq!(minute(3, None, idle), (None, ServerFault::None, 0));
+    }
+
+    #[test]
+    fn what_would_follow_the_role_is_reported_but_is_no_fault() {
+        let idle = Tick::default();
+        let large = |seconds| Tick {
+            load: Load { heavy: true, large_commit: Duration::from_secs(seconds) },
+            ..idle
+        };
+        for tick in [
+            Tick { waits_for_quorum: true, ..idle },
+            Tick { unprotected: true, ..idle },
+            large(100),
+        ] {
+            assert_eq!(minute(HANGS, None, tick), (Some(3), ServerFault::None, 0), "{tick:?}");
+        }
+        assert_eq!(minute(HANGS, None, large(20)), (Some(3), ServerFault::Failed, 32));
+        assert_eq!(minute(16, None, large(0)), (Some(3), ServerFault::Stalled, 3), "overload");
+        assert_eq!(minute(HANGS, None, Tick { changes: true, ..idle }).1, ServerFault::Stalled);
+    }
+
+    #[test]
+    fn commits_of_clients_outweigh_all_but_a_refusal() {
+        let (idle, busy) = (Tick::default(), Tick { client_commit: true, ..Tick::default() });
+        for (finding, when_idle, when_busy) in [
+            (Finding::ReadOnly("read_only"), 0, Some(0)),
+            (Finding::NoLogin(String::new()), 0, Some(0)),
+            (Finding::Blocked(String::new()), 3, None),
+            (Finding::Unknown(String::new()), 5, None),
+        ] {
+            assert_eq!(
+                minute(0, Some(finding.clone()), idle),
+                (Some(when_idle), ServerFault::None, 0)
+            );
+            assert_eq!(minute(0, Some(finding), busy), (when_busy, ServerFault::None, 0));
+        }
+        for probe_ticks in [16, HANGS] {
+            assert_eq!(minute(probe_ticks, None, busy), (None, ServerFault::None, 0));
+        }
+    }
+
+    #[test]
+    fn single_pauses_do_not_make_a_server_slow() {
+        let mut evidence = Evidence::default();
+        for probe_ticks in [40, 0, 40, 0] {
+            evidence.probe_started();
+            (0..probe_ticks).for_each(|_| evidence.tick(Tick::default()));
+            evidence.probe_ended(Ok(()));
+        }
+        assert_eq!(evidence.verdict(), SourceHealth::default());
+    }
+}

@@ -1,0 +1,70 @@
+//! Whether a client can commit (I28), and the alarms that explain why not.
+
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_replication::report::{Commits, Details, MemberRole, Report, ServerFault};
+
+use crate::observed::cluster::Observed;
+
+/// With these, the source's agent itself says why COMMITs wait.
+const OWN_ALARMS: [Code; 3] = [Code::QUORUM_LACKS, Code::NO_TIMESTAMP, Code::COMMITS_STUCK];
+
+#[derive(Default)]
+pub(super) struct Health {
+    pub can_commit: bool,
+    pub alarms: Vec<Coded>,
+}
+
+pub(super) fn judge(observed: Observed<'_>) -> Health {
+    let source = observed.source();
+    let Some(entry) = observed.live(source) else { return Health::default() };
+    let (Some((_, report)), details) = (&entry.report, &entry.details) else {
+        return Health::default();
+    };
+    // A member that was just promoted still reports that it serves as a replica.
+    let writable = report.role == MemberRole::Source && report.serving;
+    let waits = !report.waiting_for.is_empty()
+        || report.alarms.iter().any(|one| OWN_ALARMS.contains(&one.code));
+    if !writable || waits {
+        return Health::default();
+    }
+    let problem = measured(details).or_else(|| reported(observed, report, details));
+    let mut alarms = Vec::from_iter(problem.map(|problem| problem.of(source)));
+    let can_commit = alarms.is_empty();
+    alarms.extend(slow(details).map(|alarm| alarm.of(source)));
+    Health { can_commit, alarms }
+}
+
+fn measured(details: &Details) -> Option<Coded> {
+    let health = details.health.as_ref()?;
+    let code =
+        if health.fault == ServerFault::None { Code::SOURCE_STALLED } else { Code::COMMITS_STUCK };
+    Some(Coded::new(code, health.problem.as_ref()?))
+}
+
+/// What the agent knows without a probe. An older agent reports only this.
+fn reported(observed: Observed<'_>, report: &Report, details: &Details) -> Option<Coded> {
+    let picture = observed.picture;
+    let asynchronous = picture.controls.observe
+        || picture.state.loose
+        || details.commits == Some(Commits::Asynchronous);
+    let why = match &details.locked {
+        _ if report.gone => "the server is down or commits nothing",
+        Some(lock) => lock,
+        None if details.log_stalled => "nothing has been committed to the log for 3 s",
+        None if !details.dump_lost || asynchronous => return None,
+        None if picture.state.log_format.is_postgres() => {
+            "COMMITs wait: the agent has lost its replication connection"
+        }
+        None => "COMMITs wait: the agent has lost its binlog connection",
+    };
+    Some(Coded::new(Code::SOURCE_STALLED, why))
+}
+
+fn slow(details: &Details) -> Option<Coded> {
+    let health = details.health.as_ref().filter(|health| health.fault == ServerFault::Slow)?;
+    let text = format!(
+        "COMMITs take about {:.1} s, and the server is not busy: check its disks, or run `plimsoll switchover`",
+        health.slow_commit_ms as f64 / 1000.0
+    );
+    Some(Coded::new(Code::SOURCE_SLOW, text))
+}

@@ -1,0 +1,34 @@
+//! Whether clients can commit at the source, as its agent has measured it.
+
+use serde::{Deserialize, Serialize};
+
+/// The default is a source at which clients commit.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct SourceHealth {
+    /// Why there is no recent evidence that a client can log in and commit.
+    pub problem: Option<String>,
+    pub fault: ServerFault,
+    /// With [`ServerFault::Slow`]: the mean time of the slow commits, in milliseconds.
+    pub slow_commit_ms: u64,
+    /// Clients have been able to commit for a while in this epoch, so the problem did not arrive with the role.
+    pub has_worked: bool,
+}
+
+/// What is wrong with the server itself. Locks, settings, overload and a missing quorum do not count, because they
+/// would be the same at another server.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[doc(hidden)]
+pub enum ServerFault {
+    /// It has not committed for a few seconds.
+    Stalled,
+    /// Its commits have taken seconds for some time.
+    Slow,
+    /// It has not committed for so long that it should be replaced.
+    Failed,
+    #[default]
+    #[serde(other)]
+    None,
+}
