@@ -33,7 +33,9 @@ async fn an_account_statement_during_an_agent_restart_ends_in_a_failover(
     .await?;
     play.restart("s1-agent").await?;
 
-    let replaced = |now: &Value| now["source"] != "s1" && now["protection"] == "protected";
+    let replaced = |now: &Value| {
+        now["source"] != "s1" && now["protection"] == "protected" && now["healthy"] == true
+    };
     let status = operator::status(&play, "a failover", replaced).await?;
     let new = play.server(status["source"].as_str().context("no source")?)?;
     sql::run(&new, &["INSERT INTO d.t VALUES (2)"]).await?;

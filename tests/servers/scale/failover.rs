@@ -125,7 +125,7 @@ async fn idle_readers_do_not_prevent_a_failover(family: Family) -> Result<()> {
     operator::alarm(&play, "PLM748", "a failover would take about 1").await?;
     play.signal("s1", Signal::Kill).await?;
     let status = operator::status(&play, "a replica takes writes", |now| {
-        now["source"] != "s1" && now["protection"] == "protected"
+        now["source"] != "s1" && now["protection"] == "protected" && now["healthy"] == true
     })
     .await?;
     for (replica, mut reader, mut bystander) in sessions {
@@ -144,7 +144,12 @@ async fn fails_over_despite(play: Playground, holders: Vec<(Server, Conn)>) -> R
     play.signal("s1", Signal::Kill).await?;
     let status = wait::until("a replica takes writes", 2 * SOON, async || {
         let status = http::json(&play.coordinator()?, "/v1/status").await?;
-        ensure!(status["source"] != "s1" && status["protection"] == "protected", "{status}");
+        ensure!(
+            status["source"] != "s1"
+                && status["protection"] == "protected"
+                && status["healthy"] == true,
+            "{status}"
+        );
         Ok(status)
     })
     .await?;

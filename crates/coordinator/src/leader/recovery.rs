@@ -81,6 +81,7 @@ impl<S: DocumentStore> Core<S> {
                 Act::Opened(shipper) => {
                     // First: a coordinator that ends in between begins here again.
                     self.opened();
+                    self.board.lock().protected_at = Some(Instant::now());
                     self.handle(Event::Opened(shipper), Answering::Nobody).await?;
                 }
             }

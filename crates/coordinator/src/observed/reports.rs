@@ -11,7 +11,7 @@ use std::time::Duration;
 use plimsoll_node::cluster::{MemberName, Shipper, Voter, reachable};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::lag::History;
-use plimsoll_replication::report::{Details, Mark, MemberRole, PostgresServer, Report};
+use plimsoll_replication::report::{Details, Mark, MemberRole, PostgresServer, Protection, Report};
 use tokio::time::Instant;
 use wal::{Incarnation, LogPoint, Lsn};
 
@@ -79,6 +79,8 @@ pub struct Board {
     reached: Option<(Instant, bool)>,
     /// What keeps a dead source from being followed.
     trouble: Option<Coded>,
+    /// When a source last reported that it is protected, or was promoted, unless a check has failed since.
+    pub(crate) protected_at: Option<Instant>,
     /// For the event history: when the last change of source was decided (`Accession::at`), and why.
     pub(crate) cause: Option<(i64, String)>,
     /// Recent commit rate and latency.
@@ -174,6 +176,11 @@ impl Board {
         {
             (self.commit, self.grew) = (Some(commit), Some(now));
             self.history.note(commit.lsn, now);
+        }
+        if report.protection == Some(Protection::Protected) {
+            self.protected_at = Some(now);
+        } else if report.reasons.iter().any(|reason| reason.code != Code::UNPROTECTED_UNKNOWN) {
+            self.protected_at = None;
         }
         entry.report = Some((now, report));
     }

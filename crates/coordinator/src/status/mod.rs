@@ -4,7 +4,7 @@
 
 use plimsoll_node::certificate::CertificateStatus;
 use plimsoll_node::cluster::{AckWhen, LogFormat};
-use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::explain::Coded;
 use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::performance::Performance;
 use plimsoll_replication::quorum::rule;
@@ -15,13 +15,13 @@ use tokio::time::Instant;
 
 use crate::observed::cluster::Observed;
 use crate::observed::reports::Board;
-use crate::observed::snapshot::Picture;
 
 mod findings;
 mod full;
 mod health;
 mod member;
 pub(crate) mod metrics;
+mod protection;
 mod risks;
 pub(crate) mod routing;
 pub(crate) mod throttle;
@@ -189,7 +189,7 @@ pub fn status(name: &str, observed: Observed<'_>) -> Status {
     found.alarms.extend(board.coordinator_alarms.iter().cloned());
     let configs = state.commit();
     let words: Vec<String> = configs.iter().map(rule::in_words).collect();
-    let (protection, reasons) = protection(picture, board, now);
+    let (protection, reasons) = protection::of(observed);
     Status {
         cluster: state.cluster.to_string(),
         name: name.to_owned(),
@@ -228,20 +228,6 @@ fn consumer(known: &Consumer, board: &Board, now: Instant) -> ConsumerStatus {
         since: Time::from_micros(known.since).to_string(),
         lag_records: lag,
         lag_seconds: board.behind_for(known.acknowledged, now).as_secs_f64(),
-    }
-}
-
-/// As the source's agent says, while it says something.
-fn protection(picture: &Picture, board: &Board, now: Instant) -> (Protection, Vec<Coded>) {
-    let source = &picture.state.source;
-    let entry = board.member(source).filter(|entry| entry.live(now));
-    let report = entry.and_then(|entry| entry.report.as_ref()).map(|(_, report)| report);
-    match report.and_then(|report| Some((report.protection?, report.reasons.clone()))) {
-        Some(said) => said,
-        None => {
-            let why = format!("the agent of the source {source} is not reporting");
-            (Protection::Unprotected, vec![Coded::new(Code::UNPROTECTED_UNKNOWN, why)])
-        }
     }
 }
 

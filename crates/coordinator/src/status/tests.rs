@@ -16,6 +16,7 @@ use crate::engine::{Asker, Engine, Event, Member, Settings, Wanted};
 use crate::failover::choose;
 use crate::failover::policy::Policy;
 use crate::observed::reports::ConnectionId;
+use crate::observed::snapshot::Picture;
 use crate::status::routing::{Nearest, Route, routes};
 
 mod postgres;
@@ -298,6 +299,26 @@ fn a_source_that_does_not_report_is_not_called_protected() {
     assert_eq!(status.protection, Protection::Unprotected);
     let why = "the agent of the source s1 is not reporting";
     assert_eq!(status.reasons, [Coded::new(Code::UNPROTECTED_UNKNOWN, why)]);
+}
+
+#[test]
+fn only_a_finding_or_a_long_silence_ends_protection() {
+    let mut rig = Rig::well();
+    let reports = |rig: &mut Rig, member, code| {
+        let (protection, reasons) = (Some(Protection::Unprotected), vec![Coded::new(code, "")]);
+        let report = Report { protection, reasons, ..Report::starting(MemberRole::Source) };
+        rig.board.report(&name(member), ConnectionId(1), report, rig.now);
+        rig.status().protection == Protection::Protected
+    };
+    assert!(reports(&mut rig, "s1", Code::UNPROTECTED_UNKNOWN), "its server has just crashed");
+    rig.later(20_000);
+    assert!(!reports(&mut rig, "s1", Code::UNPROTECTED_UNKNOWN));
+    rig.report("s1", MemberRole::Source, 100, 100);
+    assert!(!reports(&mut rig, "s1", Code::UNPROTECTED_SETTING));
+    assert!(!reports(&mut rig, "s1", Code::UNPROTECTED_UNKNOWN), "the last check has failed");
+    rig.engine.handle(Event::Succeeds { to: name("s2"), now: 1 });
+    assert!(reports(&mut rig, "s2", Code::UNPROTECTED_UNKNOWN));
+    assert!(!reports(&mut rig, "s2", Code::UNPROTECTED_SETTING));
 }
 
 #[test]

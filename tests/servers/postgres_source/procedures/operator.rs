@@ -226,6 +226,7 @@ impl Operator<'_> {
         let holds = |now: &Value| {
             now["source"] == NAMES[source]
                 && now["protection"] == "protected"
+                && now["healthy"] == true
                 && all_vote(now)
                 && leadership_has_settled(now)
                 && follows(now, NAMES[standby], true)
@@ -241,8 +242,11 @@ impl Operator<'_> {
         ensure!(data.join("postmaster.pid").exists(), "the source does not run in {data:?}");
         fs::rename(data.join("postgresql.conf"), data.join("postgresql.conf.gone"))?;
         self.hosts[source].quit_server().await?;
-        let holds =
-            |now: &Value| now["source"] == NAMES[standby] && now["protection"] == "protected";
+        let holds = |now: &Value| {
+            now["source"] == NAMES[standby]
+                && now["protection"] == "protected"
+                && now["healthy"] == true
+        };
         self.hosts[standby].until_status("the standby takes over", holds).await
     }
 }
