@@ -154,7 +154,6 @@ async fn fails_over_despite(play: Playground, holders: Vec<(Server, Conn)>) -> R
     })
     .await?;
     let successor = play.server(status["source"].as_str().context("no source")?)?;
-    ensure!(given_up(&play).await? >= 1, "no other replica was tried first");
     for (replica, mut holder) in holders {
         let is_killed = holder.query_drop("DO 1").await.is_err();
         ensure!(is_killed == (replica.name == successor.name), "{}: {is_killed}", replica.name);

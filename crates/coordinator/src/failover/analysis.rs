@@ -14,6 +14,8 @@ use crate::engine::Step;
 use crate::observed::cluster::Observed;
 use crate::observed::delays::Delays;
 
+/// A shorter promotion is not delayed by storing [`only_choice`].
+const USUAL_PROMOTION: Duration = Duration::from_secs(1);
 /// In [`Candidate::falls`]: one failure as source within the last hour.
 const FAILED_RECENTLY: f64 = 0.5;
 /// About three.
@@ -105,6 +107,17 @@ pub fn analyze(observed: Observed<'_>, policy: &Policy, question: Question<'_>) 
         (Some(to), _) => Action::Promote(to),
     };
     Analysis { action, ranking }
+}
+
+/// The member that is being promoted, if giving it up would lead to no replica without a lock.
+pub fn only_choice(observed: Observed<'_>) -> Option<MemberName> {
+    let Observed { picture, board, now, wall } = observed;
+    let promotion = picture.state.succession.as_ref().filter(|last| last.step == Step::Opening)?;
+    let is_free =
+        |one: &Candidate| one.why_not.is_none() && choose::lock(&one.member, board).is_none();
+    let takes_long = Duration::from_micros(wall.abs_diff(promotion.at)) >= USUAL_PROMOTION;
+    (takes_long && !choose::rank(picture, board, now, wall).iter().any(is_free))
+        .then(|| promotion.to.clone())
 }
 
 /// Why the role does not move from a server that still runs to this candidate. Keeps it from going back and forth (I28).

@@ -508,3 +508,14 @@ fn a_source_whose_commits_wait_for_nobody_is_followed_only_once_its_server_is_go
     let promoted = acts.iter().any(|act| matches!(act, Act::Promote { .. }));
     assert!(promoted, "its process has ended: {acts:?}");
 }
+
+#[test]
+fn a_successor_is_the_only_choice_when_every_other_replica_is_locked() {
+    let mut rig = Rig::new(Policy::default());
+    rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
+    rig.later(1500);
+    rig.report("s3", MemberRole::Replica, 1000, |_| {});
+    assert_eq!(analysis::only_choice(rig.observed(&rig.picture())), None);
+    rig.details("s3", Details { locked: Some("a backup".to_owned()), ..Details::default() });
+    assert_eq!(analysis::only_choice(rig.observed(&rig.picture())), Some(name("s2")));
+}

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use crate::engine::{Asker, Event, Switching};
-use crate::failover::analysis::Action;
+use crate::failover::analysis::{Action, only_choice};
 use crate::failover::{Act, durability, veto};
 use crate::leader::task::{Answering, Core, SharedBoard};
 use crate::observed::cluster::Observed;
@@ -33,7 +33,9 @@ impl<S: DocumentStore> Core<S> {
         }
         let controls = {
             let (picture, board) = (self.picture.borrow(), self.board.lock());
-            let mut controls = veto::record(Observed::now(&picture, &board));
+            let observed = Observed::now(&picture, &board);
+            let mut controls = veto::record(observed);
+            controls.only_choice = only_choice(observed);
             controls.relaxed = durability::permitted(&picture, &controls, &board, Instant::now());
             let hosts = board.coordinators.iter();
             controls.coordinators.extend(hosts.map(|one| (one.member.clone(), one.listen.clone())));

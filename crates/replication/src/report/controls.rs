@@ -42,6 +42,9 @@ pub struct Controls {
     /// The members whose servers may relax their flushes now.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub relaxed: BTreeSet<MemberName>,
+    /// The member that is being promoted, if that takes a while and no other could take writes in its place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only_choice: Option<MemberName>,
     /// The last mark of `plimsoll release` that put the cluster into observe mode.
     pub released: Option<String>,
     /// The source, if its clients may have heard OK for transactions that the log lacks.

@@ -77,7 +77,9 @@ async fn busy_session(
         None if id.is_some() => locks::applier_wait(&mut session).await?,
         backup => backup,
     };
-    let suspects = lock.as_ref().and_then(|lock| parts.lock_wait().note(lock, Instant::now()));
+    let is_only_choice = parts.link.controls().only_choice.as_ref() == Some(&parts.config.name);
+    let suspects =
+        lock.as_ref().and_then(|lock| parts.lock_wait().note(lock, is_only_choice, Instant::now()));
     if let Some((lock, suspects)) = lock.as_ref().zip(suspects)
         && let Some(killed) = lock.kill_holders(&mut session, &server.user, suspects).await?
     {
