@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use self::analysis::{Action, Analysis, Question, analyze};
 use self::cause::Cause;
+pub use self::detect::REGISTERS_WITHIN;
 use self::detect::{Seen, Sight};
 use self::policy::Policy;
 use self::rebalance::Rebalance;
@@ -74,6 +75,8 @@ pub struct Failover {
     policy: Policy,
     /// Nobody can have been heard before.
     began: Instant,
+    /// Another coordinator led until just before, so the cluster is not starting up.
+    pub took_over: bool,
     doubted: Option<(String, Instant)>,
     told: Option<Coded>,
     rebalance: Rebalance,
@@ -85,7 +88,15 @@ impl Failover {
     /// Of a coordinator that starts now.
     pub fn new(policy: Policy, now: Instant) -> Failover {
         let rebalance = Rebalance::default();
-        Failover { policy, began: now, doubted: None, told: None, rebalance, progress: (0, now) }
+        Failover {
+            policy,
+            began: now,
+            took_over: false,
+            doubted: None,
+            told: None,
+            rebalance,
+            progress: (0, now),
+        }
     }
 
     /// Checks the source, and says what to do.
@@ -172,7 +183,7 @@ impl Failover {
 
     /// Whether every agent that lives has had the time to find this coordinator.
     pub fn has_heard_all(&self, now: Instant) -> bool {
-        now.duration_since(self.began) >= detect::REGISTERS_WITHIN
+        now.duration_since(self.began) >= REGISTERS_WITHIN
     }
 
     fn seen(&self, observed: Observed<'_>) -> Seen {
@@ -207,7 +218,7 @@ impl Failover {
             still: now.duration_since(board.grew().unwrap_or(self.began)),
             // A host that starts together with this coordinator gets the time to register.
             reached: asked
-                .filter(|_| entry.is_some() || self.has_heard_all(now))
+                .filter(|_| entry.is_some() || self.took_over || self.has_heard_all(now))
                 .and_then(|asked| board.reached_by(source, asked, now)),
             cannot_start: observed.source_report().is_some_and(|now| now.cannot_start),
             stuck: stalled.is_some_and(|stalled| stalled > limit)

@@ -319,6 +319,22 @@ fn a_coordinator_that_never_met_the_source_gives_it_time_to_register_and_no_more
     assert!(rig.promoted().is_some(), "its server does not answer at the stored address");
 }
 
+#[test]
+fn a_leader_that_took_over_does_not_wait_for_a_lost_host_to_register() {
+    let mut rig = Rig::new(Policy::default());
+    rig.look();
+    rig.restart(&["s2", "s3", "w1"]);
+    rig.failover.took_over = true;
+    rig.look();
+    rig.board.tried(false, rig.now);
+    for (member, role) in
+        [("s2", MemberRole::Replica), ("s3", MemberRole::Replica), ("w1", MemberRole::Witness)]
+    {
+        rig.report(member, role, 1000, |report| report.reaches = Some(false));
+    }
+    assert!(rig.promoted().is_some());
+}
+
 /// What was committed is not known then, until the next source says so.
 #[test]
 fn a_source_that_died_with_the_store_is_followed() {

@@ -16,6 +16,7 @@ use super::recorder;
 use super::task::{self, Core, SharedBoard, Tenure};
 use super::term::{Seat, Term};
 use crate::engine::{Member, Settings};
+use crate::failover::REGISTERS_WITHIN;
 use crate::failover::policy::Policy;
 use crate::store::{Configured, DocumentStore, Error, Lease};
 
@@ -61,13 +62,22 @@ impl<S: DocumentStore> Turns<S> {
     /// Until `stop`, or until the store fails in a way that does not pass.
     pub async fn take(self, stop: CancellationToken) -> Result<(), Error> {
         let mut known = None;
+        // When another coordinator was first and last seen to lead, without a long gap in between.
+        let mut followed: Option<(Instant, Instant)> = None;
         let ended = loop {
             let Some(lease) = stop.run_until_cancelled(self.store.lease()).await else {
                 break Ok(());
             };
+            let now = Instant::now();
+            followed = followed.filter(|(_, last)| now - *last < REGISTERS_WITHIN);
             let ended = match lease {
-                Ok(Lease::Ours(until)) => self.term(until, &mut known, &stop).await,
+                Ok(Lease::Ours(until)) => {
+                    let took_over =
+                        followed.is_some_and(|(first, _)| now - first >= REGISTERS_WITHIN);
+                    self.term(until, took_over, &mut known, &stop).await
+                }
                 Ok(Lease::Theirs(leader)) => {
+                    followed = Some((followed.map_or(now, |(first, _)| first), now));
                     self.sit(Seat::Behind(leader));
                     Ok(())
                 }
@@ -107,6 +117,7 @@ impl<S: DocumentStore> Turns<S> {
     async fn term(
         &self,
         until: Instant,
+        took_over: bool,
         known: &mut Option<Knowledge>,
         stop: &CancellationToken,
     ) -> Result<(), Error> {
@@ -127,7 +138,8 @@ impl<S: DocumentStore> Turns<S> {
                 managed.first && matches!(config.store, StoreConfig::Folder(_))
             }),
         };
-        let (core, handle) = Core::start(parts, &settings(config)).await?;
+        let (mut core, handle) = Core::start(parts, &settings(config)).await?;
+        core.failover.took_over = took_over;
         let over = stop.child_token();
         let pictures = handle.watch();
         let (http, began) = (config.http.clone(), Instant::now());
