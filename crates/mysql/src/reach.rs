@@ -37,6 +37,26 @@ pub async fn port_is_open(address: &str) -> bool {
     matches!(timeout(REACH_WITHIN, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
+/// The errors with which a server greets a host that it has blocked, or that has no account.
+#[doc(hidden)]
+pub const HOST_REFUSED: [u16; 2] = [1129, 1130];
+
+/// Fails if the network or the server keeps this host's clients out. A server that is full or slow does not.
+#[doc(hidden)]
+pub async fn accepts_this_host(host: &str, port: u16, within: Duration) -> io::Result<()> {
+    let stream = timeout(within, TcpStream::connect((host, port))).await??;
+    let mut packet = [0; 7];
+    drop(timeout(within, stream.peek(&mut packet)).await);
+    finish_handshake(stream);
+    let [.., kind, low, high] = packet;
+    match u16::from_le_bytes([low, high]) {
+        code if kind == 0xff && HOST_REFUSED.contains(&code) => {
+            Err(io::Error::other(format!("the server refuses this host with error {code}")))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// A connection to the agent's own server, made only to see whether the server is running.
 pub enum LocalProbe {
     /// To `host` and `port`.

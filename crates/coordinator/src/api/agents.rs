@@ -7,8 +7,8 @@ use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wire::{Connection, Incoming, Listener, Message, PeerRole, Receiver, Sender};
 use plimsoll_replication::report::{
-    ANSWER, Answer, Ask, Details, MAX_BODY, MemberRole, REDIRECT, REPORT, REQUEST, ROUTER_PORTS,
-    Registration, Reply, Report, Request, RouterPorts, VIEW,
+    ANSWER, Answer, Ask, Details, ForRouters, MAX_BODY, MemberRole, REDIRECT, REPORT, REQUEST,
+    ROUTER_PORTS, Registration, Reply, Report, Request, RouterPorts, VIEW,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -19,8 +19,10 @@ use tracing::info;
 use crate::leader::task::{CoreHandle, SharedBoard, Tenure};
 use crate::leader::term::{self, Seat, Term};
 use crate::managed::Peers;
+use crate::observed::cluster::Observed;
 use crate::observed::reports::ConnectionId;
 use crate::observed::snapshot::Picture;
+use crate::status::health;
 
 /// Connections at a time; each member has one, and its last one while it reconnects.
 const CONNECTIONS: usize = 512;
@@ -141,8 +143,8 @@ struct RouterView<'a, V> {
     #[serde(flatten)]
     view: V,
     coordinator_http: &'a str,
-    /// An older coordinator would close the connection at [`ROUTER_PORTS`].
-    lists_routers: bool,
+    #[serde(flatten)]
+    more: ForRouters,
 }
 
 /// Pushes the view to a router until the connection ends. Returns the reason.
@@ -173,8 +175,13 @@ async fn tell_router(connection: Connection, term: &Term) -> String {
             return over();
         }
         let view = view.borrow_and_update().clone();
+        let source_works = health::at_source(Observed::now(&view, &term.board.lock())).can_commit;
         let view = view.controls.with(&view.view);
-        let body = RouterView { view, coordinator_http: &term.http, lists_routers: true };
+        let body = RouterView {
+            view,
+            coordinator_http: &term.http,
+            more: ForRouters { lists_routers: true, source_works },
+        };
         if let Err(error) = sender.send_json(VIEW, &body).await {
             return error.to_string();
         }

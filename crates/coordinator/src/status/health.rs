@@ -9,12 +9,26 @@ use crate::observed::cluster::Observed;
 const OWN_ALARMS: [Code; 3] = [Code::QUORUM_LACKS, Code::NO_TIMESTAMP, Code::COMMITS_STUCK];
 
 #[derive(Default)]
-pub(super) struct Health {
+pub(crate) struct Health {
     pub can_commit: bool,
     pub alarms: Vec<Coded>,
 }
 
+/// At the source, and through each connected router.
 pub(super) fn judge(observed: Observed<'_>) -> Health {
+    let mut health = at_source(observed);
+    if health.can_commit {
+        for (peer, router) in &observed.board.routers {
+            let Some(why) = &router.cut_off else { continue };
+            let text = format!("the router on {} cannot reach the source: {why}", peer.ip());
+            health.alarms.push(Coded::new(Code::ROUTER_CUT_OFF, text));
+            health.can_commit = false;
+        }
+    }
+    health
+}
+
+pub(crate) fn at_source(observed: Observed<'_>) -> Health {
     let source = observed.source();
     let Some(entry) = observed.live(source) else { return Health::default() };
     let (Some((_, report)), details) = (&entry.report, &entry.details) else {

@@ -18,7 +18,7 @@ use crate::observed::reports::Board;
 
 mod findings;
 mod full;
-mod health;
+pub(crate) mod health;
 mod member;
 pub(crate) mod metrics;
 mod protection;

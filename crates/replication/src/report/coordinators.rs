@@ -10,7 +10,7 @@ pub const REDIRECT: u8 = 69;
 /// A router to the leader, once a view has `lists_routers`: [`RouterPorts`].
 pub const ROUTER_PORTS: u8 = 71;
 
-/// Where a router listens, as in its configuration.
+/// Where a router listens, as in its configuration, and whether it reaches the source.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RouterPorts {
@@ -18,6 +18,19 @@ pub struct RouterPorts {
     pub listen: Option<String>,
     /// `router.http`.
     pub http: Option<String>,
+    /// Why it cannot reach the source. It reports again when this changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cut_off: Option<String>,
+}
+
+/// The further fields of a view that goes to a router.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ForRouters {
+    /// An older coordinator would close the connection at [`ROUTER_PORTS`].
+    pub lists_routers: bool,
+    /// Clients can commit at the source.
+    pub source_works: bool,
 }
 
 /// Where the other coordinators listen.

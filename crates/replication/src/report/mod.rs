@@ -26,7 +26,9 @@ pub use consumer::{Consumer, ConsumerAsk};
 #[doc(hidden)]
 pub use controls::{Controls, Durability};
 #[doc(hidden)]
-pub use coordinators::{CoordinatorList, REDIRECT, ROUTER_PORTS, Redirect, RouterPorts};
+pub use coordinators::{
+    CoordinatorList, ForRouters, REDIRECT, ROUTER_PORTS, Redirect, RouterPorts,
+};
 #[doc(hidden)]
 pub use details::{
     Applying, BinlogReader, BinlogServer, CommitTotals, Commits, Details, Drift, Flushing,

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use plimsoll_node::backoff::Backoff;
@@ -11,9 +12,9 @@ use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::Code;
 use plimsoll_node::wire::{self, Identity, PeerRole};
 use plimsoll_replication::report::{
-    Controls, CoordinatorList, MAX_BODY, REDIRECT, ROUTER_PORTS, RouterPorts, VIEW, View,
+    Controls, CoordinatorList, ForRouters, MAX_BODY, REDIRECT, ROUTER_PORTS, RouterPorts, VIEW,
+    View,
 };
-use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -54,6 +55,7 @@ impl Following {
         while let Some(address) = self.coordinators.next_address() {
             let ended = stop.run_until_cancelled(self.session(&address, &stop, &mut pause)).await;
             let Some(Err(why)) = ended else { return };
+            self.shared.reachability.source_works.store(false, Ordering::Relaxed);
             failures = if views.borrow_and_update().has_changed() { 1 } else { failures + 1 };
             if failures == WARN_AFTER_ROUNDS * self.coordinators.count() {
                 tracing::warn!(code = %Code::NO_COORDINATOR, coordinator = address, why,
@@ -76,7 +78,7 @@ impl Following {
         let connecting =
             wire::connect(address, &self.identity, PeerRole::Coordinator, CONNECT_WITHIN);
         let (to, from) = connecting.await.map_err(|error| error.to_string())?.split();
-        let (mut to, mut is_listed) = (to.with_deadline(SILENCE), false);
+        let (mut to, mut reported) = (to.with_deadline(SILENCE), None);
         let mut from = from.with_limit(MAX_BODY);
         loop {
             let message = timeout(SILENCE, from.next())
@@ -97,10 +99,12 @@ impl Following {
                 return Ok(());
             }
             pause.reset();
-            if !is_listed && message.json::<Value>().is_ok_and(|view| view["lists_routers"] == true)
-            {
+            let more: ForRouters = message.json().map_err(|error| error.to_string())?;
+            self.shared.reachability.source_works.store(more.source_works, Ordering::Relaxed);
+            self.ports.cut_off.clone_from(&self.shared.reachability.problem.borrow());
+            if more.lists_routers && reported.as_ref() != Some(&self.ports) {
                 to.send_json(ROUTER_PORTS, &self.ports).await.map_err(|error| error.to_string())?;
-                is_listed = true;
+                reported = Some(self.ports.clone());
             }
             let (source, controls) = (view.source.clone(), Controls::of(&message)?);
             self.coordinators.learn(&controls);

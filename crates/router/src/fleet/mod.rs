@@ -61,6 +61,7 @@ mod known;
 mod names;
 mod observed;
 mod picture;
+mod reachability;
 mod reading;
 mod route;
 mod search;
@@ -71,6 +72,7 @@ mod status;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -133,6 +135,7 @@ struct Shared {
     /// Counts the changes, for those who wait.
     changes: watch::Sender<u64>,
     wanted: watch::Sender<Wanted>,
+    reachability: reachability::Reachability,
 }
 
 /// A closed timestamp is wanted.
@@ -228,6 +231,7 @@ impl Fleet {
             state: Mutex::new(state),
             changes: watch::Sender::new(0),
             wanted: watch::Sender::default(),
+            reachability: Default::default(),
         });
         let stop = CancellationToken::new();
         let (links, postgres) = (BTreeMap::new(), CancellationToken::new());
@@ -318,6 +322,7 @@ impl Fleet {
     /// never answers a COMMIT.
     pub async fn replaced(&self, target: &Target) {
         sleep(LOOK).await;
+        self.shared.reachability.statement_waits.store(true, Ordering::Relaxed);
         while !self.source().is_ok_and(|source| source != *target) {
             sleep(LOOK_AGAIN).await;
         }

@@ -468,7 +468,9 @@ impl Session {
             manner.database = self.state.login_database().map(<[u8]>::to_vec);
             let (user, tls) = (&self.client.user, &self.shared.config.server_tls);
             let number = ConnectionNumber(self.opened);
-            let mut opened = Backend::open(target, user, &manner, tls, number).await;
+            let login = Box::pin(Backend::open(target, user, &manner, tls, number));
+            let mut opened =
+                if to_read { login.await } else { self.shared.fleet.watch_login(login).await };
             // A replica may only be behind. At a server a session outlives its default database.
             let dropped = !to_read
                 && self.state.database_existed()

@@ -275,6 +275,9 @@ impl<'a> Relay<'a> {
                 Err(io::ErrorKind::Interrupted.into())
             }
         };
+        if let Some((fleet, _)) = source.filter(|_| more.is_ok()) {
+            fleet.source_answered();
+        }
         more.map_err(lost)
     }
 

@@ -29,7 +29,7 @@ pub fn describe() -> Value {
     transactions(&mut api);
     api.open("/readyz", "ready", "Check that the router can serve a new client")
         .text(200, "text/plain", "`ok`")
-        .text(503, "text/plain", "No server is usable, or `router.connections` is reached.");
+        .text(503, "text/plain", "No server is usable, this router cannot reach a working source, or `router.connections` is reached.");
     api.get("/v1/status", "status", "Get the cluster as this router sees it")
         .json::<Status>(200, "The router's status.");
     api.get("/v1/openapi.json", "openapi", "Get the router's OpenAPI description").json::<Map<

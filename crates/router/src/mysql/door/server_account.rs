@@ -113,7 +113,11 @@ impl Door<'_> {
         let mut failure = None;
         for target in source.iter().cloned().chain(others).collect::<Vec<_>>() {
             let at = Instant::now();
-            let answer = timeout(ANSWER_WITHIN, Box::pin(self.account_at(&target, &user))).await;
+            let answer = timeout(
+                ANSWER_WITHIN,
+                fleet.watch_login(Box::pin(self.account_at(&target, &user))),
+            )
+            .await;
             let error = match answer
                 .unwrap_or(Err(protocol::Error::Closed { during: "logging in" }))
             {

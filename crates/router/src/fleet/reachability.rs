@@ -1,0 +1,104 @@
+//! Whether this router can reach the source, for `/readyz` and the cluster's health (I28).
+//!
+//! The router has no account of its own, so the server logs each probe as a refused login. It therefore probes a new
+//! source once, and after that only when its clients' logins or statements get no answer.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use plimsoll_mysql::protocol;
+use plimsoll_mysql::reach::{HOST_REFUSED, accepts_this_host};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Fleet, Target};
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// Longer than it takes to hear that the source has crashed or moved, and than one lost SYN.
+const FAILS_FOR: Duration = Duration::from_millis(2500);
+/// After a successful probe.
+const PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(super) struct Reachability {
+    /// The coordinator says that clients can commit at the source.
+    pub source_works: AtomicBool,
+    /// A statement has had no answer for a second.
+    pub statement_waits: AtomicBool,
+    /// The source has answered some statement.
+    answered: AtomicBool,
+    /// A login has failed or is slow. A firewall may let open connections go on.
+    login_fails: AtomicBool,
+    /// Why the source cannot be reached.
+    pub problem: watch::Sender<Option<String>>,
+}
+
+impl Fleet {
+    /// Why this router cannot reach a source that works.
+    pub(crate) fn cut_off(&self) -> Option<String> {
+        self.shared.reachability.problem.borrow().clone()
+    }
+
+    /// The source has answered a statement.
+    pub(crate) fn source_answered(&self) {
+        let answered = &self.shared.reachability.answered;
+        // All sessions share this cache line.
+        if !answered.load(Relaxed) {
+            answered.store(true, Relaxed);
+        }
+    }
+
+    /// Awaits a login, and has the source probed if the network may be in its way.
+    pub(crate) async fn watch_login<T>(
+        &self,
+        mut login: impl Future<Output = Result<T, protocol::Error>> + Unpin,
+    ) -> Result<T, protocol::Error> {
+        let early = timeout(PERIOD, &mut login).await;
+        let fails = match &early {
+            Ok(Err(protocol::Error::Server { code, .. })) => HOST_REFUSED.contains(code),
+            Ok(Err(protocol::Error::Unreachable { .. })) | Err(_) => true,
+            Ok(_) => false,
+        };
+        self.shared.reachability.login_fails.fetch_or(fails, Relaxed);
+        match early {
+            Ok(done) => done,
+            Err(_) => login.await,
+        }
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn check_reachability(self) {
+        let state = &self.shared.reachability;
+        let (mut known, mut failing_since): (Option<Target>, Option<Instant>) = (None, None);
+        loop {
+            let waits = state.statement_waits.swap(false, Relaxed);
+            state.answered.store(false, Relaxed);
+            sleep(PERIOD).await;
+            let (source, began) = (self.source(), Instant::now());
+            let is_new = known.as_ref() != source.as_ref().ok();
+            if is_new {
+                (known, failing_since) = (source.as_ref().ok().cloned(), None);
+                state.problem.send_replace(None);
+            }
+            let is_suspect =
+                state.login_fails.swap(false, Relaxed) || waits && !state.answered.load(Relaxed);
+            let failure = match source {
+                Err(error) => state.source_works.load(Relaxed).then(|| error.to_string()),
+                Ok(Target { name, host, port })
+                    if is_new || is_suspect || failing_since.is_some() =>
+                {
+                    let refusal = accepts_this_host(&host, port, FAILS_FOR).await.err();
+                    refusal.map(|error| format!("{name} at {host}:{port}: {error}"))
+                }
+                Ok(_) => continue,
+            };
+            let failure = failure.filter(|_| self.source().ok() == known);
+            failing_since = failure.as_ref().map(|_| failing_since.unwrap_or(began));
+            let lasts = failing_since.is_some_and(|since| since.elapsed() >= FAILS_FOR);
+            state.problem.send_replace(failure.filter(|_| lasts));
+            if failing_since.is_none() && known.is_some() {
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}
