@@ -151,6 +151,15 @@ impl Network {
         }
     }
 
+    /// Cuts the link between two hosts, in both directions.
+    pub fn cut(&self, one: &str, other: &str) {
+        let index =
+            |name| 1 + self.hosts.iter().position(|host| host.name == name).expect("a host");
+        let mut cables = self.switch.cables.lock().unwrap_or_else(PoisonError::into_inner);
+        cables[index(one)][index(other)] = Cable::Cut;
+        cables[index(other)][index(one)] = Cable::Cut;
+    }
+
     /// Makes every cable whole.
     pub fn mend(&self) {
         let mut cables = self.switch.cables.lock().unwrap_or_else(PoisonError::into_inner);

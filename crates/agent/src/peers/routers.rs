@@ -237,13 +237,17 @@ fn commit_mode(parts: &PeerParts) -> CommitMode {
 
 /// What this member's server is and shows now.
 fn standing(parts: &PeerParts, answers: u64) -> Standing {
-    let (source, serving) = {
+    let (source, serving, granted) = {
         let state = parts.shared.watch();
         let state = state.borrow();
-        (state.role == MemberRole::Source, state.serves_reads())
+        (state.role == MemberRole::Source, state.serves_reads(), state.granted)
     };
     let shows = parts.freshness.shown.now();
-    let epoch = parts.log.progress().borrow().promised.map(|shipper| shipper.epoch);
+    let promised = parts.log.progress().borrow().promised.map(|shipper| shipper.epoch);
+    // A member is the source only of the epoch that it was granted. Without a coordinator it keeps that role even
+    // after it has promised its successor's epoch.
+    let epoch = if source { granted } else { promised };
+    let serving = serving && epoch == promised;
     // After the life: a ceiling is never too low for the life that it is said with.
     // A source whose COMMITs do not wait may show more than the log has.
     let ceiling = if source && parts.shared.server_may_be_ahead() {

@@ -122,6 +122,7 @@ async fn one(
     parts.shared.phase(MemberRole::Source, "waiting for an epoch");
     let mut grant = parts.link.grant(parts.log.incarnation()).await?;
     let epoch = grant.shipper.epoch;
+    parts.shared.change(|state| state.granted = Some(epoch));
     tracing::info!(%epoch, "the coordinator assigned an epoch");
     parts.shared.phase(MemberRole::Source, format!("fencing for epoch {epoch}"));
     let standing = adopt(parts, &grant).await?;

@@ -67,6 +67,7 @@ impl Shared {
             role,
             phase: UNDECIDED.to_owned(),
             alarms: BTreeMap::new(),
+            granted: None,
             waiting_for: Vec::new(),
             peers: BTreeMap::new(),
             serving: false,

@@ -21,6 +21,9 @@ pub(crate) struct AgentState {
     /// One short phrase.
     pub phase: String,
     pub alarms: BTreeMap<Topic, Coded>,
+    /// The last epoch that the coordinator granted to this process.
+    #[serde(skip)]
+    pub granted: Option<wal::Epoch>,
     /// Members that the quorum waits for, while a commit waits.
     pub waiting_for: Vec<MemberName>,
     /// Members whose connection is not in order.

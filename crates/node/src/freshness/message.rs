@@ -123,7 +123,7 @@ pub struct Standing {
     pub source: bool,
     /// It answers, and may be used.
     pub serving: bool,
-    /// The highest epoch that the member has promised.
+    /// The epoch that a source was granted, or the highest that a replica has promised.
     pub epoch: Option<Epoch>,
     /// Tells lives of the server's data apart: under one number it only grows. 0: nothing is known.
     pub life: u64,

@@ -379,8 +379,9 @@ impl Picture {
         let all = self.servers.values().filter_map(|known| Some((known, known.standing(now)?)));
         let newest = all.clone().filter_map(|(_, standing)| standing.epoch).max();
         let newest = newest.max(self.acknowledged_in);
-        let mut sources = all.filter(|(_, standing)| standing.source && standing.epoch == newest);
-        sources.next().map(|(known, _)| known)
+        let sources = all.filter(|(_, standing)| standing.source && standing.epoch == newest);
+        // A former source of an older release reports the epoch that it has promised to its successor.
+        sources.max_by_key(|(_, standing)| standing.serving).map(|(known, _)| known)
     }
 
     /// Who takes writes.
