@@ -13,6 +13,7 @@ mod unreplicated;
 mod defaults;
 pub mod statement;
 mod status;
+mod tls_requirement;
 
 use std::pin::Pin;
 

@@ -21,6 +21,7 @@ mod own_statements;
 pub mod raw_client;
 mod replication;
 mod request_token;
+mod required_tls;
 mod server_accounts;
 mod server_oracle;
 mod sqlx;

@@ -175,7 +175,7 @@ impl Stream {
         if let Stream::Knocking(accepting) = self {
             let secure = std::task::ready!(Pin::new(accepting).poll(context))?;
             *self = Stream::Secure(secure);
-            under_way.set_exposed(false);
+            under_way.set_encrypted();
         }
         Poll::Ready(match self {
             Stream::Plain(stream) => Ok(Pin::new(stream)),

@@ -54,6 +54,7 @@ struct Requests {
     under_way: AtomicUsize,
     /// The connection is unencrypted, and from another host.
     exposed: AtomicBool,
+    encrypted: AtomicBool,
     /// The connection is past the port's limit.
     excess: bool,
 }
@@ -65,6 +66,11 @@ impl UnderWay {
 
     pub fn set_exposed(&self, exposed: bool) {
         self.0.exposed.store(exposed, Ordering::Relaxed);
+    }
+
+    pub fn set_encrypted(&self) {
+        self.set_exposed(false);
+        self.0.encrypted.store(true, Ordering::Relaxed);
     }
 
     pub fn any(&self) -> bool {
@@ -87,6 +93,14 @@ impl UnderWay {
 /// the one that is in the request's extensions for as long.
 #[derive(Debug)]
 pub struct Busy(UnderWay);
+
+impl Busy {
+    /// Whether the request came over TLS.
+    #[doc(hidden)]
+    pub fn is_encrypted(&self) -> bool {
+        self.0.0.encrypted.load(Ordering::Relaxed)
+    }
+}
 
 impl Drop for Busy {
     fn drop(&mut self) {

@@ -8,11 +8,13 @@ use plimsoll_mysql::protocol::login::{Connection, Greeting, Manner};
 use plimsoll_mysql::protocol::packets::refused;
 use plimsoll_mysql::server::Family;
 use plimsoll_node::config::TlsMode;
+use plimsoll_node::explain::Code;
 use tokio::time::timeout;
 
 use super::answer::{Answer, Expected, Seen};
 use super::cancel::Markers;
 use super::command::{Command, PING, QUERY, QUIT, RESET_CONNECTION, SET_OPTION, STMT_CLOSE};
+use super::error::CHECKING_TLS;
 use super::exchange::Outcome;
 use super::literal::Rows;
 use super::ok::OkPacket;
@@ -25,6 +27,7 @@ use super::users::User;
 use crate::defaults::{Dialect, Scope, Variables};
 use crate::fleet::Target;
 use crate::statement::changes::Counts;
+use crate::tls_requirement::{self, TlsRequired};
 
 /// A server that does not let a session in by then is not there for it.
 pub const LOGIN_WITHIN: Duration = Duration::from_secs(10);
@@ -83,24 +86,9 @@ impl Backend {
         manner.capabilities.insert(CapabilityFlags::CLIENT_SESSION_TRACK);
         let opening = async {
             let connection = Connection::connect(&server, &manner).await?;
-            let capabilities = manner.capabilities;
-            let mut backend = Backend {
-                target: target.clone(),
-                pipe: Pipe::new(connection.stream),
-                greeting: connection.greeting,
-                number,
-                repeated: 0,
-                read_only: false,
-                lacks_database: false,
-                counts: Counts::default(),
-                tracks: false,
-                tracking_unsure: false,
-                gtids_unsure: false,
-                markers: Markers::default(),
-                initial: None,
-                deprecates_eof: capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF),
-            };
-            let attributes = capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
+            let mut backend = Backend::new(target, connection, &manner, number);
+            let attributes = manner.capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
+            backend.check_client_tls(user, tls, attributes).await?;
             let outcome = backend.begin(&backend.first(false, attributes), attributes).await?;
             backend.tracks = !outcome.variables.is_empty();
             Ok((backend, outcome))
@@ -109,6 +97,59 @@ impl Backend {
             Ok(opened) => opened,
             Err(_) => Err(Error::Closed { during: "logging in" }),
         }
+    }
+
+    /// A connection on which nothing has run yet.
+    pub fn new(
+        target: &Target,
+        connection: Connection,
+        manner: &Manner,
+        number: ConnectionNumber,
+    ) -> Backend {
+        Backend {
+            target: target.clone(),
+            pipe: Pipe::new(connection.stream),
+            greeting: connection.greeting,
+            number,
+            repeated: 0,
+            read_only: false,
+            lacks_database: false,
+            counts: Counts::default(),
+            tracks: false,
+            tracking_unsure: false,
+            gtids_unsure: false,
+            markers: Markers::default(),
+            initial: None,
+            deprecates_eof: manner.capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF),
+        }
+    }
+
+    /// Call it after each login on behalf of a client.
+    ///
+    /// # Errors
+    /// The server would have refused the client's own connection, because that has no TLS.
+    pub async fn check_client_tls(
+        &mut self,
+        user: &User,
+        tls: &TlsMode,
+        attributes: bool,
+    ) -> Result<(), Error> {
+        if !user.gains_tls(tls) {
+            return Ok(());
+        }
+        self.send(tls_requirement::QUERIES.map(|sql| query(sql.as_bytes(), attributes)).iter())
+            .await?;
+        let (setting, account) = (self.rows().await?, self.rows().await?);
+        tls_requirement::check(setting.value(), account.value()).map_err(|why| {
+            let (code, state) =
+                if why == TlsRequired::ByServer { (3159, "HY000") } else { (1045, "28000") };
+            let message = format!(
+                "Access denied for user '{}': {why}; connect with TLS ({})",
+                user.name,
+                Code::ROUTER_LOGIN
+            );
+            Error::Server { during: CHECKING_TLS, code, state: state.to_owned(), message }
+        })
     }
 
     /// Forgets what the session has set and left there, and prepares it again.

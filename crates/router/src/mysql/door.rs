@@ -15,6 +15,7 @@ use mysql_common::auth::plugins::mysql_native_password::scramble_native;
 use mysql_common::constants::StatusFlags;
 use plimsoll_mysql::binlog::reader::Reader;
 use plimsoll_mysql::protocol::login::Manner;
+use plimsoll_node::explain::Code;
 use ring::{digest, hmac};
 
 pub use self::handshake::read_login;
@@ -137,9 +138,21 @@ impl Door<'_> {
         if trial.holds(&proof, password).await?
             && let Some(user) = user
         {
-            return Ok(user.clone());
+            return self.check_tls(trial, user).await;
         }
         Err(told(trial.sequence, self.denied(&String::from_utf8_lossy(name), !proof.is_empty())))
+    }
+
+    /// For one of `router.users`. Any other failure at the servers is left to the session's first command.
+    async fn check_tls(&self, trial: &Trial<'_>, user: &User) -> Result<User, Refused> {
+        let user = if trial.is_secure() { user.clone() } else { user.without_tls() };
+        if user.gains_tls(&self.shared.config.server_tls)
+            && let Err(error) = Box::pin(self.verify(user.clone())).await
+            && error.code() == Code::ROUTER_LOGIN
+        {
+            return Err(told(trial.sequence, error));
+        }
+        Ok(user)
     }
 
     fn denied(&self, user: &str, password: bool) -> Error {

@@ -13,6 +13,8 @@ use crate::status::count;
 
 /// Marks an error in a server's form as PLM851.
 pub(super) const GUARDING_REPLICATION: &str = "checking a statement";
+/// Marks one as PLM840.
+pub(super) const CHECKING_TLS: &str = "checking the TLS requirements";
 /// Marks one as PLM321.
 pub(super) const HANDING_OVER: &str = "looking for a binlog server";
 
@@ -182,7 +184,10 @@ impl Error {
     /// Its page.
     pub fn code(&self) -> Code {
         match self {
-            Error::Denied { .. } => Code::ROUTER_LOGIN,
+            Error::Denied { .. }
+            | Error::Server {
+                source: protocol::Error::Server { during: CHECKING_TLS, .. }, ..
+            } => Code::ROUTER_LOGIN,
             Error::Full { .. } => Code::ROUTER_FULL,
             Error::Handshake { .. } | Error::Malformed { .. } => Code::ROUTER_CLIENT,
             Error::Command { .. } => Code::ROUTER_COMMAND,

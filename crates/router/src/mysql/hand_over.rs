@@ -14,10 +14,11 @@ use plimsoll_node::explain::Code;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::backend::LOGIN_WITHIN;
+use super::backend::{Backend, LOGIN_WITHIN};
 use super::command::{BINLOG_DUMP, BINLOG_DUMP_GTID, Command, QUERY, REGISTER_SLAVE};
 use super::error::{Error, HANDING_OVER};
 use super::session::Session;
+use super::statements::ConnectionNumber;
 use crate::fleet::{BinlogServer, Fleet};
 use crate::statement::Transaction;
 
@@ -63,7 +64,7 @@ impl Session {
         for backend in self.backends.drain(..) {
             backend.close().await;
         }
-        let (mut agent, mut client) = (super::pipe::Pipe::new(connection.stream), self.client.pipe);
+        let (mut agent, mut client) = (connection.pipe, self.client.pipe);
         let is_dump = AtomicBool::new(starts_dump(&command.bytes));
         if command.send(&mut client, &mut agent).await.is_err() {
             return Ok(());
@@ -82,7 +83,7 @@ impl Session {
     }
 
     /// Waits up to `router.max_wait` for a member that takes the login.
-    async fn open_binlog_server(&self) -> Result<(BinlogServer, Connection), Error> {
+    async fn open_binlog_server(&self) -> Result<(BinlogServer, Backend), Error> {
         let deadline = Instant::now() + self.shared.config.max_wait;
         loop {
             let mut failure = None;
@@ -114,18 +115,18 @@ impl Session {
     }
 
     /// Logs in as this session's user, and repeats the session's settings.
-    async fn log_in(&self, server: &BinlogServer) -> Result<Connection, protocol::Error> {
+    async fn log_in(&self, server: &BinlogServer) -> Result<Backend, protocol::Error> {
         let mut login = self.client.user.at(&server.target, &self.shared.config.server_tls);
         let is_encrypted = self.client.pipe.is_secure() || login.tls != TlsMode::Disabled;
         login.pinned_certificate = is_encrypted.then_some(server.certificate);
         let mut manner = self.client.manner.clone();
         manner.capabilities.remove(CapabilityFlags::CLIENT_SSL);
-        let mut connection = Connection::connect(&login, &manner).await?;
-        for setting in self.state.since(0, self.client.has_attributes()) {
-            connection.command("setting the session up", &setting).await?;
-            connection.answer().await?;
-        }
-        Ok(connection)
+        let connection = Connection::connect(&login, &manner).await?;
+        let mut port = Backend::new(&server.target, connection, &manner, ConnectionNumber(0));
+        let attributes = self.client.has_attributes();
+        port.check_client_tls(&self.client.user, &login.tls, attributes).await?;
+        port.run(&self.state.since(0, attributes)).await?;
+        Ok(port)
     }
 }
 

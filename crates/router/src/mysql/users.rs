@@ -18,8 +18,8 @@ struct Login {
     user: RouterUser,
     /// In place of the passwords.
     sha1: Option<PasswordSha1>,
-    /// Its client uses TLS, which its account may require of the router too.
-    is_secure: bool,
+    /// Whether its client uses TLS. `None` for one of `router.users`, unless its client is without.
+    client_tls: Option<bool>,
 }
 
 /// What a client has shown for an account on the servers.
@@ -52,7 +52,21 @@ impl User {
             server_password: password,
             consistency: None,
         };
-        User(Arc::new(Login { user, sha1, is_secure }))
+        User(Arc::new(Login { user, sha1, client_tls: Some(is_secure) }))
+    }
+
+    /// The same user, for a client without TLS.
+    pub fn without_tls(&self) -> User {
+        User(Arc::new(Login {
+            user: self.0.user.clone(),
+            sha1: self.0.sha1,
+            client_tls: Some(false),
+        }))
+    }
+
+    /// Whether the servers see TLS although its client uses none.
+    pub fn gains_tls(&self, server_tls: &TlsMode) -> bool {
+        self.0.client_tls == Some(false) && *server_tls != TlsMode::Disabled
     }
 
     /// What its client must know.
@@ -69,7 +83,7 @@ impl User {
             password: self.server_password.clone(),
             password_sha1: self.0.sha1,
             tls: tls.clone(),
-            unverified_tls: self.0.is_secure,
+            unverified_tls: self.0.client_tls == Some(true),
             ..Default::default()
         }
     }
@@ -88,13 +102,13 @@ pub struct Accepted {
 #[derive(Debug)]
 pub struct Users {
     listed: Vec<User>,
-    /// With `router.server_accounts`. Each name is an account's, so the servers bound their number.
+    /// Each name is an account's or a listed user's, which bounds their number.
     accepted: Mutex<HashMap<String, Accepted>>,
 }
 
 impl Users {
     pub fn new(users: &[RouterUser]) -> Users {
-        let user = |user: &RouterUser| Login { user: user.clone(), sha1: None, is_secure: false };
+        let user = |user: &RouterUser| Login { user: user.clone(), sha1: None, client_tls: None };
         let listed = users.iter().map(|one| User(Arc::new(user(one)))).collect();
         Users { listed, accepted: Mutex::default() }
     }

@@ -20,6 +20,7 @@ mod error;
 mod limits;
 mod once;
 mod openapi;
+mod plain_http;
 mod pools;
 mod run;
 mod source;
@@ -33,6 +34,7 @@ use axum::Router;
 use axum::body::Body as HttpBody;
 use axum::extract::{Extension, Path, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, body::Bytes};
@@ -77,6 +79,7 @@ pub struct Parts {
     pools: Pools,
     transactions: Transactions,
     family: OnceCell<Family>,
+    tls_verdict: plain_http::Cache,
 }
 
 impl std::ops::Deref for Api {
@@ -98,7 +101,8 @@ impl Api {
         let transactions =
             Transactions::new(config.connections.div_ceil(2), config.transaction_idle);
         let pools = Pools::new(config.clone());
-        Api(Arc::new(Parts { config, fleet, pools, transactions, family: OnceCell::new() }))
+        let (family, tls_verdict) = Default::default();
+        Api(Arc::new(Parts { config, fleet, pools, transactions, family, tls_verdict }))
     }
 
     /// Takes its port, for `more` paths, too.
@@ -115,11 +119,12 @@ impl Api {
 
     fn routes(&self, more: Router) -> Router {
         Router::new()
-            .route("/healthz", get(async || "ok\n"))
             .route("/v1/query", post(query))
             .route("/v1/transactions", post(begin))
             .route("/v1/transactions/{name}/commit", post(commit))
             .route("/v1/transactions/{name}/rollback", post(rollback))
+            .route_layer(from_fn_with_state(self.clone(), plain_http::check))
+            .route("/healthz", get(async || "ok\n"))
             .route("/v1/openapi.json", get(openapi))
             .with_state(self.clone())
             .merge(more)

@@ -100,7 +100,7 @@ impl Door<'_> {
     }
 
     /// Logs in at the source, or else at a replica. `None` for an account that the router cannot use.
-    async fn verify(&self, user: User) -> Result<Option<Accepted>, Error> {
+    pub(super) async fn verify(&self, user: User) -> Result<Option<Accepted>, Error> {
         let (users, fleet) = (&self.shared.users, &self.shared.fleet);
         let known = users.accepted(&user.name).filter(|known| known.user == user);
         if known.as_ref().is_some_and(|known| known.at.elapsed() < CACHED_FOR) {

@@ -1,0 +1,125 @@
+//! With `router.server_tls`, a client without TLS gets in only where the server itself lets it in.
+
+use std::path::Path;
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{ChangeUserOpts, Conn, Error, SslOpts};
+use serde_json::json;
+
+use super::tls::restart_with;
+use crate::support::operator::{self, SOON};
+use crate::support::playground::Server;
+use crate::support::{
+    Context, Family, Playground, Result, ensure, http, on_both_families, sql, wait,
+};
+
+on_both_families!(requirements_apply_to_the_clients_own_connection);
+
+async fn requirements_apply_to_the_clients_own_connection(family: Family) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (cert, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
+    let play = start(family, &cert, &key).await?;
+    let (listed, router) = (play.source()?, play.router()?);
+    let unlisted = Server { user: "ann".to_owned(), ..listed.clone() };
+    let mut admin = sql::connect(&listed).await?;
+    admin.query_drop(format!("CREATE USER ann IDENTIFIED BY '{}', other", listed.password)).await?;
+    let mut unused = log_in(&unlisted, router.port, false).await?;
+    for (change, is_admitted) in [
+        ("DO 0", true),
+        ("ALTER USER ann, player REQUIRE SSL", false),
+        ("ALTER USER ann, player REQUIRE NONE", true),
+        ("SET GLOBAL require_secure_transport = ON", false),
+    ] {
+        let other = Server { user: "other".to_owned(), password: String::new(), ..listed.clone() };
+        let mut changing = Vec::new();
+        for account in [&listed, &unlisted] {
+            changing.push((account, log_in(&other, router.port, false).await?));
+        }
+        admin.query_drop(change).await?;
+        for (account, mut conn) in changing {
+            let what = format!("{} after {change}", account.user);
+            for port in [account.port, account.binlog_port().port, router.port] {
+                wait::until(&what, SOON, async || {
+                    expect(log_in(account, port, false).await, is_admitted)
+                })
+                .await?;
+                log_in(account, port, true).await?.query_drop("DO 0").await?;
+                expect(log_in(account, port, false).await, is_admitted)
+                    .context("after a login with TLS")?;
+            }
+            let to = ChangeUserOpts::new().with_user(Some(account.user.clone()));
+            expect(
+                conn.change_user(to.with_pass(Some(account.password.clone()))).await,
+                is_admitted,
+            )
+            .context(what)?;
+        }
+        wait::until(&format!("plain HTTP after {change}"), SOON, async || {
+            let (status, text) =
+                http::post(&router.http, "/v1/query", json!({ "sql": "SELECT 1" })).await?;
+            ensure!(status == if is_admitted { 200 } else { 403 }, "{status} {text}");
+            Ok(())
+        })
+        .await?;
+    }
+    expect(unused.query_drop("SET @plimsoll_binlog=1").await, false).context("a hand-over")?;
+    https_is_served(&play, &mut admin, &cert, &key).await?;
+    play.end().await
+}
+
+/// One server, to which its agent and the router connect with TLS.
+async fn start(family: Family, cert: &Path, key: &Path) -> Result<Playground> {
+    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+    std::fs::write(cert, own.cert.pem())?;
+    std::fs::write(key, own.signing_key.serialize_pem())?;
+    let files = [format!("ssl-cert={}", cert.display()), format!("ssl-key={}", key.display())];
+    let mut arguments = vec!["--replicas", "0", "--witnesses", "1", "--routers", "1"];
+    arguments.extend(files.iter().flat_map(|file| ["--server-option", file]));
+    let play = Playground::start_with(family, &arguments).await?;
+    let tls = format!("[agent.server]\ntls = \"verify-ca\"\ntls_ca = {cert:?}");
+    operator::edit(&play, "s1-agent", "[agent.server]", &tls)?;
+    play.restart("s1-agent").await?;
+    let keys =
+        format!("server_accounts = true\nserver_tls = \"verify-ca\"\nserver_tls_ca = {cert:?}\n");
+    restart_with(&play, &keys).await?;
+    let routed = Server { port: play.router()?.port, ..play.source()? };
+    wait::until("the router serves", SOON, async || sql::run(&routed, &["DO 0"]).await).await?;
+    Ok(play)
+}
+
+async fn log_in(account: &Server, port: u16, tls: bool) -> Result<Conn, Error> {
+    let any = SslOpts::default()
+        .with_danger_accept_invalid_certs(true)
+        .with_danger_skip_domain_validation(true);
+    let options = sql::options(&account.host, port, &account.user, &account.password);
+    // With a timeout given, the driver runs no query after the login.
+    Conn::new(options.wait_timeout(Some(600)).ssl_opts(tls.then_some(any))).await
+}
+
+fn expect<T>(outcome: Result<T, Error>, is_admitted: bool) -> Result<()> {
+    let error = outcome.err();
+    let is_refused = matches!(&error, Some(Error::Server(e)) if [1045, 3159].contains(&e.code));
+    ensure!(if is_admitted { error.is_none() } else { is_refused }, "the error is {error:?}");
+    Ok(())
+}
+
+async fn https_is_served(
+    play: &Playground,
+    admin: &mut Conn,
+    cert: &Path,
+    key: &Path,
+) -> Result<()> {
+    let tls = format!("[http]\ntls = {{ cert = {cert:?}, key = {key:?}, ca = {cert:?} }}");
+    operator::edit(play, "router-1", "[http]", &tls)?;
+    // The playground logs in without TLS, to see that the router has started.
+    admin.query_drop("SET GLOBAL require_secure_transport = OFF").await?;
+    play.restart("router-1").await?;
+    admin.query_drop("SET GLOBAL require_secure_transport = ON").await?;
+    let tls = plimsoll_node::http::client_tls(Some(cert), None)?;
+    let client = ureq::Agent::config_builder().proxy(None).tls_config(tls).build().new_agent();
+    let url = format!("https://{}/v1/query", play.router()?.http);
+    wait::until("HTTPS is served", SOON, async || {
+        Ok(client.post(&url).send_json(json!({ "sql": "SELECT 1" })).map(drop)?)
+    })
+    .await
+}
