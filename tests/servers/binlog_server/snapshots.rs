@@ -52,8 +52,31 @@ async fn a_dump_under_writes_starts_a_native_replica(family: Family) -> Result<(
     insert(&source, 3).await?;
     native.shows(ORDERS, &[1, 2, 3]).await?;
     compare::equal(&source, &native.server).await?;
+    a_replica_with_the_sources_id_stops(&play, &native).await?;
     native.play.end().await?;
     play.end().await
+}
+
+/// It stops at the port as it does at the source, and has lost nothing once it has an id of its own.
+async fn a_replica_with_the_sources_id_stops(
+    play: &Playground,
+    native: &NativeReplica,
+) -> Result<()> {
+    let (source, port) = (play.source()?, play.server("s2")?.binlog_port());
+    let id = sql::number(&source, "SELECT @@server_id").await?;
+    sql::run(&native.server, &["STOP REPLICA", &format!("SET GLOBAL server_id = {id}")]).await?;
+    insert(&source, 4).await?;
+    for (at, words) in [(&source, "server ids"), (&port, "the same server_id")] {
+        native.follow(at).await?;
+        let error = native.stopped().await?;
+        ensure!(error.contains(words), "{error}");
+    }
+    sql::run(&native.server, &["STOP REPLICA", "SET GLOBAL server_id = 900", "START REPLICA"])
+        .await?;
+    native.shows(ORDERS, &[1, 2, 3, 4]).await?;
+    // Other readers discard nothing, and `mysqlbinlog --stop-never` has the id 1.
+    let mut tool = dump::Dump::open(&port, super::FIRST_FILE, id.try_into()?).await?;
+    tool.until(|event| event.kind() == XID).await.map(drop)
 }
 
 async fn binlog_status(session: &mut Conn, family: Family) -> Result<String> {

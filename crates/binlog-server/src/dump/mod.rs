@@ -188,6 +188,7 @@ impl Dump<'_> {
             let opened = spawn_blocking(move || {
                 let start = start::locate(&mut history, &request, visible)?;
                 let mut stream = Box::new(Stream::new(history, start, request.dialect, server_id));
+                stream.replica_id = request.is_replica.then_some(request.server_id);
                 stream.find_previous_gtids(visible).map(|()| stream)
             });
             match opened.await? {

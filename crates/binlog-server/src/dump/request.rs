@@ -85,6 +85,8 @@ impl Dialect {
 #[derive(Debug, Clone)]
 pub struct Request {
     pub server_id: u32,
+    /// It has sent `COM_REGISTER_SLAVE`, as every native replica does.
+    pub is_replica: bool,
     /// Empty for the first file.
     pub file: String,
     pub offset: u64,
@@ -125,6 +127,7 @@ impl Request {
         let gtids = gtids.map(Gtids::Mysql).or(list(6)?.map(Gtids::Mariadb));
         Ok(Request {
             server_id,
+            is_replica: false,
             file: String::from_utf8_lossy(file).trim_end_matches('\0').to_owned(),
             offset,
             until: list(7)?

@@ -31,6 +31,8 @@ pub struct Stream {
     history: History,
     records: Records,
     pub sender: Sender,
+    /// The reader's `server_id`, if it is a replica.
+    pub replica_id: Option<u32>,
     /// After the last transaction that was sent or skipped.
     mark: Mark,
     /// The position that the reader asked for, until it is reached.
@@ -53,6 +55,7 @@ impl Stream {
             history,
             records: Records::from(start.next),
             sender: Sender::new(dialect, server_id),
+            replica_id: None,
             mark: start.mark,
             wanted: start.position,
             known: start.known,
@@ -189,6 +192,7 @@ impl Stream {
             self.pass(record.lsn, one);
             return Ok(());
         }
+        self.check_origin(one)?;
         let start = one.start.offset;
         if is_repeated_prepare(one, &self.mark.file)? {
             let micros = u64::try_from(one.commit_micros).unwrap_or(0);
@@ -205,6 +209,20 @@ impl Stream {
         }
         self.pass(record.lsn, one);
         Ok(())
+    }
+
+    /// A replica silently discards events that have its own `server_id`. It guards against that by comparing its id
+    /// with its source's, but this binlog has the events of every member that has been the source.
+    fn check_origin(&self, one: &Transaction) -> Result<(), Error> {
+        match self.replica_id {
+            Some(id) if EventHeader::decode(&one.events)?.server_id == id => {
+                Err(Error::Position(format!(
+                    "the replica would discard the next transaction, which was written by a server with the same \
+                 server_id, {id}; give the replica a server_id that no member has or had"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn is_needed(&mut self, one: &Transaction) -> Result<bool, Error> {

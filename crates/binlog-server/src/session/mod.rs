@@ -34,6 +34,8 @@ struct Session<'a> {
     backend: Backend,
     user: String,
     pin: Pin,
+    /// See [`Request::is_replica`].
+    is_replica: bool,
 }
 
 /// Runs until the client leaves, or its dump ends.
@@ -41,7 +43,8 @@ pub async fn run(server: &Arc<BinlogServer>, slot: &Slot, mut client: Pipe) -> i
     let Some((backend, user)) = login::log_in(server, slot, &mut client).await? else {
         return Ok(());
     };
-    let mut session = Session { server, client, backend, user, pin: Pin::default() };
+    let mut session =
+        Session { server, client, backend, user, pin: Pin::default(), is_replica: false };
     while let Some(mut command) = session.next_command().await? {
         let done = match command.payload().first() {
             Some(&(command::BINLOG_DUMP | command::BINLOG_DUMP_GTID)) => {
@@ -125,6 +128,7 @@ impl Session<'_> {
             // The local server must not list a replica that reads nothing from it.
             command::REGISTER_SLAVE => {
                 self.require_privilege().await?;
+                self.is_replica = true;
                 return self.say_ok(command);
             }
             command::PROCESS_KILL => {
@@ -168,6 +172,7 @@ impl Session<'_> {
         self.require_privilege().await?;
         let settings =
             self.backend.rows(&settings_query(self.family())).await?.pop().unwrap_or_default();
-        Request::parse(command.payload(), &settings, self.family())
+        let request = Request::parse(command.payload(), &settings, self.family())?;
+        Ok(Request { is_replica: self.is_replica, ..request })
     }
 }
