@@ -27,6 +27,11 @@ pub enum Error {
     Denied(String),
     #[error("Access denied; you need the REPLICATION SLAVE privilege for this operation")]
     Privilege,
+    /// Routers and drivers recognize it by the option's name.
+    #[error(
+        "This member is not the source, so its binlog port is --read-only; write through a router"
+    )]
+    ReadOnly,
     #[error("Too many connections: agent.binlog.connections is {0}")]
     Full(usize),
     #[error("Bad handshake: {0}")]
@@ -69,6 +74,7 @@ impl Error {
             Error::Unavailable(_) | Error::Closed(_) => (1053, "08S01"),
             Error::Denied(_) => (1045, "28000"),
             Error::Privilege => (1227, "42000"),
+            Error::ReadOnly => (1290, "HY000"),
             Error::Full(_) => (1040, "08004"),
             Error::Handshake(_) => (1043, "08S01"),
             Error::Malformed(_) => (1835, "HY000"),

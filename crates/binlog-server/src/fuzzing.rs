@@ -4,6 +4,7 @@ use plimsoll_mysql::server::{Family, Row};
 
 use crate::binlog::parse_file_name;
 use crate::dump::request::Request;
+use crate::session::effect::Effect;
 use crate::session::statement::{Statement, replace};
 use crate::session::{account, backend};
 
@@ -17,6 +18,7 @@ pub fn binlog_reader(bytes: &[u8]) {
                 let _ = parse_file_name(&request.file);
             }
         }
+        let _ = Effect::of(bytes, family);
         if let Statement::Other { replacements, .. } = Statement::of(bytes, family) {
             let edited = replace(bytes, &replacements, &vec!["1".to_owned(); replacements.len()]);
             assert_eq!(replacements.is_empty(), edited == bytes);

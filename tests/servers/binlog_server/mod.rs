@@ -9,6 +9,7 @@ mod positions;
 pub mod readers;
 mod snapshots;
 mod workload;
+mod writes;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;

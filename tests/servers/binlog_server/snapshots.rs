@@ -131,5 +131,6 @@ async fn a_lagging_replica_gives_its_own_position(family: Family) -> Result<()> 
     }
     refused(snapshot.prep("SELECT @@server_id").await.map_err(Into::into), &["1295"])?;
     ensure!(snapshot.exec_first("SELECT ? + 1", (1,)).await? == Some(2));
+    super::writes::reach_the_source_or_are_refused(&play, family).await?;
     play.end().await
 }

@@ -11,6 +11,7 @@ use wal::{BinlogPosition, Lsn};
 
 use super::Session;
 use super::backend::{Column, Table};
+use super::effect::Effect;
 use super::statement::{self, Replacement, Statement, Value};
 use super::variables::Variable;
 use crate::binlog::{Position, file_name, files, gtids, parse_file_name};
@@ -24,7 +25,12 @@ type Found = Option<(Position, GtidState)>;
 impl Session<'_> {
     pub(super) async fn query(&mut self, command: &mut Command) -> Result<(), Error> {
         let query = command.payload();
-        let table = match Statement::of(self.backend.split(query)?.1, self.family()) {
+        let sql = self.backend.split(query)?.1;
+        let statement = Statement::of(sql, self.family());
+        if !matches!(statement, Statement::Unsupported(_)) {
+            self.admit(Effect::of(sql, self.family())).await?;
+        }
+        let table = match statement {
             Statement::Other { replacements, keeps_snapshot } => {
                 if !replacements.is_empty() {
                     *command = self.evaluate(query, &replacements).await?;
@@ -127,6 +133,7 @@ impl Session<'_> {
             Variable::ServerId => self.server.server_id().to_string(),
             Variable::ServerUuid => self.server.server_uuid(),
             Variable::LogsUpdates => "ON".to_owned(),
+            Variable::ReadOnly => "OFF".to_owned(),
             Variable::Checksum => {
                 let end = self
                     .server

@@ -4,10 +4,12 @@
 pub mod account;
 mod answers;
 pub mod backend;
+pub mod effect;
 mod login;
 mod snapshot;
 pub mod statement;
 mod variables;
+mod writes;
 
 use std::io;
 use std::sync::Arc;
@@ -20,8 +22,10 @@ use plimsoll_router::mysql::pipe::Pipe;
 use plimsoll_router::mysql::table;
 
 use self::backend::Backend;
+use self::effect::Effect;
 use self::snapshot::Pin;
 use self::statement::Statement;
+use self::writes::Writes;
 use crate::connections::Slot;
 use crate::dump;
 use crate::dump::request::{Request, settings_query};
@@ -34,6 +38,7 @@ struct Session<'a> {
     backend: Backend,
     user: String,
     pin: Pin,
+    writes: Writes,
     /// See [`Request::is_replica`].
     is_replica: bool,
 }
@@ -43,8 +48,15 @@ pub async fn run(server: &Arc<BinlogServer>, slot: &Slot, mut client: Pipe) -> i
     let Some((backend, user)) = login::log_in(server, slot, &mut client).await? else {
         return Ok(());
     };
-    let mut session =
-        Session { server, client, backend, user, pin: Pin::default(), is_replica: false };
+    let mut session = Session {
+        server,
+        client,
+        backend,
+        user,
+        pin: Pin::default(),
+        writes: Writes::default(),
+        is_replica: false,
+    };
     while let Some(mut command) = session.next_command().await? {
         let done = match command.payload().first() {
             Some(&(command::BINLOG_DUMP | command::BINLOG_DUMP_GTID)) => {
@@ -101,30 +113,40 @@ impl Session<'_> {
     }
 
     async fn carry_out(&mut self, command: &mut Command) -> Result<(), Error> {
+        self.dispatch(command).await?;
+        self.confirm().await
+    }
+
+    async fn dispatch(&mut self, command: &mut Command) -> Result<(), Error> {
         let (&kind, rest) =
             command.payload().split_first().ok_or(Error::Malformed("an empty command"))?;
-        let expected = match kind {
+        match kind {
             command::QUERY if command.held => return self.query(command).await,
-            command::QUERY
-            | command::STMT_EXECUTE
-            | command::STMT_BULK_EXECUTE
-            | command::PROCESS_INFO => Some(Expected::Results),
+            // Its end has not been read.
+            command::QUERY => self.admit(Effect::Write).await?,
             command::STMT_PREPARE if Statement::of(rest, self.family()).is_about_binlogs() => {
                 return Err(Error::NotPrepared);
             }
-            command::STMT_PREPARE => Some(Expected::Prepared),
-            command::STMT_FETCH => Some(Expected::Rows),
-            command::FIELD_LIST => Some(Expected::Columns),
-            command::STMT_CLOSE | command::STMT_SEND_LONG_DATA => None,
-            command::INIT_DB
+            command::STMT_PREPARE => {
+                let is_read = command.held && Effect::of(rest, self.family()) == Effect::Read;
+                let effect = if is_read { Effect::Read } else { Effect::Write };
+                self.admit(effect).await?;
+                self.writes.prepared = self.writes.prepared.max(effect);
+            }
+            command::STMT_EXECUTE | command::STMT_BULK_EXECUTE => {
+                self.admit(self.writes.prepared).await?
+            }
+            command::PROCESS_INFO
+            | command::STMT_FETCH
+            | command::FIELD_LIST
+            | command::STMT_CLOSE
+            | command::STMT_SEND_LONG_DATA
+            | command::INIT_DB
             | command::PING
             | command::SET_OPTION
             | command::STATISTICS
-            | command::STMT_RESET => Some(Expected::One),
-            command::RESET_CONNECTION => {
-                self.pin = Pin::default();
-                Some(Expected::One)
-            }
+            | command::STMT_RESET => {}
+            command::RESET_CONNECTION => (self.pin, self.writes) = Default::default(),
             // The local server must not list a replica that reads nothing from it.
             command::REGISTER_SLAVE => {
                 self.require_privilege().await?;
@@ -136,8 +158,8 @@ impl Session<'_> {
                 return self.kill(command, u32::from_le_bytes(*id).into(), false).await;
             }
             _ => return Err(Error::Unsupported("this command")),
-        };
-        self.backend.forward(command, &mut self.client, expected).await
+        }
+        self.backend.forward(command, &mut self.client, Expected::after(kind)).await
     }
 
     /// Ids are this port's own. At the local server, the same id could be a waiting COMMIT's (I3).

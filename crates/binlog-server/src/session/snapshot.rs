@@ -117,6 +117,8 @@ impl Session<'_> {
     }
 
     pub(super) async fn start_snapshot(&mut self, query: &[u8]) -> Result<Table, Error> {
+        // Also at the source, so that the snapshot may outlast a switchover.
+        self.set_read_only(true).await?;
         let found = match self.pin.global_lock.clone() {
             Some(locked) => locked,
             None => match self.snapshot_at_known_record(query).await {

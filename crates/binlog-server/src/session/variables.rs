@@ -8,6 +8,8 @@ pub enum Variable {
     ServerUuid,
     /// Always on: the binlog has all transactions.
     LogsUpdates,
+    /// Always off. Connector/J sends neither locks nor writes on a session that it finds read-only.
+    ReadOnly,
     Checksum,
     Purged,
     /// MySQL's executed set, or the last GTID of each MariaDB domain.
@@ -23,6 +25,9 @@ impl Variable {
             (b"server_id", _) => Variable::ServerId,
             (b"log_slave_updates", _) | (b"log_replica_updates", Family::Mysql) => {
                 Variable::LogsUpdates
+            }
+            (b"transaction_read_only", _) | (b"tx_read_only", Family::Mariadb) => {
+                Variable::ReadOnly
             }
             (b"binlog_checksum", _) => Variable::Checksum,
             (b"binlog_snapshot_file", _) => Variable::SnapshotFile,
@@ -41,6 +46,7 @@ impl Variable {
         match self {
             Variable::ServerId | Variable::SnapshotOffset => value.to_owned(),
             Variable::LogsUpdates => "1".to_owned(),
+            Variable::ReadOnly => "0".to_owned(),
             _ => format!("'{value}'"),
         }
     }

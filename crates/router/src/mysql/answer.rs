@@ -24,6 +24,23 @@ pub enum Expected {
 }
 
 impl Expected {
+    /// The answer to a command with this number, other than a binlog dump. `None` if it has none.
+    #[doc(hidden)]
+    pub fn after(command: u8) -> Option<Expected> {
+        use super::command::{
+            FIELD_LIST, PROCESS_INFO, QUIT, STMT_BULK_EXECUTE, STMT_CLOSE, STMT_EXECUTE,
+            STMT_FETCH, STMT_PREPARE, STMT_SEND_LONG_DATA,
+        };
+        match command {
+            QUERY | STMT_EXECUTE | STMT_BULK_EXECUTE | PROCESS_INFO => Some(Expected::Results),
+            STMT_PREPARE => Some(Expected::Prepared),
+            STMT_FETCH => Some(Expected::Rows),
+            FIELD_LIST => Some(Expected::Columns),
+            QUIT | STMT_CLOSE | STMT_SEND_LONG_DATA => None,
+            _ => Some(Expected::One),
+        }
+    }
+
     /// For a command that sets a session up. `COM_SET_OPTION` is answered with an EOF packet.
     pub(super) fn of(command: &[u8]) -> Expected {
         if command.first() == Some(&QUERY) { Expected::Results } else { Expected::One }

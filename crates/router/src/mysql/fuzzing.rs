@@ -32,6 +32,7 @@ pub fn session_state(bytes: &[u8], facts: &Facts) {
         assert!(held.binds() || !held.pins_reads(), "what pins reads is lost with the connection");
     }
     replication(bytes, facts);
+    super::hand_over::replay::Replay::default().note(&[super::command::QUERY], bytes, facts);
     let _ = crate::tls_requirement::check(Some(b"0"), Some(bytes));
     let dialect = Dialect { family: facts.family, version: (8, 0, 0) };
     drop(Variables::read(bytes).statement(&Variables::read(b"time_zone=;system_zone="), dialect));

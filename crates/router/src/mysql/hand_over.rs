@@ -1,8 +1,10 @@
-//! Hands the connection of a native replica or CDC tool over to an agent's binlog port. From then on the router only
-//! copies bytes.
+//! Hands the connection of a native replica or CDC tool over to an agent's binlog port. The router relays its
+//! `commands` until it asks for a dump, and from then on only copies bytes.
+
+mod commands;
+pub(super) mod replay;
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mysql_common::constants::CapabilityFlags;
@@ -11,7 +13,7 @@ use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::login::Connection;
 use plimsoll_node::config::TlsMode;
 use plimsoll_node::explain::Code;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::BufReader;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::backend::{Backend, LOGIN_WITHIN};
@@ -42,6 +44,12 @@ const POLL: Duration = Duration::from_millis(100);
 /// A dump moves when its member has been unhealthy for this long. That covers a switchover.
 const MOVE_AFTER: Duration = Duration::from_secs(10);
 
+/// A session at a binlog port.
+struct Port {
+    server: BinlogServer,
+    backend: Backend,
+}
+
 impl Session {
     /// Whether `command` shows that the client is a binlog reader, and some member can serve it.
     pub(super) fn is_for_binlog_server(&self, command: &Command) -> bool {
@@ -56,41 +64,40 @@ impl Session {
     }
 
     /// Runs the rest of the session at a binlog port, beginning with `command`.
-    pub(super) async fn hand_over(mut self, mut command: Command) -> io::Result<()> {
-        let (server, connection) = match self.open_binlog_server().await {
+    pub(super) async fn hand_over(mut self, command: Command) -> io::Result<()> {
+        let mut port = match self.open_binlog_server().await {
             Ok(opened) => opened,
             Err(error) => return self.refuse(command.sequence.wrapping_add(1), &error).await,
         };
         for backend in self.backends.drain(..) {
             backend.close().await;
         }
-        let (mut agent, mut client) = (connection.pipe, self.client.pipe);
-        let is_dump = AtomicBool::new(starts_dump(&command.bytes));
+        let mut command = Box::pin(self.relay_until_dump(&mut port, command)).await?;
+        let (mut agent, mut client) = (port.backend.pipe, self.client.pipe);
         if command.send(&mut client, &mut agent).await.is_err() {
             return Ok(());
         }
         agent.put(client.received());
         agent.flush().await?;
-        let (from_client, to_client) = client.into_stream().halves();
-        let (from_agent, to_agent) = agent.into_stream().halves();
+        let (mut from_client, mut to_client) = client.into_stream().halves();
+        let (from_agent, mut to_agent) = agent.into_stream().halves();
         let mut from_agent = BufReader::with_capacity(COPY_BYTES, from_agent);
-        let mut to_client = to_client;
         tokio::select! {
             copied = tokio::io::copy_buf(&mut from_agent, &mut to_client) => copied.map(drop),
-            copied = copy_commands(from_client, to_agent, &is_dump) => copied,
-            () = better_member(&self.shared.fleet, &server, &is_dump) => Ok(()),
+            copied = tokio::io::copy(&mut from_client, &mut to_agent) => copied.map(drop),
+            () = better_member(&self.shared.fleet, &port.server) => Ok(()),
         }
     }
 
     /// Waits up to `router.max_wait` for a member that takes the login.
-    async fn open_binlog_server(&self) -> Result<(BinlogServer, Backend), Error> {
+    async fn open_binlog_server(&self) -> Result<Port, Error> {
         let deadline = Instant::now() + self.shared.config.max_wait;
         loop {
             let mut failure = None;
             for server in self.shared.fleet.binlog_servers() {
                 let late = protocol::Error::Closed { during: "logging in" };
                 match timeout(LOGIN_WITHIN, self.log_in(&server)).await.unwrap_or(Err(late)) {
-                    Ok(connection) => return Ok((server, connection)),
+                    Ok(backend) => return Ok(Port { server, backend }),
                     Err(source) => {
                         failure =
                             Some(Error::Server { server: server.target.name.to_string(), source });
@@ -146,41 +153,15 @@ fn sets_reader_variable(sql: &[u8]) -> bool {
     })
 }
 
-/// Whether these bytes begin with the first packet of a dump request.
-fn starts_dump(bytes: &[u8]) -> bool {
-    matches!(bytes, [_, _, _, 0, BINLOG_DUMP | BINLOG_DUMP_GTID, ..])
-}
-
-/// Copies the client's packets one at a time, to see when it asks for a dump.
-async fn copy_commands(
-    client: impl AsyncRead + Unpin,
-    mut agent: impl AsyncWrite + Unpin,
-    is_dump: &AtomicBool,
-) -> io::Result<()> {
-    let mut client = BufReader::new(client);
-    loop {
-        let mut start = vec![0; 4];
-        client.read_exact(&mut start).await?;
-        let length = u64::from(u32::from_le_bytes([start[0], start[1], start[2], 0]));
-        let held =
-            (&mut client).take(length.min(COPY_BYTES as u64)).read_to_end(&mut start).await?;
-        is_dump.fetch_or(starts_dump(&start), Ordering::Relaxed);
-        agent.write_all(&start).await?;
-        tokio::io::copy(&mut (&mut client).take(length - held as u64), &mut agent).await?;
-        agent.flush().await?;
-    }
-}
-
-/// Returns when a dump should reconnect, because its member may be cut off and another one is healthy. A snapshot
-/// stays: its own lock makes the replica lag.
-async fn better_member(fleet: &Fleet, server: &BinlogServer, is_dump: &AtomicBool) {
+/// Returns when a dump should reconnect, because its member may be cut off and another one is healthy.
+async fn better_member(fleet: &Fleet, server: &BinlogServer) {
     let mut healthy_at = Instant::now();
     while healthy_at.elapsed() < MOVE_AFTER {
         sleep(Duration::from_secs(1)).await;
         let mut healthy = fleet.binlog_servers();
         healthy.retain(|one| one.is_current);
         let stays = healthy.is_empty() || healthy.iter().any(|one| one.target == server.target);
-        if stays || !is_dump.load(Ordering::Relaxed) {
+        if stays {
             healthy_at = Instant::now();
         }
     }

@@ -22,7 +22,7 @@ mod judge;
 #[doc(hidden)]
 pub mod read_only;
 pub(crate) mod replication;
-mod scanner;
+pub(crate) mod scanner;
 mod set;
 #[cfg(test)]
 mod tests;
