@@ -142,6 +142,8 @@ async fn run_member(
     let following =
         timestamp_roster::follow(server.clone(), link.clone(), view.clone(), rosters, stop.clone());
     tasks.spawn(following);
+    let resolving = coordinator::addresses::keep_resolved(link.clone(), view.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(resolving));
     let parts = Parts::new(
         config,
         (identity, doors, exporter),

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
+use plimsoll_node::dns;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
@@ -24,7 +25,7 @@ pub async fn reachable(address: &str) -> bool {
         let tried = timeout(REACH_WITHIN, turmoil::net::TcpStream::connect(address)).await;
         return matches!(tried, Ok(Ok(_)));
     }
-    let Ok(Ok(stream)) = timeout(REACH_WITHIN, TcpStream::connect(address)).await else {
+    let Ok(Ok(stream)) = timeout(REACH_WITHIN, dns::connect(address)).await else {
         return false;
     };
     finish_handshake(stream);
@@ -34,7 +35,7 @@ pub async fn reachable(address: &str) -> bool {
 /// As [`reachable`], for a server that is not MySQL and needs no handshake.
 #[doc(hidden)]
 pub async fn port_is_open(address: &str) -> bool {
-    matches!(timeout(REACH_WITHIN, TcpStream::connect(address)).await, Ok(Ok(_)))
+    matches!(timeout(REACH_WITHIN, dns::connect(address)).await, Ok(Ok(_)))
 }
 
 /// A connection to the agent's own server, made only to see whether the server is running.
@@ -52,7 +53,7 @@ impl LocalProbe {
     /// `ConnectionRefused` means that the server is down, and `WouldBlock` that it does not accept the
     /// connections queued on its socket.
     pub async fn connect(server: &ServerConfig) -> io::Result<LocalProbe> {
-        let tcp = TcpStream::connect((&*server.host, server.port));
+        let tcp = dns::connect_to(&server.host, server.port);
         let Some(path) = server.socket() else { return tcp.await.map(LocalProbe::Tcp) };
         match UnixStream::connect(path).await {
             Err(error)

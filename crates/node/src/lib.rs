@@ -11,6 +11,8 @@ mod chain_only;
 pub mod cluster;
 #[doc(hidden)]
 pub mod cluster_ca;
+#[doc(hidden)]
+pub mod dns;
 pub mod explain;
 pub mod config;
 pub mod compat;

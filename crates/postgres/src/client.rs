@@ -118,7 +118,7 @@ impl Client {
     /// Whether the postmaster starts a process for a new connection in time. Unlike a login, that waits for no lock.
     pub async fn is_answered(server: &ServerConfig) -> bool {
         let ask = async {
-            let mut stream = TcpStream::connect((&*server.host, server.port)).await?;
+            let mut stream = plimsoll_node::dns::connect_to(&server.host, server.port).await?;
             Ok(request_tls(&mut stream).await?)
         };
         within(ANSWER, ask).await.is_ok()
@@ -127,7 +127,7 @@ impl Client {
     async fn open(server: &ServerConfig) -> Result<Client, Error> {
         let tls = server_tls::connector(&server.tls)
             .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
-        let mut stream = TcpStream::connect((&*server.host, server.port)).await?;
+        let mut stream = plimsoll_node::dns::connect_to(&server.host, server.port).await?;
         stream.set_nodelay(true)?;
         let Some(tls) = tls else {
             let (reader, writer) = stream.into_split();

@@ -55,7 +55,16 @@ pub async fn log_in(
     tls: Option<&rustls::ClientConfig>,
 ) -> Result<(Client, AbortOnDropHandle<()>), tokio_postgres::Error> {
     let mut login = Config::new();
-    login.host(&server.host).port(server.port).dbname(database);
+    if !server.host.starts_with('/') {
+        for address in plimsoll_node::dns::resolve(&server.host).await.unwrap_or_default() {
+            login.host(&server.host).hostaddr(address);
+        }
+    }
+    if login.get_hosts().is_empty() {
+        // A socket directory, or a name for which the driver reports the error.
+        login.host(&server.host);
+    }
+    login.port(server.port).dbname(database);
     login.user(&server.user).password(server.password.reveal()).application_name("plimsoll");
     if let Some(options) = options {
         login.options(options);

@@ -7,6 +7,7 @@
 //! `plan` says what happens, `faults` does it, through `support/network.rs` where it is about cables; `bank` and `lists`
 //! are clients with their own checks, beside the ledger that other tests have, too.
 
+mod dns;
 mod former_source;
 mod aging;
 mod bank;

@@ -3,6 +3,7 @@
 //! In: views of the cluster, cached on disk, and the list of timestamp servers. Out: this member's
 //! registration, status, replication position and performance figures.
 
+pub(crate) mod addresses;
 pub(crate) mod link;
 pub(crate) mod performance;
 pub(crate) mod position;

@@ -75,7 +75,7 @@ pub(super) async fn connect(host: &str, port: u16) -> io::Result<Box<dyn Stream>
     if turmoil::in_simulation() {
         return Ok(Box::new(turmoil::net::TcpStream::connect((host, port)).await?));
     }
-    let stream = TcpStream::connect((host, port)).await?;
+    let stream = plimsoll_node::dns::connect_to(host, port).await?;
     // A semi-sync ACK is one small write that COMMITs wait for; so is a client's command.
     stream.set_nodelay(true)?;
     notice_loss(&stream)?;

@@ -83,7 +83,13 @@ impl Session {
         };
         let conn = within(deadline, what, async {
             // With both given, the driver runs no query before the session state is set.
-            let options = options(config, port).max_allowed_packet(Some(PACKET_MAX));
+            let mut options = options(config, port).max_allowed_packet(Some(PACKET_MAX));
+            if config.socket_for(port).is_none() {
+                let addresses = plimsoll_node::dns::resolve(&config.host).await;
+                options = options.resolved_ips(Some(
+                    addresses.map_err(|e| connect_error(config, port, e.into()))?,
+                ));
+            }
             Conn::new(options.wait_timeout(Some(UNPOOLED_IDLE)))
                 .await
                 .map_err(|e| connect_error(config, port, e))

@@ -109,7 +109,7 @@ impl Client {
             Some(tls) => (builder.tls_config(tls), "https"),
             None => (builder, "http"),
         };
-        Ok(Client { agent: builder.build().into(), token, scheme, within })
+        Ok(Client { agent: crate::dns::http_agent(builder.build()), token, scheme, within })
     }
 
     /// `GET` of a path at `host:port`.

@@ -168,7 +168,7 @@ async fn connect_with(
         let met = handshake::connect(&mut stream, me, secret, wanted, address, Vec::new()).await?;
         return Ok(Connection::new(finished(met, address)?, remote, Stream::Simulated(stream)));
     }
-    let mut stream = TcpStream::connect(address).await.map_err(failed)?;
+    let mut stream = crate::dns::connect(address).await.map_err(failed)?;
     stream.set_nodelay(true).map_err(failed)?;
     let remote = stream.peer_addr().map_err(failed)?;
     if keys.tls.is_none()

@@ -83,8 +83,11 @@ impl HttpConnector for Requests {
                 .timeout_recv_response(Some(ANSWER))
                 .timeout_global(Some(OVER_ALL))
         };
-        let direct = config().proxy(None).build().into();
-        Ok(HttpClient::new(Service { usual: config().build().into(), direct }))
+        let direct = plimsoll_node::dns::http_agent(config().proxy(None).build());
+        Ok(HttpClient::new(Service {
+            usual: plimsoll_node::dns::http_agent(config().build()),
+            direct,
+        }))
     }
 }
 

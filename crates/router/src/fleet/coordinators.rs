@@ -104,6 +104,9 @@ impl Following {
             }
             let (source, controls) = (view.source.clone(), Controls::of(&message)?);
             self.coordinators.learn(&controls);
+            for address in controls.servers.values().chain(controls.coordinators.values()) {
+                plimsoll_node::dns::keep_resolved(address);
+            }
             self.take(view, stop);
             self.shared.change(|state, _| state.picture.controlled(&source, &controls));
             self.controls.send_replace(controls);

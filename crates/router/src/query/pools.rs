@@ -1,6 +1,7 @@
 //! Connections to the servers: a bounded pool for each.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -36,10 +37,19 @@ pub enum Access {
 /// The SET that a server's connections for reads need, and the source's values.
 pub type Defaults = (Option<String>, Variables);
 
+/// A pool connects to fixed addresses. They are compared with the name's after this long.
+const RESOLVE_AFTER: Duration = Duration::from_secs(1);
+
+struct Resolved {
+    pool: Pool,
+    addresses: Vec<IpAddr>,
+    at: Instant,
+}
+
 /// Three pools at most for each server that was ever needed: as many as the cluster has had members.
 pub struct Pools {
     config: QueryConfig,
-    pools: Mutex<HashMap<(Target, Access), Pool>>,
+    pools: Mutex<HashMap<(Target, Access), Resolved>>,
     /// With the time of the server's last read.
     defaults: Mutex<HashMap<Target, (Instant, Defaults)>>,
 }
@@ -88,8 +98,8 @@ impl Pools {
         access: Access,
         deadline: Instant,
     ) -> Result<Conn, Error> {
-        let pool = self.pool(target, access);
-        match timeout_at(deadline, pool.get_conn()).await {
+        let connect = async { self.pool(target, access).await?.get_conn().await };
+        match timeout_at(deadline, connect).await {
             Ok(conn) => conn.map_err(Error::driver),
             Err(_) => {
                 let server = target.name.to_string();
@@ -98,12 +108,24 @@ impl Pools {
         }
     }
 
-    fn pool(&self, target: &Target, access: Access) -> Pool {
-        let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
-        pools.entry((target.clone(), access)).or_insert_with(|| self.open(target, access)).clone()
+    async fn pool(&self, target: &Target, access: Access) -> std::io::Result<Pool> {
+        let pools = || self.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (target.clone(), access);
+        if let Some(known) = pools().get(&key).filter(|known| known.at.elapsed() < RESOLVE_AFTER) {
+            return Ok(known.pool.clone());
+        }
+        let addresses = plimsoll_node::dns::resolve(&target.host).await?;
+        let mut pools = pools();
+        let kept = pools.remove(&key).filter(|known| {
+            known.addresses.len() == addresses.len()
+                && addresses.iter().all(|one| known.addresses.contains(one))
+        });
+        let pool = kept.map_or_else(|| self.open(target, access, &addresses), |known| known.pool);
+        pools.insert(key, Resolved { pool: pool.clone(), addresses, at: Instant::now() });
+        Ok(pool)
     }
 
-    fn open(&self, target: &Target, access: Access) -> Pool {
+    fn open(&self, target: &Target, access: Access, addresses: &[IpAddr]) -> Pool {
         let most = if access == Access::Defaults { 1 } else { self.config.connections };
         let most = PoolConstraints::new(0, most).unwrap_or_default();
         let pool = PoolOpts::new()
@@ -120,6 +142,7 @@ impl Pools {
         );
         let defaults = self.defaults().get(target).and_then(|(_, (set, _))| set.clone());
         let options = options(&server, target.port)
+            .resolved_ips(Some(addresses))
             .db_name(self.config.database.clone())
             .pool_opts(pool)
             .stmt_cache_size(STATEMENTS)

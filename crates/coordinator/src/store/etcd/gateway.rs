@@ -62,7 +62,7 @@ impl Gateway {
             .build();
         let (endpoints, login) = (config.endpoints.clone(), config.login.clone());
         let (token, last) = (Mutex::new(None), AtomicUsize::new(0));
-        Ok(Gateway { agent: agent.into(), endpoints, login, token, last })
+        Ok(Gateway { agent: plimsoll_node::dns::http_agent(agent), endpoints, login, token, last })
     }
 
     /// `doing` is for people.

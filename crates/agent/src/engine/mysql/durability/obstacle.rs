@@ -42,7 +42,8 @@ pub(super) async fn find(
 async fn is_on_this_host(session: &mut Session, server: &ServerConfig) -> Result<bool, Error> {
     let own = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let is_named = session.value("SELECT @@hostname").await?.as_deref() == Some(own.trim_end());
-    let addresses = tokio::net::lookup_host((server.host.as_str(), 0)).await;
-    let is_local = addresses.is_ok_and(|mut all| all.any(|one| UdpSocket::bind(one).is_ok()));
+    let addresses = plimsoll_node::dns::resolve(&server.host).await;
+    let is_local =
+        addresses.is_ok_and(|all| all.iter().any(|one| UdpSocket::bind((*one, 0)).is_ok()));
     Ok(is_named && (server.socket.is_some() || is_local))
 }
