@@ -7,14 +7,20 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::fixture::{AGENTS, FIRST, Fixture, SECOND, includes};
+use super::fixture::{AGENTS, FIRST, Fixture, SECOND, THIRD, includes};
+use crate::servers::binlog_server::dump::{self, Event};
 use crate::support::operator::{self, SOON};
+use crate::support::playground::Server;
 use crate::support::postgres::Role;
 use crate::support::{
     Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
 };
 
-on_both_families!(a_cluster_of_543ad4d_resumes, a_cluster_of_4017f12_resumes);
+on_both_families!(
+    a_cluster_of_543ad4d_resumes,
+    a_cluster_of_4017f12_resumes,
+    a_cluster_of_c0fcdae_resumes
+);
 
 const REPLICAS: [&str; 2] = ["s2", "s3"];
 /// Status fields whose keys are data, such as member names.
@@ -31,6 +37,32 @@ async fn a_cluster_of_4017f12_resumes(family: Family) -> Result<()> {
     }
     Box::pin(super::library::a_router_has_the_configured_consistency(&play)).await?;
     play.end().await
+}
+
+async fn a_cluster_of_c0fcdae_resumes(family: Family) -> Result<()> {
+    let fixture = Fixture::unpack(THIRD, family)?;
+    let commits: Vec<Commit> = serde_json::from_value(fixture.expected["binlog"].clone())?;
+    let play = Box::pin(resume(family, fixture)).await?;
+    if family == Family::Mariadb {
+        postgres_resumes(&play).await?;
+    }
+    binlog_readers_resume(&play.server("s3")?.binlog_port(), &commits).await?;
+    play.end().await
+}
+
+/// The position after an XID event at the binlog port, and that event in hexadecimal.
+type Commit = (String, String);
+
+/// A reader that has stored a position from the release gets exactly the transactions after it.
+async fn binlog_readers_resume(port: &Server, commits: &[Commit]) -> Result<()> {
+    ensure!(commits.len() > 100, "the fixture has only {} commits", commits.len());
+    for (index, (position, _)) in commits.iter().enumerate().step_by(40) {
+        let events = dump::events(port, position).await.with_context(|| position.clone())?;
+        let now = events.into_iter().filter(|event| event.kind() == dump::XID);
+        let now: Vec<Commit> = now.map(|Event { end, bytes }| (end, hex::encode(bytes))).collect();
+        ensure!(now.starts_with(&commits[index + 1..]), "after {position}: {now:?}");
+    }
+    Ok(())
 }
 
 /// The PostgreSQL replica applies the rest of the log exactly once. A new copy would lose the row that `restore` marks.

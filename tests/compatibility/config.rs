@@ -1,12 +1,18 @@
 //! Configuration files of the releases load, and their values and defaults mean the same.
 
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll::cluster::AckWhen;
 use plimsoll::config::{Config, Keep, Promote, StartAt, StoreConfig, TlsMode};
+use plimsoll_node::cluster_ca::{CaSeeds, ClusterCa};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
 
-use super::fixture::{FIRST, SECOND, released};
+use super::fixture::{FIRST, RELEASES, THIRD, released};
+use crate::support::Result;
 use crate::support::playground::PLIMSOLL;
 
 const MIB: u64 = 1 << 20;
@@ -20,10 +26,10 @@ fn load(name: &str) -> Config {
 #[test]
 fn config_check_accepts_every_file() {
     let variables = ["CLUSTER_SECRET", "HTTP_TOKEN", "PASSWORD"];
-    let files = [FIRST, SECOND].map(|release| released(release, "config").read_dir().unwrap());
+    let files = RELEASES.map(|release| released(release, "config").read_dir().unwrap());
     let files = files.into_iter().flatten().map(|entry| entry.unwrap().path());
     let files: Vec<_> = files.filter(|file| file.extension() == Some("toml".as_ref())).collect();
-    assert_eq!(files.len(), 10);
+    assert_eq!(files.len(), 14);
     for file in files {
         let mut check = Command::new(PLIMSOLL);
         check.args(["config", "check"]).arg(&file);
@@ -101,4 +107,17 @@ fn defaults_are_the_same() {
     let query = router.query.unwrap();
     assert_eq!((&*query.user, query.connections, query.max_statement), ("app", 32, MINUTE));
     assert_eq!((query.transaction_idle.as_secs(), query.keep_answers), (30, 24 * HOUR));
+}
+
+/// Clients keep the output of `plimsoll config ca`.
+#[test]
+fn a_saved_cluster_ca_verifies_new_certificates() -> Result<()> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(released(THIRD, "config/cluster-ca.pem"))?)?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?;
+    let cluster = Config::load(&released(THIRD, "config/mysql.toml"))?.cluster;
+    let chain = ClusterCa::derive(&CaSeeds::of(&cluster))?.issue(["db1".to_owned()])?.chain();
+    verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now())?;
+    Ok(())
 }

@@ -15,10 +15,20 @@ pub const AGENTS: [&str; 4] = ["s1-agent", "s2-agent", "s3-agent", "witness-1"];
 /// The releases, by their directories.
 pub const FIRST: &str = "543ad4d";
 pub const SECOND: &str = "4017f12";
+pub const THIRD: &str = "c0fcdae";
+pub const RELEASES: [&str; 3] = [FIRST, SECOND, THIRD];
 
 /// A committed file of a release.
 pub fn released(release: &str, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compatibility").join(release).join(name)
+}
+
+pub fn unpack(release: &str, name: impl Display) -> Result<TempDir> {
+    let (dir, archive) = (tempfile::tempdir()?, released(release, &format!("{name}.tar.xz")));
+    let tar = Command::new("tar").arg("-xJf").arg(&archive).arg("-C").arg(dir.path()).status();
+    let unpacked = tar.context("run tar")?.success();
+    ensure!(unpacked, "cannot unpack {}; is xz installed?", archive.display());
+    Ok(dir)
 }
 
 /// A private copy of a stopped cluster's files.
@@ -30,10 +40,7 @@ pub struct Fixture {
 
 impl Fixture {
     pub fn unpack(release: &str, source: impl Display) -> Result<Fixture> {
-        let (dir, archive) = (tempfile::tempdir()?, released(release, &format!("{source}.tar.xz")));
-        let tar = Command::new("tar").arg("-xJf").arg(&archive).arg("-C").arg(dir.path()).status();
-        let unpacked = tar.context("run tar")?.success();
-        ensure!(unpacked, "cannot unpack {}; is xz installed?", archive.display());
+        let dir = unpack(release, source)?;
         let expected = serde_json::from_slice(&std::fs::read(dir.path().join("expected.json"))?)?;
         Ok(Fixture { dir, expected })
     }

@@ -4,11 +4,14 @@ use clap::Parser;
 use clap::error::ErrorKind;
 use plimsoll::cli::Cli;
 
-use super::{names_543ad4d, names_4017f12};
+use super::{names_543ad4d, names_4017f12, names_c0fcdae};
 
 /// A line with what a subcommand requires, then indented lines with one flag each.
-const COMMAND_LINES: &str =
-    concat!(include_str!("543ad4d/cli.txt"), include_str!("4017f12/cli.txt"));
+const COMMAND_LINES: &str = concat!(
+    include_str!("543ad4d/cli.txt"),
+    include_str!("4017f12/cli.txt"),
+    include_str!("c0fcdae/cli.txt")
+);
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(["plimsoll"].into_iter().chain(line.split_whitespace()))
@@ -34,14 +37,18 @@ fn every_flag_takes_its_values() {
 
 #[test]
 fn error_codes_keep_their_numbers() {
-    for (code, released) in names_543ad4d::CODES.iter().chain(names_4017f12::CODES) {
+    for (code, released) in
+        names_543ad4d::CODES.iter().chain(names_4017f12::CODES).chain(names_c0fcdae::CODES)
+    {
         assert_eq!(code.to_string(), *released);
     }
 }
 
 #[test]
 fn metrics_keep_their_names() {
-    for (name, released) in names_543ad4d::METRICS.iter().chain(names_4017f12::METRICS) {
+    for (name, released) in
+        names_543ad4d::METRICS.iter().chain(names_4017f12::METRICS).chain(names_c0fcdae::METRICS)
+    {
         assert_eq!(name, released);
     }
 }

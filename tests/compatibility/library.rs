@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::net::{TcpStream, UnixListener};
 use tokio_util::sync::CancellationToken;
 
-use super::fixture::{Fixture, SECOND, includes, released};
+use super::fixture::{Fixture, SECOND, THIRD, includes, released};
 use crate::roles::process::{Roles, SOON, free_ports};
 use crate::support::{Context, Playground, Result, bail, ensure, http, operator, sql, wait};
 
@@ -71,7 +71,14 @@ async fn a_coordinator_and_a_postgres_replica_run_with_every_key() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_coordinator_serves_the_stored_event_history() -> Result<()> {
-    let fixture = Fixture::unpack(SECOND, "postgresql")?;
+    for release in [SECOND, THIRD] {
+        Box::pin(serves_the_event_history(release)).await.context(release)?;
+    }
+    Ok(())
+}
+
+async fn serves_the_event_history(release: &str) -> Result<()> {
+    let fixture = Fixture::unpack(release, "postgresql")?;
     let mut config = Config::load(&fixture.path("conf/coordinator-1.toml"))?.into_coordinator()?;
     config.store = plimsoll::config::StoreConfig::Folder(fixture.path("coordinator-1"));
     (config.listen, config.http) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());

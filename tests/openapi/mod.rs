@@ -22,7 +22,7 @@ fn roles() -> [(&'static str, Value); 3] {
 }
 
 /// The members of a JSON object; none for any other value.
-fn entries(object: &Value) -> impl Iterator<Item = (&str, &Value)> {
+pub fn entries(object: &Value) -> impl Iterator<Item = (&str, &Value)> {
     object.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))
 }
 

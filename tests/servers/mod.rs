@@ -7,7 +7,7 @@ mod applications;
 mod appliers;
 mod archive;
 mod backlog;
-mod binlog_server;
+pub mod binlog_server;
 mod blocked_logins;
 mod capture;
 mod changes;

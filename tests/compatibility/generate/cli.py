@@ -35,14 +35,31 @@ SAMPLES = {
     "POINT": ["2026-11-21T12:00:00Z", "0-1-7"],
     "SIZE": ["50MiB"],
     "X/X": ["0/16B3748"],
+    "COLUMNS": ["shop.orders.note"],
+    "FILE|HOST:PORT": ["orders.toml,127.0.0.1:7101"],
+    "timestamp:TIME": ["timestamp:2026-11-21T12:00:00Z"],
+    "DIRS": ["dir1 dir2"],
     "DIR": ["dir"],
     "FILE": ["file"],
 }
+# For flags whose placeholder says too little.
+FLAG_SAMPLES = {"--schema-prefix": ["eu_"], "--max-clock-skew": ["2ms"]}
 # Required in a way that the usage line does not show.
 ALSO_REQUIRED = {"log fetch": "--archive file:///archive", "tail": "--from latest"}
-POSITIONAL = {"completions": "bash", "protect": "on"}
+POSITIONAL = {"completions": "bash", "protect": "on", "rotate": "secret"}
 # Optional positional arguments.
-OTHER_LINES = ["coordinator recover --config=file --lost=s1 --lost=s2", "explain PLM101"]
+OTHER_LINES = [
+    "coordinator recover --config=file --lost=s1 --lost=s2",
+    "coordinator move",
+    "coordinator enable --all",
+    "durability local",
+    "durability quorum",
+    "explain PLM101",
+    "rotate token",
+    "rotate password",
+    "timestamp max-clock-skew 2ms",
+    "timestamp max-clock-skew off",
+]
 
 
 def samples(name):
@@ -60,7 +77,7 @@ def flags(text):
         flag, optional, name = re.match(r" +(?:-\w, )?(--[\w-]+)(\[=)? ?(?:<([^>]+)>)?", entry).groups()
         listed = re.search(r"\[possible values: ([^\]]+)\]", entry)
         values = listed[1].split(", ") if listed else re.findall(r"(?m)^ +- ([\w-]+)(?::|$)", entry)
-        values = values or (samples(name) if name else [])
+        values = values or FLAG_SAMPLES.get(flag) or (samples(name) if name else [])
         values += [value for value in re.findall(r"\[default: ([^\]]+)\]", entry) if value not in values]
         found[flag] = [flag] * (bool(optional) or not name) + [f"{flag}={value}" for value in values]
     return found
@@ -68,7 +85,7 @@ def flags(text):
 
 def describe(binary, command):
     text = ask(binary, command)
-    usage = re.search(rf"Usage: \S+ ?{command}(.*)", text)[1]
+    usage = re.search(rf"Usage: \S+ ?{command}(.*)", text)[1].replace("[-- <COMMAND>...]", "").replace(">...", ">")
     options = flags(text)
     if "<COMMAND>" not in usage:
         usage = re.sub(r"<(--[\w-]+(?: <[^>]+>)?)\|.*?>>", r"\1", usage)
@@ -80,7 +97,7 @@ def describe(binary, command):
             ask(binary, f"{command} {line}")
             print(f"  {command} {line}")
     listed = re.search(r"Commands:\n(.*?)\n\n", text, re.S)
-    for name in re.findall(r"(?m)^  (\w+)", listed[1]) if listed else []:
+    for name in re.findall(r"(?m)^  (\w[\w-]*)", listed[1]) if listed else []:
         if name != "help":
             describe(binary, f"{command} {name}".strip())
 

@@ -9,6 +9,7 @@ import os
 import re
 import shutil
 import signal
+import struct
 import subprocess
 import sys
 import tempfile
@@ -16,6 +17,9 @@ import time
 import urllib.error
 import urllib.request
 from pathlib import Path
+from typing import Any
+
+import pymysql
 
 AGENTS = ["s1-agent", "s2-agent", "s3-agent", "witness-1"]
 PATHS = {
@@ -199,6 +203,32 @@ def make_history(cluster, stored):
     return {"key": KEY, "request": KEYED_WRITE, "answer": answer}
 
 
+def binlog_commits(server: dict[str, Any]) -> list[tuple[str, str]]:
+    """The position after each XID event at the member's binlog port, and that event."""
+    binlog_dump, non_blocking, rotate, xid = 0x12, 1, 4, 16
+    host, port = server["agent"]["binlog"].split(":")
+    reader: Any = pymysql.connect(host=host, port=int(port), user=server["user"], password=server["password"])
+    reader.query("SET @master_binlog_checksum = 'CRC32', @mariadb_slave_capability = 4")
+    file, commits = f"plimsoll.{1:020}", []
+    reader._execute_command(binlog_dump, struct.pack("<IHI", 4, non_blocking, 0) + file.encode())
+    while not (packet := reader._read_packet()).is_eof_packet():
+        event = packet.get_all_data()[1:]
+        if event[4] == rotate:
+            file = event[27:-4].decode()
+        elif event[4] == xid:
+            commits.append((f"{file}:{int.from_bytes(event[13:17], 'little')}", event.hex()))
+    return commits
+
+
+def pack(stored: Path, home: Path, archive: Path) -> None:
+    """Archives `stored`, with a neutral name in place of the temporary directory `home`."""
+    for file in filter(Path.is_file, stored.rglob("*")):
+        if file.suffix in (".toml", ".json", ".conf"):
+            file.write_bytes(file.read_bytes().replace(bytes(home), b"/srv/plimsoll"))
+        assert bytes(home) not in file.read_bytes(), f"{file} names the temporary directory"
+    run("tar", "--sort=name", "--owner=0", "--group=0", "-cJf", archive, "-C", stored, ".")
+
+
 def observe(cluster):
     """What the running release answers."""
     record = cluster.home / "timestamps"
@@ -210,6 +240,7 @@ def observe(cluster):
         "highest_timestamp": max(int(line.split()[3]) for line in record.read_text().splitlines()),
         "tokens": cluster.tokens,
         "rows": {query: cluster.sql("s1", query).splitlines() for query in ROWS},
+        "binlog": binlog_commits(cluster.server("s2")),
         "consumers": http(cluster.agent("s2"), "/v1/consumers"),
         "status": {role: http(address, "/v1/status") for role, address in addresses.items()},
         "routes": {role: {path: methods(at, path) for path in paths(role, at)} for role, at in addresses.items()},
@@ -265,7 +296,7 @@ def main(released, flavor, output, *flags):
             expected["highest_timestamp"] = max(expected["highest_timestamp"], counter << 8 | server)
         expected["store"] = stored_state(stored / "coordinator-1/coordinator.redb")
         (stored / "expected.json").write_text(json.dumps(expected, indent=1))
-        run("tar", "--sort=name", "--owner=0", "--group=0", "-cJf", Path(output) / f"{flavor}.tar.xz", "-C", stored, ".")
+        pack(stored, home, Path(output) / f"{flavor}.tar.xz")
 
 
 if __name__ == "__main__":

@@ -10,10 +10,10 @@ import sys
 import tempfile
 from pathlib import Path
 
-from cluster import AGENTS, Cluster, describe_log, http, run, stored_state, until
+from cluster import AGENTS, Cluster, describe_log, http, pack, run, stored_state, until
 
 YEAR_2100_MICROS = 4_102_444_800_000_000
-OF_THIS_HOST = shutil.ignore_patterns(".s.PGSQL*", "postgres-environment", "*.log")
+OF_THIS_HOST = shutil.ignore_patterns(".s.PGSQL*", "postgres-environment", "postgres-stderr", "*.log")
 
 
 def write(cluster: Cluster, source: str) -> None:
@@ -65,7 +65,7 @@ def main(released: str, output: str) -> None:
         expected["logs"] = {name: describe_log(binary, cluster.dir, f"{name}/log") for name in AGENTS}
         expected["store"] = stored_state(stored / "coordinator-1/coordinator.redb")
         (stored / "expected.json").write_text(json.dumps(expected, indent=1))
-        run("tar", "--sort=name", "--owner=0", "--group=0", "-cJf", Path(output) / "postgresql.tar.xz", "-C", stored, ".")
+        pack(stored, home, Path(output) / "postgresql.tar.xz")
 
 
 if __name__ == "__main__":

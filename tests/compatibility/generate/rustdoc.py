@@ -19,17 +19,21 @@ REEXPORTS = [
     (r"^std::cmp::(?!Ordering)", ""),
     (r"^serde_core::", "serde::"),
     (r"^http::.*::", "axum::http::"),
+    (r"^axum::http::(?=InvalidHeaderValue)", "axum::http::header::"),
     (r"^axum_core::response::(.*::)?", "axum::response::"),
     (r"^axum::serve::.*::", "axum::serve::"),
     (r"^(tokio::sync::mpsc|tokio::io|tokio::net|tokio::time|tokio_util::\w+)::.*::", r"\1::"),
     (r"^tokio::runtime::task::join::", "tokio::task::"),
     (r"^tokio::runtime::handle::", "tokio::runtime::"),
     (r"^(bytes|mysql_async|rustls|serde_json|ureq)::.*::", r"\1::"),
+    (r"^mysql_common::params::", "mysql_async::"),
+    (r"^mysql_common::row::convert::", "mysql_async::prelude::"),
     (r"^rustls::(?=VerifierBuilderError)", "rustls::server::"),
     (r"^rustls_pki_types::", "rustls::pki_types::"),
     (r"^ureq::(?=TlsConfig)", "ureq::tls::"),
     (r"^clap_builder::.*::", "clap::"),
 ]
+ROOTS = ["wal", "plimsoll", "plimsoll_tower"]
 # Crates that the tests do not depend on.
 NOT_IMPORTED = ("redb::", "schemars::", "object_store::")
 
@@ -69,7 +73,7 @@ class Workspace:
             crate = json.loads(file.read_text())
             for item_id in crate["index"].keys() & crate["paths"].keys():
                 self.items[key(crate, item_id)] = Item(crate, crate["index"][item_id])
-        self.public = [found for root in ["wal", "plimsoll"] for found in self.walk(root, self.items["module", root])]
+        self.public = [found for root in ROOTS for found in self.walk(root, self.items["module", root])]
         self.names: dict[Key, str] = {}
         for path, item in self.public:
             self.names.setdefault(key(item.crate, item.json["id"]), path)
@@ -151,6 +155,9 @@ class Printer:
                 return "dyn " + " + ".join([self.path(each["trait"]) for each in traits] + [lifetime] * bool(lifetime))
             case {"function_pointer": {"sig": {"inputs": inputs, "output": output}}}:
                 return f"fn({', '.join(self.type(each) for _, each in inputs)}) -> {self.type(output)}"
+            # Rustdoc leaves the trait's arguments out if the source does not name the trait.
+            case {"qualified_path": {"name": name, "self_type": {"generic": owner}, "trait": {"path": ""}}} if owner != "Self":
+                return f"{owner}::{name}"
             case {"qualified_path": {"name": name, "self_type": owner, "trait": trait}}:
                 return f"<{self.type(owner)} as {self.path(trait)}>::{name}"
         raise NotImplementedError(node)

@@ -61,7 +61,8 @@ const LONG: [&str; 13] = [
 ];
 
 /// The MySQL runs that take about 10 s of processor time or more. The default run has their MariaDB runs.
-const LONG_ON_MYSQL: [&str; 31] = [
+const LONG_ON_MYSQL: [&str; 32] = [
+    "compatibility::cluster::mysql::a_cluster_of_c0fcdae",
     "servers::adopt::mysql::",
     "servers::backlog::mysql::",
     "servers::binlog_server::(operating::mysql::|positions::mysql::(a_pos|a_reader|nothing))",
