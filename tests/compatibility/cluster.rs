@@ -79,6 +79,8 @@ async fn postgres_resumes(play: &Playground) -> Result<()> {
             (play.pg1().rows(query).await?, sql::rows::<String>(&source, query).await?);
         ensure!(now == expected, "pg1: {query}: {now:?}, not {expected:?}");
     }
+    // The release's procedure refused the placeholder, so the agent must have replaced it.
+    play.pg1().rows("CALL plimsoll.wait_for('a' || repeat('_', 27), '60 s')").await?;
     let marks = play.pg1().rows("SELECT 1 FROM shop.events WHERE kind = 'mark'").await?;
     ensure!(marks.len() == 1, "pg1 was copied again");
     Ok(())

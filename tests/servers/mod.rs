@@ -46,6 +46,7 @@ mod native_oracle;
 mod openapi;
 mod packages;
 mod path;
+mod placeholder;
 mod playground;
 mod port_probes;
 mod postgres;

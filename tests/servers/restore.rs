@@ -179,6 +179,9 @@ async fn a_dropped_table_is_recovered(family: Family) -> Result<()> {
     log.reload(&past, "does not come from this backup").await?;
     sql::run(&s2, &["SET GLOBAL read_only=0"]).await?;
     log.refuses(&["--until", &past.early_token], "before the server's position").await?;
+    let list = format!("c.{}", past.early_token);
+    log.refuses(&["--until", &list], "before the server's position").await?;
+    log.refuses(&["--until", super::placeholder::HEADER], "names no position").await?;
     log.refuses(&["--until", "2100-01-01T00:00:00Z"], "beyond the end of the log").await?;
     log.says(&["--dry-run", "--before", past.dropped("committed")], "DROP TABLE").await?;
     let last = format!("the last at LSN {}", past.drop["lsn"]);

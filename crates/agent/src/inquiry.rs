@@ -38,6 +38,8 @@ pub enum Inquiry {
     LogEnd,
     /// From a binlog server with readers to the source, which then sends commit points sooner. Answer: `null`.
     HasReaders,
+    /// To the source, from `ship::latest`. Answer: a timestamp that covers every commit so far, or `null`.
+    LatestCommit,
     /// From a change feed. Answer: the server's definitions once it has applied `applied`, or `null`.
     Definitions { question: serde_json::Value, applied: Option<Lsn> },
 }

@@ -6,13 +6,16 @@
 use std::sync::Arc;
 
 use plimsoll_node::config::AgentConfig;
+use plimsoll_node::explain::Coded;
 use plimsoll_node::freshness::Freshness;
 use plimsoll_node::metrics::Exporter;
 use plimsoll_node::renewal::Doors;
-use plimsoll_node::token::{self, Token};
+use plimsoll_node::token::Token;
+use plimsoll_node::token_list;
 use plimsoll_node::wire::Identity;
 use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::{Handle, View};
+use plimsoll_replication::ship::latest::LatestCommit;
 use tokio::sync::{Mutex, Notify, watch};
 
 use crate::coordinator::CoordinatorParts;
@@ -58,6 +61,7 @@ pub(crate) struct Parts {
     pub hold: Hold,
     /// For routers.
     pub freshness: Freshness,
+    pub latest_commit: LatestCommit,
     pub timekeeping: Timekeeping,
     pub measured: Measured,
 }
@@ -73,6 +77,7 @@ impl Parts {
     ) -> Parts {
         let shared = Shared::new(&config);
         Parts {
+            latest_commit: LatestCommit::new(&identity),
             catch_up: CatchUp::new(shared.clone()),
             seed_requests: Requests::load(&config.data_dir, shared.clone()),
             shared,
@@ -106,11 +111,11 @@ impl Parts {
         drop(self.freshness.closings.take());
     }
 
-    /// A client's token, if it names nothing that was given up.
-    pub fn token(&self, text: &str) -> Result<Token, token::Error> {
+    /// A client's token or header as a position, if it names nothing that was given up.
+    pub fn token(&self, text: &str) -> Result<Token, Coded> {
         let view = self.view.borrow();
         let given_up = view.as_ref().map_or(&[][..], |view| &view.given_up);
-        Token::parse(text, self.log.cluster())?.kept(given_up)
+        token_list::position(text, self.log.cluster(), given_up)
     }
 
     pub fn source(&self) -> SourceParts {

@@ -32,6 +32,7 @@ use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::quorum::explain::explain;
 use plimsoll_replication::quorum::weights::Weighing;
 use plimsoll_replication::report::{Controls, Durability};
+use plimsoll_replication::ship::latest::{LatestCommit, UNANSWERED, source_address};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
@@ -65,6 +66,7 @@ pub(super) struct Api {
     peers: Option<Peers>,
     doors: Doors,
     turn: AtomicUsize,
+    latest: LatestCommit,
     /// Another server takes over by itself.
     automatic: bool,
     /// `coordinator.listen`, if this coordinator has a store of its own.
@@ -82,8 +84,8 @@ impl Api {
         doors: Doors,
         history: watch::Receiver<history::Current>,
     ) -> Api {
-        let turn = AtomicUsize::new(0);
-        Api { name, seats, peers, doors, turn, automatic, sole, slow_failover, history }
+        let (turn, latest) = (AtomicUsize::new(0), LatestCommit::new(&doors.identity));
+        Api { name, seats, peers, doors, turn, latest, automatic, sole, slow_failover, history }
     }
 }
 
@@ -244,13 +246,18 @@ async fn get_replica(api: Leading, Query(query): Query<After>) -> Response {
         );
     };
     let (cluster, given_up) = (picture.state.cluster, &picture.state.given_up);
-    let token = match plimsoll_node::token_list::required(&after, cluster, given_up) {
+    let token = match plimsoll_node::token_list::entry(&after, cluster, given_up) {
         Ok(token) => token,
-        Err(refused) => return error(StatusCode::BAD_REQUEST, refused.code, &refused.text),
+        Err(bad) => return error(StatusCode::BAD_REQUEST, bad.code(), &bad.to_string()),
     };
-    let routes = {
-        let board = api.board.lock();
-        routing::routes(&picture, &board, engine, token.timestamp, Instant::now())
+    let find = |after| routing::routes(&picture, &api.board.lock(), engine, after, Instant::now());
+    let source = || source_address(&api.core.picture().view);
+    let Some(routes) = (match token {
+        Some(token) => Some(find(token.timestamp)),
+        None => api.api.latest.find_replica(source, find).await,
+    }) else {
+        let none = json!({ "error": UNANSWERED, "code": Code::NO_REPLICA, "nearest": null });
+        return (StatusCode::SERVICE_UNAVAILABLE, Json(none)).into_response();
     };
     match routes {
         Ok(routes) => {

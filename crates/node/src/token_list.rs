@@ -1,6 +1,7 @@
 //! The header of a request that has written to several clusters: one token for each (`schemas/token.md`).
 //!
-//! A list promises nothing about a cluster that it lacks, so a read there is strong, or goes to the source.
+//! A list promises nothing about a cluster that it lacks, so a read there must see everything committed so far. The
+//! middleware's placeholder is a list that lacks all clusters. `wait_for.sql` repeats these rules in SQL.
 
 use wal::{ClusterId, Timestamp};
 
@@ -14,6 +15,10 @@ const LENGTH_MAX: usize = 1 + ENTRIES_MAX * 29;
 const WHOLE: &str = "b";
 /// That of a list which has lost entries.
 const PARTIAL: &str = "c";
+/// The middleware's header after a write that has no token.
+const PLACEHOLDER: &str = "a___________________________";
+/// Its cookie in that case.
+const PLACEHOLDER_COOKIE: &str = "none";
 
 struct List<'a> {
     is_partial: bool,
@@ -26,8 +31,9 @@ impl List<'_> {
     /// `None` if `text` is not in the form of a list.
     fn parse(text: &str) -> Option<List<'_>> {
         let (kind, _) = text.split_once('.').unwrap_or((text, ""));
-        [WHOLE, PARTIAL].contains(&kind).then_some(())?;
-        if text.len() > LENGTH_MAX {
+        let is_placeholder = [PLACEHOLDER, PLACEHOLDER_COOKIE].contains(&text);
+        (is_placeholder || [WHOLE, PARTIAL].contains(&kind)).then_some(())?;
+        if is_placeholder || text.len() > LENGTH_MAX || text.contains(PLACEHOLDER) {
             return Some(List { is_partial: true, has_malformed: false, entries: Vec::new() });
         }
         let texts = text.split('.').skip(1);
@@ -38,7 +44,8 @@ impl List<'_> {
     }
 }
 
-/// Reads a token, or this cluster's entry in a list. `None` for a list without one.
+/// Reads a token, or this cluster's entry in a list. `None` for a list without one, and for the placeholder: the read
+/// must then see everything committed so far.
 ///
 /// # Errors
 /// As [`Token::parse`] and [`Token::kept`].
@@ -56,17 +63,20 @@ pub fn entry(text: &str, cluster: ClusterId, given_up: &[GivenUp]) -> Result<Opt
     }
 }
 
-/// As [`entry`], where no strong read is possible.
+/// Whether `text` is a list or the placeholder.
+pub fn is_list(text: &str) -> bool {
+    List::parse(text).is_some()
+}
+
+/// As [`entry`], where the token is a position in the log. A later one in its place would skip or restore other writes.
 ///
 /// # Errors
-/// Also a list without an entry of this cluster.
-pub fn required(text: &str, cluster: ClusterId, given_up: &[GivenUp]) -> Result<Token, Coded> {
+/// Also a header without an entry of this cluster.
+pub fn position(text: &str, cluster: ClusterId, given_up: &[GivenUp]) -> Result<Token, Coded> {
     let found = entry(text, cluster, given_up);
     found.map_err(|error| Coded::new(error.code(), error.to_string()))?.ok_or_else(|| {
-        let text = format!(
-            "the list has no token of this cluster, or more than {ENTRIES_MAX} tokens; read from the \
-             source, or wait for a token from /v1/token"
-        );
+        let text = "the header has no token of this cluster, so it names no position in the log; \
+                    pass a token from /v1/token or from the change feed";
         Coded::new(Code::TOKEN_OF_OTHERS, text)
     })
 }

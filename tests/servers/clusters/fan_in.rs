@@ -89,6 +89,7 @@ async fn only_the_listed_cluster_is_waited_for(
     ensure!(
         owner.execute("CALL us_plimsoll.wait_if_listed($1, '300 ms')", &[&token]).await.is_err()
     );
+    // `eu` is held too, and lacks a write that an incomplete header may stand for.
     for (header, is_complete) in [
         (token.clone(), true),
         (format!("b.{token}"), true),
@@ -96,7 +97,10 @@ async fn only_the_listed_cluster_is_waited_for(
         (format!("a{}", "_".repeat(27)), false),
     ] {
         ensure!(
-            owner.execute("CALL eu_plimsoll.wait_if_listed($1)", &[&header]).await.is_ok()
+            owner
+                .execute("CALL eu_plimsoll.wait_if_listed($1, '300 ms')", &[&header])
+                .await
+                .is_ok()
                 == is_complete,
             "{header}"
         );

@@ -1,19 +1,23 @@
-//! Routers, agents, the coordinator and `wait_for` take their own entry from a list of tokens.
+//! Routers, agents, the coordinator and `wait_for` take their own entry from a list of tokens. Without one, they
+//! wait for everything committed.
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 use tokio::process::Command;
+use tokio_postgres::error::SqlState;
 
 use super::{refused, router};
+use crate::servers::placeholder;
 use crate::servers::router::clients::{cache, run};
 use crate::servers::router::header::forged;
-use crate::support::operator::plimsoll;
+use crate::support::operator::{order, plimsoll};
 use crate::support::playground::PLIMSOLL;
-use crate::support::postgres::Role;
+use crate::support::postgres::{Role, expect};
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, http, on_one_family, sql,
+    Context, Family, Playground, Result, Signal, compare, ensure, http, on_one_family, sql,
 };
 
 on_one_family!(mariadb, Mariadb, each_reader_takes_its_own_entry one_playground_runs_the_example_on_two_engines);
@@ -35,9 +39,12 @@ async fn each_reader_takes_its_own_entry(family: Family) -> Result<()> {
     let other = forged(&forged(&new, 8)?, 0)?;
     let (listed, unlisted) = (format!("b.{other}.{new}"), format!("b.{other}"));
     let too_long = format!("b{}", format!(".{old}").repeat(9));
+    let (outdated, mixed) =
+        (format!("c.{old}.{other}"), format!("b.{old}.{}", placeholder::HEADER));
+    let no_entry = [placeholder::HEADER, placeholder::COOKIE, &unlisted, &too_long, &mixed];
 
     for (header, expected) in
-        [(&format!("c.{old}.{other}"), 0), (&listed, 1), (&unlisted, 1), (&too_long, 1)]
+        [(&*outdated, 0), (&*listed, 1)].into_iter().chain(no_entry.map(|header| (header, 1)))
     {
         let hinted = format!("/* plimsoll: consistency=token after={header} */ {COUNT}");
         ensure!(sql::number(&router(&play)?, &hinted).await? == expected, "{hinted}");
@@ -54,7 +61,7 @@ async fn each_reader_takes_its_own_entry(family: Family) -> Result<()> {
             "{header} over HTTP: {count}, {answer}"
         );
     }
-    for header in [&listed, &unlisted, &too_long] {
+    for header in no_entry.into_iter().chain([&*listed]) {
         let hinted = format!("/* plimsoll: request_token={header} */ {COUNT}");
         ensure!(sql::number(&router(&play)?, &hinted).await? == 1, "{hinted}");
     }
@@ -74,17 +81,76 @@ async fn each_reader_takes_its_own_entry(family: Family) -> Result<()> {
         http::get(&replica.agent.http, &format!("/v1/wait?after={header}&timeout=50ms")).await
     };
     ensure!(wait(&format!("b.{old}.{other}")).await?.0 == 200 && wait(&listed).await?.0 == 504);
-    for header in [&unlisted, &too_long] {
-        let error = reader.execute("CALL plimsoll.wait_for($1)", &[header]).await.err();
-        let chosen =
-            http::get(&play.coordinator()?, &format!("/v1/replica?after={header}")).await?;
-        for said in [format!("{error:?}"), wait(header).await?.1, chosen.1] {
-            ensure!(said.contains("the list has no token of this cluster"), "{said}");
-        }
-    }
+    let (agent, coordinator) = (&replica.agent.http, play.coordinator()?);
+    try_join_all(no_entry.map(|one| placeholder::is_not_served(agent, &coordinator, one))).await?;
     lock.disconnect().await?;
-    http::applied(&replica.agent.http, &answer, Duration::from_secs(25)).await?;
+    http::applied(agent, &answer, Duration::from_secs(25)).await?;
+    try_join_all(no_entry.map(|one| placeholder::is_served(agent, &coordinator, one))).await?;
+    Box::pin(only_an_entry_is_a_position(&play, &listed, &new)).await?;
+    Box::pin(wait_for_sees_every_commit(&play, &no_entry)).await?;
+    Box::pin(nothing_is_served_without_the_source(&play)).await?;
     play.end().await
+}
+
+/// `token` is this cluster's entry in `list`.
+async fn only_an_entry_is_a_position(play: &Playground, list: &str, token: &str) -> Result<()> {
+    let agent = play.source()?.agent.http;
+    let open = http::client().get(format!("http://{agent}/v1/changes?consumer=c&from={list}"));
+    ensure!(tokio::task::block_in_place(|| open.call())?.status() == 200);
+    let acknowledge =
+        async |token: &str| http::post(&agent, "/v1/consumers/c", json!({ "token": token })).await;
+    let (status, body) = acknowledge(list).await?;
+    ensure!(status == 200 && body.contains(&format!("\"{token}\"")), "{body}");
+    let (status, body) = acknowledge(placeholder::HEADER).await?;
+    ensure!(status == 400 && body.contains("names no position"), "{body}");
+    Ok(())
+}
+
+async fn wait_for_times_out(play: &Playground, header: &str) -> Result<()> {
+    let reader = play.pg1().connect(Role::Reader).await?;
+    let done = reader.execute("CALL plimsoll.wait_for($1, '300 ms')", &[&header]).await;
+    let state = done.as_ref().err().and_then(tokio_postgres::Error::code);
+    ensure!(state == Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE), "{header}: {done:?}");
+    Ok(())
+}
+
+async fn wait_for_sees_every_commit(play: &Playground, headers: &[&str]) -> Result<()> {
+    let (source, reader) = (play.source()?, play.pg1().connect(Role::Reader).await?);
+    reader.batch_execute("BEGIN READ ONLY").await?;
+    for (id, header) in (10..).zip(headers) {
+        sql::run(&source, &[&format!("INSERT INTO d.t VALUES ({id})")]).await?;
+        reader.execute("CALL plimsoll.wait_for($1, '60 s')", &[header]).await?;
+        expect(&reader, "SELECT max(id) FROM d.t", &[&id.to_string()]).await?;
+    }
+    let held = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()";
+    expect(&reader, held, &[]).await?;
+
+    let lock = play.pg1().connect(Role::Owner).await?;
+    lock.batch_execute("BEGIN; LOCK d.t IN SHARE MODE").await?;
+    sql::run(&source, &["INSERT INTO d.t VALUES (99)"]).await?;
+    try_join_all(headers.iter().map(|header| wait_for_times_out(play, header))).await?;
+    lock.batch_execute("COMMIT").await?;
+    play.pg1().caught_up().await
+}
+
+/// The replicas have applied all that they know of, but cannot tell whether there is more.
+async fn nothing_is_served_without_the_source(play: &Playground) -> Result<()> {
+    let (agent, coordinator) = (play.server("s2")?.agent.http, play.coordinator()?);
+    let mut session = sql::connect(&router(play)?).await?;
+    order(play, &["pause"]).await?;
+    placeholder::is_served(&agent, &coordinator, placeholder::HEADER).await?;
+    play.signal("s1-agent", Signal::Kill).await?;
+    tokio::try_join!(
+        placeholder::is_not_served(&agent, &coordinator, placeholder::HEADER),
+        wait_for_times_out(play, placeholder::HEADER)
+    )?;
+    // As with a token, only the read waits.
+    session.query_drop(format!("SET plimsoll_timestamp = '{}'", placeholder::HEADER)).await?;
+    let read = format!("/* plimsoll: consistency=eventual max_wait=50ms */ {COUNT}");
+    let done = session.query_drop(read).await;
+    ensure!(format!("{done:?}").contains("PLM83"), "{done:?}");
+    play.restart("s1-agent").await?;
+    placeholder::is_served(&agent, &coordinator, placeholder::HEADER).await
 }
 
 /// The body and the header of the response.

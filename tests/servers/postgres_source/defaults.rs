@@ -1,5 +1,6 @@
 //! Settings of the server, a database, a role or a session that Plimsoll must neither break nor depend on.
 
+use crate::servers::placeholder;
 use crate::support::operator::{self, order};
 use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, on_postgres};
@@ -21,11 +22,16 @@ async fn unusual_settings_keep_working() -> Result<()> {
 
 async fn tokens_cover_asynchronous_commits(cluster: &Cluster) -> Result<()> {
     let (writer, reader) = (cluster.connect("s1").await?, cluster.connect("s2").await?);
-    for level in ["off", "local"].repeat(5) {
+    let (agent, coordinator) = (cluster.server("s2")?.agent.http, cluster.coordinator()?);
+    for (round, level) in ["off", "local"].repeat(7).into_iter().enumerate() {
         writer.batch_execute(&format!("SET synchronous_commit = {level}")).await?;
         let row =
             writer.query_one("INSERT INTO orders DEFAULT VALUES RETURNING id::text", &[]).await?;
-        cluster.caught_up("s2").await?;
+        if round < 10 {
+            cluster.caught_up("s2").await?;
+        } else {
+            placeholder::is_served(&agent, &coordinator, placeholder::HEADER).await?;
+        }
         expect(&reader, "SELECT max(id) FROM orders", &[row.get(0)]).await?;
     }
     Ok(())

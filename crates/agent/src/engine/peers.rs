@@ -25,7 +25,8 @@ impl LocalServer for Engine {
     async fn answer(&self, inquiry: Inquiry) -> serde_json::Result<Vec<u8>> {
         let parts = &self.parts;
         match (inquiry, &self.backend) {
-            (Inquiry::Hello, _) => to_vec(&()),
+            // `peers` answers the second itself, for all engines.
+            (Inquiry::Hello | Inquiry::LatestCommit, _) => to_vec(&()),
             (Inquiry::Feedback, Backend::Postgres(server)) => {
                 to_vec(&server.standby.borrow().feedback.and(*server.slot_feedback.borrow()))
             }

@@ -73,7 +73,7 @@ fn tokens(api: &mut Api) {
     api.get("/v1/clock", "clock", "Read this host's wall clock")
         .json::<WallClock>(200, "The time.");
     api.get("/v1/wait", "wait", "Wait until this member's server has applied a token")
-        .query::<Wait>(&[("after", "The token, or a list with one of this cluster."), ("timeout", "Default: `1s`. At most `60s`."), ("tables", "At a PostgreSQL replica, wait only for these: `database.table`, separated by commas. Default: all.")])
+        .query::<Wait>(&[("after", "A token, or the middleware's `Plimsoll-Timestamp` header."), ("timeout", "Default: `1s`. At most `60s`."), ("tables", "At a PostgreSQL replica, wait only for these: `database.table`, separated by commas. Default: all.")])
         .required("after")
         .json::<Applied>(200, "The server has applied everything that the token covers.")
         .errors(&[WITNESS, (503, "The replica serves no reads because its data is in doubt.")])

@@ -12,6 +12,7 @@ use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::token::Token;
 use plimsoll_node::token_list;
 use plimsoll_replication::report::MemberRole;
+use plimsoll_replication::ship::latest::{UNANSWERED, source_address};
 use plimsoll_replication::ship::serve::AppliedPoint;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -27,6 +28,8 @@ use crate::state::AppliedTables;
 /// A wait is bounded: a client that went away holds its place no longer.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const WAIT_DEFAULT: Duration = Duration::from_secs(1);
+/// Without a token, each call has a new target. A client that polls with a shorter timeout might never succeed.
+const WAIT_MIN_WITHOUT_TOKEN: Duration = Duration::from_millis(250);
 
 /// How long a token waits for the log to catch up with the source.
 const CATCH_UP: Duration = Duration::from_secs(5);
@@ -139,11 +142,11 @@ pub(super) async fn wait(
         return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
     };
     let given_up = parts.view.borrow().as_ref().map(|view| view.given_up.clone());
-    let token =
-        match token_list::required(&after, parts.log.cluster(), &given_up.unwrap_or_default()) {
-            Ok(token) => token,
-            Err(Coded { code, text }) => return refuse(StatusCode::BAD_REQUEST, code, text),
-        };
+    let token = match token_list::entry(&after, parts.log.cluster(), &given_up.unwrap_or_default())
+    {
+        Ok(token) => token,
+        Err(error) => return refuse(StatusCode::BAD_REQUEST, error.code(), error.to_string()),
+    };
     let patience = match timeout.as_deref().map(duration).transpose() {
         Ok(patience) => patience.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX),
         Err(error) => {
@@ -156,10 +159,12 @@ pub(super) async fn wait(
         return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, why);
     }
     let _reader = parts.shared.readers.enter();
+    let Some((wanted, deadline)) = target(&parts, token, patience).await else {
+        return late(&parts, None, parts.applied.now().map(|(lsn, _)| lsn));
+    };
     let mut applied = parts.applied.watch();
     let reached =
-        |applied: &AppliedPoint| applied.is_some_and(|(_, timestamp)| timestamp >= token.timestamp);
-    let deadline = Instant::now() + patience;
+        |applied: &AppliedPoint| applied.is_some_and(|(_, timestamp)| timestamp >= wanted);
     // A new replica is in doubt for a moment only. The outcome is read below.
     let _ = timeout_at(deadline, parts.shared.watch().wait_for(|state| state.in_doubt().is_none()))
         .await;
@@ -184,7 +189,21 @@ pub(super) async fn wait(
     if is_reached {
         return Json(place).into_response();
     }
-    late(&parts, &token, found.map(|(lsn, _)| lsn))
+    late(&parts, Some(wanted), found.map(|(lsn, _)| lsn))
+}
+
+/// The timestamp to wait for, and the deadline. `None` if there is no token, and the source's agent does not answer.
+async fn target(
+    parts: &Parts,
+    token: Option<Token>,
+    timeout: Duration,
+) -> Option<(Timestamp, Instant)> {
+    if let Some(token) = token {
+        return Some((token.timestamp, Instant::now() + timeout));
+    }
+    let deadline = Instant::now() + timeout.max(WAIT_MIN_WITHOUT_TOKEN);
+    let source = || parts.view.borrow().as_ref().and_then(source_address);
+    Some((parts.latest_commit.get(source, deadline).await?, deadline))
 }
 
 /// Returns how far these tables of a PostgreSQL replica are, and whether that is enough.
@@ -219,14 +238,15 @@ async fn wait_for_tables(
     }
 }
 
-fn late(parts: &Parts, token: &Token, applied: Option<Lsn>) -> Response {
+fn late(parts: &Parts, wanted: Option<Timestamp>, applied: Option<Lsn>) -> Response {
     let visible = parts.log.progress().borrow().visible;
     let number = |lsn: Option<Lsn>| lsn.map_or(0, Lsn::get);
     let state = parts.shared.now();
+    let error = wanted.map_or(UNANSWERED.to_owned(), |wanted| {
+        format!("{} has not applied timestamp {wanted} yet (state: {})", state.name, state.phase)
+    });
     let body = json!({
-        "error": format!(
-            "{} has not applied timestamp {} yet (state: {})", state.name, token.timestamp, state.phase
-        ),
+        "error": error,
         "code": Code::REPLICA_LATE,
         "lag_records": number(visible).saturating_sub(number(applied)),
         "applied": applied,

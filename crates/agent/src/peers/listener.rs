@@ -70,7 +70,7 @@ pub(crate) async fn serve(listener: Listener, parts: PeerParts, stop: Cancellati
                         let answering = answer(
                             connection,
                             place,
-                            parts,
+                            (parts, read_index),
                             tokio::runtime::Handle::current(),
                             stop,
                         );
@@ -110,7 +110,7 @@ async fn answer_router(
 async fn answer(
     connection: Connection,
     _place: OwnedSemaphorePermit,
-    parts: PeerParts,
+    (parts, read_index): (PeerParts, ReadIndex),
     common: tokio::runtime::Handle,
     stop: CancellationToken,
 ) {
@@ -122,7 +122,7 @@ async fn answer(
     let first = stop.run_until_cancelled(halves.1.next()).await;
     let Ok(Some(Some(first))) = first.transpose().map_err(ended) else { return };
     if first.kind == kind::INQUIRY {
-        let serving = inquiries::serve(halves, first, &parts, &common);
+        let serving = inquiries::serve(halves, first, (&parts, &read_index), &common);
         if let Some(Err(error)) = stop.run_until_cancelled(serving).await {
             ended(error);
         }

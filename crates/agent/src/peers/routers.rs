@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Questions of one router under way; the next ones wait in its connection.
 const ASKS_MAX: usize = 64;
 /// A question that waits for the quorum gives up its slot after this. The router asks again.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// The answer to a question: its kind, its number, and the timestamp.
 type Answer = (u8, u64, Option<Timestamp>);

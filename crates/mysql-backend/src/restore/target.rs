@@ -8,6 +8,7 @@ use plimsoll_mysql::changes::{Change, Changes, Dialect, credentials};
 use plimsoll_node::cut::Cut;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::token::{self, Token};
+use plimsoll_node::token_list;
 use plimsoll_node::wall_clock::Time;
 use wal::{Body, ClusterId, Find, Gtid, LogReader, Lsn, Record, TransactionClass};
 
@@ -51,7 +52,7 @@ impl FromStr for Point {
             }
             (Some(time), Err(_)) => Ok(Point::Time(time)),
             (None, Ok(gtid)) => Ok(Point::Gtid(gtid)),
-            _ if is_token => Ok(Point::Token(text.to_owned())),
+            _ if is_token || token_list::is_list(text) => Ok(Point::Token(text.to_owned())),
             _ if text == "end" => Ok(Point::End),
             _ => lsn.map(Point::Lsn).ok_or_else(|| {
                 "expected a time such as 2026-11-21T12:00:00Z, one GTID, a token, lsn:NUMBER, timestamp:TIME or end"
@@ -121,8 +122,7 @@ impl Target {
             Point::Gtid(gtid) => (find(Find::Gtid(gtid.clone()))?, self.inclusive),
             Point::Lsn(lsn) => (find(Find::Lsn(*lsn))?.map(|_| *lsn), self.inclusive),
             Point::Token(text) => {
-                let token = Token::parse(text, reader.cluster());
-                let token = token.map_err(|error| Coded::new(error.code(), error.to_string()))?;
+                let token = token_list::position(text, reader.cluster(), &[])?;
                 let found = find(Find::Timestamp(token.timestamp))?;
                 let record = found.map(|lsn| reader.record_at(lsn)).transpose()?.flatten();
                 let exact = record.is_some_and(|record| record.timestamp == token.timestamp);

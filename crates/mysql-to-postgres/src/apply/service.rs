@@ -13,8 +13,10 @@ use plimsoll_node::config::PostgresConfig;
 use plimsoll_node::explain::Code;
 use plimsoll_node::token::GivenUp;
 use plimsoll_node::wire::Identity;
+use plimsoll_replication::ship::latest::LatestCommit;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
 use wal::{LogReader, Lsn};
 
 use super::copy::Copier;
@@ -163,9 +165,17 @@ impl Applier {
         Ok(Main { replica, checkpoint, summary: Summary::default(), different })
     }
 
+    fn serve_latest_commit(&self) -> AbortOnDropHandle<Infallible> {
+        let Inputs { config, identity, source, .. } = &self.inputs;
+        let (latest, source) = (LatestCommit::new(identity), Arc::clone(source));
+        let address = move || source().map(|(_, address)| address);
+        AbortOnDropHandle::new(tokio::spawn(store::latest::serve(config.clone(), latest, address)))
+    }
+
     /// `gap`: why the log cannot be applied from the checkpoint on.
     async fn session(&mut self, gap: &mut Option<String>) -> Result<Infallible, Error> {
         let mut main = Box::new(Box::pin(self.open()).await?);
+        let _latest = self.serve_latest_commit();
         main.replica.reconfigure();
         if let Some(reason) = gap.as_deref() {
             tracing::warn!(code = %Code::POSTGRES_COPYING, table = "*", reason, "a table must be copied again");

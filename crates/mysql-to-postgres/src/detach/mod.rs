@@ -30,6 +30,7 @@ const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Readers that queue up behind an ALTER TABLE wait no longer than this for each table.
 const BEGIN: &str = "BEGIN; SET LOCAL lock_timeout='10s'; SET LOCAL synchronous_commit=on";
 const UNINSTALL: &str = "DROP PROCEDURE IF EXISTS plimsoll.wait_if_listed, plimsoll.wait_for, plimsoll.wait_for_tables; DROP FUNCTION plimsoll.crc32, plimsoll.obstacle; \
+                         DROP FUNCTION IF EXISTS plimsoll.latest_timestamp; DROP TABLE IF EXISTS plimsoll.latest_commit; \
                          DROP TABLE plimsoll.differences, plimsoll.checkpoint, plimsoll.source, plimsoll.tables; \
                          DO $$ BEGIN IF NOT EXISTS (TABLE plimsoll.replacements) THEN DROP TABLE plimsoll.replacements; END IF; END $$";
 

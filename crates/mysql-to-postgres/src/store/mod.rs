@@ -4,6 +4,7 @@ mod catalog;
 mod checkpoint;
 pub mod detached;
 pub mod findings;
+pub(crate) mod latest;
 
 pub use catalog::Catalog;
 pub use checkpoint::{Checkpoint, Position};
@@ -144,7 +145,7 @@ async fn install(session: &Session, new_owner: Option<&Owner>) -> Result<(), Err
         catalog.write(session).await?;
     }
     // Not a new format, so that an older release still opens the database.
-    let is_old = "SELECT prosrc NOT LIKE '%string_to_array%' AND pg_has_role(proowner, 'USAGE') FROM pg_proc \
+    let is_old = "SELECT prosrc NOT LIKE '%latest_timestamp%' AND pg_has_role(proowner, 'USAGE') FROM pg_proc \
                   WHERE oid=to_regproc('plimsoll.wait_for_tables')";
     let found = session.query_opt(&session.own(is_old), &[]).await?;
     if found.as_ref().map_or(Ok(true), |row| row.try_get(0))? {

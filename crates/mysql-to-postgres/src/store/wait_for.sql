@@ -1,9 +1,43 @@
+-- At most one row. The agent commits a new number in "asked", asks the source for its latest commit, and stores the
+-- answer with that number. Unlogged, so that no publication includes it.
+CREATE UNLOGGED TABLE IF NOT EXISTS plimsoll.latest_commit (
+    one boolean PRIMARY KEY DEFAULT true,
+    asked bigint NOT NULL DEFAULT 1,
+    answered bigint,
+    "timestamp" bytea
+);
+GRANT SELECT ON plimsoll.latest_commit TO PUBLIC;
+
+-- Covers all that the source had committed before this call. NULL at the deadline, and on a standby, which has no agent.
+-- An advisory lock calls the agent, because the caller's transaction may be read-only, and has not committed.
+CREATE OR REPLACE FUNCTION plimsoll.latest_timestamp(deadline timestamptz) RETURNS bytea
+LANGUAGE plpgsql SET search_path = pg_catalog AS $$
+DECLARE
+    earlier bigint;
+    latest bytea;
+BEGIN
+    IF pg_is_in_recovery() THEN
+        RETURN NULL;
+    END IF;
+    SELECT coalesce(max(asked), 0) INTO earlier FROM plimsoll.latest_commit;
+    WHILE latest IS NULL AND clock_timestamp() < deadline LOOP
+        PERFORM pg_try_advisory_xact_lock_shared('plimsoll.latest_commit'::regclass::oid::int, 0), pg_sleep(0.002);
+        SELECT "timestamp" INTO latest FROM plimsoll.latest_commit WHERE answered > earlier;
+    END LOOP;
+    -- Rolls this block back, which releases the lock before the caller's transaction ends.
+    RAISE SQLSTATE 'PL001';
+EXCEPTION WHEN SQLSTATE 'PL001' THEN
+    RETURN latest;
+END $$;
+GRANT EXECUTE ON FUNCTION plimsoll.latest_timestamp TO PUBLIC;
+
+-- Reads a header as token_list.rs does.
 -- A procedure, because a function could be called inside the reading statement, whose snapshot is older than the wait.
 CREATE OR REPLACE PROCEDURE plimsoll.wait_for_tables(token text, tables text[], timeout interval DEFAULT '5 seconds')
 LANGUAGE plpgsql SET search_path = pg_catalog AS $$
 DECLARE
     started timestamptz := clock_timestamp();
-    is_list boolean := split_part(token, '.', 1) IN ('b', 'c');
+    is_list boolean := split_part(token, '.', 1) IN ('b', 'c') OR token ~ '^(a_{27}|none)$';
     has_malformed boolean := false;
     entry text;
     fields bytea;
@@ -18,7 +52,7 @@ BEGIN
     END IF;
     SELECT *, plimsoll.obstacle(tables, complete) INTO STRICT applied FROM plimsoll.checkpoint;
     FOREACH entry IN ARRAY CASE WHEN is_list IS NOT TRUE THEN ARRAY[token]
-        WHEN length(token) <= 233 THEN (string_to_array(token, '.'))[2:] ELSE '{}' END
+        WHEN length(token) <= 233 AND token !~ 'a_{27}' THEN (string_to_array(token, '.'))[2:] ELSE '{}' END
     LOOP
         fields := CASE WHEN entry ~ '^a[A-Za-z0-9_-]{26}[AEIMQUYcgkosw048]$'
             THEN decode(translate(substr(entry, 2), '-_', '+/') || '=', 'base64') END;
@@ -32,8 +66,14 @@ BEGIN
         RAISE 'the token is malformed; pass exactly what /v1/token or SHOW PLIMSOLL TIMESTAMP returned'
             USING ERRCODE = 'invalid_parameter_value';
     ELSIF body IS NULL AND is_list THEN
-        RAISE 'the list has no token of this cluster, or more than 8 tokens'
-            USING ERRCODE = 'invalid_parameter_value', HINT = 'Read from the source, or wait for a token from /v1/token.';
+        timeout := greatest(coalesce(timeout, '5 seconds'), '250 ms');
+        -- With the highest epoch, which no forced failover has lost.
+        body := int8send(-1) || plimsoll.latest_timestamp(started + timeout);
+        IF body IS NULL THEN
+            RAISE 'timeout: the header has no token of this cluster, and the source''s agent has not confirmed its latest commit'
+                USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'Read from the source, and see plimsoll status.';
+        END IF;
+        SELECT *, plimsoll.obstacle(tables, complete) INTO STRICT applied FROM plimsoll.checkpoint;
     ELSIF body IS NULL THEN
         RAISE 'the token is from another cluster, or from this one before it was recreated'
             USING ERRCODE = 'invalid_parameter_value';
@@ -64,7 +104,7 @@ BEGIN
     CALL plimsoll.wait_for_tables(token, NULL, timeout);
 END $$;
 
--- For a database that several clusters share. A header that can have lost this cluster's token is refused, as above.
+-- For a database that several clusters share. A header that can have lost this cluster's token waits for its latest commit.
 CREATE OR REPLACE PROCEDURE plimsoll.wait_if_listed(header text, timeout interval DEFAULT '5 seconds')
 LANGUAGE plpgsql SET search_path = pg_catalog AS $$
 BEGIN

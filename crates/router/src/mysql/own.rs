@@ -87,12 +87,9 @@ impl Session {
         set: &Assignments,
         parameters: &[Value],
     ) -> Result<(), Stopped> {
-        let mut wish = set.bind(parameters).map_err(Error::Wish)?;
-        if let Some(text) = &wish.after
-            && self.shared.fleet.entry(text)?.is_none()
-        {
-            // The list may have lost this cluster's entry.
-            wish.after = Some(Box::pin(self.global_token()).await?);
+        let wish = set.bind(parameters).map_err(Error::Wish)?;
+        if let Some(text) = &wish.after {
+            self.shared.fleet.entry(text)?;
         }
         self.reads.limit_given(&self.shared.fleet).await;
         let Some(sql) = &set.for_server else {

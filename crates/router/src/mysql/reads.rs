@@ -22,6 +22,8 @@ pub struct Reads {
     max_wait: Option<Duration>,
     /// Tokens that the client has brought.
     given: Option<Token>,
+    /// The client has set a header without a token of this cluster. Reads are strong until `given` covers it.
+    needs_latest: bool,
     /// That of the session's last write, and of what it has seen elsewhere, as far as it was asked for.
     own: Option<Token>,
     /// A write whose token nobody has needed yet: its name, and where it was committed.
@@ -44,7 +46,9 @@ impl Reads {
     /// A token that is none.
     pub fn set(&mut self, wish: &Wish, fleet: &Fleet) -> Result<(), Unserved> {
         if let Some(text) = &wish.after {
-            self.given = later(self.given, fleet.entry(text)?);
+            let entry = fleet.entry(text)?;
+            self.needs_latest |= entry.is_none();
+            self.given = later(self.given, entry);
         }
         self.level = wish.level.or(self.level);
         self.max_wait = wish.max_wait.or(self.max_wait);
@@ -56,6 +60,15 @@ impl Reads {
         if let Some(given) = self.given {
             self.given = Some(Box::pin(fleet.at_most_now(given)).await);
         }
+    }
+
+    /// Replaces a header without a token of this cluster with a token for everything committed so far.
+    async fn take_latest(&mut self, fleet: &Fleet, deadline: Instant) -> Result<(), Unserved> {
+        if self.needs_latest {
+            let latest = Box::pin(fleet.latest(deadline)).await?;
+            (self.given, self.needs_latest) = (later(self.given, latest), latest.is_none());
+        }
+        Ok(())
     }
 
     /// The level in force.
@@ -113,7 +126,7 @@ impl Reads {
 
     /// A read's level, and the newest token that it was given.
     fn demand(&self, wish: &Wish, fleet: &Fleet) -> Result<(Level, Option<Token>), Unserved> {
-        let chosen = wish.level.or(self.level);
+        let chosen = self.needs_latest.then_some(Level::Strong).or(wish.level).or(self.level);
         let level = chosen.unwrap_or(self.default_level);
         let Some(text) = wish.request_token() else {
             return Ok(match wish.after.as_ref().map(|text| fleet.entry(text)).transpose()? {
@@ -141,6 +154,12 @@ impl Reads {
         fleet: &Fleet,
         deadline: &mut Instant,
     ) -> Result<Option<Requirement>, Error> {
+        if self.needs_latest
+            && let Some(sooner) = fleet.observed_deadline(*deadline)
+        {
+            // If this fails, the read is strong, and reports its own error.
+            drop(self.take_latest(fleet, sooner).await);
+        }
         let (level, given) = self.demand(wish, fleet)?;
         let Some(sooner) = fleet.observed_deadline(*deadline) else { return Ok(None) };
         *deadline = sooner;
@@ -208,6 +227,7 @@ impl Reads {
         fleet: &Fleet,
         deadline: Instant,
     ) -> Result<Option<Token>, Unserved> {
+        self.take_latest(fleet, deadline).await?;
         let seen = fleet.token_of(&self.seen, deadline).await?;
         let own = self.own(fleet, deadline).await?;
         Ok(later(later(own, self.given), seen))

@@ -97,7 +97,7 @@ impl Api {
         let level = wish.level.unwrap_or(Level::of(self.config.consistency));
         let need = match (level, self.after(wish)?) {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
-            // A list without this cluster.
+            // The placeholder, or a list without this cluster.
             (_, None) if wish.after.is_some() => Need::Strong,
             (Level::Bounded(age), None) => Need::Within(age),
             (Level::Token, None) => return Err(BadWish::NoToken.into()),

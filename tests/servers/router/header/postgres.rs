@@ -30,15 +30,18 @@ pub async fn a_read_waits_for_its_token(play: &Playground) -> Result<()> {
     lock.batch_execute("BEGIN; LOCK shop.orders IN SHARE MODE").await?;
     sql::run(&source, &["INSERT INTO shop.orders VALUES (1000, 'rope')"]).await?;
     let token = http::token(&source.agent.http).await?;
-    for (token, expected) in [(None, 404), (Some("'); SELECT 1".to_owned()), 503)] {
-        let (status, body) = get(token).await??;
-        ensure!(status == expected, "{status}, expected {expected}: {body}");
+    let (status, body) = get(None).await??;
+    ensure!(status == 404, "{status}: {body}");
+    // The middleware replaces the second with its placeholder.
+    let mut reads = [token, "'); SELECT 1".to_owned()].map(|header| get(Some(header)));
+    for waiting in &mut reads {
+        let early = tokio::time::timeout(Duration::from_millis(200), waiting).await;
+        ensure!(early.is_err(), "the read did not wait: {early:?}");
     }
-    let mut waiting = get(Some(token));
-    let early = tokio::time::timeout(Duration::from_millis(200), &mut waiting).await;
-    ensure!(early.is_err(), "the read did not wait: {early:?}");
     lock.batch_execute("COMMIT").await?;
-    let (status, body) = waiting.await??;
-    ensure!(status == 200 && body.contains("rope"), "{status}: {body}");
+    for waiting in reads {
+        let (status, body) = waiting.await??;
+        ensure!(status == 200 && body.contains("rope"), "{status}: {body}");
+    }
     Ok(())
 }

@@ -64,7 +64,8 @@ impl Cursor {
     /// # Errors
     /// The cursor is damaged.
     pub fn split(text: &str) -> Result<(&str, Option<Cursor>), &'static str> {
-        let Some((position, rest)) = text.split_once('.') else { return Ok((text, None)) };
+        let parts = text.split_once('.').filter(|_| !plimsoll_node::token_list::is_list(text));
+        let Some((position, rest)) = parts else { return Ok((text, None)) };
         let read = || {
             let bytes =
                 URL_SAFE_NO_PAD.decode(Some(rest).filter(|it| it.len() <= TEXT_MAX)?).ok()?;

@@ -185,7 +185,9 @@ fn goes_on(parts: &MysqlParts, known: &Consumer) -> Result<Option<Cursor>, Refus
         return Err(Refused::new(StatusCode::CONFLICT, Code::FEED_SNAPSHOT, text));
     }
     let (position, cursor) = Cursor::split(text).map_err(bad)?;
-    parts.token(position).map_err(|error| Refused::new(StatusCode::GONE, error.code(), error))?;
+    parts
+        .token(position)
+        .map_err(|error| Refused::new(StatusCode::GONE, error.code, error.text))?;
     Ok(cursor)
 }
 
@@ -193,7 +195,7 @@ fn goes_on(parts: &MysqlParts, known: &Consumer) -> Result<Option<Cursor>, Refus
 async fn covered(parts: &MysqlParts, text: &str) -> Result<(Token, Option<Lsn>), Refused> {
     let token = parts
         .token(text)
-        .map_err(|error| Refused::new(StatusCode::BAD_REQUEST, error.code(), error))?;
+        .map_err(|error| Refused::new(StatusCode::BAD_REQUEST, error.code, error.text))?;
     Ok((token, last_within(parts, token.timestamp).await?))
 }
 
