@@ -1,6 +1,9 @@
 //! A cluster of a released binary is upgraded one process at a time, under load, in the order of
 //! docs/operate/upgrade.md. Run by `cargo xtask test --upgrade`, which builds that binary.
 
+mod hosts;
+mod packages;
+
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -115,6 +118,12 @@ impl Upgrade {
     }
 }
 
+/// The path of the release's binary or source tree.
+fn from_xtask(variable: &str) -> Result<PathBuf> {
+    let path = std::env::var_os(variable).map(PathBuf::from);
+    path.with_context(|| format!("{variable} is not set; run `cargo xtask test --upgrade`"))
+}
+
 /// `server`, reached through the router.
 fn through(router: &Router, server: &Server) -> Server {
     let Router { host, port, user, password, .. } = router.clone();
@@ -122,9 +131,7 @@ fn through(router: &Router, server: &Server) -> Server {
 }
 
 async fn a_rolling_upgrade_loses_nothing(family: Family) -> Result<()> {
-    let released = PathBuf::from(std::env::var_os("PLIMSOLL_RELEASED").context(
-        "PLIMSOLL_RELEASED must name the released binary; run `cargo xtask test --upgrade`",
-    )?);
+    let released = from_xtask("PLIMSOLL_RELEASED")?;
     let installation = Installation { dir: tempfile::tempdir()? };
     let old = installation.install(&released)?;
     let options = ["--witnesses", "1", "--routers", "2", "--promote", "auto"];

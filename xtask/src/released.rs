@@ -9,9 +9,11 @@ use anyhow::{Context, Result, ensure};
 use crate::cargo;
 
 /// The commit of each release, oldest first.
-pub const RELEASES: [&str; 2] = ["543ad4d", "4017f12"];
+pub const RELEASES: [&str; 3] = ["543ad4d", "4017f12", "c0fcdae"];
+/// The releases without managed etcd, the cluster's own CA, binlog ports and installable client packages.
+pub const EARLY: [&str; 2] = ["543ad4d", "4017f12"];
 
-/// Returns the path of the released binary, building it on the first call.
+/// Returns the path of the released binary, building it on the first call. Its source tree is `source`, beside it.
 ///
 /// # Errors
 /// Git or the commit is missing, or the build fails.

@@ -47,25 +47,43 @@ async fn the_packages_agree_on_statements_and_cookies() -> Result<()> {
     Ok(())
 }
 
+/// The packages that the applications of a source tree run with.
+#[derive(Clone, Copy)]
+pub enum Packages {
+    /// Built from this checkout, and installed.
+    Current,
+    /// The `examples/` of that tree.
+    InTree,
+}
+
 fn test(family: Option<Family>, script: &str, stacks: &[&str]) {
+    test_in((env!("CARGO_MANIFEST_DIR").as_ref(), Packages::Current), family, script, stacks);
+}
+
+pub fn test_in(tree: (&Path, Packages), family: Option<Family>, script: &str, stacks: &[&str]) {
     let test = async {
         let options = ["--replicas", "2", "--promote", "auto"];
         if let Some(family) = family {
             let more = ["--routers", "2", "--server-option", "max_connections=300"];
             let play = Playground::start_with(family, &[options, more].concat()).await?;
-            check(play.home(), script, stacks).await?;
+            check(tree, play.home(), script, stacks).await?;
             play.end().await
         } else {
             let more = ["--postgres-option", "max_connections=100"];
             let cluster = Cluster::start(&[&options[..], &more].concat()).await?;
-            check(cluster.home(), script, stacks).await?;
+            check(tree, cluster.home(), script, stacks).await?;
             cluster.end().await
         }
     };
     in_turn(script, TEST_MAX, Box::pin(test));
 }
 
-async fn check(home: &Path, script: &str, stacks: &[&str]) -> Result<()> {
+async fn check(
+    (root, packages): (&Path, Packages),
+    home: &Path,
+    script: &str,
+    stacks: &[&str],
+) -> Result<()> {
     let (python, installed) = (cache()?.join("applications/bin/python"), home.join("installed"));
     let package = |suffix| home.join(format!("plimsoll-{}{suffix}", env!("CARGO_PKG_VERSION")));
     let mut dist = Command::from(crate::packaging::cargo());
@@ -78,14 +96,20 @@ async fn check(home: &Path, script: &str, stacks: &[&str]) -> Result<()> {
         .arg(&installed)
         .arg(package(".tgz"));
 
+    let (install, python_path, node_path) = match packages {
+        Packages::Current => {
+            (vec![dist, pip, npm], installed.clone(), installed.join("node_modules"))
+        }
+        Packages::InTree => (Vec::new(), root.join("examples/python"), root.join("examples/node")),
+    };
+
     let mut checks = Command::new(&python);
-    checks
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/servers/applications").join(script));
+    checks.arg(root.join("tests/servers/applications").join(script));
     checks.arg(PLIMSOLL).arg(home.join("ready.json")).args(stacks);
-    let modules = [installed.join("node_modules"), cache()?.join("examples-node/node_modules")];
+    let modules = [node_path, cache()?.join("examples-node/node_modules")];
     checks.env("NODE_PATH", std::env::join_paths(modules)?);
-    checks.env("PYTHONPATH", &installed).env("PYTHONDONTWRITEBYTECODE", "1");
-    for command in [dist, pip, npm, checks] {
+    checks.env("PYTHONPATH", python_path).env("PYTHONDONTWRITEBYTECODE", "1");
+    for command in install.into_iter().chain([checks]) {
         let output = run_within(TEST_MAX, command, b"").await?;
         ensure!(output.ends_with("exit status: 0"), "{output}");
         println!("{output}");

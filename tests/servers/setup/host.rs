@@ -53,6 +53,8 @@ pub struct Host<'a> {
     pub name: &'static str,
     network: &'a Network,
     pub home: PathBuf,
+    /// The installed `plimsoll`.
+    pub binary: PathBuf,
     installation: Option<Installation>,
     server: Option<Child>,
     service: Option<Child>,
@@ -83,7 +85,8 @@ impl<'a> Host<'a> {
     pub fn new(name: &'static str, site: &'a Site) -> Result<Host<'a>> {
         let (network, home) = (&site.network, site.root.path().join(name));
         fs::create_dir_all(home.join("mysql/conf.d"))?;
-        Ok(Host { name, network, home, installation: None, server: None, service: None })
+        let binary = PLIMSOLL.into();
+        Ok(Host { name, network, home, binary, installation: None, server: None, service: None })
     }
 
     /// Installs and starts a server. `includes`: its option file includes a directory, as Debian's does.
@@ -195,7 +198,7 @@ impl<'a> Host<'a> {
     pub fn command(&self, line: &str) -> Result<Command> {
         let arguments = line.strip_prefix("plimsoll ").context(line.to_owned())?.split_whitespace();
         let mut command = self.network.command(self.name)?;
-        command.arg(PLIMSOLL).args(arguments).current_dir(&self.home);
+        command.arg(&self.binary).args(arguments).current_dir(&self.home);
         command.env("PLIMSOLL_CONFIG", self.config()).env("MYSQL_UNIX_PORT", self.socket());
         command.envs(self.root_password().map(|password| ("PLIMSOLL_PASSWORD", password)));
         Ok(command)

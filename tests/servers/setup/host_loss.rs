@@ -87,7 +87,7 @@ pub(crate) async fn until_three_can_lead(host: &Host<'_>) -> Result<()> {
     .await
 }
 
-pub(super) async fn until_whole(host: &Host<'_>) -> Result<()> {
+pub(crate) async fn until_whole(host: &Host<'_>) -> Result<()> {
     until_three_can_lead(host).await?;
     until_status(host, "any host may be lost", |status| {
         let mut members = status["members"].as_array().into_iter().flatten();

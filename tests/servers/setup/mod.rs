@@ -3,12 +3,12 @@
 mod chaos;
 mod encrypted;
 pub(super) mod host;
-mod host_loss;
+pub(super) mod host_loss;
 mod page;
 mod routine;
 mod settings;
 pub(super) mod tls;
-mod writer;
+pub(super) mod writer;
 
 use std::collections::BTreeMap;
 use std::fs;

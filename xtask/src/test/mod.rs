@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 
 use self::scratch::Scratch;
-use self::selection::{ALL_DRIVERS, REAL_SERVERS, Selection, UPGRADE};
+use self::selection::{ALL_DRIVERS, LATER_FEATURES, REAL_SERVERS, Selection, UPGRADE};
 use self::skipped::Skip;
 use self::stages::Stages;
 use crate::servers::versions::{self, VERSIONS};
@@ -119,13 +119,19 @@ fn test_upgrades(
     only: Option<&str>,
     stages: &mut Stages,
 ) -> Result<()> {
-    let filter = format!("{} & {UPGRADE}", selection.filter(&[]));
     for commit in released::RELEASES.into_iter().filter(|one| only.is_none_or(|only| only == *one))
     {
         let binary = stages.run(&format!("build release {commit}"), || released::build(commit))?;
+        let mut filter = format!("{} & {UPGRADE}", selection.filter(&[]));
+        if released::EARLY.contains(&commit) {
+            filter += &format!(" & not {LATER_FEATURES}");
+        }
+        let source = binary.with_file_name("source").display().to_string();
         let binary = binary.to_str().context("the target directory's name is not UTF-8")?;
         stages.run(&format!("upgrade from {commit}"), || {
-            run_tests(nextest, &filter, &[("PLIMSOLL_RELEASED", binary)])
+            let paths =
+                [("PLIMSOLL_RELEASED", binary), ("PLIMSOLL_RELEASED_SOURCE", source.as_str())];
+            run_tests(nextest, &filter, &paths)
         })?;
     }
     Ok(())

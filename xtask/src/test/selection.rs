@@ -11,6 +11,8 @@ use crate::servers::Family;
 pub const REAL_SERVERS: &str = "test(/^(servers|compatibility::cluster)::/)";
 /// The tests that need the released binary.
 pub const UPGRADE: &str = "test(/^servers::upgrade::/)";
+/// Those of them that need what the early releases lack.
+pub const LATER_FEATURES: &str = "test(/^servers::upgrade::(hosts|packages)::/)";
 /// The tests that need PHP, Java and Go.
 pub const ALL_DRIVERS: &str = "test(/^servers::.*::all_drivers_/)";
 

@@ -3,7 +3,7 @@
 //! A table lock keeps the only replica behind, so a read without the token is stale.
 
 mod cases;
-mod client;
+pub mod client;
 mod postgres;
 mod recorder;
 mod service;
@@ -13,7 +13,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use mysql_async::OptsBuilder;
 use mysql_async::prelude::Queryable;
+use plimsoll_tower as tower;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
@@ -35,15 +37,25 @@ const SCHEMA: [&str; 5] = [
      BEGIN INSERT INTO h.t VALUES (id); SIGNAL SQLSTATE '45000'; END",
 ];
 
+/// Nearly every request opens a pool, which stays open.
+pub const OPTIONS: [&str; 6] =
+    ["--replicas", "1", "--routers", "2", "--server-option", "max_connections=1000"];
+
 async fn middleware_carries_tokens_between_routers(family: Family) -> Result<()> {
-    // Nearly every request opens a pool, which stays open.
-    let options = ["--routers", "2", "--server-option", "max_connections=1000"];
-    let options =
-        [&options[..], &["--replicas", "1", "--postgres-agent-option", "include = ['shop.*']"]];
+    let options = [&OPTIONS[..], &["--postgres-agent-option", "include = ['shop.*']"]];
     let play = Playground::start_with_postgres(family, &options.concat()).await?;
     the_example_shows_stale_reads_only_without_the_header(&play).await?;
     postgres::a_read_waits_for_its_token(&play).await?;
+    Box::pin(check_services(&play, env!("CARGO_MANIFEST_DIR").as_ref(), service::start)).await?;
+    play.end().await
+}
 
+/// The Python and Node services, and their packages, come from the source tree `root`.
+pub async fn check_services(
+    play: &Playground,
+    root: &Path,
+    start_tower: impl AsyncFnOnce(OptsBuilder) -> Result<u16>,
+) -> Result<()> {
     let (source, replica, routers) = (play.source()?, play.server("s2")?, play.ready()?.routers);
     let mut applied = Vec::new();
     for statement in SCHEMA {
@@ -55,14 +67,17 @@ async fn middleware_carries_tokens_between_routers(family: Family) -> Result<()>
     lock.query_drop("LOCK TABLES h.t READ").await?;
     the_sqlalchemy_recipe_keeps_transactions(&routers).await?;
 
-    let (_wsgi, wsgi) =
-        start(python("tests/servers/router/header/service.py", "wsgi")?, &routers[0]).await?;
-    let (_asgi, asgi) =
-        start(python("tests/servers/router/header/service.py", "asgi")?, &routers[0]).await?;
+    let start_python = async |interface| {
+        let mut command = python("tests/servers/router/header/service.py", interface)?;
+        command.current_dir(root).env("PYTHONPATH", root.join("examples/python"));
+        start(command, &routers[0]).await
+    };
+    let (_wsgi, wsgi) = start_python("wsgi").await?;
+    let (_asgi, asgi) = start_python("asgi").await?;
     let mut node = with_libraries("node".into())?;
-    node.arg("tests/servers/router/header/service.js");
+    node.current_dir(root).arg("tests/servers/router/header/service.js");
     let (_express, express) = start(node, &routers[0]).await?;
-    let tower = service::start(super::options(&routers[0])).await?;
+    let tower = start_tower(super::options(&routers[0])).await?;
     let ports = [("wsgi", wsgi), ("asgi", asgi), ("express", express), ("tower", tower)];
 
     let mut services = Vec::new();
@@ -78,8 +93,7 @@ async fn middleware_carries_tokens_between_routers(family: Family) -> Result<()>
     }
     let checks = services.iter().map(async |one| Box::pin(one.check()).await.context(one.name));
     try_join_all(checks).await?;
-    lock.disconnect().await?;
-    play.end().await
+    Ok(lock.disconnect().await?)
 }
 
 async fn the_example_shows_stale_reads_only_without_the_header(play: &Playground) -> Result<()> {

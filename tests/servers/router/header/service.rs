@@ -11,12 +11,12 @@ use axum::{Extension, Json};
 use futures_util::{StreamExt, stream};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Error, OptsBuilder, Pool, PoolConstraints, PoolOpts};
-use plimsoll_tower::{Connection, HEADER, Options, Output, Timestamp};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 
 use super::client::{Request, post};
+use super::tower::{Connection, HEADER, Options, Output, Timestamp};
 use crate::support::{Context, Result, bail};
 
 struct Pools {

@@ -1,0 +1,37 @@
+//! The released client packages work with this build's cluster, and the released applications with today's packages.
+
+use crate::compatibility::tower_c0fcdae as tower;
+use crate::servers::applications::{self, Packages};
+use crate::servers::router::header::{self, client};
+use crate::support::{Family, Playground, Result, on_one_family};
+
+/// The same service as for today's crate, compiled with the released one.
+#[allow(clippy::duplicate_mod)]
+#[path = "../router/header/service.rs"]
+mod service;
+
+on_one_family!(mariadb, Mariadb, released_middleware_carries_tokens);
+
+const SOURCE: &str = "PLIMSOLL_RELEASED_SOURCE";
+
+async fn released_middleware_carries_tokens(family: Family) -> Result<()> {
+    let source = super::from_xtask(SOURCE)?;
+    let play = Playground::start_with(family, &header::OPTIONS).await?;
+    Box::pin(header::check_services(&play, &source, service::start)).await?;
+    play.end().await
+}
+
+#[test]
+fn released_packages_work_with_a_postgres_source() -> Result<()> {
+    let source = super::from_xtask(SOURCE)?;
+    applications::test_in((&source, Packages::InTree), None, "checks.py", &["fastapi", "knex"]);
+    Ok(())
+}
+
+#[test]
+fn released_applications_work_with_todays_packages() -> Result<()> {
+    let (source, family) = (super::from_xtask(SOURCE)?, Some(Family::Mariadb));
+    let stacks = ["django", "sequelize"];
+    applications::test_in((&source, Packages::Current), family, "checks.py", &stacks);
+    Ok(())
+}
