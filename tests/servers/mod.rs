@@ -28,6 +28,7 @@ mod durability;
 mod eligibility;
 mod encryption;
 mod failover;
+mod faults;
 mod fleet;
 mod former;
 mod full;

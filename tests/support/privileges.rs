@@ -20,6 +20,14 @@ pub fn require_other_users() -> Result<()> {
     require("run programs as other users", &["setpriv", "--reuid=65533", "true"])
 }
 
+/// Fails unless this user can make hosts with their own network and disks.
+pub fn require_loop_devices() -> Result<()> {
+    require(
+        "use loop devices in namespaces",
+        &["--mount", "--net", "test", "-w", "/dev/loop-control"],
+    )
+}
+
 fn require(privilege: &str, probe: &[&str]) -> Result<()> {
     let allowed =
         Command::new("unshare").args(probe).output().is_ok_and(|done| done.status.success());

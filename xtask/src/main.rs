@@ -5,6 +5,7 @@ mod chaos;
 mod differential;
 mod dist;
 mod example;
+mod faults;
 mod fuzz;
 mod model;
 mod released;
@@ -42,6 +43,8 @@ enum Task {
     Bench(workloads::BenchArgs),
     /// Inject hundreds of faults and operator actions into real clusters, and check that no commit is lost.
     Chaos(chaos::Args),
+    /// Fail each disk, link and process of a cluster in each way, and compare status with what clients see. Needs root.
+    Faults(faults::Args),
     /// Compare a Plimsoll replica with a native replica, or the router with a server, on generated input.
     Differential(differential::Args),
     /// Model-check the epoch protocol at full size.
@@ -67,6 +70,7 @@ fn main() -> ExitCode {
             .and_then(|_| servers::versions::install().map(drop)),
         Task::Bench(args) => workloads::bench(&args),
         Task::Chaos(args) => chaos::run(&args),
+        Task::Faults(args) => faults::run(&args),
         Task::Differential(args) => differential::run(&args),
         Task::Model(args) => model::run(&args),
         Task::Sim(args) => simulation::run(&args),

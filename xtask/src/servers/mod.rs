@@ -103,6 +103,11 @@ const PACKAGES: &[&str] = &[
     "python3-venv",
     "python3-dev",
     "libmariadb-dev",
+    // The hosts of the fault matrix.
+    "e2fsprogs",
+    "iproute2",
+    "nftables",
+    "procps",
 ];
 
 /// What is wanted of MySQL, whose root is large. MariaDB and the tools are always wanted.

@@ -21,7 +21,7 @@ impl fmt::Display for Skip {
 
 /// A privilege, `unshare`'s arguments that try it, and the tests that need it. A test that is missing here fails
 /// without the privilege (`tests/support/privileges.rs`).
-const PRIVILEGES: [(&str, &[&str], &str); 3] = [
+const PRIVILEGES: [(&str, &[&str], &str); 4] = [
     (
         "mount a file system",
         &["--mount", "mount", "-t", "tmpfs", "none", "/mnt"],
@@ -36,6 +36,11 @@ const PRIVILEGES: [(&str, &[&str], &str); 3] = [
         "run programs as other users",
         &["setpriv", "--reuid=65533", "true"],
         "servers::postgres_source::socket::",
+    ),
+    (
+        "use loop devices in namespaces",
+        &["--mount", "--net", "test", "-w", "/dev/loop-control"],
+        "servers::faults::",
     ),
 ];
 

@@ -1,0 +1,40 @@
+"""Compares the product's reports with what the clients saw. Each check yields its violations."""
+
+
+def status_agrees(seen, start, end, must_answer):
+    """Judges each answer by the clients' preceding seconds. If those were mixed, either verdict is true."""
+    window = seen.limits.status
+    for status in seen.statuses:
+        if start <= status.at <= end and status.at - window >= seen.started:
+            commits = seen.acknowledged("login", status.at - window, status.at)
+            if status.healthy and not commits:
+                yield f"status: healthy after {window} s in which no client could log in and commit"
+            elif status.healthy and not status.alarms and not any(map(seen.is_prompt, commits)):
+                yield f"status: healthy without an alarm after {window} s of only slow commits"
+            elif not status.healthy and seen.flows(status.at - window, status.at):
+                yield f"status: not healthy after {window} s of prompt commits"
+    times = [start, *(status.at for status in seen.statuses if start <= status.at <= end), end]
+    # Status is read once a second.
+    silence = max(b - a for a, b in zip(times, times[1:])) - 1
+    if must_answer and silence > window:
+        yield f"status: no coordinator answered for {silence:.0f} s"
+
+
+def balancers_agree(seen, case, expected):
+    window = seen.limits.status
+    if any((f.role, f.peer) == ("router", "source") for f in case.faults):
+        for at, code in seen.balancer["/readyz"]:
+            direct, routed = (seen.acknowledged(client, at - window, at) for client in ("direct", "login"))
+            if code == 200 and len(direct) >= window - 1 and not routed:
+                yield f"status: /readyz is 200 after {window} s in which only direct clients could commit"
+    if expected.busy:
+        for path, answers in seen.balancer.items():
+            if any(code != 200 for at, code in answers if at > seen.notes[0][0]):
+                yield f"status: {path} failed for a source that is only busy"
+
+
+def nothing_is_lost(seen):
+    keys = {write.key for write in list(seen.writes) if not write.error}
+    (host,) = (host for host in seen.cluster.servers if host.name == seen.sources()[-1])
+    if lost := keys - set(seen.engine.administer(host, f"SELECT id FROM {seen.engine.ledger}")):
+        yield f"lost: {host.name} lacks {len(lost)} of {len(keys)} acknowledged writes, such as {min(lost)}"

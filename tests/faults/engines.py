@@ -1,0 +1,143 @@
+"""What differs between the database servers: installation, logins and SQL."""
+
+import os
+import socket
+import threading
+from contextlib import closing
+from pathlib import Path
+
+import psycopg
+import pymysql
+from sandbox import WORK, shell
+
+DATA = "/var/lib/server/data"
+ERRORS = (OSError, pymysql.MySQLError, psycopg.Error)
+TABLES = [
+    "CREATE TABLE ledger (id BIGINT PRIMARY KEY, pad TEXT)",
+    "CREATE TABLE bulk (id SERIAL PRIMARY KEY, pad TEXT)",
+]
+MAX_CONNECTIONS = 300
+
+
+def execute(connection, *statements):
+    """Returns the first column of the last result."""
+    cursor = connection.cursor()
+    for statement in statements:
+        cursor.execute(statement)
+    return [row[0] for row in cursor.fetchall()] if cursor.description else []
+
+
+class Engine:
+    def prepare(self, servers):
+        """Makes the server's programs available to the hosts."""
+
+    def administer(self, host, *statements):
+        with closing(self.administrator(host)) as connection:
+            return execute(connection, *statements)
+
+
+class MariaDB(Engine):
+    name, port, has_router = "mariadb", 3306, True
+    user, agent_user, url = "mysql", "plimsoll", "mysql://root@localhost"
+    server, initialize = "mariadbd", "mariadb-install-db --skip-test-db --skip-name-resolve"
+    options = ["innodb_log_file_size=32M"]
+    settings = {"read_only": 1, "tx_read_only": 1}
+    locks = {"global-lock": ["FLUSH TABLES WITH READ LOCK"], "table-lock": ["LOCK TABLES app.ledger READ"]}
+    ledger = "app.ledger"
+
+    def configure(self, host):
+        host.run("rm -rf /etc/mysql; mkdir -p /etc/mysql/conf.d")
+        options = [f"datadir={DATA}", "socket=/run/mysqld/mysqld.sock", "log_bin=binlog", *self.options]
+        options += [f"max_connections={MAX_CONNECTIONS}", "!includedir /etc/mysql/conf.d/"]
+        host.path("/etc/mysql/my.cnf").write_text("\n".join(["[mysqld]", *options, ""]))
+
+    def create_application(self, host):
+        account = ["CREATE USER app IDENTIFIED BY 'app'", "GRANT ALL ON app.* TO app"]
+        self.administer(host, "CREATE DATABASE app", *account, "USE app", *TABLES)
+
+    def administrator(self, host):
+        path = str(host.path("/run/mysqld/mysqld.sock"))
+        return pymysql.connect(unix_socket=path, user="root", autocommit=True, read_timeout=60, ssl_disabled=True)
+
+    def connect(self, hosts, timeout):
+        (host,) = hosts
+        port = 6446 if host.role == "router" else self.port
+        limits = {"connect_timeout": timeout, "read_timeout": timeout, "write_timeout": timeout}
+        login = {"user": "app", "password": "app", "database": "app", "ssl_disabled": True}
+        return pymysql.connect(host=host.address, port=port, autocommit=True, **login, **limits)
+
+    def commit(self, connection, statement, timeout):
+        """Returns the address that acknowledged the statement."""
+        execute(connection, statement)
+        return connection.host
+
+    def set(self, host, name, value):
+        """Returns the previous value."""
+        return self.administer(host, f"SET @old = @@GLOBAL.{name}", f"SET GLOBAL {name} = {value}", "SELECT @old")[0]
+
+
+class MySQL(MariaDB):
+    name, root = "mysql", "/usr/local/bin/mysql-root"
+    libraries = f"{root}/usr/lib/{os.uname().machine}-linux-gnu"
+    server = f"{libraries}/ld-linux-*.so.? --library-path {libraries} {root}/usr/sbin/mysqld"
+    initialize = f"{server} --initialize-insecure; rm {DATA}/auto.cnf {DATA}/binlog.*"
+    options = [f"basedir={root}/usr", f"plugin_dir={root}/usr/lib/mysql/plugin", "secure_file_priv=NULL", "mysqlx=OFF"]
+    options += ["innodb_redo_log_capacity=32M"]
+    settings = {"read_only": 1, "transaction_read_only": 1, "offline_mode": 1, "super_read_only": 1}
+
+    def prepare(self, servers):
+        shell(f"mkdir {WORK}/bin/mysql-root; mount --bind -o ro '{servers}/mysql' {WORK}/bin/mysql-root")
+
+    def set(self, host, name, value):
+        # super_read_only turns read_only on too, and only read_only turns both off.
+        return super().set(host, "read_only" if (name, value) == ("super_read_only", 0) else name, value)
+
+
+class PostgreSQL(Engine):
+    name, port, has_router = "postgresql", 5432, False
+    user, agent_user, url = "postgres", "postgres", "postgres://postgres@localhost"
+    settings = {"default_transaction_read_only": "on", "synchronous_standby_names": "absent"}
+    locks = {"table-lock": ["BEGIN", "LOCK TABLE ledger IN SHARE MODE"]}
+    ledger = "ledger"
+
+    def prepare(self, servers):
+        programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent
+        self.server = f"{programs}/postgres -D {DATA}"
+        self.initialize = f"""{programs}/initdb --no-sync --data-checksums -A trust --auth-host=scram-sha-256 {DATA}
+            echo "listen_addresses = '*'\nmax_connections = {MAX_CONNECTIONS}" >>{DATA}/postgresql.conf
+            echo host all app samenet scram-sha-256 >>{DATA}/pg_hba.conf"""
+
+    def configure(self, host):
+        host.run("rm -rf /etc/postgresql")
+
+    def create_application(self, host):
+        account = ["CREATE USER app PASSWORD 'app'", "GRANT ALL ON SCHEMA public TO app"]
+        self.administer(host, *account, "SET ROLE app", *TABLES)
+
+    def administrator(self, host):
+        path, options = str(host.path("/run/postgresql")), "-c statement_timeout=60s"
+        return psycopg.connect(host=path, user="postgres", autocommit=True, connect_timeout=60, options=options)
+
+    def connect(self, hosts, timeout):
+        url = f"postgresql://app:app@{','.join(host.address for host in hosts)}/postgres"
+        wanted = "read-write" if len(hosts) > 1 else "any"
+        return psycopg.connect(url, target_session_attrs=wanted, connect_timeout=timeout // 3, autocommit=True)
+
+    def commit(self, connection, statement, timeout):
+        # libpq has no read timeout, and a cancelled COMMIT would report success.
+        with socket.socket(fileno=os.dup(connection.fileno())) as stream:
+            timer = threading.Timer(timeout, stream.shutdown, [socket.SHUT_RDWR])
+            timer.start()
+            try:
+                execute(connection, statement)
+            finally:
+                timer.cancel()
+        return connection.info.host
+
+    def set(self, host, name, value):
+        (old,) = self.administer(host, f"SHOW {name}")
+        self.administer(host, f"ALTER SYSTEM SET {name} = '{value}'", "SELECT pg_reload_conf()")
+        return old
+
+
+ENGINES = {engine.name: engine for engine in (MariaDB(), PostgreSQL(), MySQL())}

@@ -1,0 +1,217 @@
+"""One context manager for each kind of fault. It may yield a thread, which the case then waits for."""
+
+import errno
+import fcntl
+import itertools
+import os
+import resource
+import struct
+import threading
+import time
+from contextlib import ExitStack, closing, contextmanager, suppress
+from signal import SIGCONT, SIGKILL, SIGSTOP
+
+import dns
+from cases import PORTS
+from engines import ERRORS, execute
+from sandbox import background, repeating, shell
+
+FIFREEZE, FITHAW, EXT4_SHUTDOWN, NO_FLUSH = 0xC0045877, 0xC0045878, 0x8004587D, struct.pack("I", 2)
+# How long a slow disk holds each write, and a slow process pauses between short runs.
+DELAY = 2
+SERIAL = itertools.count(1)
+
+
+def inject(cluster, fault):
+    return globals()[fault.kind](cluster, cluster.hosts.get(fault.role), fault)
+
+
+def insert_bulk(rows):
+    """Each row has 50,000 bytes that compress to no less than half."""
+    return "INSERT INTO bulk (pad) VALUES " + ",".join(f"('{os.urandom(25_000).hex()}')" for _ in range(rows))
+
+
+def write(cluster, statements):
+    with suppress(*ERRORS), closing(cluster.engine.connect(cluster.entry, 10)) as connection:
+        for statement in statements:
+            cluster.engine.commit(connection, statement, 10)
+
+
+def running(host, kind):
+    if pids := host.processes(kind):
+        return pids
+    raise RuntimeError(f"{host.name} runs no {kind}")
+
+
+@contextmanager
+def setting(cluster, host, fault):
+    old = cluster.engine.set(host, fault.resource, cluster.engine.settings[fault.resource])
+    yield
+    # After a change of source, the old value would be that of the other role.
+    if not (fault.resource in ("read_only", "super_read_only") and cluster.source_changed):
+        cluster.engine.set(host, fault.resource, old)
+
+
+@contextmanager
+def lock(cluster, host, fault):
+    with closing(cluster.engine.administrator(host)) as connection:
+        execute(connection, *cluster.engine.locks[fault.resource])
+        yield
+
+
+@contextmanager
+def slots(cluster, host, fault):
+    """An application leaks connections, and takes each slot that becomes free."""
+    with ExitStack() as held:
+
+        def take():
+            try:
+                while True:
+                    held.enter_context(closing(cluster.engine.connect([host], 10)))
+            except ERRORS as error:
+                return str(error).lower()
+
+        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+        refusal = take()
+        if not any(words in refusal for words in ("1040", "too many", "connection slots", "offline mode")):
+            raise RuntimeError(f"the connection limit was not reached: {refusal}")
+        with repeating(take, 0.1):
+            yield
+
+
+@contextmanager
+def overload(cluster, host, fault):
+    statement = "INSERT INTO bulk (pad) VALUES (LENGTH(REPLACE(REPEAT('ab', 2000000), 'a', 'c')))"
+    stop = threading.Event()
+
+    def writer():
+        while not stop.wait(0.1):
+            write(cluster, (statement for _ in iter(stop.is_set, True)))
+
+    for _ in range(64):
+        background(writer)
+    try:
+        yield
+    finally:
+        stop.set()
+
+
+@contextmanager
+def large_transaction(cluster, host, fault):
+    def run():
+        with closing(cluster.engine.connect(cluster.entry, 600)) as connection:
+            execute(connection, "BEGIN", *[insert_bulk(20)] * 500)
+            committed.append(cluster.engine.commit(connection, "COMMIT", 600))
+
+    committed, cluster.reusable = [], False
+    yield background(run)
+    if not committed:
+        raise RuntimeError("the large transaction did not commit")
+
+
+@contextmanager
+def descriptors(cluster, host, fault):
+    """Lowers the limit to the first free descriptor."""
+    pid = min(running(host, fault.resource))
+    owner = os.stat(f"/proc/{pid}")
+    prlimit = f"setpriv --reuid={owner.st_uid} --regid={owner.st_gid} --clear-groups prlimit --pid {pid}"
+    old = shell(f"{prlimit} --nofile --noheadings --output SOFT").strip()
+    used = set(map(int, os.listdir(f"/proc/{pid}/fd")))
+    shell(f"{prlimit} --nofile={min(set(range(len(used) + 1)) - used)}:")
+    yield
+    if pid in host.processes(fault.resource):
+        shell(f"{prlimit} --nofile={old}:")
+
+
+@contextmanager
+def name_server(cluster, host, fault):
+    dns.failures.update({one.address: fault.way for one in ([host] if host else cluster.hosts.values())})
+    try:
+        yield
+    finally:
+        dns.failures.clear()
+
+
+@contextmanager
+def link(cluster, host, fault):
+    """Affects the packets to one port of the peer, or to all. A slow link carries 1 kB/s, and a full one loses 30 %."""
+    peer, number = cluster.hosts[fault.peer], next(SERIAL)
+    port = (PORTS | {"server": cluster.engine.port, "all": "1-65535"})[fault.resource]
+    if fault.way == "slow":
+        host.run(f"""tc qdisc show dev eth0 | grep -q htb || tc qdisc add dev eth0 root handle 1: htb
+            tc class add dev eth0 parent 1: classid 1:{number} htb rate 8kbit""")
+        at, hook, action = host, "output", f"meta priority set 1:{number}"
+    else:
+        actions = {"gone": "reject with tcp reset", "hung": "drop", "full": "numgen random mod 10 < 3 drop"}
+        at, hook, action = peer, "input", actions[fault.way]
+    rule = f"ip saddr {host.address} ip daddr {peer.address} tcp dport {port} {action}"
+    at.run(f"nft 'table ip fault{number} {{ chain rules {{ type filter hook {hook} priority 0; {rule}; }}; }}'")
+    yield
+    if at.pid:
+        at.run(f"nft delete table ip fault{number}")
+        if fault.way == "slow":
+            at.run(f"tc class delete dev eth0 classid 1:{number}")
+
+
+@contextmanager
+def network(cluster, host, fault):
+    shell(f"ip link set dev {host.name} nomaster")
+    yield
+    if host.pid:
+        shell(f"ip link set dev {host.name} master lan")
+
+
+@contextmanager
+def process(cluster, host, fault):
+    """Repeats the signal, so that it also reaches a restarted process."""
+
+    def step():
+        if fault.way == "slow":
+            host.signal(fault.resource, SIGCONT)
+        host.signal(fault.resource, SIGKILL if fault.way == "gone" else SIGSTOP)
+
+    running(host, fault.resource)
+    with repeating(step, DELAY if fault.way == "slow" else 0.1):
+        yield
+    host.signal(fault.resource, SIGCONT)
+
+
+@contextmanager
+def disk(cluster, host, fault):
+    def fill():
+        for size in (1 << 30, 1 << 24, 1 << 18, 1 << 12):
+            try:
+                while True:
+                    os.posix_fallocate(filler, os.fstat(filler).st_size, size)
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+
+    def delay_writes():
+        fcntl.ioctl(root, FIFREEZE)
+        time.sleep(DELAY)
+        fcntl.ioctl(root, FITHAW)
+
+    with host.disk(fault.resource) as root, ExitStack() as undo:
+        if fault.way == "gone":
+            fcntl.ioctl(root, EXT4_SHUTDOWN, NO_FLUSH)
+            host.needs_reboot = True
+        elif fault.way == "hung":
+            undo.callback(fcntl.ioctl, root, FITHAW)
+            fcntl.ioctl(root, FIFREEZE)
+        elif fault.way == "slow":
+            undo.enter_context(repeating(delay_writes, 0))
+        else:
+            filler = os.open(".", os.O_TMPFILE | os.O_WRONLY, dir_fd=root)
+            undo.callback(os.close, filler)
+            fill()
+            undo.enter_context(repeating(fill, 0.2))
+            # Uses up preallocated space.
+            background(write, cluster, (insert_bulk(4) for _ in range(100)))
+        yield
+
+
+@contextmanager
+def power(cluster, host, fault):
+    host.power_off()
+    yield

@@ -1,0 +1,53 @@
+//! `cargo xtask faults`: the generated fault matrix in `tests/faults/`.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::servers::Source;
+use crate::{cargo, servers};
+
+/// Options of `cargo xtask faults`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Run on this engine only.
+    #[arg(long, value_enum, visible_alias = "engine")]
+    server: Option<Source>,
+    /// Run only the cases whose names match this regular expression, such as `^source/data-disk`.
+    #[arg(long)]
+    filter: Option<String>,
+    /// Pairs of faults on each engine, after the single faults.
+    #[arg(long, default_value_t = 100)]
+    pairs: usize,
+    /// Chooses the pairs.
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
+    /// Test this binary instead of a release build.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+    /// Only print the names of the cases.
+    #[arg(long)]
+    list: bool,
+}
+
+/// Runs the cases with the strict time limits.
+///
+/// # Errors
+/// A case failed, none matches the filter, or the installation or the build failed.
+pub fn run(args: &Args) -> Result<()> {
+    servers::install(servers::Mysql::Wanted)?;
+    let (cache, target) = (servers::cache_dir()?, cargo::target_dir()?);
+    if args.binary.is_none() && !args.list {
+        cargo::run(&["build", "--release", "--package=plimsoll", "--bin=plimsoll"])?;
+    }
+    let mut matrix = std::process::Command::new(cache.join("applications/bin/python"));
+    matrix.arg("-B").arg(cargo::workspace().join("tests/faults"));
+    matrix.arg(args.binary.clone().unwrap_or_else(|| target.join("release/plimsoll")));
+    matrix.arg("--servers").arg(&cache).arg("--logs").arg(target.join("tmp/faults"));
+    matrix.args([format!("--pairs={}", args.pairs), format!("--seed={}", args.seed)]);
+    matrix.args(args.server.map(|server| format!("--engine={}", server.name())));
+    matrix.args(args.filter.as_ref().map(|filter| format!("--filter={filter}")));
+    matrix.args(args.list.then_some("--list"));
+    ensure!(matrix.status().context("cannot start Python")?.success(), "the fault matrix failed");
+    Ok(())
+}
