@@ -8,7 +8,7 @@ SERVERS = ("source", "replica")
 MEMBERS = (*SERVERS, "witness")
 PROCESSES = {"server": SERVERS, "agent": MEMBERS, "coordinator": MEMBERS, "etcd": MEMBERS, "router": ("router",)}
 PORTS = {"agent": 7001, "agent-http": 7002, "coordinator": 7100, "coordinator-http": 7101}
-PORTS |= {"etcd-a": 7103, "etcd-b": 7104, "router-http": 6447}
+PORTS |= {"etcd": 7103, "router-http": 6447}
 WAYS = ("gone", "hung", "slow")
 
 
@@ -46,7 +46,7 @@ def faults(engine):
     yield from (Fault("name_server", role, "dns", way) for role, way in product((*roles, "all"), WAYS))
     for role, peer in permutations(roles, 2):
         ports = [port for port in PORTS if (port == "router-http") == (peer == "router")]
-        ports = [port for port in ports if not (role == "router" and port.startswith("etcd"))]
+        ports = [port for port in ports if (role, port) != ("router", "etcd")]
         ports += ["server", "all"] if peer in SERVERS else ["all"]
         yield from (Fault("link", role, port, way, peer) for port, way in product(ports, (*WAYS, "full")))
     yield from (Fault("network", role, "network", "gone") for role in roles)

@@ -32,8 +32,8 @@ class Cluster:
             host.run(f"""id plimsoll || useradd --system --no-log-init --user-group plimsoll
                 rm -rf /etc/plimsoll /var/lib/*/lost+found; install -d -m 750 -g plimsoll /etc/plimsoll
                 chown plimsoll: /var/lib/plimsoll; chown {engine.user}: /var/lib/server""")
-        template = WORK / f"empty-{engine.name}"
         for host in self.servers:
+            template = WORK / f"empty-{engine.name}-{host.name}"
             engine.configure(host)
             if template.exists():
                 shell(f"cp -a {template} {host.path(DATA)}")
@@ -50,7 +50,7 @@ class Cluster:
         ]:
             if role in self.hosts:
                 printed = wait_for("an invitation", lambda: source.run(f"plimsoll invite --{kind} 1"))
-                invitation = re.search(r"plm1_\S+", printed)[0]
+                invitation = re.search(r"--invitation (\S+)", printed)[1]
                 self.set_up(self.hosts[role], f"join {option} --invitation {invitation}")
         self.token = source.path("/etc/plimsoll/http-token").read_text().strip()
         CA.write_text(source.run("plimsoll config ca"))

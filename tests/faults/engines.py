@@ -80,7 +80,7 @@ class MySQL(MariaDB):
     name, root = "mysql", "/usr/local/bin/mysql-root"
     libraries = f"{root}/usr/lib/{os.uname().machine}-linux-gnu"
     server = f"{libraries}/ld-linux-*.so.? --library-path {libraries} {root}/usr/sbin/mysqld"
-    initialize = f"{server} --initialize-insecure; rm {DATA}/auto.cnf {DATA}/binlog.*"
+    initialize = f"{server} --initialize-insecure"
     options = [f"basedir={root}/usr", f"plugin_dir={root}/usr/lib/mysql/plugin", "secure_file_priv=NULL", "mysqlx=OFF"]
     options += ["innodb_redo_log_capacity=32M"]
     settings = {"read_only": 1, "transaction_read_only": 1, "offline_mode": 1, "super_read_only": 1}

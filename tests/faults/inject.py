@@ -140,7 +140,7 @@ def link(cluster, host, fault):
     if fault.way == "slow":
         host.run(f"""tc qdisc show dev eth0 | grep -q htb || tc qdisc add dev eth0 root handle 1: htb
             tc class add dev eth0 parent 1: classid 1:{number} htb rate 8kbit""")
-        at, hook, action = host, "output", f"meta priority set 1:{number}"
+        at, hook, action = host, "output", f'meta priority set "1:{number}"'
     else:
         actions = {"gone": "reject with tcp reset", "hung": "drop", "full": "numgen random mod 10 < 3 drop"}
         at, hook, action = peer, "input", actions[fault.way]
@@ -206,8 +206,9 @@ def disk(cluster, host, fault):
             undo.callback(os.close, filler)
             fill()
             undo.enter_context(repeating(fill, 0.2))
-            # Uses up preallocated space.
-            background(write, cluster, (insert_bulk(4) for _ in range(100)))
+            if fault.resource == "log-disk":
+                # Uses up the preallocated segments.
+                background(write, cluster, (insert_bulk(4) for _ in range(100)))
         yield
 
 

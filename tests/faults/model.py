@@ -53,8 +53,7 @@ def expect(faults, has_router):
         return commits(role) and (not has_router or sound("router", "router") and reaches("router", role, "server"))
 
     nodes = [role for role in MEMBERS if sound(role, "coordinator", "etcd")]
-    etcd = ("etcd-a", "etcd-b")
-    leaders = [a for a in nodes if sum(reaches(a, b, *etcd) and reaches(b, a, *etcd) for b in nodes) >= 2]
+    leaders = [a for a in nodes if sum(reaches(a, b, "etcd") and reaches(b, a, "etcd") for b in nodes) >= 2]
     can_promote = any(all(reaches(role, one, "coordinator") for role in ("replica", "router")) for one in leaders)
     # One router's trouble is no reason to replace a source that commits.
     writes = serves("source") if commits("source") else can_promote and serves("replica") and sound("replica", "log")

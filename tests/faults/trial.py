@@ -17,7 +17,7 @@ class Limits(NamedTuple):
     status: int = 10  # Until status agrees with the clients.
     resume: int = 20  # Until writes resume.
     gradual: int = 90  # The same, if the source is only slow.
-    hold: int = 25  # A fault that changes no source lasts at least this long.
+    hold: int = 25  # A fault lasts at least this long.
     commit: int = 1  # A slower commit is not prompt.
     client: int = 8  # The clients' timeout.
 
@@ -31,7 +31,7 @@ def watch(seen, start, hold, limit, needs_writes):
         time.sleep(0.5)
         recent = max(start, now() - 3 - seen.limits.commit)
         verdicts = {status.healthy for status in seen.statuses if status.at > recent}
-        if now() - start < (5 if len(seen.sources()) > 1 else hold):
+        if now() - start < hold:
             continue
         if verdicts == {True} and seen.flows(recent, now()):
             break
@@ -95,7 +95,7 @@ def run(seen, case, measured):
         cluster.revive()
         cluster.source_changed = len(seen.sources()) > 1
     repaired = seen.note("repaired")
-    finished = watch(seen, repaired, 4, limits.resume, needs_writes=True)
+    finished = watch(seen, repaired, 5, limits.resume, needs_writes=True)
     outage, sources = seen.outage(repaired, finished), seen.sources()
     measured |= {"after repair": f"{outage:.1f} s", "source": " > ".join(sources)}
     # The coordinator remembers a member's failures as source, which would influence later cases.
