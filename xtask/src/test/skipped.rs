@@ -25,12 +25,12 @@ const PRIVILEGES: [(&str, &[&str], &str); 4] = [
     (
         "mount a file system",
         &["--mount", "mount", "-t", "tmpfs", "none", "/mnt"],
-        "servers::(full::|all_disks_full::|durability::power_loss::|chaos::nothing_is_lost)",
+        "servers::(full::|all_disks_full::|durability::power_loss::|chaos::dns::|chaos::nothing_is_lost)",
     ),
     (
         "make network namespaces",
         &["--net", "test", "-w", "/dev/net/tun"],
-        "servers::(chaos::nothing_is_lost|setup::|postgres::join::|postgres_source::(setup|procedures)::)",
+        "servers::(chaos::(nothing_is_lost|former_source::|router_cut_off::)|setup::|postgres::join::|postgres_source::(setup|procedures)::)",
     ),
     (
         "run programs as other users",

@@ -2,8 +2,10 @@
 
 use plimsoll_mysql::reach::{port_is_open, probe_pause, reachable};
 use plimsoll_node::cluster::MemberName;
+use plimsoll_node::dns;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wall_clock::Time;
+use plimsoll_replication::report::Controls;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
@@ -31,18 +33,14 @@ impl<S: DocumentStore> Core<S> {
             self.handle(Event::Loose(loose), Answering::Nobody).await?;
             self.publish();
         }
-        let controls = {
-            let (picture, board) = (self.picture.borrow(), self.board.lock());
-            let observed = Observed::now(&picture, &board);
-            let mut controls = veto::record(observed);
-            controls.only_choice = only_choice(observed);
-            controls.relaxed = durability::permitted(&picture, &controls, &board, Instant::now());
-            let hosts = board.coordinators.iter();
-            controls.coordinators.extend(hosts.map(|one| (one.member.clone(), one.listen.clone())));
-            controls.coordinators.retain(|member, _| picture.state.member(member).is_some());
-            controls
-        };
-        self.set_controls(controls).await?;
+        self.set_controls(self.updated_controls()).await?;
+        // A probe of the source may be the first connection there.
+        self.picture
+            .borrow()
+            .controls
+            .servers
+            .values()
+            .for_each(|address| dns::keep_resolved(address));
         let acts = {
             let picture = self.picture.borrow();
             self.failover.look(Observed::now(&picture, &self.board.lock()))
@@ -89,6 +87,19 @@ impl<S: DocumentStore> Core<S> {
             }
         }
         self.cancel_blocked_switchover().await
+    }
+
+    /// The controls as they follow from the latest reports.
+    fn updated_controls(&self) -> Controls {
+        let (picture, board) = (self.picture.borrow(), self.board.lock());
+        let observed = Observed::now(&picture, &board);
+        let mut controls = veto::record(observed);
+        controls.only_choice = only_choice(observed);
+        controls.relaxed = durability::permitted(&picture, &controls, &board, Instant::now());
+        let hosts = board.coordinators.iter();
+        controls.coordinators.extend(hosts.map(|one| (one.member.clone(), one.listen.clone())));
+        controls.coordinators.retain(|member, _| picture.state.member(member).is_some());
+        controls
     }
 
     /// A failed source does not finish its switchover. Left pending, that would run whenever the source returns.

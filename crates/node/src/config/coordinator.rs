@@ -257,8 +257,7 @@ pub(super) fn validate(
     }
     let timestamps = raw.timestamps.unwrap_or(if members < 3 { 1 } else { 3 });
     if timestamps.is_multiple_of(2) || timestamps > members.min(TIMESTAMPS_MAX) {
-        let problem = Problem::TimestampCount { timestamps, members };
-        return at("coordinator.timestamps", Err(problem));
+        return at("coordinator.timestamps", Err(Problem::TimestampCount { timestamps, members }));
     }
     at("coordinator.silence", in_range(raw.silence, SILENCE))?;
     let agent_grace = at("coordinator.agent_grace", raw.agent_grace.within(PATIENCE))?;
