@@ -63,7 +63,7 @@ async fn run_router(
     let ports = RouterPorts {
         listen: Some(config.listen.clone()),
         http: config.http.as_ref().map(|(address, _)| address.clone()),
-        cut_off: None,
+        problem: None,
     };
     let fleet = Fleet::start_with(
         config.coordinators.clone(),
@@ -80,9 +80,9 @@ async fn run_router(
     let limit = config.connections;
     let front = mysql::Front::open(config, fleet.clone()).await?;
     let (serving, mut ports) = (stop.child_token(), JoinSet::new());
-    tokio::spawn(
-        serving.clone().run_until_cancelled_owned(Box::pin(fleet.clone().check_reachability())),
-    );
+    let sessions = front.sessions();
+    let checks = Box::pin(fleet.clone().check_reachability(move || sessions.count() >= limit));
+    tokio::spawn(serving.clone().run_until_cancelled_owned(checks));
     if let Some(door) = door {
         let (sessions, exporter) = (front.sessions(), Exporter::install()?);
         let watched =

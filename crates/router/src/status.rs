@@ -90,7 +90,7 @@ async fn ready(State(watched): State<Arc<Watched>>) -> (StatusCode, &'static str
     let fleet = &watched.fleet;
     if fleet.source().is_err() && !fleet.targets().iter().any(|(_, usable)| *usable) {
         (StatusCode::SERVICE_UNAVAILABLE, "no server is usable; see /v1/status\n")
-    } else if fleet.cut_off().is_some() {
+    } else if fleet.is_cut_off() {
         (StatusCode::SERVICE_UNAVAILABLE, "this router cannot reach the source (PLM772)\n")
     } else if watched.sessions.count() >= watched.limit {
         (StatusCode::SERVICE_UNAVAILABLE, "router.connections is reached\n")

@@ -9,6 +9,7 @@
 
 mod dns;
 mod former_source;
+mod router_cut_off;
 mod aging;
 mod bank;
 mod faults;

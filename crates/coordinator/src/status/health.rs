@@ -19,9 +19,10 @@ pub(super) fn judge(observed: Observed<'_>) -> Health {
     let mut health = at_source(observed);
     if health.can_commit {
         for (peer, router) in &observed.board.routers {
-            let Some(why) = &router.cut_off else { continue };
-            let text = format!("the router on {} cannot reach the source: {why}", peer.ip());
-            health.alarms.push(Coded::new(Code::ROUTER_CUT_OFF, text));
+            let Some(why) = &router.problem else { continue };
+            let text =
+                format!("new clients cannot write through the router on {}: {why}", peer.ip());
+            health.alarms.push(Coded::new(Code::ROUTER_UNUSABLE, text));
             health.can_commit = false;
         }
     }

@@ -39,7 +39,7 @@ pub struct Status {
     pub cluster: String,
     /// The cluster's name, from the configuration.
     pub name: String,
-    /// There is recent evidence that a client can log in and commit at the source, and no router is cut off from it.
+    /// There is recent evidence that a client can log in and commit at the source, and no router reports that it cannot serve one.
     pub healthy: bool,
     /// Whether a COMMIT returns only when the quorum has it, as reported by the source's agent.
     pub protection: Protection,

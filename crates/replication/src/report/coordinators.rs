@@ -10,7 +10,7 @@ pub const REDIRECT: u8 = 69;
 /// A router to the leader, once a view has `lists_routers`: [`RouterPorts`].
 pub const ROUTER_PORTS: u8 = 71;
 
-/// Where a router listens, as in its configuration, and whether it reaches the source.
+/// Where a router listens, as in its configuration, and whether it works.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RouterPorts {
@@ -18,9 +18,9 @@ pub struct RouterPorts {
     pub listen: Option<String>,
     /// `router.http`.
     pub http: Option<String>,
-    /// Why it cannot reach the source. It reports again when this changes.
+    /// Why a new client cannot write through it. It reports again when this changes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cut_off: Option<String>,
+    pub problem: Option<String>,
 }
 
 /// The further fields of a view that goes to a router.

@@ -101,7 +101,7 @@ impl Following {
             pause.reset();
             let more: ForRouters = message.json().map_err(|error| error.to_string())?;
             self.shared.reachability.source_works.store(more.source_works, Ordering::Relaxed);
-            self.ports.cut_off.clone_from(&self.shared.reachability.problem.borrow());
+            self.ports.problem = self.shared.reachability.report();
             if more.lists_routers && reported.as_ref() != Some(&self.ports) {
                 to.send_json(ROUTER_PORTS, &self.ports).await.map_err(|error| error.to_string())?;
                 reported = Some(self.ports.clone());

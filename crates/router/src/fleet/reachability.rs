@@ -29,14 +29,27 @@ pub(super) struct Reachability {
     answered: AtomicBool,
     /// A login has failed or is slow. A firewall may let open connections go on.
     login_fails: AtomicBool,
+    /// `router.connections` is reached.
+    is_full: AtomicBool,
     /// Why the source cannot be reached.
-    pub problem: watch::Sender<Option<String>>,
+    problem: watch::Sender<Option<String>>,
+}
+
+impl Reachability {
+    /// Why a new client cannot write through this router.
+    pub fn report(&self) -> Option<String> {
+        let cut_off =
+            self.problem.borrow().as_ref().map(|why| format!("it cannot reach the source: {why}"));
+        cut_off.or_else(|| {
+            self.is_full.load(Relaxed).then(|| "router.connections is reached".to_owned())
+        })
+    }
 }
 
 impl Fleet {
-    /// Why this router cannot reach a source that works.
-    pub(crate) fn cut_off(&self) -> Option<String> {
-        self.shared.reachability.problem.borrow().clone()
+    /// Whether this router cannot reach a source that works.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.shared.reachability.problem.borrow().is_some()
     }
 
     /// The source has answered a statement.
@@ -67,13 +80,14 @@ impl Fleet {
     }
 
     /// Runs until it is dropped.
-    pub(crate) async fn check_reachability(self) {
+    pub(crate) async fn check_reachability(self, is_full: impl Fn() -> bool) {
         let state = &self.shared.reachability;
         let (mut known, mut failing_since): (Option<Target>, Option<Instant>) = (None, None);
         loop {
             let waits = state.statement_waits.swap(false, Relaxed);
             state.answered.store(false, Relaxed);
             sleep(PERIOD).await;
+            state.is_full.store(is_full(), Relaxed);
             let (source, began) = (self.source(), Instant::now());
             let is_new = known.as_ref() != source.as_ref().ok();
             if is_new {
