@@ -71,6 +71,6 @@ fn with_a_postgres_source_standbys_are_routed_to_by_default() {
         DatabaseEngine::parse(Some("mysql"), LogFormat::WAL).unwrap_err().code,
         Code::NOT_FOR_POSTGRES
     );
-    let status = status("orders", &picture, &rig.board, rig.now);
+    let status = status("orders", rig.observed(&picture));
     assert_eq!(status.log_format_available, None);
 }
