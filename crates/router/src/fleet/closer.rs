@@ -110,6 +110,7 @@ mod tests {
         (
             Fleet {
                 lookups: None,
+                reachability: Default::default(),
                 shared,
                 postgres: CancellationToken::new(),
                 _tasks: Arc::new(stop.drop_guard()),
