@@ -200,10 +200,13 @@ impl Evidence {
 
     /// The mean time of the slow probes, if the server is lastingly slow, and still is.
     fn slow_commit(&self) -> Option<Duration> {
-        let total: Duration = self.slow.iter().map(|(_, took)| *took).sum();
-        let goes_on = self.longest().server >= SLOW || self.now - self.slow.back()?.0 < RECENT;
-        let lasts = self.slow.len() >= SLOW_PROBES && total >= SLOW_WINDOW / 2;
-        total.checked_div(self.slow.len().try_into().ok()?).filter(|_| lasts && goes_on)
+        let running = self.running.map(|probe| probe.server).filter(|took| *took >= SLOW);
+        let probes = self.slow.iter().map(|(_, took)| *took).chain(running);
+        let (count, total) = (probes.clone().count(), probes.sum::<Duration>());
+        let goes_on = self.now - self.slow.back()?.0 < RECENT || running.is_some();
+        // Two single pauses are shorter than that, or the source has failed.
+        let lasts = count >= SLOW_PROBES && total >= SLOW_WINDOW / 2 || total >= 2 * FAILED_AFTER;
+        total.checked_div(count.try_into().ok()?).filter(|_| lasts && goes_on)
     }
 }
 
@@ -250,7 +253,11 @@ mod tests {
             minute(0, full, Tick { changes: true, ..idle }),
             (Some(0), ServerFault::Failed, 12)
         );
-        assert_eq!(minute(16, None, idle), (Some(3), ServerFault::Slow, 17));
+        assert_eq!(minute(16, None, idle), (Some(3), ServerFault::Slow, 15));
+        assert_eq!(
+            minute(80, None, Tick { changes: true, ..idle }),
+            (Some(3), ServerFault::Slow, 24)
+        );
         assert_eq!(minute(6, None, idle), (None, ServerFault::Slow, 19));
         assert_eq!(minute(3, None, idle), (None, ServerFault::None, 0));
     }
