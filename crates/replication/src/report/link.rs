@@ -22,6 +22,8 @@ use super::{Controls, CoordinatorList, Details, REDIRECT};
 
 /// A handshake that takes longer is tried elsewhere.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+/// For [`SILENCE`] after a leader was lost, while there are others. Its host may be gone, and they are electing the next.
+const RECONNECT_WITHIN: Duration = Duration::from_millis(300);
 /// The coordinator pushes a view each second: without a word for so long, it is gone.
 const SILENCE: Duration = Duration::from_secs(5);
 /// Reports are at least so far apart: enough for routing, and 50 a second cost the coordinator nothing.
@@ -138,15 +140,21 @@ impl CoordinatorLink {
         let mut backoff = Backoff::new(PAUSE_AT_LEAST, PAUSE_AT_MOST);
         let mut failures = 0usize;
         let mut standing_by = false;
+        let mut lost: Option<(String, Instant)> = None;
         while let Some(address) = self.coordinators.next_address() {
+            let just_lost = lost
+                .as_ref()
+                .is_some_and(|(leader, at)| *leader == address && at.elapsed() < SILENCE);
+            let within = if just_lost { RECONNECT_WITHIN } else { CONNECT_WITHIN };
             let end = tokio::select! {
                 () = stop.cancelled() => End::Stopped,
-                end = self.session(&address) => end,
+                end = self.session(&address, within) => end,
             };
             let all = self.coordinators.count();
             let was_registered = matches!(*self.state.borrow(), LinkState::Registered { .. });
             if was_registered {
                 failures = 0;
+                lost = (all > 1).then(|| (address.clone(), Instant::now()));
                 // One that takes this member, and then turns out to be of no use, would be asked without a pause.
                 if !matches!(end, End::Refused(..)) {
                     backoff.reset();
@@ -202,9 +210,9 @@ impl CoordinatorLink {
         while registration.changed().await.is_ok() {}
     }
 
-    async fn session(&mut self, address: &str) -> End {
+    async fn session(&mut self, address: &str, within: Duration) -> End {
         let connection =
-            wire::connect(address, &self.identity, PeerRole::Coordinator, CONNECT_WITHIN).await;
+            wire::connect(address, &self.identity, PeerRole::Coordinator, within).await;
         let connection = match connection {
             Ok(connection) => connection,
             Err(error) => return End::Lost(error.to_string()),
