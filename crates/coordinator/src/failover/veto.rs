@@ -99,10 +99,14 @@ impl Evidence {
         }
     }
 
+    /// Whether another member has just logged in there, and seen COMMITs return.
+    pub fn commits_return(&self) -> bool {
+        self.probes.contains(&Probe::Committing)
+    }
+
     /// Not even an operator may promote another server while this holds.
     pub fn still_commits(&self, observed: Observed<'_>) -> Option<Obstacle> {
-        let seen =
-            self.probes.contains(&Probe::Unguarded) || self.probes.contains(&Probe::Committing);
+        let seen = self.probes.contains(&Probe::Unguarded) || self.commits_return();
         let presumed = observed.picture.controls.commits_at(observed.source())
             == Commits::Asynchronous
             && self.reachable == Some(true)

@@ -38,7 +38,8 @@ pub(super) fn look(observed: Observed<'_>, members: &[MemberStatus]) -> Findings
     found.alarms.extend(board.trouble().cloned());
     found.epoch(picture);
     found.degraded(picture);
-    found.members(picture, members);
+    let health = health::judge(observed);
+    found.members(picture, members, health.can_commit);
     found.postgres(picture, board);
     found.logins(picture, board, members);
     for difference in &picture.differences {
@@ -50,7 +51,6 @@ pub(super) fn look(observed: Observed<'_>, members: &[MemberStatus]) -> Findings
     }
     let complete = state.granted.as_ref().is_some_and(|granted| granted.complete);
     let quorum = state.config.is_some() && missing.is_none();
-    let health = health::judge(observed);
     found.alarms.splice(..0, health.alarms);
     found.healthy = quorum && complete && health.can_commit && picture.old.is_none();
     found
@@ -228,7 +228,7 @@ impl Findings {
         }
     }
 
-    fn members(&mut self, picture: &Picture, members: &[MemberStatus]) {
+    fn members(&mut self, picture: &Picture, members: &[MemberStatus], can_commit: bool) {
         for (member, known) in members.iter().zip(&picture.state.members) {
             let name = &member.name;
             match standing(known, picture).1 {
@@ -240,7 +240,7 @@ impl Findings {
                     };
                     let protected = !picture.controls.observe && !picture.state.loose;
                     let effect = match protected && known.name == picture.state.source {
-                        true if picture.state.granted.is_some() => COMMITS_HANG,
+                        true if picture.state.granted.is_some() && !can_commit => COMMITS_HANG,
                         _ => "",
                     };
                     self.alarm(Code::MEMBER_AWAY, format!("{name}: {state}{effect}"));

@@ -3,6 +3,7 @@
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{Commits, Details, MemberRole, Report, ServerFault};
 
+use crate::failover::veto::Evidence;
 use crate::observed::cluster::Observed;
 
 /// With these, the source's agent itself says why COMMITs wait.
@@ -31,7 +32,12 @@ pub(super) fn judge(observed: Observed<'_>) -> Health {
 
 pub(crate) fn at_source(observed: Observed<'_>) -> Health {
     let source = observed.source();
-    let Some(entry) = observed.live(source) else { return Health::default() };
+    let Some(entry) = observed.live(source) else {
+        // Only its link to this leader may be cut.
+        let can_commit =
+            observed.board.commits(observed.now) && Evidence::of(observed).commits_return();
+        return Health { can_commit, alarms: Vec::new() };
+    };
     let (Some((_, report)), details) = (&entry.report, &entry.details) else {
         return Health::default();
     };

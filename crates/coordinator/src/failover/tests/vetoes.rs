@@ -129,3 +129,15 @@ fn a_restart_does_not_hide_what_a_server_may_have_acknowledged() {
     }
     assert!(rig.without_agent(true, Probe::Holding));
 }
+
+#[test]
+fn a_source_that_only_the_leader_does_not_hear_is_healthy_while_commits_return() {
+    for (probe, healthy) in [(Probe::Committing, true), (Probe::Holding, false)] {
+        let mut rig = Rig::new(Policy::default());
+        rig.board.gone(&name("s1"), ConnectionId(1));
+        rig.look();
+        rig.probed(probe);
+        let status = crate::status::status("orders", rig.observed(&rig.picture()));
+        assert_eq!((status.healthy, status.alarms[0].text.contains("hang")), (healthy, !healthy));
+    }
+}
