@@ -91,6 +91,8 @@ pub(crate) struct Evidence {
     good_probe: Duration,
     running: Option<Elapsed>,
     last: Elapsed,
+    /// The sum of the slow probes since the last quick one.
+    slow_in_a_row: Duration,
     finding: Option<Finding>,
     /// For how long the server alone has kept everything from committing.
     stalled: Duration,
@@ -106,6 +108,11 @@ impl Evidence {
 
     pub fn probe_ended(&mut self, result: Result<(), Finding>) {
         (self.last, self.finding) = (self.running.take().unwrap_or_default(), result.err());
+        self.slow_in_a_row = if self.last.total >= SLOW {
+            self.slow_in_a_row + self.last.total
+        } else {
+            Duration::ZERO
+        };
         if !self.is_broken() {
             self.stalled = Duration::ZERO;
         }
@@ -172,16 +179,20 @@ impl Evidence {
             Finding::Unknown(_) => no_client_for.min(self.now - self.good_probe) >= RECENT,
         });
         let Elapsed { total, server } = self.longest();
-        let late = (total >= LATE && !self.clients_commit_steadily()).then(|| {
-            let why = if server * 2 >= total {
-                "the server holds them up; check its disks and its error log"
-            } else if self.tick.load.large_commit.is_zero() {
-                "they wait for the quorum"
-            } else {
-                "a large transaction is committing"
-            };
-            format!("COMMITs take more than {} s: {why}", LATE.as_secs())
-        });
+        let late =
+            (total.max(self.slow_in_a_row) >= LATE && !self.clients_commit_steadily()).then(|| {
+                let why = if server * 2 >= total {
+                    "the server holds them up; check its disks and its error log"
+                } else if self.tick.load.large_commit.is_zero() {
+                    "they wait for the quorum"
+                } else {
+                    "a large transaction is committing"
+                };
+                format!(
+                    "COMMITs take more than {} s: {why}",
+                    if total >= LATE { LATE } else { SLOW }.as_secs()
+                )
+            });
         finding.map(Finding::text).or(late)
     }
 
@@ -258,7 +269,7 @@ mod tests {
             minute(80, None, Tick { changes: true, ..idle }),
             (Some(3), ServerFault::Slow, 24)
         );
-        assert_eq!(minute(6, None, idle), (None, ServerFault::Slow, 19));
+        assert_eq!(minute(6, None, idle), (Some(3), ServerFault::Slow, 19));
         assert_eq!(minute(3, None, idle), (None, ServerFault::None, 0));
     }
 
