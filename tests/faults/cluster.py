@@ -6,6 +6,7 @@ import re
 import shutil
 import ssl
 import subprocess
+import time
 from contextlib import closing
 
 from engines import DATA
@@ -40,6 +41,7 @@ class Cluster:
             else:
                 host.run(engine.initialize, engine.user)
                 shell(f"cp -a {host.path(DATA)} {template}")
+            host.run(f"sync --file-system {DATA}")
         self.revive()
         engine.create_application(source)
         self.set_up(source, f"init --source {engine.url}")
@@ -78,6 +80,8 @@ class Cluster:
         stopped = [host for host in self.servers if not host.processes("server")]
         for host in stopped:
             host.start(self.engine.server, self.engine.user, "server")
+            # Plimsoll takes PostgreSQL servers with the same path, process ID and start second for one server.
+            time.sleep(1.5)
         for host in stopped:
             wait_for(f"the server on {host.name}", lambda: self.engine.administer(host, "SELECT 1"))
 
