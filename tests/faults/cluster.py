@@ -62,7 +62,8 @@ class Cluster:
         wait_for("a whole cluster", self.is_whole)
 
     def set_up(self, host, command):
-        host.run(f"plimsoll {command} --yes --address {host.name}.test")
+        # The coordinator may still be starting, and both commands are safe to repeat.
+        wait_for(host.name, lambda: host.run(f"plimsoll {command} --yes --address {host.name}.test"), 60)
         # Segments are preallocated, so the log notices a full disk only at the end of one.
         host.run(r"""sed -i '/^\[agent\]/a segment = "4MiB"' /etc/plimsoll/plimsoll.toml""")
         self.start_plimsoll(host)
