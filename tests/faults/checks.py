@@ -6,12 +6,16 @@ def status_agrees(seen, start, end, must_answer):
     window = seen.limits.status
     for status in seen.statuses:
         if start <= status.at <= end and status.at - window >= seen.started:
-            commits = seen.acknowledged("login", status.at - window, status.at)
+            # A verdict that has just changed may be ahead of the clients' next attempt.
+            lead = 1 + seen.limits.commit
+            is_new = any(0 < status.at - s.at < lead and s.healthy != status.healthy for s in seen.statuses)
+            period = status.at - window, status.at + lead * is_new
+            commits = seen.acknowledged("login", *period)
             if status.healthy and not commits:
                 yield f"status: healthy after {window} s in which no client could log in and commit"
             elif status.healthy and not status.alarms and not any(map(seen.is_prompt, commits)):
                 yield f"status: healthy without an alarm after {window} s of only slow commits"
-            elif not status.healthy and seen.flows(status.at - window, status.at):
+            elif not status.healthy and seen.flows(*period):
                 yield f"status: not healthy after {window} s of prompt commits"
     times = [start, *(status.at for status in seen.statuses if start <= status.at <= end), end]
     # Status is read once a second.
