@@ -35,12 +35,12 @@ def faults(engine):
     """In an order in which any two can be injected: those that need a working server or host come first."""
     roles = (*MEMBERS, "router") if engine.has_router else MEMBERS
     processes = [(role, process) for process, places in PROCESSES.items() for role in places if role in roles]
+    yield Fault("overload", "source", "load", "overload")
     yield from (Fault("setting", role, name, "set") for role, name in product(SERVERS, engine.settings))
     # A PostgreSQL standby refuses locks that block writes.
     lockable = SERVERS if engine.has_router else ["source"]
     yield from (Fault("lock", role, name, "held") for role, name in product(lockable, engine.locks))
     yield from (Fault("slots", role, "connections", "full") for role in roles if role != "witness")
-    yield Fault("overload", "source", "load", "overload")
     yield Fault("large_transaction", "source", "load", "500mb")
     yield from (Fault("descriptors", role, process, "no-descriptors") for role, process in processes)
     yield from (Fault("name_server", role, "dns", way) for role, way in product((*roles, "all"), WAYS))

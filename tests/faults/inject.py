@@ -88,6 +88,9 @@ def overload(cluster, host, fault):
         while not stop.wait(0.1):
             write(cluster, (statement for _ in iter(stop.is_set, True)))
 
+    # The writers ignore errors, so first make sure that the server accepts the statement.
+    with closing(cluster.engine.connect(cluster.entry, 60)) as connection:
+        execute(connection, statement)
     for _ in range(64):
         background(writer)
     try:
