@@ -104,13 +104,17 @@ mod tests {
         }
         let state = State { picture, closed: Closed::default(), names: Names::default() };
         let (changes, wanted) = (watch::Sender::new(0), watch::Sender::default());
-        let shared = Arc::new(Shared { state: Mutex::new(state), changes, wanted });
+        let shared = Arc::new(Shared {
+            state: Mutex::new(state),
+            changes,
+            wanted,
+            reachability: Default::default(),
+        });
         let stop = CancellationToken::new();
         tokio::spawn(run(shared.clone(), stop.clone()));
         (
             Fleet {
                 lookups: None,
-                reachability: Default::default(),
                 shared,
                 postgres: CancellationToken::new(),
                 _tasks: Arc::new(stop.drop_guard()),
