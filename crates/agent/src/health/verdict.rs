@@ -27,7 +27,7 @@ const WORKED_AFTER: Duration = Duration::from_secs(10);
 pub(crate) enum Finding {
     /// This setting makes the server refuse ordinary accounts' writes.
     ReadOnly(&'static str),
-    /// The server is too busy for a new client, or is shutting down.
+    /// A new client gets no session that can write, such as when the server is too busy or is shutting down.
     NoLogin(String),
     /// A lock or a default stops some writes, and perhaps all.
     Blocked(String),

@@ -90,10 +90,12 @@ impl Probe for CommitProbe {
         if number(&status, "threads_connected") >= number(&settings, "max_connections") {
             return Err(no_connection_left());
         }
-        let default = settings
-            .is_on("transaction_read_only")
-            .then(|| "transactions are read-only by default".to_owned());
-        blocked.or(default).map_or(Ok(()), |why| Err(Finding::Blocked(why)))
+        if settings.is_on("transaction_read_only") {
+            return Err(Finding::NoLogin(
+                "transaction_read_only is on, so new sessions cannot write".to_owned(),
+            ));
+        }
+        blocked.map_or(Ok(()), |why| Err(Finding::Blocked(why)))
     }
 
     async fn log_in(&mut self) -> Result<Login, Finding> {
