@@ -1,10 +1,8 @@
 //! Probes the source's server, and reports whether clients can commit there (I28).
 
 use std::convert::Infallible;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use plimsoll_node::blocking::blocking;
 use plimsoll_replication::report::ServerFault;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -24,8 +22,6 @@ const AFTER_DENIAL: Duration = Duration::from_secs(60);
 const HEAVY_IO: f64 = 2e6;
 /// A status query needs no disk. If it takes so long, the processors are overloaded.
 const SLOW_ANSWER: Duration = Duration::from_millis(500);
-/// Too little for a file to grow.
-const NO_SPACE: u64 = 64 << 10;
 
 /// An engine's checks. They write nothing that a replica or a CDC reader would see.
 pub(crate) trait Probe: Send {
@@ -136,19 +132,5 @@ impl LoadMeter {
             || last.is_some_and(|(then, bytes)| {
                 io_bytes.saturating_sub(bytes) as f64 > HEAVY_IO * (asked - then).as_secs_f64()
             })
-    }
-}
-
-/// A full disk shows only when a file must grow, which no probe causes. Ignores a directory that the agent cannot see.
-pub(crate) async fn check_space(directories: [PathBuf; 2]) -> Result<(), Finding> {
-    let is_full = |directory: &PathBuf| {
-        // Some file systems report no size at all.
-        rustix::fs::statvfs(directory).is_ok_and(|disk| {
-            disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < NO_SPACE
-        })
-    };
-    match blocking(move || directories.into_iter().find(is_full)).await {
-        Ok(Some(full)) => Err(Finding::Broken(format!("the disk of {} is full", full.display()))),
-        _ => Ok(()),
     }
 }

@@ -5,6 +5,7 @@
 //! `rehearsal` finds beforehand what would stop a failover.
 
 pub(crate) mod commits;
+pub(crate) mod disk_space;
 pub(crate) mod doubted;
 pub(crate) mod gone;
 pub(crate) mod rehearsal;

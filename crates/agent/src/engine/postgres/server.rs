@@ -23,6 +23,7 @@ use wal::{Disk, Lsn};
 
 use super::stored::{FILE, SlotOrigin, Step, Stored, Tail, Wrote};
 use super::verdict::{Verdict, judge};
+use crate::health::disk_space;
 use crate::health::doubted::at;
 
 /// `wal_retrieve_retry_interval`, in milliseconds. With the default of 5 s, a standby would be out of service for that
@@ -89,6 +90,12 @@ impl Server {
 
     pub fn config(&self) -> &PostgresServerConfig {
         &self.directory.config
+    }
+
+    /// Fails if the disk of the data or of the WAL is full.
+    pub async fn check_space(&self) -> Result<(), String> {
+        let data = &self.config().data_directory;
+        disk_space::check(vec![data.clone(), data.join("pg_wal")]).await
     }
 
     /// Changes what is stored. It is durable before anybody sees it.

@@ -5,6 +5,7 @@
 pub(crate) mod filters;
 pub(crate) mod port_check;
 pub(crate) mod quiesced;
+pub(crate) mod disks;
 pub(crate) mod rehearsal;
 pub(crate) mod source_probe;
 pub(crate) mod version;

@@ -1,8 +1,6 @@
 //! Follows the path of a client's COMMIT, without writing to the binlog: the engine's flush, the binlog, and the ACK.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Family, Session, Variables, text};
@@ -11,10 +9,12 @@ use plimsoll_node::config::ServerConfig;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::engine::mysql::health::disks::{DIRECTORIES, directories};
 use crate::engine::mysql::locks::{self, LOCK_WAIT_TIMEOUT, Lock};
 use crate::engine::mysql::monitor::SharedSession;
 use crate::engine::mysql::session::{BINLOG_STATUS_WAIT, CONNECT};
-use crate::health::commits::{LoadMeter, Login, Probe, check_space};
+use crate::health::commits::{LoadMeter, Login, Probe};
+use crate::health::disk_space;
 use crate::health::verdict::{Finding, Load};
 use crate::source::progress::Progress;
 use crate::state::Shared;
@@ -60,14 +60,7 @@ impl Probe for CommitProbe {
         {
             return Err(Finding::ReadOnly(name));
         }
-        if self.is_on_this_host() {
-            let path = |name| Path::new(settings.get(name).unwrap_or_default());
-            check_space([
-                path("datadir").into(),
-                PathBuf::from_iter(path("log_bin_basename").parent()),
-            ])
-            .await?;
-        }
+        disk_space::check(directories(&self.server, &settings)).await.map_err(Finding::Broken)?;
         match session.execute(CANARY).await {
             Err(error) if error.number() == Some(LOCK_WAIT_TIMEOUT) => {
                 return Err(Finding::Blocked(
@@ -113,13 +106,6 @@ impl Probe for CommitProbe {
 }
 
 impl CommitProbe {
-    fn is_on_this_host(&self) -> bool {
-        let host = &self.server.host;
-        self.server.socket().is_some()
-            || host == "localhost"
-            || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-    }
-
     /// A COMMIT copies its transaction into the binlog, and all others wait. That is less work than the transaction itself.
     async fn large_commit(
         &mut self,
@@ -173,8 +159,8 @@ async fn settings(session: &mut Session) -> Result<Variables, server::Error> {
         Family::Mariadb => "@@GLOBAL.tx_read_only",
     };
     let sql = format!(
-        "SELECT @@read_only AS `read_only`, @@max_connections AS max_connections, @@datadir AS datadir, \
-         @@log_bin_basename AS log_bin_basename, {of_flavor} AS transaction_read_only"
+        "SELECT @@read_only AS `read_only`, @@max_connections AS max_connections, {DIRECTORIES}, \
+         {of_flavor} AS transaction_read_only"
     );
     Ok(session.named_rows(sql).await?.pop().unwrap_or_default())
 }

@@ -194,9 +194,9 @@ impl Watcher {
                 std::mem::replace(&mut paused, session.is_replay_paused().await?) != paused;
             if pauses || read.is_none_or(|at| at.elapsed() > FACTS_EVERY) {
                 (facts, read) = (Facts::read(&session).await?, Some(Instant::now()));
-                let unfit = checks::fit(&facts)
-                    .err()
-                    .map(|error| Coded::new(Code::NOT_A_SOURCE, error.text));
+                let fit = checks::fit(&facts).map_err(|error| error.text);
+                let unfit = fit.and(server.check_space().await).err();
+                let unfit = unfit.map(|why| Coded::new(Code::NOT_A_SOURCE, why));
                 let delayed = facts.number("recovery_min_apply_delay") >= DELAYED_MILLIS;
                 parts.shared.change(|state| (state.unfit, state.delayed) = (unfit, delayed));
                 if paused {

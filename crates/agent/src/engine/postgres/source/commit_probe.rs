@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::engine::postgres::server::Server;
-use crate::health::commits::{LoadMeter, Login, Probe, check_space};
+use crate::health::commits::{LoadMeter, Login, Probe};
 use crate::health::verdict::{Finding, Load};
 
 const POLL: Duration = Duration::from_millis(100);
@@ -24,8 +24,7 @@ pub(super) struct CommitProbe {
 
 impl Probe for CommitProbe {
     async fn commit(&mut self, load: &watch::Sender<Load>) -> Result<(), Finding> {
-        let data = &self.server.config().data_directory;
-        check_space([data.clone(), data.join("pg_wal")]).await?;
+        self.server.check_space().await.map_err(Finding::Broken)?;
         let (session, asked) = (self.control.borrow().clone(), Instant::now());
         let first = Activity::read(&session).await?;
         let heavy = self.meter.is_heavy(first.flushed, asked) || first.queries_wait_for_disk;
