@@ -36,7 +36,9 @@ def faults(engine):
     roles = (*MEMBERS, "router") if engine.has_router else MEMBERS
     processes = [(role, process) for process, places in PROCESSES.items() for role in places if role in roles]
     yield Fault("overload", "source", "load", "overload")
-    yield from (Fault("setting", role, name, "set") for role, name in product(SERVERS, engine.settings))
+    for role, name in product(SERVERS, engine.settings):
+        if (role, name) != ("replica", "read_only"):  # That is no fault.
+            yield Fault("setting", role, name, "set")
     # A PostgreSQL standby refuses locks that block writes.
     lockable = SERVERS if engine.has_router else ["source"]
     yield from (Fault("lock", role, name, "held") for role, name in product(lockable, engine.locks))
