@@ -7,11 +7,10 @@ use plimsoll_replication::report::ServerFault;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::verdict::{Evidence, Finding, Load, TICK, Tick};
+use super::verdict::{Evidence, Finding, Load, PERIOD, TICK, Tick};
 use crate::error::Failure;
 use crate::state::Shared;
 
-const PERIOD: Duration = Duration::from_secs(2);
 /// After a finding, so that its end is noticed soon.
 const RETRY: Duration = Duration::from_millis(500);
 /// Every second probe logs in.

@@ -8,6 +8,8 @@ use std::time::Duration;
 use plimsoll_replication::report::{ServerFault, SourceHealth};
 
 pub(crate) const TICK: Duration = Duration::from_millis(250);
+/// Between the starts of two probes.
+pub(crate) const PERIOD: Duration = Duration::from_secs(2);
 /// A commit that takes longer is no evidence of health.
 const LATE: Duration = Duration::from_secs(3);
 /// How long a commit counts as evidence.
@@ -213,10 +215,12 @@ impl Evidence {
     fn slow_commit(&self) -> Option<Duration> {
         let running = self.running.map(|probe| probe.server).filter(|took| *took >= SLOW);
         let probes = self.slow.iter().map(|(_, took)| *took).chain(running);
+        // A probe may see only the end of a wait. It stands for the time until the next.
+        let covered: Duration = probes.clone().map(|took| took.max(PERIOD)).sum();
         let (count, total) = (probes.clone().count(), probes.sum::<Duration>());
         let goes_on = self.now - self.slow.back()?.0 < RECENT || running.is_some();
         // Two single pauses are shorter than that, or the source has failed.
-        let lasts = count >= SLOW_PROBES && total >= SLOW_WINDOW / 2 || total >= 2 * FAILED_AFTER;
+        let lasts = count >= SLOW_PROBES && covered >= SLOW_WINDOW / 2 || total >= 2 * FAILED_AFTER;
         total.checked_div(count.try_into().ok()?).filter(|_| lasts && goes_on)
     }
 }
@@ -269,7 +273,8 @@ mod tests {
             minute(80, None, Tick { changes: true, ..idle }),
             (Some(3), ServerFault::Slow, 24)
         );
-        assert_eq!(minute(6, None, idle), (Some(3), ServerFault::Slow, 19));
+        assert_eq!(minute(6, None, idle), (Some(3), ServerFault::Slow, 15));
+        assert_eq!(minute(4, None, idle), (Some(5), ServerFault::Slow, 15));
         assert_eq!(minute(3, None, idle), (None, ServerFault::None, 0));
     }
 
