@@ -66,9 +66,9 @@ pub(crate) fn step(
 ) -> anyhow::Result<Reply> {
     let plan = Plan::check(config, port.parse().context("the value is not a port")?)?;
     let table = written_table(file)?;
-    if let Some(key) =
-        SHARED_KEYS.iter().find(|key| table.as_ref().is_some_and(|own| own.get(**key).is_some()))
-    {
+    // `init` writes that one. A host without it only promotes less often, and status reports the difference.
+    let mut keys = SHARED_KEYS.iter().filter(|key| **key != "replace_slow_source");
+    if let Some(key) = keys.find(|key| table.as_ref().is_some_and(|own| own.get(**key).is_some())) {
         let why = format!(
             "coordinator.{key} is set here, and the other hosts would lack it: run `plimsoll coordinator enable` on each host, and copy the key"
         );

@@ -126,7 +126,8 @@ async fn build_an_older_cluster(db1: &mut Host<'_>, db2: &mut Host<'_>) -> Resul
         .await?;
     db1.set_up("plimsoll init --source mysql://root@localhost --yes").await?;
     let text = fs::read_to_string(db1.config())?;
-    let is_old = |line: &&str| !line.starts_with("encryption") && !line.starts_with("managed_etcd");
+    let newer = ["encryption", "managed_etcd", "replace_slow_source"];
+    let is_old = |line: &&str| !newer.iter().any(|key| line.starts_with(key));
     fs::write(db1.config(), text.split_inclusive('\n').filter(is_old).collect::<String>())?;
     db1.start_service()?;
     until_status(db1, "the cluster runs", |status| status["healthy"] == true).await?;
@@ -169,7 +170,12 @@ async fn one_command_converts_the_cluster(db1: &Host<'_>, db2: &Host<'_>) -> Res
         until_settled(db1).await?;
     }
     // db2 goes on with the marker alone.
-    ensure!(fs::read_to_string(db1.config())?.contains("managed_etcd"));
+    let text = fs::read_to_string(db1.config())?;
+    ensure!(text.contains("managed_etcd"));
+    let as_init_writes = text.replace("[coordinator]", "[coordinator]\nreplace_slow_source = true");
+    fs::write(db1.config(), as_init_writes)?;
+    db1.run(enable).await?.succeeded()?;
+    fs::write(db1.config(), text)?;
     Ok(())
 }
 
