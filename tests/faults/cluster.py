@@ -25,6 +25,7 @@ class Cluster:
         self.entry = [self.router] if self.router else self.servers
         self.is_built, self.reusable, self.source_changed = False, True, False
         self.other_commits = []  # When the faults' own writers got an OK.
+        self.packets = []  # How many each link fault of this case has met.
 
     def build(self):
         engine, source = self.engine, self.source

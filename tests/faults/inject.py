@@ -4,6 +4,7 @@ import errno
 import fcntl
 import itertools
 import os
+import re
 import resource
 import struct
 import threading
@@ -152,11 +153,12 @@ def link(cluster, host, fault):
     else:
         actions = {"gone": "reject with tcp reset", "hung": "drop", "full": "numgen random mod 10 < 3 drop"}
         at, hook, action = peer, "input", actions[fault.way]
-    rule = f"ip saddr {host.address} ip daddr {peer.address} tcp dport {port} {action}"
+    rule = f"ip saddr {host.address} ip daddr {peer.address} tcp dport {port} counter {action}"
     at.run(f"nft 'table ip fault{number} {{ chain rules {{ type filter hook {hook} priority 0; {rule}; }}; }}'")
     yield
     if at.pid:
-        at.run(f"nft delete table ip fault{number}")
+        rules = at.run(f"nft list table ip fault{number}; nft delete table ip fault{number}")
+        cluster.packets.append(re.search(r"packets (\d+)", rules)[1])
         if fault.way == "slow":
             at.run(f"tc class delete dev eth0 classid 1:{number}")
 

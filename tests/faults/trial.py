@@ -97,6 +97,8 @@ def run(seen, case, measured):
             seen.note("repairing")
         cluster.revive()
         cluster.source_changed = len(seen.sources()) > 1
+    if cluster.packets:
+        measured["packets"], cluster.packets = " and ".join(cluster.packets), []
     repaired = seen.note("repaired")
     finished = watch(seen, repaired, 5, limits.resume, needs_writes=True)
     outage, sources = seen.outage(repaired, finished), seen.sources()
