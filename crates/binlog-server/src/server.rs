@@ -2,14 +2,12 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::protocol::login::Greeting;
 use plimsoll_mysql::protocol::transport::keep_alive;
 use plimsoll_mysql_backend::feed::Older;
 use plimsoll_node::config::{BinlogConfig, ServerConfig};
-use plimsoll_node::explain::Code;
 use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::BinlogReader;
 use plimsoll_router::mysql::pipe::Pipe;
@@ -27,8 +25,6 @@ use crate::error::Error;
 use crate::member::Member;
 use crate::session;
 
-/// After a failed accept, which usually means that file descriptors have run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Each account lookup is a login of the agent at its server, and any client can cause one.
 const LOOKUPS_MAX: usize = 2;
 
@@ -87,10 +83,7 @@ impl BinlogServer {
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => drop(tokio::spawn(Box::pin(self.clone().connection(stream)))),
-                Err(error) => {
-                    tracing::warn!(code = %Code::ACCEPT_FAILED, %error, "cannot accept a client");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
+                Err(error) => plimsoll_node::descriptors::after_failed_accept(error).await,
             }
         }
     }

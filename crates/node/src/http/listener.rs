@@ -19,7 +19,6 @@ use tokio_rustls::{Accept, TlsAcceptor};
 use super::Door;
 use super::own_certificate::OwnCertificates;
 use super::serve::UnderWay;
-use crate::explain::Code;
 
 /// Connections that are kept alive. An eighth as many more are accepted for one request each: an application's is
 /// refused, and a health check's or an operator's is served.
@@ -33,8 +32,6 @@ const BACKLOG: i32 = 4096;
 /// A connection whose next request has not been admitted so long after the one before is closed:
 /// kept-alive, stuck, or sending its request byte by byte.
 const IDLE: Duration = Duration::from_secs(30);
-/// Before accepting again after an error (most likely: out of file descriptors).
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// The first byte that a TLS client sends.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -126,10 +123,7 @@ impl axum::serve::Listener for BoundedListener {
                     };
                     return (stream, peer);
                 }
-                Err(error) => {
-                    tracing::warn!(code = %Code::ACCEPT_FAILED, %error, "cannot accept an HTTP connection");
-                    tokio::time::sleep(PAUSE).await;
-                }
+                Err(error) => crate::descriptors::after_failed_accept(error).await,
             }
         }
     }

@@ -19,10 +19,7 @@ use super::identity::Keys;
 use super::tls;
 use super::{Error, HANDSHAKE_DEADLINE, Identity, Peer, PeerRole, Receiver, STRANGERS_MAX, Sender};
 use crate::config::Secret;
-use crate::explain::Code;
 
-/// Pause after the system refused to accept (mostly: too many open files).
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Connections that the kernel holds until they are accepted.
 const BACKLOG: u32 = 1024;
 /// Label of the key material that ties the proofs to a TLS session (RFC 5705).
@@ -284,11 +281,7 @@ impl Listener {
                 Ok((stream, address)) => {
                     return Ok(Incoming { stream, address, me: self.me.clone(), place });
                 }
-                Err(error) => {
-                    tracing::warn!(code = %Code::ACCEPT_FAILED, %error,
-                        "cannot accept a connection for now");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
+                Err(error) => crate::descriptors::after_failed_accept(error).await,
             }
         }
     }

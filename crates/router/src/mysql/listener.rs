@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use plimsoll_node::compat;
 use plimsoll_node::config::RouterConfig;
-use plimsoll_node::explain::Code;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout};
@@ -34,8 +33,6 @@ const LOGIN_WITHIN: Duration = Duration::from_secs(10);
 const SLOW_GREETING: Duration = Duration::from_secs(1);
 /// Logins at a time. More wait in the kernel's queue, and sessions that are there do not notice.
 const LOGINS: usize = 256;
-/// Before accepting again after an error (most likely: out of file descriptors).
-const PAUSE: Duration = Duration::from_millis(100);
 /// How long sessions may take to end after the stop.
 const STOP_WITHIN: Duration = Duration::from_secs(2);
 
@@ -108,11 +105,10 @@ impl Front {
             let (stream, from) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(code = %Code::ACCEPT_FAILED, %error, "cannot accept a client");
                     self.shared
                         .fleet
                         .login_failed(format!("it cannot accept connections: {error}"));
-                    tokio::time::sleep(PAUSE).await;
+                    plimsoll_node::descriptors::after_failed_accept(error).await;
                     continue;
                 }
             };
