@@ -6,7 +6,7 @@ use plimsoll_node::cluster::causes;
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use super::peers::{Hello, Peers, Roster};
+use super::peers::{Peers, Roster};
 use super::plan::{Facts, Step};
 use crate::engine;
 use crate::leader::term::Term;
@@ -34,6 +34,12 @@ impl<T: PartialEq> Steady<T> {
                 Duration::ZERO
             }
         }
+    }
+}
+
+impl Steady<bool> {
+    fn has_held(&mut self, holds: bool, time: Duration) -> bool {
+        self.age(holds) >= time && holds
     }
 }
 
@@ -65,9 +71,8 @@ impl Duties {
             term.reports.lock().routers.inherit(routers, at.elapsed(), Instant::now());
         }
         term.reports.lock().lost_hosts = peers.lost();
-        let starved = peers.live().iter().any(Hello::can_take_over)
-            && !plimsoll_node::descriptors::are_available();
-        if self.starved.age(starved) >= RESIGN_AFTER && starved {
+        // Such a leader could not ask etcd for its nodes.
+        if self.starved.has_held(peers.own().must_yield_to(&peers.live()), RESIGN_AFTER) {
             info!("this coordinator has no file descriptors left");
             return Due { resign: true, start_etcd: false };
         }
@@ -94,7 +99,7 @@ impl Duties {
         };
         peers.update(|own| own.roster = Some(roster));
         let mut alarms = facts.alarms();
-        if self.alarmed.age(alarms.is_empty()) < ALARM_AFTER {
+        if !self.alarmed.has_held(!alarms.is_empty(), ALARM_AFTER) {
             alarms.clear();
         }
         let calm = {
@@ -114,13 +119,12 @@ impl Duties {
                 Err(error) => debug!(?step, error = causes(&error), "etcd refused a change"),
             }
         }
-        let resign = calm && facts.should_resign();
+        let resign = self.resign.has_held(calm && facts.should_resign(), RESIGN_AFTER);
         let unreachable = facts.is_unreachable(|member| {
             term.reports.lock().member(member).is_some_and(|entry| entry.live(Instant::now()))
         });
-        let unreachable = self.unreachable.age(unreachable) >= UNREACHABLE_AFTER && unreachable;
         Due {
-            resign: self.resign.age(resign) >= RESIGN_AFTER && resign || unreachable,
+            resign: self.unreachable.has_held(unreachable, UNREACHABLE_AFTER) || resign,
             start_etcd: calm && facts.can_be_full(),
         }
     }

@@ -89,6 +89,11 @@ impl Hello {
         self.ready && !self.unreachable
     }
 
+    /// Whether agents cannot connect to this leader, and could to another coordinator.
+    pub fn must_yield_to(&self, others: &[Hello]) -> bool {
+        self.unreachable && others.iter().any(Hello::can_take_over)
+    }
+
     /// How etcd names this host's node.
     pub fn url(&self) -> String {
         format!("https://{}", self.etcd)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_node::cluster::Voter;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{Commits, MemberRole, Report, ServerFault};
+use tokio::time::Instant;
 
 use crate::failover::veto::Evidence;
 use crate::observed::cluster::Observed;
@@ -70,21 +71,21 @@ pub(crate) fn at_source(observed: Observed<'_>) -> Health {
 
 /// The source's last report, if the other members show that its agent has gone on since.
 fn still_ships(observed: Observed<'_>) -> Option<&Entry> {
-    let Observed { reports, now, .. } = observed;
-    let entry = reports.member(observed.source())?;
-    let (reported, grew) = entry.reported_at.zip(reports.grew())?;
-    (now - reported < REPORT_VALID_FOR && grew > reported + REPORT_DELAY && reports.commits(now))
-        .then_some(entry)
+    observed.reports.member(observed.source()).filter(|entry| {
+        entry.reported_at.is_some_and(|at| observed.now - at < REPORT_VALID_FOR)
+            && commits_since(observed, entry.reported_at)
+    })
 }
 
 /// Whether the source has gone on committing since these voters last reported. Then they have only lost the leader.
 pub(super) fn still_acknowledge(observed: Observed<'_>, voters: &[Voter]) -> bool {
-    let Observed { reports, now, .. } = observed;
     let reported =
-        voters.iter().filter_map(|voter| reports.member(&voter.member)?.reported_at).max();
-    observed.source_health().is_some()
-        && reports.commits(now)
-        && reports.grew() > reported.map(|at| at + REPORT_DELAY)
+        voters.iter().filter_map(|voter| observed.reports.member(&voter.member)?.reported_at);
+    observed.source_health().is_some() && commits_since(observed, reported.max())
+}
+
+fn commits_since(Observed { reports, now, .. }: Observed<'_>, reported: Option<Instant>) -> bool {
+    reports.commits(now) && reports.grew() > reported.map(|at| at + REPORT_DELAY)
 }
 
 fn measured(report: &Report) -> Option<Coded> {
