@@ -51,7 +51,9 @@ def expect(faults, has_router):
         return sound(role, "server", "agent") and len(voters) >= 2
 
     def serves(role):
-        return commits(role) and (not has_router or sound("router", "router") and reaches("router", role, "server"))
+        # A router passes an OK on only when the source's agent has confirmed the commit.
+        routes = sound("router", "router") and reaches("router", role, "server", "agent")
+        return commits(role) and (routes or not has_router)
 
     nodes = [role for role in MEMBERS if sound(role, "coordinator", "etcd")]
     leaders = [a for a in nodes if sum(reaches(a, b, "etcd") and reaches(b, a, "etcd") for b in nodes) >= 2]
