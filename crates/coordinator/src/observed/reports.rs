@@ -54,7 +54,11 @@ pub struct Entry {
 impl Entry {
     /// Connected, and reported within [`FRESH_FOR`].
     pub fn live(&self, now: Instant) -> bool {
-        self.connected && self.reported_at.is_some_and(|at| now.duration_since(at) <= FRESH_FOR)
+        self.connected && self.has_just_reported(now)
+    }
+
+    pub(crate) fn has_just_reported(&self, now: Instant) -> bool {
+        self.reported_at.is_some_and(|at| now.duration_since(at) <= FRESH_FOR)
     }
 
     /// It reports as a replica, but only its log counts, as a witness's does.

@@ -33,8 +33,10 @@ fn stays_protected(observed: Observed<'_>) -> bool {
     let Observed { snapshot, reports, now, .. } = observed;
     let is_promoting =
         snapshot.state.succession.as_ref().is_some_and(|last| last.step == Step::Opening);
-    // Its agent, or the other members' probes, would put a bypass on record.
-    let is_watched = observed.live(observed.source()).is_some() || reports.doubted().is_some();
+    // Its agent, or the other members' probes, would put a bypass on record. The probes begin when the agent is missed.
+    let is_watched =
+        reports.member(observed.source()).is_some_and(|entry| entry.has_just_reported(now))
+            || reports.doubted().is_some();
     let was_checked =
         reports.protected_at.is_some_and(|at| now.duration_since(at) < CHECK_VALID_FOR);
     observed.source_is_protected()

@@ -324,6 +324,13 @@ fn a_source_that_does_not_report_is_not_called_protected() {
 }
 
 #[test]
+fn a_source_stays_protected_while_its_agent_reconnects() {
+    let mut rig = Rig::well();
+    rig.reports.gone(&name("s1"), ConnectionId(1));
+    assert_eq!(rig.status().protection, Protection::Protected);
+}
+
+#[test]
 fn only_a_finding_or_a_long_silence_ends_protection() {
     let mut rig = Rig::well();
     let stays_protected = |rig: &mut Rig, member, code| {

@@ -68,7 +68,7 @@ impl Route {
     }
 
     /// Returns when a relay has become unnecessary. It would be one more host that a failover depends on.
-    pub async fn until_relay_is_unneeded(&self, identity: Identity) -> String {
+    pub async fn until_relay_is_unneeded(&self, identity: Identity) {
         let Way::RelayTo(leader) = &self.way else { return std::future::pending().await };
         loop {
             sleep(DIRECT_EVERY).await;
@@ -79,7 +79,7 @@ impl Route {
             {
                 answers += 1;
                 if answers == DIRECT_HANDSHAKES {
-                    return "the leader is reachable again".to_owned();
+                    return;
                 }
             }
         }
@@ -164,6 +164,16 @@ impl CoordinatorList {
         }
     }
 
+    /// Has the leader tried next, when [`Route::until_relay_is_unneeded`] has returned. Returns why.
+    pub fn leave_relay(&mut self, route: &Route) -> String {
+        if let Way::RelayTo(leader) = &route.way {
+            self.suspect.remove(leader);
+            self.next =
+                Some(Route { address: leader.clone(), way: Way::NamedBy(route.address.clone()) });
+        }
+        "the leader is reachable again".to_owned()
+    }
+
     /// A connection on which the leader had answered has ended.
     pub fn lost(&mut self, route: &Route) {
         self.lost_at = (self.count() > 1).then(Instant::now);
@@ -236,6 +246,18 @@ mod tests {
         assert_eq!(list.time_limit(&b), CONNECT_WITHIN);
         list.lost(&a);
         assert_eq!([&b, &c].map(|one| list.time_limit(one)), [RECONNECT_WITHIN, CONNECT_WITHIN]);
+    }
+
+    #[tokio::test]
+    async fn a_relay_is_left_for_the_leader_with_the_time_that_the_trials_had() {
+        let mut list = CoordinatorList::new(["a", "b", "c"].map(String::from).to_vec());
+        let direct = Route { address: "c".into(), way: Way::NamedBy("a".into()) };
+        list.unreachable(&direct);
+        let relay = list.next_route().unwrap();
+        list.leave_relay(&relay);
+        list.lost(&relay);
+        assert_eq!(list.time_limit(&direct), LEADER_WITHIN);
+        assert_eq!(list.next_route(), Some(direct));
     }
 
     #[test]

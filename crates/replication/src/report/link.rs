@@ -142,7 +142,7 @@ impl CoordinatorLink {
             let (address, identity) = (&route.address, self.identity.clone());
             let end = tokio::select! {
                 () = stop.cancelled() => End::Stopped,
-                why = Box::pin(route.until_relay_is_unneeded(identity)) => End::Lost(why),
+                () = Box::pin(route.until_relay_is_unneeded(identity)) => End::Lost(self.coordinators.leave_relay(&route)),
                 end = Box::pin(self.session(&route)) => end,
             };
             let all = self.coordinators.count();

@@ -52,7 +52,7 @@ impl Following {
             let (address, identity) = (&route.address, self.identity.clone());
             let ended = tokio::select! {
                 () = stop.cancelled() => return,
-                why = Box::pin(route.until_relay_is_unneeded(identity)) => Err(why),
+                () = Box::pin(route.until_relay_is_unneeded(identity)) => Err(self.coordinators.leave_relay(&route)),
                 ended = Box::pin(self.session(&route, &stop, &mut pause)) => ended,
             };
             let Err(why) = ended else { return };
