@@ -138,12 +138,12 @@ impl CoordinatorLink {
         let mut backoff = Backoff::new(PAUSE_AT_LEAST, PAUSE_AT_MOST);
         let mut failures = 0usize;
         let mut standing_by = false;
+        let mut previous = None;
         while let Some(route) = self.coordinators.next_route() {
-            let (address, identity) = (&route.address, self.identity.clone());
+            let address = &route.address;
             let end = tokio::select! {
                 () = stop.cancelled() => End::Stopped,
-                () = Box::pin(route.until_relay_is_unneeded(identity)) => End::Lost(self.coordinators.leave_relay(&route)),
-                end = Box::pin(self.session(&route)) => end,
+                end = Box::pin(self.session(&route, &mut previous)) => end,
             };
             let all = self.coordinators.count();
             let was_registered = matches!(*self.state.borrow(), LinkState::Registered { .. });
@@ -205,13 +205,14 @@ impl CoordinatorLink {
         while registration.changed().await.is_ok() {}
     }
 
-    async fn session(&mut self, route: &Route) -> End {
+    async fn session(&mut self, route: &Route, previous: &mut Previous) -> End {
         let (sender, receiver) = match self.coordinators.connect(route, &self.identity).await {
             Ok(connection) => connection,
             Err(error) => return End::Lost(error.to_string()),
         };
-        let session = Session {
+        let mut session = Session {
             route,
+            previous,
             sender,
             receiver,
             silent_at: Instant::now() + SILENCE,
@@ -221,10 +222,15 @@ impl CoordinatorLink {
             unconfirmed: VecDeque::new(),
             registered: false,
         };
-        match session.run(self).await {
-            Ok(end) => end,
-            Err(why) => End::Lost(why),
+        let identity = self.identity.clone();
+        let end = tokio::select! {
+            () = Box::pin(route.until_relay_is_unneeded(identity)) => End::Lost(self.coordinators.leave_relay(route)),
+            end = session.run(self) => end.unwrap_or_else(End::Lost),
+        };
+        if session.registered && matches!(end, End::Lost(_)) {
+            *session.previous = Some((session.sender, session.receiver));
         }
+        end
     }
 
     /// The registration of now: a log that has grown since the start says so, or it would look as if
@@ -279,8 +285,12 @@ enum Waiting {
     Asker(oneshot::Sender<Reply>),
 }
 
+/// A connection that was given up stays open until the next has registered. The leader would take its end for the agent's.
+type Previous = Option<(wire::Sender, wire::Receiver)>;
+
 struct Session<'a> {
     route: &'a Route,
+    previous: &'a mut Previous,
     sender: wire::Sender,
     receiver: wire::Receiver,
     /// When the coordinator counts as gone. It also ends a send, which blocks once the socket buffer is full.
@@ -295,7 +305,7 @@ struct Session<'a> {
 
 impl Session<'_> {
     /// Until the connection is lost (`Err` says how), refused, or nobody wants it any more.
-    async fn run(mut self, link: &mut CoordinatorLink) -> Result<End, String> {
+    async fn run(&mut self, link: &mut CoordinatorLink) -> Result<End, String> {
         let registration = link.registration();
         self.ask(Ask::Register(registration.into()), Waiting::Registration).await?;
         let mut sent_at = Instant::now();
@@ -401,7 +411,7 @@ impl Session<'_> {
                 if !self.registered {
                     info!(coordinator = %self.route.address, relayed = self.route.is_relayed(), %cluster, "registered");
                 }
-                self.registered = true;
+                (self.registered, *self.previous) = (true, None);
                 let coordinator = self.route.address.clone();
                 link.state.send_replace(LinkState::Registered { coordinator, cluster });
                 None
