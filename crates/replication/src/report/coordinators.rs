@@ -164,7 +164,7 @@ impl CoordinatorList {
         }
     }
 
-    /// Has the leader tried next, when [`Route::until_relay_is_unneeded`] has returned. Returns why.
+    /// Makes the leader the next route, after [`Route::until_relay_is_unneeded`]. Returns the reason to log.
     pub fn leave_relay(&mut self, route: &Route) -> String {
         if let Way::RelayTo(leader) = &route.way {
             self.suspect.remove(leader);

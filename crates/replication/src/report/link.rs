@@ -227,7 +227,11 @@ impl CoordinatorLink {
             () = Box::pin(route.until_relay_is_unneeded(identity)) => End::Lost(self.coordinators.leave_relay(route)),
             end = session.run(self) => end.unwrap_or_else(End::Lost),
         };
-        if session.registered && matches!(end, End::Lost(_)) {
+        // At the descriptor limit, the next connection needs this one's.
+        if session.registered
+            && matches!(end, End::Lost(_))
+            && plimsoll_node::descriptors::are_available()
+        {
             *session.previous = Some((session.sender, session.receiver));
         }
         end
@@ -285,7 +289,7 @@ enum Waiting {
     Asker(oneshot::Sender<Reply>),
 }
 
-/// A connection that was given up stays open until the next has registered. The leader would take its end for the agent's.
+/// A connection that was given up stays open until the next has registered. Otherwise the leader reports the agent as down.
 type Previous = Option<(wire::Sender, wire::Receiver)>;
 
 struct Session<'a> {
