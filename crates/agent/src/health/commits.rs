@@ -7,7 +7,8 @@ use plimsoll_replication::report::ServerFault;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::verdict::{Evidence, FAILED_AFTER, Finding, Load, PERIOD, TICK, Tick};
+use super::load::{Load, run_queue_is_long};
+use super::verdict::{Evidence, FAILED_AFTER, Finding, PERIOD, TICK, Tick};
 use crate::error::Failure;
 use crate::state::{AgentState, Shared};
 
@@ -15,11 +16,6 @@ use crate::state::{AgentState, Shared};
 const RETRY: Duration = Duration::from_millis(500);
 /// Every second probe logs in.
 const LOGIN_AFTER: Duration = Duration::from_secs(3);
-/// A disk that moves so many bytes a second is in demand, not broken.
-const HEAVY_IO: f64 = 2e6;
-/// A status query needs no disk. If it takes so long beside [`MANY_ACTIVE`] sessions, the processors are overloaded.
-const SLOW_ANSWER: Duration = Duration::from_millis(500);
-const MANY_ACTIVE: u64 = 24;
 
 /// An engine's checks. They write nothing that a replica or a CDC reader would see.
 pub(crate) trait Probe: Send {
@@ -78,8 +74,10 @@ async fn run_probes<P: Probe>(
         let result = probe.commit(load).await;
         if result.is_ok() && began >= login_due {
             let login_began = Instant::now();
+            // The commit has worked, so these sessions do not wait for a hung disk.
+            let Load { heavy_io, crowded, .. } = *load.borrow();
             login = match probe.log_in().await {
-                Err(Finding::Broken(why) | Finding::LoginHangs(why)) if load.borrow().heavy => {
+                Err(Finding::Broken(why) | Finding::LoginHangs(why)) if heavy_io || crowded => {
                     Err(Finding::NoLogin(why))
                 }
                 other => other,
@@ -120,6 +118,7 @@ async fn report(
             // A COMMIT that has bypassed the quorum may not have been sent since.
             unprotected: shared.server_may_be_ahead() || bypassed_at > received_at,
             load: *load.borrow(),
+            long_run_queue: run_queue_is_long(),
         };
         evidence.send_modify(|evidence| evidence.tick(tick));
         before = now;
@@ -138,22 +137,6 @@ fn publish(shared: &Shared, evidence: &Evidence) {
         state.locked = health.problem.clone().filter(|_| matches!(evidence.finding(), Some(Finding::Blocked(_))));
         state.health = Some(health);
     });
-}
-
-/// Tells a busy server from a sick one.
-#[derive(Default)]
-pub(crate) struct LoadMeter(Option<(Instant, u64)>);
-
-impl LoadMeter {
-    /// `io_bytes` is a counter of the server, and `active` its running sessions, from a query that was sent at `asked`.
-    pub fn measure(&mut self, io_bytes: u64, active: u64, asked: Instant) -> Load {
-        let (last, crowded) = (self.0.replace((asked, io_bytes)), active >= MANY_ACTIVE);
-        let heavy = asked.elapsed() >= SLOW_ANSWER && crowded
-            || last.is_some_and(|(then, bytes)| {
-                io_bytes.saturating_sub(bytes) as f64 > HEAVY_IO * (asked - then).as_secs_f64()
-            });
-        Load { heavy, crowded, ..Load::default() }
-    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Failure detection for any engine. The results go to the coordinator, which decides on a failover.
 //!
-//! `commits` and `verdict` measure whether clients can commit at the source, and `gone` notices at once when its server
+//! `commits`, `load` and `verdict` measure whether clients can commit at the source, and `gone` notices at once when its server
 //! is down. `doubted` looks at a source whose agent is silent, from another member.
 //! `rehearsal` finds beforehand what would stop a failover.
 
@@ -9,6 +9,7 @@ pub(crate) mod disk_space;
 pub(crate) mod flush;
 pub(crate) mod doubted;
 pub(crate) mod gone;
+pub(crate) mod load;
 pub(crate) mod rehearsal;
 pub(crate) mod verdict;
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use plimsoll_replication::report::{ServerFault, SourceHealth};
 
+use super::load::Load;
+
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// Between the starts of two probes.
 pub(crate) const PERIOD: Duration = Duration::from_secs(2);
@@ -16,6 +18,8 @@ const LATE: Duration = Duration::from_secs(3);
 const RECENT: Duration = Duration::from_secs(5);
 /// Longer than a busy disk holds up every COMMIT.
 pub(crate) const FAILED_AFTER: Duration = Duration::from_secs(12);
+/// A server that may only be overloaded gets so many times as long.
+const OVERLOAD_PATIENCE: u32 = 5;
 /// A hundred times a hard disk's flush.
 const SLOW: Duration = Duration::from_secs(1);
 /// A server is slow if at least [`SLOW_PROBES`] slow probes have filled half of this time.
@@ -35,6 +39,8 @@ pub(crate) enum Finding {
     Blocked(String),
     /// The server or its host is at fault.
     Broken(String),
+    /// The probe has timed out.
+    NoAnswer(String),
     /// The server is not busy, and yet answers no login, or has no resources for one.
     LoginHangs(String),
     /// Commits are neither logged nor replicated.
@@ -50,6 +56,7 @@ impl Finding {
             Finding::NoLogin(text)
             | Finding::Blocked(text)
             | Finding::Broken(text)
+            | Finding::NoAnswer(text)
             | Finding::LoginHangs(text) => text.clone(),
             Finding::NoBinlog => "the server has switched its binlog off after an error, so its commits are NOT replicated: \
                 fix the cause in its error log, restart it, and follow PLM538".to_owned(),
@@ -58,17 +65,6 @@ impl Finding {
             }
         }
     }
-}
-
-/// Work that explains slow commits, and would follow the role to another server.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Load {
-    /// The server reads or writes much, or is short of processor time.
-    pub heavy: bool,
-    /// So many sessions run that some commit every second, however long each one waits.
-    pub crowded: bool,
-    /// How long a large transaction may hold up the other commits.
-    pub large_commit: Duration,
 }
 
 /// What has happened during one tick.
@@ -83,6 +79,30 @@ pub(crate) struct Tick {
     /// Clients may have received OK for transactions that the log lacks (I19).
     pub unprotected: bool,
     pub load: Load,
+    /// Far more threads are runnable on this host than it has processors.
+    pub long_run_queue: bool,
+}
+
+impl Tick {
+    fn is_overloaded(&self) -> bool {
+        self.load.starved || self.load.crowded && self.long_run_queue
+    }
+
+    fn is_busy(&self) -> bool {
+        self.load.heavy_io || self.is_overloaded()
+    }
+
+    /// The part of a wait for the server that overload does not explain.
+    fn unexplained(&self, wait: Duration) -> Duration {
+        if self.long_run_queue && self.load.crowded {
+            Duration::ZERO
+        } else if self.long_run_queue || self.load.starved {
+            // The threads may be another program's, or the server may have hung since its last answer.
+            wait / OVERLOAD_PATIENCE
+        } else {
+            wait
+        }
+    }
 }
 
 /// The duration of a probe.
@@ -182,7 +202,7 @@ impl Evidence {
         let is_large = self.running.is_some_and(|probe| probe.total < tick.load.large_commit);
         let server_time = if tick.waits_for_quorum || is_large { Duration::ZERO } else { TICK };
         // A busy server always has a COMMIT that waits for the quorum. While they return, that delays no login.
-        let login_time = if tick.client_commit { TICK } else { server_time };
+        let login_time = tick.unexplained(if tick.client_commit { TICK } else { server_time });
         if let Some(probe) = &mut self.running {
             *probe = Elapsed {
                 total: probe.total + TICK,
@@ -198,10 +218,12 @@ impl Evidence {
         // Failing transactions write WAL too.
         if tick.client_commit || tick.changes && !self.is_broken() {
             self.stalled = Duration::ZERO;
-        } else if self.running.is_some() || self.is_broken() {
+        } else if matches!(self.finding, Some(Finding::Broken(_))) {
             self.stalled += server_time;
+        } else if self.running.is_some() || self.is_broken() {
+            self.stalled += tick.unexplained(server_time);
         }
-        let (now, is_excused) = (self.now, tick.load.heavy || self.clients_commit_steadily());
+        let (now, is_excused) = (self.now, tick.is_busy() || self.clients_commit_steadily());
         self.slow.retain(|(ended, _)| !is_excused && now - *ended < SLOW_WINDOW);
         if self.problem().is_none() {
             self.worked += TICK;
@@ -214,7 +236,8 @@ impl Evidence {
 
     pub fn verdict(&self) -> SourceHealth {
         let (problem, slow_commit) = (self.problem(), self.slow_commit());
-        let is_own_fault = self.is_broken() || self.longest().server >= LATE;
+        let is_own_fault =
+            !self.tick.is_overloaded() && (self.is_broken() || self.longest().server >= LATE);
         let fault = if self.stalled.max(self.no_login.unwrap_or_default()) >= FAILED_AFTER
             && !self.tick.unprotected
         {
@@ -252,14 +275,16 @@ impl Evidence {
             | Finding::NoLogin(_)
             | Finding::NoBinlog
             | Finding::LoginHangs(_) => true,
-            Finding::Broken(_) => !self.clients_commit_steadily(),
+            Finding::Broken(_) | Finding::NoAnswer(_) => !self.clients_commit_steadily(),
             Finding::Blocked(_) => no_client_for >= LATE,
             Finding::Unknown(_) => no_client_for.min(self.now - self.good_probe) >= RECENT,
         });
         let Elapsed { total, server, .. } = self.longest();
         let late =
             (total.max(self.slow_in_a_row) >= LATE && !self.clients_commit_steadily()).then(|| {
-                let why = if server * 2 >= total {
+                let why = if self.tick.is_overloaded() {
+                    "the server is overloaded"
+                } else if server * 2 >= total {
                     "the server holds them up; check its disks and its error log"
                 } else if self.tick.load.large_commit.is_zero() {
                     "they wait for the quorum"
@@ -272,8 +297,8 @@ impl Evidence {
                 )
             });
         let pauses = (self.recent_pauses() >= LATE).then(|| "COMMITs take more than 1 s: the agent or its host keeps pausing; check for swapping and CPU limits".to_owned());
-        let overload = (self.tick.load.crowded && self.slow_logins > 1)
-            .then(|| "logins take more than 1 s: the server is overloaded".to_owned());
+        let overload = (self.tick.load.crowded && (self.slow_logins > 1 || total >= LATE))
+            .then(|| "logins or COMMITs take more than 1 s: the server is overloaded".to_owned());
         finding.map(Finding::text).or(pauses).or(late).or(overload)
     }
 
@@ -287,7 +312,10 @@ impl Evidence {
     }
 
     fn is_broken(&self) -> bool {
-        matches!(self.finding, Some(Finding::Broken(_) | Finding::LoginHangs(_)))
+        matches!(
+            self.finding,
+            Some(Finding::Broken(_) | Finding::NoAnswer(_) | Finding::LoginHangs(_))
+        )
     }
 
     /// The mean time of the slow probes, if the server is lastingly slow, and still is.
@@ -302,7 +330,7 @@ impl Evidence {
             // One probe starves while a few commits get through.
             None => {
                 self.now - self.client_commit < FAILED_AFTER
-                    && !self.tick.load.heavy
+                    && !self.tick.is_busy()
                     && !self.clients_commit_steadily()
             }
         };
@@ -369,7 +397,11 @@ mod tests {
     fn what_would_follow_the_role_is_reported_but_is_no_fault() {
         let idle = Tick::default();
         let large = |seconds| Tick {
-            load: Load { heavy: true, crowded: false, large_commit: Duration::from_secs(seconds) },
+            load: Load {
+                heavy_io: true,
+                large_commit: Duration::from_secs(seconds),
+                ..Load::default()
+            },
             ..idle
         };
         for tick in [
@@ -382,6 +414,43 @@ mod tests {
         assert_eq!(minute(HANGS, None, large(20)), (Some(3), ServerFault::Failed, 32));
         assert_eq!(minute(16, None, large(0)), (Some(3), ServerFault::Stalled, 3), "overload");
         assert_eq!(minute(HANGS, None, Tick { changes: true, ..idle }).1, ServerFault::Stalled);
+    }
+
+    #[test]
+    fn overload_explains_waits_but_no_errors() {
+        let tick = |crowded, starved, long_run_queue| Tick {
+            load: Load { crowded, starved, ..Load::default() },
+            long_run_queue,
+            ..Tick::default()
+        };
+        let (overloaded, text) = (tick(true, false, true), String::new);
+        for (probe_ticks, finding) in [
+            (HANGS, None),
+            (20, Some(Finding::NoAnswer(text()))),
+            (20, Some(Finding::LoginHangs(text()))),
+        ] {
+            let under = |tick| minute(probe_ticks, finding.clone(), tick);
+            assert_eq!(under(overloaded), (Some(3), ServerFault::None, 0));
+            assert_eq!(
+                under(Tick { client_commit: true, ..overloaded }),
+                (Some(3), ServerFault::None, 0)
+            );
+            for doubtful in [tick(true, true, false), tick(false, false, true)] {
+                assert_eq!(under(doubtful), (Some(3), ServerFault::Failed, 60));
+            }
+            // Sessions pile up behind a hung disk too.
+            assert_eq!(under(tick(true, false, false)), (Some(3), ServerFault::Failed, 12));
+        }
+        assert_eq!(minute(16, None, overloaded).1, ServerFault::None);
+        assert_eq!(
+            minute(16, None, tick(false, false, true)).1,
+            ServerFault::Slow,
+            "a noisy neighbor"
+        );
+        assert_eq!(
+            minute(0, Some(Finding::Broken(text())), overloaded),
+            (Some(0), ServerFault::Failed, 12)
+        );
     }
 
     #[test]

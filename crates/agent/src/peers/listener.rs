@@ -1,7 +1,6 @@
 //! Accepts connections at the member port, and hands each to the part that answers it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_node::cluster::causes;
@@ -41,14 +40,8 @@ pub(crate) async fn serve(listener: Listener, parts: PeerParts, stop: Cancellati
             () = stop.cancelled() => break,
             accepted = listener.accept() => accepted,
         };
-        let incoming = match accepted {
-            Ok(incoming) => incoming,
-            Err(error) => {
-                tracing::warn!(code = %Code::ACCEPT_FAILED, error = %causes(&error), "accept failed");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
+        // `accept` logs and retries its own failures.
+        let Ok(incoming) = accepted else { continue };
         let Ok(place) = room.clone().acquire_owned().await else { break };
         let (parts, stop, routers) = (parts.clone(), stop.clone(), routers.clone());
         let (answered, read_index) = (tasks.clone(), read_index.clone());

@@ -15,9 +15,10 @@ use crate::engine::mysql::health::disks::{DIRECTORIES, directories};
 use crate::engine::mysql::locks::{self, LOCK_WAIT_TIMEOUT, Lock};
 use crate::engine::mysql::monitor::SharedSession;
 use crate::engine::mysql::session::{BINLOG_STATUS_WAIT, CONNECT};
-use crate::health::commits::{LoadMeter, Probe};
+use crate::health::commits::Probe;
 use crate::health::disk_space;
-use crate::health::verdict::{Finding, Load};
+use crate::health::load::{Load, LoadMeter};
+use crate::health::verdict::Finding;
 use crate::source::progress::Progress;
 use crate::state::Shared;
 
@@ -55,7 +56,7 @@ impl Probe for CommitProbe {
 
     async fn commit(&mut self, load: &watch::Sender<Load>) -> Result<(), Finding> {
         let result = self.follow_a_commit(load).await;
-        self.was_broken = matches!(result, Err(Finding::Broken(_)));
+        self.was_broken = matches!(result, Err(Finding::Broken(_) | Finding::NoAnswer(_)));
         result
     }
 
@@ -109,7 +110,7 @@ impl CommitProbe {
             }
             written => written?,
         };
-        let large_commit = self.large_commit(&mut session, measured.heavy).await?;
+        let large_commit = self.large_commit(&mut session, measured.heavy_io).await?;
         load.send_modify(|load| load.large_commit = large_commit);
         let blocked = locks::waiting_writers(&mut session).await?;
         // It waits for a binlog write that hangs.
@@ -147,11 +148,12 @@ impl CommitProbe {
     async fn large_commit(
         &mut self,
         session: &mut Session,
-        heavy: bool,
+        heavy_io: bool,
     ) -> Result<Duration, server::Error> {
         let (known, mut longest) = (std::mem::take(&mut self.large), Duration::ZERO);
         for row in locks::optional(session, WRITERS).await? {
-            let is_large = heavy || text(&row, 1).parse().is_ok_and(|rows: u64| rows >= LARGE_ROWS);
+            let is_large =
+                heavy_io || text(&row, 1).parse().is_ok_and(|rows: u64| rows >= LARGE_ROWS);
             let since = known.get(&text(&row, 0)).copied();
             if let Some(since) = since.filter(|_| text(&row, 2) == "1") {
                 longest = longest.max(2 * since.elapsed());
@@ -227,7 +229,7 @@ impl From<server::Error> for Finding {
     fn from(error: server::Error) -> Finding {
         match &error {
             server::Error::Full { .. } => no_connection_left(),
-            server::Error::Deadline { .. } => Finding::Broken(causes(&error)),
+            server::Error::Deadline { .. } => Finding::NoAnswer(causes(&error)),
             server::Error::Server { code, .. } if STORAGE_ERRORS.contains(code) => {
                 Finding::Broken(causes(&error))
             }

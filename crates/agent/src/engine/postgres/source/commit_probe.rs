@@ -11,9 +11,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::engine::postgres::server::Server;
-use crate::health::commits::{LoadMeter, Probe};
+use crate::health::commits::Probe;
 use crate::health::flush::FlushProbe;
-use crate::health::verdict::{Finding, Load};
+use crate::health::load::{Load, LoadMeter};
+use crate::health::verdict::Finding;
 
 const POLL: Duration = Duration::from_millis(100);
 
@@ -36,7 +37,7 @@ impl Probe for CommitProbe {
         }
         let measured = self.meter.measure(first.flushed, first.active, asked);
         load.send_replace(Load {
-            heavy: measured.heavy || first.queries_wait_for_disk,
+            heavy_io: measured.heavy_io || first.queries_wait_for_disk,
             ..measured
         });
         let mut now = first.clone();
@@ -79,6 +80,6 @@ impl Probe for CommitProbe {
 
 impl From<Error> for Finding {
     fn from(Error { kind, text }: Error) -> Finding {
-        if kind == Kind::Timeout { Finding::Broken(text) } else { Finding::Unknown(text) }
+        if kind == Kind::Timeout { Finding::NoAnswer(text) } else { Finding::Unknown(text) }
     }
 }

@@ -1,0 +1,69 @@
+//! Tells a busy server from a sick one.
+
+use std::fs::read_to_string;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A disk that moves so many bytes a second is in demand, not broken.
+const HEAVY_IO: f64 = 2e6;
+/// A status query needs no disk. If it takes so long beside [`MANY_ACTIVE`] sessions, the processors are overloaded.
+const SLOW_ANSWER: Duration = Duration::from_millis(500);
+const MANY_ACTIVE: u64 = 24;
+/// Runnable threads for each processor. Those that wait for a disk or a lock are not runnable.
+const LONG_RUN_QUEUE: usize = 16;
+
+/// Work that explains slow commits, and would follow the role to another server. As of the server's last answer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Load {
+    /// The server reads or writes much.
+    pub heavy_io: bool,
+    /// So many sessions run that some commit every second, however long each one waits.
+    pub crowded: bool,
+    /// They leave too little processor time even for a status query.
+    pub starved: bool,
+    /// How long a large transaction may hold up the other commits.
+    pub large_commit: Duration,
+}
+
+#[derive(Default)]
+pub(crate) struct LoadMeter(Option<(Instant, u64)>);
+
+impl LoadMeter {
+    /// `io_bytes` is a counter of the server, and `active` its running sessions, from a query that was sent at `asked`.
+    pub fn measure(&mut self, io_bytes: u64, active: u64, asked: Instant) -> Load {
+        let (last, crowded) = (self.0.replace((asked, io_bytes)), active >= MANY_ACTIVE);
+        let heavy_io = last.is_some_and(|(then, bytes)| {
+            io_bytes.saturating_sub(bytes) as f64 > HEAVY_IO * (asked - then).as_secs_f64()
+        });
+        let starved = crowded && asked.elapsed() >= SLOW_ANSWER;
+        Load { heavy_io, crowded, starved, ..Load::default() }
+    }
+}
+
+/// Whether this host's processors are grossly oversubscribed right now. Needs no answer from the server.
+pub(crate) fn run_queue_is_long() -> bool {
+    // The queue is the whole host's, so a container's CPU limit must not lower this count.
+    static PROCESSORS: LazyLock<usize> =
+        LazyLock::new(|| read_to_string("/proc/stat").unwrap_or_default().matches("\ncpu").count());
+    read_to_string("/proc/loadavg").is_ok_and(|loadavg| is_long(&loadavg, *PROCESSORS))
+}
+
+fn is_long(loadavg: &str, processors: usize) -> bool {
+    let runnable = loadavg.split([' ', '/']).nth(3).and_then(|count| count.parse::<usize>().ok());
+    runnable.and_then(|count| count.checked_div(processors)) >= Some(LONG_RUN_QUEUE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_runnable_threads_make_a_long_run_queue() {
+        let (busy, hung_disk) = ("0.50 0.20 0.10 70/900 4711\n", "300.00 90.00 40.00 2/900 4711\n");
+        assert!(is_long(busy, 4));
+        assert!(!is_long(busy, 64) && !is_long(hung_disk, 4));
+        assert!(!is_long(busy, 0) && !is_long("", 4));
+    }
+}
