@@ -98,10 +98,9 @@ def count(row, columns):
         row[COLUMNS.index(column)] += 1
 
 
-def runs_alone(engine, case):
-    """The controls with load need the processors. PostgreSQL's many busy processes would starve other clusters too."""
-    loads = [fault.resource == "load" for fault in case.faults]
-    return all(loads) or any(loads) and engine == "postgresql"
+def runs_alone(case):
+    """Its load would starve the other clusters, also after their repair."""
+    return any(fault.resource == "load" for fault in case.faults)
 
 
 def main():
@@ -129,7 +128,7 @@ def main():
         else:
             remaining.append((name, case))
     for alone, jobs in [(False, options.jobs), (True, 1)]:
-        part = [(name, case) for name, case in remaining if runs_alone(name, case) == alone]
+        part = [(name, case) for name, case in remaining if runs_alone(case) == alone]
         shared = part, context.Value("i"), counts, options
         workers = [context.Process(target=work, args=shared) for _ in range(min(jobs, len(part)))]
         for worker in workers:
