@@ -7,7 +7,7 @@ use plimsoll_replication::report::ServerFault;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::load::{Load, run_queue_is_long};
+use super::load::{Load, run_queue};
 use super::verdict::{Evidence, FAILED_AFTER, Finding, PERIOD, TICK, Tick};
 use crate::error::Failure;
 use crate::state::{AgentState, Shared};
@@ -118,7 +118,7 @@ async fn report(
             // A COMMIT that has bypassed the quorum may not have been sent since.
             unprotected: shared.server_may_be_ahead() || bypassed_at > received_at,
             load: *load.borrow(),
-            long_run_queue: run_queue_is_long(),
+            run_queue: run_queue(),
         };
         evidence.send_modify(|evidence| evidence.tick(tick));
         before = now;

@@ -11,8 +11,6 @@ const HEAVY_IO: f64 = 2e6;
 /// A status query needs no disk. If it takes so long beside [`MANY_ACTIVE`] sessions, the processors are overloaded.
 const SLOW_ANSWER: Duration = Duration::from_millis(500);
 const MANY_ACTIVE: u64 = 24;
-/// Runnable threads for each processor. Those that wait for a disk or a lock are not runnable.
-const LONG_RUN_QUEUE: usize = 16;
 
 /// Work that explains slow commits, and would follow the role to another server. As of the server's last answer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,17 +40,17 @@ impl LoadMeter {
     }
 }
 
-/// Whether this host's processors are grossly oversubscribed right now. Needs no answer from the server.
-pub(crate) fn run_queue_is_long() -> bool {
+/// This host's runnable threads for each processor, or 0 if unknown. One that waits for a disk or a lock is not runnable.
+pub(crate) fn run_queue() -> usize {
     // The queue is the whole host's, so a container's CPU limit must not lower this count.
     static PROCESSORS: LazyLock<usize> =
         LazyLock::new(|| read_to_string("/proc/stat").unwrap_or_default().matches("\ncpu").count());
-    read_to_string("/proc/loadavg").is_ok_and(|loadavg| is_long(&loadavg, *PROCESSORS))
+    read_to_string("/proc/loadavg").map_or(0, |loadavg| per_processor(&loadavg, *PROCESSORS))
 }
 
-fn is_long(loadavg: &str, processors: usize) -> bool {
+fn per_processor(loadavg: &str, processors: usize) -> usize {
     let runnable = loadavg.split([' ', '/']).nth(3).and_then(|count| count.parse::<usize>().ok());
-    runnable.and_then(|count| count.checked_div(processors)) >= Some(LONG_RUN_QUEUE)
+    runnable.and_then(|count| count.checked_div(processors)).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -62,8 +60,10 @@ mod tests {
     #[test]
     fn only_runnable_threads_make_a_long_run_queue() {
         let (busy, hung_disk) = ("0.50 0.20 0.10 70/900 4711\n", "300.00 90.00 40.00 2/900 4711\n");
-        assert!(is_long(busy, 4));
-        assert!(!is_long(busy, 64) && !is_long(hung_disk, 4));
-        assert!(!is_long(busy, 0) && !is_long("", 4));
+        for (loadavg, processors, queue) in
+            [(busy, 4, 17), (busy, 64, 1), (hung_disk, 4, 0), (busy, 0, 0), ("", 4, 0)]
+        {
+            assert_eq!(per_processor(loadavg, processors), queue, "{loadavg}");
+        }
     }
 }

@@ -18,6 +18,10 @@ const LATE: Duration = Duration::from_secs(3);
 const RECENT: Duration = Duration::from_secs(5);
 /// Longer than a busy disk holds up every COMMIT.
 pub(crate) const FAILED_AFTER: Duration = Duration::from_secs(12);
+/// With many active sessions, this run queue shows an overload.
+const LONG_RUN_QUEUE: usize = 16;
+/// This one can keep the server from even saying how many sessions are active.
+const EXTREME_RUN_QUEUE: usize = 48;
 /// A server that may only be overloaded gets so many times as long.
 const OVERLOAD_PATIENCE: u32 = 5;
 /// A hundred times a hard disk's flush.
@@ -79,13 +83,17 @@ pub(crate) struct Tick {
     /// Clients may have received OK for transactions that the log lacks (I19).
     pub unprotected: bool,
     pub load: Load,
-    /// Far more threads are runnable on this host than it has processors.
-    pub long_run_queue: bool,
+    /// This host's runnable threads for each processor.
+    pub run_queue: usize,
 }
 
 impl Tick {
     fn is_overloaded(&self) -> bool {
-        self.load.starved || self.load.crowded && self.long_run_queue
+        self.load.starved || self.sessions_queue()
+    }
+
+    fn sessions_queue(&self) -> bool {
+        self.load.crowded && self.run_queue >= LONG_RUN_QUEUE
     }
 
     fn is_busy(&self) -> bool {
@@ -94,9 +102,9 @@ impl Tick {
 
     /// The part of a wait for the server that overload does not explain.
     fn unexplained(&self, wait: Duration) -> Duration {
-        if self.long_run_queue && self.load.crowded {
+        if self.sessions_queue() {
             Duration::ZERO
-        } else if self.long_run_queue || self.load.starved {
+        } else if self.run_queue >= EXTREME_RUN_QUEUE || self.load.starved {
             // The threads may be another program's, or the server may have hung since its last answer.
             wait / OVERLOAD_PATIENCE
         } else {
@@ -418,12 +426,12 @@ mod tests {
 
     #[test]
     fn overload_explains_waits_but_no_errors() {
-        let tick = |crowded, starved, long_run_queue| Tick {
+        let tick = |crowded, starved, run_queue| Tick {
             load: Load { crowded, starved, ..Load::default() },
-            long_run_queue,
+            run_queue,
             ..Tick::default()
         };
-        let (overloaded, text) = (tick(true, false, true), String::new);
+        let (overloaded, text) = (tick(true, false, 20), String::new);
         for (probe_ticks, finding) in [
             (HANGS, None),
             (20, Some(Finding::NoAnswer(text()))),
@@ -435,15 +443,16 @@ mod tests {
                 under(Tick { client_commit: true, ..overloaded }),
                 (Some(3), ServerFault::None, 0)
             );
-            for doubtful in [tick(true, true, false), tick(false, false, true)] {
+            for doubtful in [tick(true, true, 0), tick(false, false, 100)] {
                 assert_eq!(under(doubtful), (Some(3), ServerFault::Failed, 60));
             }
+            assert_eq!(under(tick(false, false, 20)), (Some(3), ServerFault::Failed, 12));
             // Sessions pile up behind a hung disk too.
-            assert_eq!(under(tick(true, false, false)), (Some(3), ServerFault::Failed, 12));
+            assert_eq!(under(tick(true, false, 0)), (Some(3), ServerFault::Failed, 12));
         }
         assert_eq!(minute(16, None, overloaded).1, ServerFault::None);
         assert_eq!(
-            minute(16, None, tick(false, false, true)).1,
+            minute(16, None, tick(false, false, 100)).1,
             ServerFault::Slow,
             "a noisy neighbor"
         );
