@@ -19,7 +19,7 @@ const PERIOD: Duration = Duration::from_secs(15);
 /// After a problem, so that its end is noticed soon.
 const RETRY: Duration = Duration::from_secs(2);
 /// A server that needs so long for a login and a few queries would not get through a promotion.
-const SLOW: Duration = Duration::from_secs(8);
+const SLOW: Duration = Duration::from_secs(5);
 /// Rounds between logins at the source, which every replica makes, and which can lock an account if refused.
 const SOURCE_ROUNDS: u64 = 4;
 
