@@ -19,6 +19,8 @@ use super::pressure::Pressure;
 const SHORTEST: Duration = Duration::from_millis(100);
 /// A longer one is cut into several samples.
 const LONGEST: Duration = Duration::from_secs(1);
+/// So many steps of [`LONGEST`] or more in close succession show a slow server, not one large transaction.
+const SLOW_STEPS: u32 = 4;
 /// Samples of each level of pressure, the newest.
 const REMEMBERED: usize = 8;
 /// Percent that make no difference: 5 levels each of processor and disk.
@@ -48,6 +50,24 @@ pub(super) struct Applying {
     fresh: VecDeque<Sample>,
     samples: BTreeMap<(u8, u8), VecDeque<Sample>>,
     fit: Option<Fit>,
+    slow: Option<SlowSteps>,
+}
+
+/// A run of slow steps. It overrides the samples while it lasts, and is then forgotten.
+#[derive(Debug, Clone, Copy)]
+struct SlowSteps {
+    count: u32,
+    /// The applied record and the time after the first step.
+    first: (u64, Instant),
+    last: (u64, Instant),
+}
+
+impl SlowSteps {
+    fn pace(self) -> Option<Pace> {
+        let records = self.last.0.checked_sub(self.first.0).filter(|_| self.count >= SLOW_STEPS)?;
+        let nanos = u64::try_from((self.last.1 - self.first.1).as_nanos()).ok()?;
+        Some(Pace { record_ns: nanos.checked_div(records)?.max(1), new: false })
+    }
 }
 
 /// The applier had this to do when it was looked at.
@@ -72,7 +92,7 @@ impl Applying {
     /// `reached`: up to where the server may apply, and has.
     pub fn look(&mut self, reached: Option<(u64, u64)>, now: Instant) {
         let Some((visible, applied)) = reached else {
-            (self.burst, self.last) = (None, None);
+            (self.burst, self.last, self.slow) = (None, None, None);
             return;
         };
         // An agent gives a server a tenth of a second's work at a time. If nothing moved for so long, the server was
@@ -81,11 +101,15 @@ impl Applying {
             |(last, since): (u64, Instant)| last != applied && now.duration_since(since) >= LONGEST;
         if self.last.is_some_and(stood) {
             self.burst = None;
+            let last = (applied, now);
+            let (count, first) = self.slow.map_or((0, last), |slow| (slow.count, slow.first));
+            self.slow = Some(SlowSteps { count: count.saturating_add(1), first, last });
         }
         if applied >= visible {
-            self.last = None;
+            (self.last, self.slow) = (None, None);
         } else if self.last.is_none_or(|(last, _)| last != applied) {
             self.last = Some((applied, now));
+            self.slow = self.slow.filter(|slow| now - slow.last.1 < LONGEST);
         }
         // What went back was set anew.
         if let Some(burst) = self.burst.filter(|burst| burst.from <= applied) {
@@ -143,6 +167,9 @@ impl Applying {
 
     /// `None`: it was never behind.
     pub fn pace(&self, pressure: Pressure) -> Option<Pace> {
+        if let Some(pace) = self.slow.and_then(SlowSteps::pace) {
+            return Some(pace);
+        }
         let seconds = self.fit?.seconds(pressure);
         #[expect(
             clippy::cast_possible_truncation,

@@ -112,6 +112,22 @@ fn a_stand_shows_and_is_not_learned() {
     }
 }
 
+#[test]
+fn a_server_that_takes_seconds_for_each_step_is_slow_until_it_speeds_up() {
+    let mut server = Server::new();
+    server.catches_up(5000, 200, busy(0, 0));
+    let usual = server.micros(busy(0, 0));
+    server.visible += 1000;
+    server.look();
+    let mut step = |millis| {
+        (server.now, server.applied) = (server.now + MS * millis, server.applied + 2);
+        server.look();
+        server.micros(busy(0, 0))
+    };
+    assert_eq!([60_000, 4000, 4000].map(&mut step), [usual; 3]);
+    assert_eq!([4000, 600, 600].map(&mut step), [2_000_000, 2_000_000, usual]);
+}
+
 /// A backup begins right after the machine was found calm, and ends before it is again.
 #[test]
 fn a_busy_time_does_not_pass_for_a_calm_one() {
