@@ -45,7 +45,8 @@ pub(crate) async fn watch(shared: Shared, probe: impl Probe) -> Result<(), Failu
 /// The evidence ends with its epoch. A server that was at fault then has failed if no new epoch gets it writable soon.
 pub(crate) async fn watch_between_epochs(shared: Shared) {
     let is_sick = |state: &AgentState| {
-        state.health.as_ref().is_some_and(|health| health.fault != ServerFault::None)
+        !state.overloaded
+            && state.health.as_ref().is_some_and(|health| health.fault != ServerFault::None)
     };
     let mut state = shared.watch();
     while state.wait_for(is_sick).await.is_ok()
@@ -133,6 +134,7 @@ fn publish(shared: &Shared, evidence: &Evidence) {
             tracing::info!(problem = health.problem, fault = ?health.fault, "the source's health has changed");
         }
         state.stuck = health.fault == ServerFault::Failed;
+        state.overloaded = evidence.is_overloaded() && !state.stuck;
         state.refuses_writes = matches!(evidence.finding(), Some(Finding::ReadOnly(_)));
         state.locked = health.problem.clone().filter(|_| matches!(evidence.finding(), Some(Finding::Blocked(_))));
         state.health = Some(health);
@@ -147,9 +149,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_server_that_was_at_fault_must_return_soon() {
-        for fault in [ServerFault::None, ServerFault::Stalled] {
+        for (fault, overloaded, must_return) in [
+            (ServerFault::None, false, false),
+            (ServerFault::Stalled, false, true),
+            (ServerFault::Stalled, true, false),
+        ] {
             let shared = Shared::of("s1");
             shared.change(|state| {
+                state.overloaded = overloaded;
                 (state.serving, state.health) =
                     (true, Some(SourceHealth { fault, ..SourceHealth::default() }))
             });
@@ -157,7 +164,7 @@ mod tests {
             tokio::time::sleep(TICK).await;
             shared.reign_over();
             tokio::time::sleep(FAILED_AFTER + TICK).await;
-            assert_eq!(shared.now().cannot_start, fault != ServerFault::None);
+            assert_eq!(shared.now().cannot_start, must_return);
         }
     }
 }

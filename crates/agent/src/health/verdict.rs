@@ -242,10 +242,13 @@ impl Evidence {
         self.finding.as_ref()
     }
 
+    pub fn is_overloaded(&self) -> bool {
+        self.tick.is_overloaded()
+    }
+
     pub fn verdict(&self) -> SourceHealth {
         let (problem, slow_commit) = (self.problem(), self.slow_commit());
-        let is_own_fault =
-            !self.tick.is_overloaded() && (self.is_broken() || self.longest().server >= LATE);
+        let is_own_fault = self.is_broken() || self.longest().server >= LATE;
         let fault = if self.stalled.max(self.no_login.unwrap_or_default()) >= FAILED_AFTER
             && !self.tick.unprotected
         {
@@ -438,10 +441,11 @@ mod tests {
             (20, Some(Finding::LoginHangs(text()))),
         ] {
             let under = |tick| minute(probe_ticks, finding.clone(), tick);
-            assert_eq!(under(overloaded), (Some(3), ServerFault::None, 0));
+            // That starts no failover, but lets a switchover fence the server.
+            assert_eq!(under(overloaded), (Some(3), ServerFault::Stalled, 3));
             assert_eq!(
                 under(Tick { client_commit: true, ..overloaded }),
-                (Some(3), ServerFault::None, 0)
+                (Some(3), ServerFault::Stalled, 3)
             );
             for doubtful in [tick(true, true, 0), tick(false, false, 100)] {
                 assert_eq!(under(doubtful), (Some(3), ServerFault::Failed, 60));
@@ -450,7 +454,7 @@ mod tests {
             // Sessions pile up behind a hung disk too.
             assert_eq!(under(tick(true, false, 0)), (Some(3), ServerFault::Failed, 12));
         }
-        assert_eq!(minute(16, None, overloaded).1, ServerFault::None);
+        assert_eq!(minute(16, None, overloaded).1, ServerFault::Stalled);
         assert_eq!(
             minute(16, None, tick(false, false, 100)).1,
             ServerFault::Slow,

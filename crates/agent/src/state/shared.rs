@@ -73,6 +73,7 @@ impl Shared {
             serving: false,
             gone: false,
             stuck: false,
+            overloaded: false,
             health: None,
             refuses_writes: false,
             shuts_down: false,

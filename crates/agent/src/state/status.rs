@@ -36,6 +36,8 @@ pub(crate) struct AgentState {
     pub gone: bool,
     /// At the source: the server answers, and commits nothing although its quorum is there.
     pub stuck: bool,
+    /// At the source: overload may explain the fault in `health`.
+    pub overloaded: bool,
     /// At the source, once it takes writes.
     #[serde(skip)]
     pub health: Option<SourceHealth>,
