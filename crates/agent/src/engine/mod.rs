@@ -93,6 +93,7 @@ impl Engine {
                 let own = server.config();
                 let logins = postgres::rehearsal::PostgresLogins {
                     session: None,
+                    data_directory: own.data_directory.clone(),
                     database: own.database.clone(),
                     shared: parts.shared.clone(),
                 };

@@ -1,4 +1,4 @@
-//! Flushes one block on the WAL's disk, as a COMMIT would. The file has no name, so no backup or server sees it.
+//! Flushes one block on a server's disk, as a COMMIT would. The file has no name, so no backup or server sees it.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -18,17 +18,22 @@ const FIRST: Duration = Duration::from_secs(5);
 const PERIOD: Duration = Duration::from_secs(15);
 /// After a problem, so that its end is noticed soon.
 const RETRY: Duration = Duration::from_secs(2);
-/// A server that needs so long for a login and a few queries would not get through a promotion.
+/// A server that needs so long for a login and a few disk flushes would not get through a promotion.
 const SLOW: Duration = Duration::from_secs(5);
+/// A flush that takes so long is repeated, to tell a slow disk from a single pause.
+pub(crate) const SLOW_FLUSH: Duration = Duration::from_millis(500);
+pub(crate) const SLOW_FLUSHES: u32 = 4;
 /// Rounds between logins at the source, which every replica makes, and which can lock an account if refused.
 const SOURCE_ROUNDS: u64 = 4;
 
 /// What an engine does for a rehearsal.
 pub(crate) trait Logins {
     /// Logs in at this member's server, checks the privileges, and reads the settings that the servers should share.
+    /// At a replica it also waits for the server's disk, [several times](SLOW_FLUSHES) if that is slow.
     async fn own_settings(
         &mut self,
         own: &ServerConfig,
+        is_replica: bool,
     ) -> Result<BTreeMap<String, String>, Failure>;
 
     /// Logs in as a probe of the source does.
@@ -98,12 +103,13 @@ async fn check_own(
     while began.elapsed() < PERIOD {
         let was_replica = is_replica(&parts.shared);
         (found.own_refusal, found.own_problem) = (None, None);
-        let mut check = Box::pin(logins.own_settings(own));
+        let mut check = Box::pin(logins.own_settings(own, was_replica));
         let checked = match timeout(SLOW, &mut check).await {
             Ok(checked) => checked,
             // The check goes on, because it also finds a postmaster that hangs.
             Err(_) => {
-                let slow = format!("a login and a few queries take more than {} s", SLOW.as_secs());
+                let slow =
+                    format!("a login and a few disk flushes take more than {} s", SLOW.as_secs());
                 parts.link.update(|report| {
                     report.rehearsal.own_problem = was_replica.then(|| slow.clone())
                 });

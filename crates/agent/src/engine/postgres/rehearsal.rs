@@ -1,6 +1,7 @@
 //! The logins of a [rehearsal](crate::health::rehearsal), and the settings that it compares.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use plimsoll_node::config::ServerConfig;
 use plimsoll_postgres::activity::Activity;
@@ -9,8 +10,10 @@ use plimsoll_postgres::drift::Configuration;
 use plimsoll_postgres::session::{Session, text};
 use plimsoll_postgres::{Error, Kind};
 use plimsoll_replication::report::Drift;
+use tokio::time::Instant;
 
-use crate::health::rehearsal::{Failure, Logins};
+use crate::health::flush::FlushProbe;
+use crate::health::rehearsal::{Failure, Logins, SLOW_FLUSH, SLOW_FLUSHES};
 use crate::state::Shared;
 
 /// The settings that change an application's results, or a failover's.
@@ -25,6 +28,7 @@ const DIFFERENCES_MAX: usize = 20;
 
 pub(crate) struct PostgresLogins {
     pub database: String,
+    pub data_directory: PathBuf,
     pub shared: Shared,
     /// At this member's server, between the two steps of a round.
     pub session: Option<Session>,
@@ -34,6 +38,7 @@ impl Logins for PostgresLogins {
     async fn own_settings(
         &mut self,
         own: &ServerConfig,
+        is_replica: bool,
     ) -> Result<BTreeMap<String, String>, Failure> {
         let session = Session::connect_to(own, &self.database).await;
         // Open sessions outlive a postmaster that hangs, so nothing else shows it.
@@ -50,6 +55,9 @@ impl Logins for PostgresLogins {
         }
         if let Some(reason) = Activity::read(&session).await.map_err(failure)?.keeps_clients_out() {
             return Err(Failure::Unavailable(reason.to_owned()));
+        }
+        if is_replica {
+            self.wait_for_disks().await.map_err(Failure::Unavailable)?;
         }
         // `reset_val` is the value before this session's `SET`s.
         let sql = format!(
@@ -80,6 +88,20 @@ impl Logins for PostgresLogins {
 }
 
 impl PostgresLogins {
+    async fn wait_for_disks(&self) -> Result<(), String> {
+        for directory in ["pg_wal", "global"] {
+            let mut probe = FlushProbe::default();
+            for _ in 0..SLOW_FLUSHES {
+                let began = Instant::now();
+                probe.check(self.data_directory.join(directory)).await?;
+                if began.elapsed() < SLOW_FLUSH {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
     async fn differences(
         &self,
         own: &Session,

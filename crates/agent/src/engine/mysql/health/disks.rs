@@ -1,4 +1,4 @@
-//! The directories in which a server needs space to commit.
+//! How the agent checks a server's disks: a write of its own, and the directories that need space.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use plimsoll_mysql::server::Variables;
 use plimsoll_node::config::ServerConfig;
 
+/// For a session that writes no binlog and waits a second for a lock.
+pub(crate) const CANARY: &str =
+    "INSERT INTO plimsoll.canary VALUES (1, 1) ON DUPLICATE KEY UPDATE writes = writes + 1";
 /// The columns that [`directories`] reads.
 pub(crate) const DIRECTORIES: &str =
     "@@hostname AS hostname, @@datadir AS datadir, @@log_bin_basename AS log_bin_basename";

@@ -6,9 +6,12 @@ use plimsoll_mysql::server::{self, Family, SHARED_SETTINGS, Session, text};
 use plimsoll_mysql_backend::doctor;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
+use tokio::time::Instant;
 
+use super::disks::CANARY;
 use super::source_probe::{self, ANSWER};
-use crate::health::rehearsal::{Failure, Logins};
+use crate::engine::mysql::session::BINLOG_STATUS_WAIT;
+use crate::health::rehearsal::{Failure, Logins, SLOW_FLUSH, SLOW_FLUSHES};
 
 /// `time_zone = SYSTEM` hides a difference between hosts.
 const UTC_OFFSET: &str =
@@ -25,6 +28,7 @@ impl Logins for MysqlLogins {
     async fn own_settings(
         &mut self,
         own: &ServerConfig,
+        is_replica: bool,
     ) -> Result<BTreeMap<String, String>, Failure> {
         let mut session = Session::open(own, ANSWER).await.map_err(failure)?;
         let unavailable = |error: server::Error| Failure::Unavailable(causes(&error));
@@ -34,6 +38,9 @@ impl Logins for MysqlLogins {
             }
             if let Some(reason) = keeps_clients_out(&mut session).await.map_err(unavailable)? {
                 return Err(Failure::Unavailable(reason.to_owned()));
+            }
+            if is_replica {
+                wait_for_disk(&mut session).await.map_err(unavailable)?;
             }
             settings(&mut session).await.map_err(unavailable)
         }
@@ -54,6 +61,26 @@ impl Logins for MysqlLogins {
         }
         Ok(())
     }
+}
+
+/// Commits a row outside the binlog, and flushes it whatever the replica's durability settings are.
+async fn wait_for_disk(session: &mut Session) -> Result<(), server::Error> {
+    session
+        .execute("SET SESSION lock_wait_timeout=1, innodb_lock_wait_timeout=1, sql_log_bin=0")
+        .await?;
+    // An abandoned statement would keep its connection for as long as the disk hangs.
+    session.set_deadline(BINLOG_STATUS_WAIT);
+    for _ in 0..SLOW_FLUSHES {
+        let began = Instant::now();
+        match session.execute(format!("{CANARY};FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS")).await {
+            Err(error) if error.number().is_none() => return Err(error),
+            Ok(_) if began.elapsed() >= SLOW_FLUSH => {}
+            // A refusal, such as for a backup's lock, says nothing about the disk.
+            _ => break,
+        }
+    }
+    session.set_deadline(ANSWER);
+    Ok(())
 }
 
 /// What would keep this account from making its server the source.

@@ -8,7 +8,7 @@ use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
 use wal::LogPoint;
 
-use super::commit_probe::CANARY;
+use crate::engine::mysql::health::disks::CANARY;
 use crate::engine::mysql::locks;
 use crate::engine::mysql::parts::MysqlParts;
 

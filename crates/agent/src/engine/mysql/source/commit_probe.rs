@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use wal::BinlogPosition;
 
-use crate::engine::mysql::health::disks::{DIRECTORIES, directories};
+use crate::engine::mysql::health::disks::{CANARY, DIRECTORIES, directories};
 use crate::engine::mysql::locks::{self, LOCK_WAIT_TIMEOUT, Lock};
 use crate::engine::mysql::monitor::SharedSession;
 use crate::engine::mysql::session::{BINLOG_STATUS_WAIT, CONNECT};
@@ -22,9 +22,6 @@ use crate::health::verdict::Finding;
 use crate::source::progress::Progress;
 use crate::state::Shared;
 
-/// For the monitor's slow session, which writes no binlog and waits a second for a lock.
-pub(super) const CANARY: &str =
-    "INSERT INTO plimsoll.canary VALUES (1, 1) ON DUPLICATE KEY UPDATE writes = writes + 1";
 const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name LIKE 'Rpl_semi_sync%' OR Variable_name IN \
     ('Threads_connected', 'Threads_running', 'Innodb_data_read', 'Innodb_data_written', 'Innodb_os_log_written')";
 const WRITERS: &str = "SELECT trx_id, trx_rows_modified, trx_query IS NOT NULL FROM information_schema.INNODB_TRX \
