@@ -17,6 +17,7 @@ use crate::health::rehearsal::{Failure, Logins, SLOW_FLUSH, SLOW_FLUSHES};
 const UTC_OFFSET: &str =
     "SELECT TIMEDIFF(CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', @@GLOBAL.time_zone), UTC_TIMESTAMP())";
 const TIME_ZONES: &str = "SELECT IF(CONVERT_TZ(NOW(), '+00:00', 'UTC') IS NULL, 'empty', 'loaded')";
+const CANNOT_OPEN_FILE: u16 = 29;
 
 #[derive(Default)]
 pub(crate) struct MysqlLogins {
@@ -41,6 +42,7 @@ impl Logins for MysqlLogins {
             }
             if is_replica {
                 wait_for_disk(&mut session).await.map_err(unavailable)?;
+                read_binlog(&mut session).await.map_err(unavailable)?;
             }
             settings(&mut session).await.map_err(unavailable)
         }
@@ -81,6 +83,18 @@ async fn wait_for_disk(session: &mut Session) -> Result<(), server::Error> {
     }
     session.set_deadline(ANSWER);
     Ok(())
+}
+
+/// A replica may never write to its binlog, and so not notice that this disk has failed.
+async fn read_binlog(session: &mut Session) -> Result<(), server::Error> {
+    let read = async {
+        let file = server::quote(&server::binlog_end(session).await?.file);
+        session.execute(format!("SHOW BINLOG EVENTS IN {file} LIMIT 1")).await
+    };
+    match read.await {
+        Err(error) if error.number() == Some(CANNOT_OPEN_FILE) => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// What would keep this account from making its server the source.
