@@ -81,7 +81,7 @@ pub const CASES: &[Case] = &[
         ],
     )
     .columns(&[252])
-    .remark("a row event can be up to three quarters of the replica's `max_allowed_packet`; a larger one stops that replica with an alarm"),
+    .remark("a row event can be up to 768 MiB; a larger one stops that replica with an alarm"),
     Case::applied(
         "BIT, ENUM, SET",
         BOTH,

@@ -258,7 +258,8 @@ async fn skips_what_a_restart_finds(play: &Playground, family: Family) -> Result
     skip_at_both(play, &["PLM511", "insert d.plain"]).await?;
     counts(play, "plimsoll.intent", 0).await?;
     at_source(play, &["INSERT INTO d.t VALUES (20, REPEAT('x', 900000))"]).await?;
-    skip_at_both(play, &["PLM502", "insert d.t"]).await
+    caught_up(play).await?;
+    counts(play, "d.t WHERE id = 20 AND @@GLOBAL.max_allowed_packet = 1048576", 1).await
 }
 
 async fn is_excluded_until_verified(play: &Playground) -> Result<()> {

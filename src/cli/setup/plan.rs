@@ -225,14 +225,13 @@ impl Plan {
 
     fn packet_size(&mut self, facts: &Facts, source: &SourceSettings) {
         let name = "max_allowed_packet";
-        let least = (source.max_allowed_packet.min(PACKET_MAX) * 14 / 10).next_multiple_of(1024);
-        let least = least.min(PACKET_MAX);
+        let least = source.max_allowed_packet.min(PACKET_MAX);
         if facts.variables.get(name).and_then(|value| value.parse().ok()) < Some(least) {
             self.set(
                 facts.family,
                 name,
                 least,
-                "must be 1.4 times the source's, for its largest rows",
+                "must be at least the source's, for its largest rows",
             );
         }
     }

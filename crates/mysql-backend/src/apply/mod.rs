@@ -36,6 +36,7 @@ mod history;
 mod intent;
 mod join;
 mod large;
+mod large_packets;
 pub(crate) mod locate;
 mod logged_batch;
 mod logged_packets;

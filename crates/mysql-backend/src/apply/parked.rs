@@ -11,13 +11,13 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Row, Session, quote_bytes};
+use plimsoll_mysql::server::{Family, Row, Session, quote_bytes};
 use plimsoll_node::config::ServerConfig;
 use wal::{Gtid, LogReader, Lsn};
 
 use super::checkpoint::{self, Role};
 use super::ddl::overrides;
-use super::packet::{self, PacketLimit};
+use super::packet;
 use super::statements::{Preparation, StoredPrograms};
 use super::{Error, context, feed, read_log, replay};
 use crate::gtids::lookup;
@@ -251,14 +251,17 @@ async fn prepare_with_overrides(
     (xid, lsn): (&str, Lsn),
     logging: &str,
 ) -> Result<(), Error> {
-    let mut session = Session::open(config, DEADLINE).await?;
-    let limit = session.value("SELECT @@max_allowed_packet").await?.unwrap_or_default();
-    let limit = limit.parse().map_err(|_| server::Error::Answer {
-        what: "@@max_allowed_packet",
-        found: limit.clone(),
-    })?;
-    let (limit, id) = (PacketLimit::new(limit), xid.to_owned());
-    let (format, changes) = read_log(reader, move |log| feed::parked(log, lsn, &id, limit)).await?;
+    let mut packet_bytes = 0;
+    let (mut session, limit, (format, changes)) = loop {
+        let (session, limit) = super::large_packets::open(config, DEADLINE, packet_bytes).await?;
+        let id = xid.to_owned();
+        match read_log(reader, move |log| feed::parked(log, lsn, &id, limit)).await {
+            Ok(read) => break (session, limit, read),
+            Err(error) => {
+                packet_bytes = super::large_packets::needed(&error, packet_bytes).ok_or(error)?
+            }
+        }
+    };
     if let Some(needed) =
         Preparation::of(admin, &mut StoredPrograms::default(), &[&changes]).await?
     {

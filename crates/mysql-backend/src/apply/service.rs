@@ -137,16 +137,22 @@ impl Applier {
         let mut pause = PAUSE;
         // Up to here one by one: the server refused them together.
         let mut singly = None;
+        let mut packet_bytes = 0;
         loop {
             let before = self.applied.borrow().lsn;
             let done = tokio::select! {
-                done = self.session(singly, &cancel) => done,
+                done = self.session(singly, packet_bytes, &cancel) => done,
                 () = self.parts.stopped(&cancel) => return Exit::Stopped,
             };
             let mut error = match done {
                 Ok(()) => return Exit::Stopped,
                 Err(error) => error,
             };
+            if let Some(bytes) = super::large_packets::needed(&error, packet_bytes) {
+                tracing::info!(bytes, "the applier reconnects with a larger max_allowed_packet");
+                packet_bytes = bytes;
+                continue;
+            }
             if matches!(error, Error::FormerSource { .. })
                 || self.parts.power.as_ref().is_some_and(|power| power.explains(&error))
             {
@@ -199,8 +205,13 @@ impl Applier {
         None
     }
 
-    async fn session(&self, singly: Option<Lsn>, cancel: &CancellationToken) -> Result<(), Error> {
-        let standing = Standing::of(&self.parts).await?;
+    async fn session(
+        &self,
+        singly: Option<Lsn>,
+        packet_bytes: usize,
+        cancel: &CancellationToken,
+    ) -> Result<(), Error> {
+        let standing = Standing::of(&self.parts, packet_bytes).await?;
         let at = standing.applied;
         if self.applied.borrow().state != ApplierState::Running {
             tracing::info!(member = %self.parts.options.member, "the applier has resumed");

@@ -95,9 +95,10 @@ pub(super) struct Standing {
 
 impl Standing {
     /// Logs in, makes the server a replica, and reads where it stands.
-    pub async fn of(parts: &Parts) -> Result<Standing, Error> {
+    pub async fn of(parts: &Parts, packet_bytes: usize) -> Result<Standing, Error> {
         let options = &parts.options;
-        let mut session = Session::open(&options.server, DEADLINE).await?;
+        let (mut session, limit) =
+            super::large_packets::open(&options.server, DEADLINE, packet_bytes).await?;
         server::create_schema(&mut session).await?;
         if session.value(LOCK).await?.as_deref() != Some("1") {
             return Err(Error::Busy);
@@ -130,13 +131,8 @@ impl Standing {
         if options.replica_binlog {
             session.execute(server::session_state::NO_STATEMENT_TEXT).await?;
         }
-        let limit = session.value("SELECT @@max_allowed_packet").await?.unwrap_or_default();
-        let limit = limit.parse().map_err(|_| server::Error::Answer {
-            what: "@@max_allowed_packet",
-            found: limit.clone(),
-        })?;
         let intent = intent::read(&mut session).await?;
-        Ok(Standing { session, limit: PacketLimit::new(limit), intent, applied })
+        Ok(Standing { session, limit, intent, applied })
     }
 
     /// Applies until cancelled (`Ok`) or something is wrong; up to `singly` in server transactions of

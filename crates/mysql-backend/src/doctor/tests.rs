@@ -266,11 +266,12 @@ fn servers_are_held_against_each_other() {
             [Examined { name: "a:1", facts: &source }, Examined { name: "b:2", facts: replica }];
         not_good(members(&all))
     };
+    set(&mut replica, "max_allowed_packet", "1047552");
     let found = both(&replica);
     let topics: Vec<&str> = found.iter().map(|finding| finding.topic).collect();
     assert_eq!(topics, ["server_id", "max_allowed_packet"]);
     set(&mut replica, "server_id", "12");
-    set(&mut replica, "max_allowed_packet", "1468006");
+    set(&mut replica, "max_allowed_packet", "1048576");
     assert_eq!(both(&replica), []);
     assert_eq!(members(&[Examined { name: "a:1", facts: &source }]), []);
 }

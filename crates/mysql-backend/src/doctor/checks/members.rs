@@ -11,10 +11,6 @@ pub struct Examined<'a> {
     pub facts: &'a Facts,
 }
 
-/// `BINLOG` carries an event in base64, 4/3 of its size, in one packet; the rest is for the statement
-/// around it.
-const PACKET_PERCENT: u64 = 140;
-
 /// What is wrong between them; nothing about a single one.
 pub fn members(all: &[Examined]) -> Vec<Finding> {
     if all.len() < 2 {
@@ -53,10 +49,7 @@ fn packets(all: &[Examined]) -> Vec<Finding> {
     let Some(source) = all.iter().find(|one| one.facts.role == Role::Source) else {
         return Vec::new();
     };
-    let Some(most) = packet(source) else { return Vec::new() };
-    let least = most.saturating_mul(PACKET_PERCENT) / 100;
-    // No server takes more than a gibibyte.
-    let least = least.min(1 << 30);
+    let Some(least) = packet(source) else { return Vec::new() };
     let replicas = all.iter().filter(|one| one.facts.role == Role::Replica);
     replicas
         .filter_map(|one| {
@@ -66,12 +59,10 @@ fn packets(all: &[Examined]) -> Vec<Finding> {
                 return Some(Finding::good(topic, what));
             }
             let what = format!(
-                "{topic} of {} is {found}, less than 1.4 times the source's {most}: the largest \
-                 row that the source accepts would not fit in the statement that applies it",
+                "{topic} of {} is {found}, less than the source's {least}: after a failover, \
+                 clients could not write the largest rows that the source accepts",
                 one.name
             );
-            // Servers round down to full kibibytes.
-            let least = least.div_ceil(1024) * 1024;
             let way_out =
                 format!("at {}: SET GLOBAL {topic}={least}, and in the option file", one.name);
             Some(Finding::new(topic, Verdict::Warning, what).by_hand(way_out))
