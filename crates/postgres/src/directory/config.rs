@@ -13,7 +13,8 @@ const SAVED: &str = "postgres-config";
 /// The options of the server's last start.
 pub(super) const OPTIONS: &str = "postmaster.opts";
 /// What belongs to the data or to the log, besides the directories named `pg_*`.
-const DATA: [&str; 14] = [
+const DATA: [&str; 15] = [
+    super::staging::STAGING,
     "PG_VERSION",
     "backup_label",
     "backup_label.old",
@@ -61,6 +62,11 @@ fn copy_file(path: &Path, copy: &Path, user: u32) -> io::Result<()> {
         fs::set_permissions(copy, Permissions::from_mode(found.mode() & 0o700))?;
     }
     File::open(copy)?.sync_all()
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let read = |path: &Path| Some((fs::symlink_metadata(path).ok()?.mode(), fs::read(path).ok()?));
+    read(one).is_some_and(|one| Some(one) == read(other))
 }
 
 impl DataDirectory {
@@ -117,6 +123,8 @@ impl DataDirectory {
                 Ok(target) => ignore_missing(fs::remove_file(&path))
                     .and_then(|()| symlink(target, &path))
                     .and_then(|()| sync_parent(&path)),
+                // A mounted file has stayed, and cannot be replaced.
+                Err(_) if is_same_file(&copy, &path) => Ok(()),
                 Err(_) => {
                     self.write(&name, &fs::read(&copy).map_err(failed("read", &copy))?)?;
                     // The server refuses a private key that its group can read.

@@ -16,6 +16,7 @@ use wal::postgres::parse_lsn;
 
 use super::files::ignore_missing;
 use super::programs::{last_lines, other_version, read_end};
+use super::staging::{STAGING, Staging};
 use super::{DataDirectory, failed};
 use crate::error::{Error, Kind};
 
@@ -94,17 +95,6 @@ fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }
 
-fn empty(directory: &Path) -> std::io::Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            true => fs::remove_dir_all(entry.path())?,
-            false => fs::remove_file(entry.path())?,
-        }
-    }
-    Ok(())
-}
-
 /// Why `pg_basebackup`, run by `user`, cannot fill the tablespace `directory` once the entries that begin with one of
 /// `wiped` are gone.
 fn obstacle(directory: &Path, wiped: &[String], user: u32) -> Option<String> {
@@ -162,9 +152,7 @@ impl DataDirectory {
             .env("LC_ALL", "C")
             .env("PGPASSWORD", source.last_password().reveal())
             .env("PGOPTIONS", crate::login::superuser_options())
-            .arg("--progress")
-            .arg("-D")
-            .arg(self.path());
+            .arg("--progress");
         Ok(command)
     }
 
@@ -172,7 +160,12 @@ impl DataDirectory {
     pub async fn rewind(&self, source: &ServerConfig, database: &str) -> Result<(), Error> {
         let mut command = self.copier("pg_rewind", self.major(), source).await?;
         let source = format!("{} dbname={}", conninfo(source, "plimsoll_rewind"), quote(database));
-        command.arg("--no-ensure-shutdown").arg("--source-server").arg(source);
+        command
+            .arg("-D")
+            .arg(self.path())
+            .arg("--no-ensure-shutdown")
+            .arg("--source-server")
+            .arg(source);
         command
             .status()
             .await
@@ -210,7 +203,7 @@ impl DataDirectory {
     }
 
     /// Checks that `pg_basebackup` can fill the directory and the donor's `tablespaces` after a wipe. Removes an empty
-    /// `lost+found`, which it would refuse.
+    /// `lost+found`, which would stop a later copy of this server.
     pub fn check_room(&self, tablespaces: &[PathBuf], major: u32) -> Result<(), Error> {
         let (own, user) = (self.tablespaces(), self.owner()?.0);
         for directory in tablespaces {
@@ -235,34 +228,8 @@ impl DataDirectory {
     }
 
     /// How the directories in a tablespace begin that belong to this server's version, or to the donor's `major`.
-    fn versions(&self, major: u32) -> Vec<String> {
+    pub(super) fn versions(&self, major: u32) -> Vec<String> {
         self.major().into_iter().chain([major]).map(|major| format!("PG_{major}_")).collect()
-    }
-
-    /// Deletes the data, with its WAL and with what its own version and the donor's `major` have in `tablespaces`.
-    pub fn wipe(
-        &self,
-        wal_directory: Option<&Path>,
-        tablespaces: &[PathBuf],
-        major: u32,
-    ) -> Result<(), Error> {
-        let versions = self.versions(major);
-        let wipe = || {
-            // First, so that no server starts on what is left.
-            ignore_missing(fs::remove_file(self.path().join("global/pg_control")))?;
-            for entry in tablespaces.iter().flat_map(fs::read_dir).flatten() {
-                let entry = entry?;
-                if versions
-                    .iter()
-                    .any(|version| entry.file_name().to_string_lossy().starts_with(version))
-                {
-                    fs::remove_dir_all(entry.path())?;
-                }
-            }
-            wal_directory.map_or(Ok(()), |directory| ignore_missing(empty(directory)))?;
-            empty(self.path())
-        };
-        wipe().map_err(failed("empty", self.path()))
     }
 
     /// Checks that the programs are there, in the source's version.
@@ -277,12 +244,12 @@ impl DataDirectory {
         Err(Error::new(Kind::Unfit, why))
     }
 
-    /// Runs `pg_basebackup` into the empty directory. `max_rate` is in bytes per second. Returns where
+    /// Runs `pg_basebackup` into `staging`. `max_rate` is in bytes per second. Returns where
     /// the backup ends in the WAL. Dropping this ends the program.
     pub async fn base_backup(
         &self,
         (source, major, has_free_slot): (&ServerConfig, u32, bool),
-        (wal_directory, max_rate): (Option<&Path>, Option<u64>),
+        (staging, max_rate): (&Staging, Option<u64>),
         mut progress: impl FnMut(u64, u64),
     ) -> Result<u64, Error> {
         let mut command = self.copier("pg_basebackup", Some(major), source).await?;
@@ -298,8 +265,13 @@ impl DataDirectory {
         if !has_free_slot {
             command.arg("--no-slot");
         }
-        if let Some(directory) = wal_directory {
-            command.arg("--waldir").arg(directory);
+        command.arg("-D").arg(staging.data.join(STAGING));
+        if let Ok(wal) = staging.wal().canonicalize() {
+            command.arg("--waldir").arg(wal.join(STAGING));
+        }
+        for directory in &staging.tablespaces {
+            let directory = directory.to_string_lossy().replace('=', "\\=");
+            command.arg(format!("--tablespace-mapping={directory}={directory}/{STAGING}"));
         }
         if let Some(rate) = max_rate {
             command.arg(format!("--max-rate={}k", (rate >> 10).clamp(32, 1 << 20)));

@@ -4,7 +4,7 @@
 //! `control` reads its control file. `copy` runs `pg_rewind` and `pg_basebackup`, `config` keeps the server's
 //! configuration across those, and `archive` looks after its WAL archive. `diverged_wal` saves what a rewind removes, and
 //! `server_log` finds why the server has exited. `requirements` checks this host before a copy. `slots` adds logical slots
-//! to a stopped standby.
+//! to a stopped standby. `staging` replaces the data with a complete copy.
 //!
 //! An agent that runs as root does all of it as the directory's owner.
 
@@ -19,6 +19,7 @@ pub mod programs;
 mod requirements;
 pub mod server_log;
 pub mod slots;
+pub mod staging;
 mod torn_record;
 
 use std::fs;

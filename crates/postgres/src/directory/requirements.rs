@@ -14,6 +14,8 @@ use crate::session::{Session, text};
 
 /// For a statement that looks at every file.
 const ALL_FILES: Duration = Duration::from_secs(600);
+/// A copy beside the old data leaves so much for its WAL and for other programs.
+const SPARE_BYTES: u64 = 1 << 30;
 const SIZE: &str = "SELECT pg_tablespace_size('pg_default') + pg_tablespace_size('pg_global')";
 /// Each setting that names files, and whether ALTER SYSTEM has set it. The agent does not copy TLS settings from a
 /// file outside the data directory.
@@ -117,6 +119,24 @@ impl DataDirectory {
             room >> 20
         );
         Err(Error::new(Kind::Unfit, why))
+    }
+
+    /// Whether the donor's data fits beside this server's. Any two of the directories may share a disk.
+    pub async fn has_room_beside(
+        &self,
+        donor: &Session,
+        tablespaces: &[PathBuf],
+    ) -> Result<bool, Error> {
+        let sql = "SELECT sum(pg_tablespace_size(oid)) FROM pg_tablespace";
+        let size = donor.query(ALL_FILES, sql).await?.pop().unwrap_or_default();
+        let needed =
+            text(&size, 0).parse::<u64>().map_or(u64::MAX, |size| size + size / 4 + SPARE_BYTES);
+        let free = |path: &Path| path.ancestors().find_map(|path| free_bytes(path).ok());
+        Ok(tablespaces
+            .iter()
+            .map(PathBuf::as_path)
+            .chain([self.path()])
+            .all(|path| free(path) >= Some(needed)))
     }
 
     /// For a server that gets the donor's settings: checks that the libraries and TLS files which they name are here.

@@ -7,6 +7,7 @@ use plimsoll_node::backoff::Backoff;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_postgres::client::Client;
+use plimsoll_postgres::directory::staging::Staging;
 use plimsoll_postgres::facts::Facts;
 use plimsoll_postgres::session::{Session, text};
 use plimsoll_postgres::{Error, Kind};
@@ -45,11 +46,12 @@ pub(crate) async fn databases(server: &Server) -> Result<Vec<String>, Error> {
 /// Returns when the request is complete or dropped. After a failure that leaves the server unusable it never returns.
 pub(super) async fn run(parts: &ReplicaParts, server: &Server, request: &Request) {
     parts.shared.change(|state| (state.serving, state.former) = (false, false));
-    let mut seed = Seed { parts, server, request, progress: Seeding::default() };
+    let mut seed = Seed { parts, server, request, progress: Seeding::default(), lacks_room: false };
     let (mut pause, mut failures) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), 0);
     loop {
         seed.phase("waiting");
         let Err(Coded { code, text }) = Box::pin(seed.attempt()).await else { return };
+        seed.lacks_room |= text.contains("No space left on device");
         failures += u32::from(code == Code::POSTGRES_PROGRAM);
         let stopped = failures >= ATTEMPTS
             || [Code::SEED_HAS_DATA, Code::SEED_REFUSED, Code::POSTGRES_UNFIT].contains(&code);
@@ -85,6 +87,8 @@ struct Seed<'a> {
     server: &'a Server,
     request: &'a Request,
     progress: Seeding,
+    /// An attempt has filled a disk.
+    lacks_room: bool,
 }
 
 /// The server that is copied.
@@ -115,19 +119,37 @@ impl Seed<'_> {
         let control = directory.control().await.ok();
         let is_member =
             control.is_some_and(|control| control.system_id == donor.facts.system.system_id);
-        if !requests.pending().is_some_and(|now| now.started) {
-            if is_member && !self.request.options.overwrite {
-                return requests.complete(self.request).map_err(unwritable);
-            }
+        let is_started = requests.pending().is_some_and(|now| now.started);
+        if !is_started && is_member && !self.request.options.overwrite {
+            return requests.complete(self.request).map_err(unwritable);
+        }
+        if self.server.step() == Some(Step::Rewinding) {
+            // Its output, which the copy replaces, is the only record of how far it got.
+            let broken = Step::Broken("a rebuild has interrupted pg_rewind".to_owned());
+            self.server.set_step(Some(broken)).map_err(coded)?;
+        }
+        directory.clear_output().await.map_err(coded)?;
+        let (staging, mut beside) = (Staging::new(directory, &donor.tablespaces), false);
+        if !is_started && !matches!(self.server.step(), Some(Step::Copying { .. })) {
             self.may_overwrite().await?;
-            if !matches!(self.server.step(), Some(Step::Copying { .. })) {
-                Box::pin(self.check_host(&donor, is_member)).await.map_err(coded)?;
-            }
-            requests.start(self.request).map_err(unwritable)?;
+            beside = Box::pin(self.check_host(&donor, is_member)).await.map_err(coded)?
+                && !self.lacks_room;
         }
         self.parts.shared.alarm(Topic::Applier, None);
         self.progress.error = None;
-        Box::pin(self.copy(&donor, is_member)).await.map_err(coded)?;
+        self.phase("preparing");
+        if !beside {
+            self.delete_data(&donor, is_member).await.map_err(coded)?;
+        } else if is_member && directory.is_running() {
+            // It starts again if the copy fails or is canceled.
+            self.server.stop().await.map_err(coded)?;
+        }
+        Box::pin(self.copy(&donor, &staging)).await.map_err(coded)?;
+        if beside {
+            self.may_overwrite().await?;
+            self.delete_data(&donor, is_member).await.map_err(coded)?;
+        }
+        Box::pin(self.install(&donor, staging, is_member)).await.map_err(coded)?;
         requests.complete(self.request).map_err(unwritable)
     }
 
@@ -176,24 +198,25 @@ impl Seed<'_> {
         Ok(Donor { server: donor, facts, timeline, tablespaces, paths, has_free_slot })
     }
 
-    async fn check_host(&self, donor: &Donor, is_member: bool) -> Result<(), Error> {
+    /// Returns whether there is old data that can stay until the copy is complete.
+    async fn check_host(&self, donor: &Donor, is_member: bool) -> Result<bool, Error> {
         let (directory, major) = (&self.server.directory, donor.facts.system.major);
         directory.check_room(&donor.tablespaces, major)?;
         let session = Session::connect_to(&donor.server, &self.server.config().database).await?;
         directory.check_disk_space(&session).await?;
         session.check_readable(false).await?;
         if is_member {
-            directory.check_own_files().await
+            directory.check_own_files().await?;
         } else {
-            directory.check_donors_files(&session, major).await
+            directory.check_donors_files(&session, major).await?;
         }
+        Ok(!directory.is_empty()?
+            && directory.has_room_beside(&session, &donor.tablespaces).await?)
     }
 
     async fn may_overwrite(&self) -> Result<(), Coded> {
         let (options, directory) = (&self.request.options, &self.server.directory);
-        if directory.is_empty().map_err(|error| error.coded())?
-            || matches!(self.server.step(), Some(Step::Copying { .. }))
-        {
+        if directory.is_empty().map_err(|error| error.coded())? {
             return Ok(());
         }
         let path = directory.path().display();
@@ -221,19 +244,18 @@ impl Seed<'_> {
         Err(Coded::new(Code::SEED_HAS_DATA, why))
     }
 
-    async fn copy(&mut self, donor: &Donor, is_member: bool) -> Result<(), Error> {
+    async fn delete_data(&self, donor: &Donor, is_member: bool) -> Result<(), Error> {
         let (server, directory, facts) = (self.server, &self.server.directory, &donor.facts);
-        self.phase("preparing");
+        let started = self.parts.seed_requests.start(self.request);
+        started.map_err(|error| Error::new(Kind::Server, unwritable(error).text))?;
         directory.stop().await?;
-        directory.clear_output().await?;
         let (wal_directory, tablespaces) = match server.step() {
             Some(Step::Copying { wal_directory, tablespaces }) => (wal_directory, tablespaces),
             step => {
                 // An unfinished rewind has the source's configuration, and has saved the server's own.
-                if !matches!(step, Some(Step::Rewinding | Step::Broken(_))) {
+                if !matches!(step, Some(Step::Broken(_))) {
                     directory.save_config(is_member)?;
                 }
-                directory.check_room(&donor.tablespaces, facts.system.major)?;
                 (
                     directory.wal_directory(),
                     [directory.tablespaces(), donor.tablespaces.clone()].concat(),
@@ -249,10 +271,13 @@ impl Seed<'_> {
                 Stored { step, wrote: None, overwrites: false, detached: false, ..stored.clone() }
         })?;
         directory.wipe(wal_directory.as_deref(), &tablespaces, facts.system.major)?;
-        directory.set_startable(false)?;
+        directory.set_startable(false)
+    }
+
+    async fn copy(&mut self, donor: &Donor, staging: &Staging) -> Result<(), Error> {
+        let (server, directory, facts) = (self.server, &self.server.directory, &donor.facts);
         self.phase(SEED_COPYING);
-        let (began, places) =
-            (Instant::now(), (wal_directory.as_deref(), self.request.options.max_rate));
+        let (began, places) = (Instant::now(), (staging, self.request.options.max_rate));
         let progress = |bytes: u64, total: u64| {
             let left = u128::from(total.saturating_sub(bytes)) * began.elapsed().as_millis() / 1000;
             self.progress.eta_seconds =
@@ -264,15 +289,21 @@ impl Seed<'_> {
             .base_backup((&donor.server, facts.system.major, donor.has_free_slot), places, progress)
             .await?;
         self.phase("finishing");
+        if !becomes_committed(self.parts, server, (donor.timeline, end)).await? {
+            return Err(Error::new(Kind::Server, "a failover has removed the end of the copy"));
+        }
+        Ok(())
+    }
+
+    async fn install(&self, donor: &Donor, staging: Staging, is_member: bool) -> Result<(), Error> {
+        let (server, directory, facts) = (self.server, &self.server.directory, &donor.facts);
+        staging.move_in()?;
         let own = Own {
             has_config: directory.restore_config()?,
             is_member,
             listen: &self.parts.config.listen,
         };
         Box::pin(copy_config::adapt(directory, &own, (&donor.server, facts, &donor.paths))).await?;
-        if !becomes_committed(self.parts, server, (donor.timeline, end)).await? {
-            return Err(Error::new(Kind::Server, "a failover has removed the end of the copy"));
-        }
         server.standby.send_modify(|standby| standby.error = None);
         server.set_step(Some(Step::Starting))
     }
