@@ -41,19 +41,16 @@ async fn refused(play: &Playground, words: &str) -> Result<()> {
 }
 
 async fn refused_before_any_change(play: &Playground) -> Result<()> {
-    let (s1, s2) = (play.server("s1")?, play.server("s2")?);
+    let s2 = play.server("s2")?;
     let agent =
         "SELECT CONCAT(QUOTE(User), '@', QUOTE(Host)) FROM mysql.user WHERE User='plimsoll'";
     let agent = sql::rows::<String>(&s2, agent).await?.join(",");
     let [lock, unlock] = ["LOCK", "UNLOCK"].map(|it| format!("ALTER USER {agent} ACCOUNT {it}"));
     let [revoke, grant] =
         [format!("REVOKE DROP ON *.* FROM {agent}"), format!("GRANT DROP ON *.* TO {agent}")];
-    let view = "CREATE TABLE d.gone (n INT); CREATE VIEW d.broken AS SELECT n FROM d.gone; DROP TABLE d.gone";
-    for (server, fault, repair, words) in [
-        (&s1, view, "DROP VIEW d.broken", "view `d`.`broken` refers to"),
-        (&s2, &lock, &unlock, "is locked"),
-        (&s2, &revoke, &grant, "needs ALL PRIVILEGES"),
-    ] {
+    for (server, fault, repair, words) in
+        [(&s2, &lock, &unlock, "is locked"), (&s2, &revoke, &grant, "needs ALL PRIVILEGES")]
+    {
         sql::run(server, &["SET sql_log_bin=0", fault]).await?;
         refused(play, words).await?;
         sql::run(server, &["SET sql_log_bin=0", repair]).await?;

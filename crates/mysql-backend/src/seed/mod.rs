@@ -1,7 +1,7 @@
 //! Replaces the contents of a replica's server with a [snapshot](crate::snapshot) of another server (I21).
 //!
 //! `message` is what the two agents exchange, with the rows in the format of LOAD DATA (`rows`). [`Target`] marks the
-//! server, empties it, creates the objects (`definition`, `objects`, `accounts`), and finally writes the checkpoint.
+//! server, empties it, creates the objects (`definition`, `objects`, `views`, `stand_in`, `accounts`), and finally writes the checkpoint.
 //! [`Loaders`] insert the rows (`load`, `json`) and build the indexes, in several sessions.
 
 mod accounts;
@@ -13,7 +13,9 @@ mod loaders;
 pub mod message;
 mod objects;
 mod rows;
+mod stand_in;
 mod target;
+mod views;
 
 pub use accounts::is_installation_account;
 pub use download::{Download, Piece};
@@ -27,6 +29,9 @@ pub fn fuzz(bytes: &[u8]) {
     crate::snapshot::labels::fuzz(bytes);
     let (document, listed) = bytes.split_at(definition::find(bytes, b"\n").unwrap_or(0));
     let _ = json::replacements(&rows::unescape(document), listed);
+    for number in stand_in::ERRORS {
+        let _ = stand_in::for_error(listed, "d", number, &String::from_utf8_lossy(document));
+    }
     if let Some(mut definition) = definition::Definition::parse(bytes) {
         definition.inherit_collation();
         definition.take_plain_indexes();

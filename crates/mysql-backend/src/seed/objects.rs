@@ -28,6 +28,25 @@ pub(super) async fn run(
     done.map(drop).map_err(|source| Error::Statement { action: action.to_owned(), source })
 }
 
+/// Lets MySQL change the schemas that have `READ ONLY = 1`.
+pub(super) async fn lift_read_only(session: &mut Session) -> Result<(), Error> {
+    let sql = "SELECT '' FROM DUAL WHERE 0 /*!80022 UNION ALL SELECT SCHEMA_NAME FROM \
+               information_schema.SCHEMATA_EXTENSIONS WHERE OPTIONS LIKE '%READ ONLY=1%' */";
+    for row in session.rows(sql).await? {
+        set_read_only(session, &text(&row, 0), false).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn set_read_only(
+    session: &mut Session,
+    database: &str,
+    on: bool,
+) -> Result<(), Error> {
+    let sql = format!("alter database {} read only = {}", quoted(database), u8::from(on));
+    run(session, &sql, &sql).await
+}
+
 /// Drops all that a snapshot brings, except accounts.
 pub(super) async fn drop_all(session: &mut Session) -> Result<(), Error> {
     let databases = format!(
@@ -115,35 +134,22 @@ pub(super) async fn create_tables(
     Ok(indexes)
 }
 
-/// Creates the programs of one kind. A view that fails is tried again after the others, which it may depend on.
+/// Creates the routines, triggers or events.
 pub(super) async fn create_programs(
     session: &mut Session,
     catalog: &Catalog,
     kind: ProgramKind,
 ) -> Result<(), Error> {
-    let mut left: Vec<&Program> =
-        catalog.programs.iter().filter(|program| program.kind == kind).collect();
-    while !left.is_empty() {
-        let (before, mut first_error) = (left.len(), None);
-        for program in std::mem::take(&mut left) {
-            let Err(source) = Box::pin(create(session, catalog, program)).await else { continue };
-            let again = kind == ProgramKind::View && source.number().is_some();
-            let error = Error::Statement { action: format!("create {}", program.label), source };
-            if !again {
-                return Err(error);
-            }
-            left.push(program);
-            first_error.get_or_insert(error);
-        }
-        if let Some(error) = first_error.filter(|_| left.len() == before) {
-            return Err(error);
-        }
+    for program in catalog.programs.iter().filter(|program| program.kind == kind) {
+        let failed =
+            |source| Error::Statement { action: format!("create {}", program.label), source };
+        Box::pin(create(session, catalog, program)).await.map_err(failed)?;
     }
     Ok(())
 }
 
 /// A program stores the settings of the session, and the default collation of its database.
-async fn create(
+pub(super) async fn create(
     session: &mut Session,
     catalog: &Catalog,
     program: &Program,

@@ -7,7 +7,7 @@ use wal::ClusterId;
 
 use super::message::Start;
 use super::objects::{self, run};
-use super::{accounts, loaders};
+use super::{accounts, loaders, views};
 use crate::apply::ddl::overrides::{self, Override};
 use crate::apply::{self, Role, UNFINISHED_SEED, prepared_xids};
 use crate::snapshot::{Catalog, Error, ProgramKind, SYSTEM_DATABASES, Storage};
@@ -188,14 +188,15 @@ impl Target {
             )
             .await?;
         }
+        objects::lift_read_only(session).await?;
         objects::drop_all(session).await?;
         let indexes = objects::create_tables(session, catalog).await?;
         accounts::replace(session, &catalog.accounts, exact).await?;
-        // Before the rows, so that a view that cannot be created fails early.
         objects::create_programs(session, catalog, ProgramKind::Routine).await?;
         // Until a second reload, MySQL denies an account with an active role its grants on these routines.
         accounts::reload(session).await?;
-        objects::create_programs(session, catalog, ProgramKind::View).await?;
+        // Before the rows, because an invalid view may need a column for a moment.
+        Box::pin(views::create_all(session, catalog)).await?;
         if session.value("SELECT @@GLOBAL.local_infile").await?.as_deref() == Some("0") {
             Override::LocalInfile.enable(session, "").await?;
         }
@@ -226,6 +227,9 @@ impl Target {
                 &format!("flush table {name}"),
             )
             .await?;
+        }
+        for database in start.catalog.databases.iter().filter(|one| one.split_read_only().1) {
+            objects::set_read_only(session, &database.name, true).await?;
         }
         server::reset_binlog(session, &start.gtids).await?;
         let sql = "DELETE FROM plimsoll.xa_parked;DELETE FROM plimsoll.temporary_tables;DELETE FROM plimsoll.released;\

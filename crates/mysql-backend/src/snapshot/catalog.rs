@@ -48,6 +48,14 @@ pub struct Database {
     pub definition: Blob,
 }
 
+impl Database {
+    /// Its definition without the comment by which MySQL shows a read-only schema, and whether it is one.
+    pub(crate) fn split_read_only(&self) -> (&[u8], bool) {
+        let writable = self.definition.0.strip_suffix(b" /* READ ONLY = 1 */");
+        (writable.unwrap_or(&self.definition.0), writable.is_some())
+    }
+}
+
 /// Bytes in any character set. Base64 in JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Blob(pub Vec<u8>);

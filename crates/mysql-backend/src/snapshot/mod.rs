@@ -17,7 +17,7 @@ mod later;
 pub mod locked;
 mod offsets;
 mod prepared;
-mod programs;
+pub(crate) mod programs;
 mod reader;
 mod table;
 mod watchdog;

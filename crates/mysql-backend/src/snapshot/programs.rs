@@ -1,6 +1,6 @@
 //! Routines, views, triggers and events, with the session settings that they were created under.
 
-use plimsoll_mysql::server::{Session, text};
+use plimsoll_mysql::server::{Row, Session, quote, text};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Blob, RELEASE, show_create};
@@ -41,6 +41,16 @@ pub struct Program {
     pub database_collation: Option<String>,
     /// An event's time zone.
     pub time_zone: Option<String>,
+    /// A view that does not work at the donor.
+    #[serde(default)]
+    pub invalid: bool,
+}
+
+impl Program {
+    /// `database`.`name`.
+    pub fn quoted(&self) -> &str {
+        self.label.trim_start_matches(|letter| letter != '`')
+    }
 }
 
 /// The warning that a view refers to a table, column or function that is gone.
@@ -71,49 +81,77 @@ const LISTS: [(ProgramKind, &str, &str); 4] = [
     ),
 ];
 
-/// No server would create an invalid view, and the log may still alter or drop it.
-async fn check_view(session: &mut Session, name: &str) -> Result<(), Error> {
-    let shown = session.execute(format!("SHOW CREATE VIEW {name}")).await;
-    shown.map_err(|error| Error::reading(&format!("view {name}"), error))?;
-    let warnings = session.rows(format!("SHOW WARNINGS;{RELEASE}")).await?;
-    if warnings.iter().any(|warning| text(warning, 1) == VIEW_INVALID) {
-        return Err(Error::Refused(format!(
-            "view {name} refers to a table, column or function that does not exist: repair or drop it on the source"
-        )));
+/// Each program's kind, and its database, name and keyword.
+pub(crate) async fn list(session: &mut Session) -> Result<Vec<(ProgramKind, [String; 3])>, Error> {
+    let mut all = Vec::new();
+    for (kind, list, order) in LISTS {
+        let sql = format!("SELECT {list} NOT IN {SYSTEM_DATABASES} ORDER BY {order}");
+        let rows = session.rows(sql).await?;
+        all.extend(rows.iter().map(|row| (kind, std::array::from_fn(|at| text(row, at)))));
     }
-    Ok(())
+    Ok(all)
+}
+
+async fn is_invalid(session: &mut Session, view: &str) -> Result<bool, Error> {
+    let shown = session.execute(format!("SHOW CREATE VIEW {view}")).await;
+    shown.map_err(|error| Error::reading(&format!("view {view}"), error))?;
+    let warnings = session.rows(format!("SHOW WARNINGS;{RELEASE}")).await?;
+    Ok(warnings.iter().any(|warning| text(warning, 1) == VIEW_INVALID))
+}
+
+/// In place of SHOW CREATE VIEW, which MySQL refuses if the view refers to a dropped database.
+async fn listed_view(
+    session: &mut Session,
+    database: &str,
+    name: &str,
+) -> Result<Option<(Row, Blob)>, Error> {
+    let sql = format!(
+        "SELECT DEFINER,VIEW_DEFINITION,IF(LENGTH(VIEW_DEFINITION)=CHAR_LENGTH(VIEW_DEFINITION) \
+         OR CHARACTER_SET_CLIENT LIKE 'utf8%',CHARACTER_SET_CLIENT,'utf8mb4'),COLLATION_CONNECTION,SECURITY_TYPE,CHECK_OPTION \
+         FROM information_schema.VIEWS WHERE TABLE_SCHEMA={} AND TABLE_NAME={};{RELEASE}",
+        quote(database),
+        quote(name)
+    );
+    let row = session.row(sql).await?;
+    let [definer, query, _, _, security, check] = std::array::from_fn(|at| text(&row, at));
+    let Some((user, host)) = definer.rsplit_once('@') else { return Ok(None) };
+    let [user, host, name] = [user, host, name].map(quoted);
+    let check = if check == "NONE" { String::new() } else { format!(" WITH {check} CHECK OPTION") };
+    let sql = format!(
+        "CREATE DEFINER={user}@{host} SQL SECURITY {security} VIEW {name} AS {query}{check}"
+    );
+    Ok(Some((row, Blob(sql.into_bytes()))))
 }
 
 pub(super) async fn read(session: &mut Session) -> Result<Vec<Program>, Error> {
     let mut programs = Vec::new();
-    for (kind, list, order) in LISTS {
-        let sql = format!("SELECT {list} NOT IN {SYSTEM_DATABASES} ORDER BY {order}");
-        for listed in session.rows(sql).await? {
-            let [database, name, keyword] = std::array::from_fn(|at| text(&listed, at));
-            let name = format!("{}.{}", quoted(&database), quoted(&name));
-            // The settings follow the statement; `sql_mode` and the time zone precede it.
-            let at = match kind {
-                ProgramKind::View => 1,
-                ProgramKind::Routine | ProgramKind::Trigger => 2,
-                ProgramKind::Event => 3,
-            };
-            let (row, definition) = show_create(session, &keyword, &name, at).await?;
-            let stored = kind != ProgramKind::View;
-            if !stored {
-                check_view(session, &name).await?;
+    for (kind, [database, bare_name, keyword]) in list(session).await? {
+        let name = format!("{}.{}", quoted(&database), quoted(&bare_name));
+        // The settings follow the statement; `sql_mode` and the time zone precede it.
+        let at = match kind {
+            ProgramKind::View => 1,
+            ProgramKind::Routine | ProgramKind::Trigger => 2,
+            ProgramKind::Event => 3,
+        };
+        let ((row, definition), invalid) = match show_create(session, &keyword, &name, at).await {
+            Err(gone @ Error::Changed(_)) if kind == ProgramKind::View => {
+                (listed_view(session, &database, &bare_name).await?.ok_or(gone)?, true)
             }
-            programs.push(Program {
-                kind,
-                database,
-                label: format!("{} {name}", keyword.to_lowercase()),
-                definition,
-                sql_mode: if stored { text(&row, 1) } else { String::new() },
-                charset: text(&row, at + 1),
-                collation: text(&row, at + 2),
-                database_collation: stored.then(|| text(&row, at + 3)),
-                time_zone: (kind == ProgramKind::Event).then(|| text(&row, 2)),
-            });
-        }
+            shown => (shown?, kind == ProgramKind::View && is_invalid(session, &name).await?),
+        };
+        let stored = kind != ProgramKind::View;
+        programs.push(Program {
+            invalid,
+            kind,
+            database,
+            label: format!("{} {name}", keyword.to_lowercase()),
+            definition,
+            sql_mode: if stored { text(&row, 1) } else { String::new() },
+            charset: text(&row, at + 1),
+            collation: text(&row, at + 2),
+            database_collation: stored.then(|| text(&row, at + 3)),
+            time_zone: (kind == ProgramKind::Event).then(|| text(&row, 2)),
+        });
     }
     Ok(programs)
 }
