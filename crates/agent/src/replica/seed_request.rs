@@ -69,6 +69,8 @@ pub(crate) struct Request {
     pub started: bool,
     /// The agent has made it, so it confirms only the donor's databases.
     pub after_power_loss: bool,
+    /// Rows that equal the donor's may stay. An operator's rebuild first drops every table, since one may be damaged.
+    pub keeps_rows: bool,
 }
 
 impl Request {
@@ -153,6 +155,14 @@ impl Requests {
     pub fn start(&self, request: &Request) -> io::Result<()> {
         let started = Request { started: true, ..request.clone() };
         self.replace_if(|now| now.is_some_and(|now| now.id == request.id), Some(started))
+    }
+
+    /// Sets [`Request::keeps_rows`] once the request `id` has started.
+    pub fn keep_rows(&self, id: u32, keeps_rows: bool) -> io::Result<()> {
+        let changed = self
+            .pending()
+            .filter(|now| now.id == id && now.started && now.keeps_rows != keeps_rows);
+        changed.map_or(Ok(()), |now| self.start(&Request { keeps_rows, ..now }))
     }
 
     pub fn complete(&self, request: &Request) -> io::Result<()> {

@@ -75,6 +75,20 @@ impl<'a> Definition<'a> {
         [self.head, b"\n  ", &items.join(&b",\n  "[..]), self.tail].concat()
     }
 
+    /// The definition without its AUTO_INCREMENT counter, and that counter.
+    pub fn split_counter(&self) -> (Vec<u8>, u64) {
+        const OPTION: &[u8] = b" AUTO_INCREMENT=";
+        let mut sql = self.sql();
+        let Some(at) = find(&outline(self.tail), OPTION) else { return (sql, 1) };
+        let value = self.tail[at + OPTION.len()..]
+            .split(|byte| !byte.is_ascii_digit())
+            .next()
+            .unwrap_or_default();
+        let start = sql.len() - self.tail.len() + at;
+        sql.drain(start..start + OPTION.len() + value.len());
+        (sql, String::from_utf8_lossy(value).parse().unwrap_or(1))
+    }
+
     /// For MySQL. It shows a column that inherits the table's collation with COLLATE alone, and one that was created
     /// with that clause with CHARACTER SET too.
     pub fn inherit_collation(&mut self) {

@@ -10,8 +10,9 @@ use plimsoll_replication::ship::message::{LIMIT, kind};
 use tokio::time::timeout;
 
 use super::Rows;
-use super::message::{Answer, Ask, ExportRequest, Note, Question, Range, Start};
+use super::message::{Answer, Ask, ExportRequest, Note, Question, Range, Start, Want};
 use crate::feed::snapshot::export::{Choice, Export};
+use crate::snapshot::Digest;
 
 const CONNECT: Duration = Duration::from_secs(5);
 /// A donor that has sent no byte for so long is frozen or cut off.
@@ -33,6 +34,7 @@ enum Received {
     Answer(Answer),
     Rows(Rows),
     Range(Range),
+    Digest(Option<Digest>),
     Done,
 }
 
@@ -113,6 +115,18 @@ impl Download {
         self.send(kind::EXPORT, choice).await
     }
 
+    /// Only after [`Start::selective`].
+    pub async fn want(&mut self, want: &Want) -> Result<(), Coded> {
+        self.send(kind::SEED, want).await
+    }
+
+    pub(super) async fn next_digest(&mut self) -> Result<Option<Digest>, Coded> {
+        match self.receive().await? {
+            Received::Digest(digest) => Ok(digest),
+            _ => Err(self.unexpected()),
+        }
+    }
+
     async fn connect(
         identity: &Identity,
         donor: &MemberName,
@@ -187,6 +201,7 @@ impl Download {
                     }
                     Note::Skipped(table, why) => drop(self.verdicts.insert(table, Err(why))),
                     Note::Range(range) => return Ok(Received::Range(range)),
+                    Note::Digest(digest) => return Ok(Received::Digest(digest)),
                     Note::Done => return Ok(Received::Done),
                     Note::Failed(Coded { code, text }) => {
                         return Err(Coded::new(code, format!("at {donor}: {text}")));

@@ -141,6 +141,7 @@ pub struct Loaders {
     busy: JoinSet<Result<Session, Error>>,
     /// By number, the tables that have a checksum, and its sum so far.
     sums: BTreeMap<usize, (Arc<Load>, u128)>,
+    kept_sums: BTreeMap<usize, u128>,
 }
 
 impl Loaders {
@@ -174,7 +175,8 @@ impl Loaders {
         }
         let (mut session, load) = (self.free().await?, Arc::new(Load::of(table)));
         if load.checksum.is_some() {
-            let (_, sum) = self.sums.entry(rows.table).or_insert_with(|| (load.clone(), 0));
+            let kept = self.kept_sums.remove(&rows.table).unwrap_or(0);
+            let (_, sum) = self.sums.entry(rows.table).or_insert_with(|| (load.clone(), kept));
             *sum += load::checksum(&rows.text);
         }
         self.busy.spawn(async move {
@@ -184,6 +186,11 @@ impl Loaders {
             Ok(session)
         });
         Ok(())
+    }
+
+    /// The table with this number has rows already, whose checksums have this `sum`.
+    pub(super) fn continues(&mut self, number: usize, sum: u128) {
+        self.kept_sums.insert(number, sum);
     }
 
     /// Waits until all rows are loaded, then compares the checksums and runs these statements: a table's name and its ALTER TABLE.

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use wal::{Lsn, Timestamp};
 
 use crate::feed::snapshot::export::Export;
-use crate::snapshot::{Catalog, Offsets};
-use crate::verify::{Key, KeyColumn};
+use crate::snapshot::{Catalog, Digest, Offsets};
+use crate::verify::{self, Key, KeyColumn};
 
 /// The request for a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +21,25 @@ pub struct Ask {
     /// No operator would repeat this request after a migration. DDL before the copy is then only an interruption.
     #[serde(default)]
     pub automatic: bool,
+    /// The target has some of the rows, and would like to send [`Want`]s.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub selective: bool,
 }
+
+/// What the target asks for after [`Start::selective`]. Tables are named by their index in the catalog.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Want {
+    /// A table, a range, and the most rows that the target has there. Answered with [`Note::Digest`].
+    Digest(usize, verify::Range, u64),
+    /// Answered with rows and [`Note::Done`], which also confirms the digests of these tables.
+    Rows(Selection),
+    /// Ends the snapshot.
+    Nothing,
+}
+
+/// Tables and their ranges in ascending order.
+pub type Selection = BTreeMap<usize, Vec<verify::Range>>;
 
 /// What a PostgreSQL replica asks for, other than a snapshot that is valid only as a whole. An older donor sends that anyway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +113,8 @@ pub enum Note {
     Skipped(usize, Coded),
     /// For a choice with a [`Cursor`], after the rows of each range.
     Range(Range),
+    /// For [`Want::Digest`]. `None` if it is unknown.
+    Digest(Option<Digest>),
     /// All rows were sent, and the log shows that they are the snapshot's.
     Done,
     /// It has given up.
@@ -118,4 +138,7 @@ pub struct Start {
     pub prepared: BTreeMap<String, Lsn>,
     /// The definitions.
     pub catalog: Catalog,
+    /// No rows follow until they are asked for. An older donor sends them all.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub selective: bool,
 }

@@ -3,10 +3,13 @@
 //! `message` is what the two agents exchange, with the rows in the format of LOAD DATA (`rows`). [`Target`] marks the
 //! server, empties it, creates the objects (`definition`, `objects`, `views`, `stand_in`, `accounts`), and finally writes the checkpoint.
 //! [`Loaders`] insert the rows (`load`, `json`) and build the indexes, in several sessions.
+//! A table that the server has already can be `kept`, and then only its `difference` is copied.
 
 mod accounts;
 pub(crate) mod definition;
+mod difference;
 mod json;
+mod kept;
 mod load;
 mod download;
 mod loaders;
@@ -18,10 +21,11 @@ mod target;
 mod views;
 
 pub use accounts::is_installation_account;
+pub use difference::Comparison;
 pub use download::{Download, Piece};
 pub use loaders::{Loaders, SESSIONS_MAX};
 pub use rows::Rows;
-pub use target::{Found, Target, has_privileges, user_data};
+pub use target::{Found, Prepared, Target, has_privileges, user_data};
 
 /// For the fuzzer: reads any bytes as a message of rows, a table's definition, and a JSON document with its types.
 pub fn fuzz(bytes: &[u8]) {
@@ -35,6 +39,6 @@ pub fn fuzz(bytes: &[u8]) {
     if let Some(mut definition) = definition::Definition::parse(bytes) {
         definition.inherit_collation();
         definition.take_plain_indexes();
-        assert!(!definition.sql().is_empty());
+        assert!(!definition.split_counter().0.is_empty());
     }
 }

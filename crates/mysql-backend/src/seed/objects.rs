@@ -3,6 +3,7 @@
 use plimsoll_mysql::server::{self, Family, Session, is_own_table, quote, text};
 
 use super::definition::{Definition, find};
+use super::kept::{Kept, own_objects};
 use crate::apply::ddl::overrides::Override;
 use crate::snapshot::{
     Catalog, Error, Program, ProgramKind, SYSTEM_DATABASES, Storage, Table, quoted,
@@ -47,14 +48,25 @@ pub(super) async fn set_read_only(
     run(session, &sql, &sql).await
 }
 
-/// Drops all that a snapshot brings, except accounts.
-pub(super) async fn drop_all(session: &mut Session) -> Result<(), Error> {
+/// Drops all that a snapshot brings, except accounts and what is `kept`.
+pub(super) async fn drop_all(session: &mut Session, kept: &Kept) -> Result<(), Error> {
     let databases = format!(
         "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME NOT IN {SYSTEM_DATABASES} \
          AND SCHEMA_NAME<>'plimsoll' AND SCHEMA_NAME NOT LIKE '#mysql50#%'"
     );
     for row in session.rows(databases).await? {
-        drop_database(session, &text(&row, 0)).await?;
+        if !kept.databases.contains(&text(&row, 0)) {
+            drop_database(session, &text(&row, 0)).await?;
+        }
+    }
+    for [database, name, keyword] in own_objects(session).await? {
+        let name = format!("{}.{}", quoted(&database), quoted(&name));
+        if keyword != "TABLE" || !kept.tables.contains(&name) {
+            // Only this mode knows packages.
+            let mode = if keyword.starts_with("PACKAGE") { "sql_mode=ORACLE" } else { SQL_MODE };
+            let drop = format!("drop {} {name}", keyword.to_lowercase());
+            run(session, format!("SET {mode};{drop};SET {SQL_MODE}"), &drop).await?;
+        }
     }
     for (kind, name) in server::schema_objects(session).await? {
         if name == "requests" || !is_own_table(name.as_bytes()) {
@@ -84,8 +96,9 @@ async fn drop_database(session: &mut Session, name: &str) -> Result<(), Error> {
 pub(super) async fn create_tables(
     session: &mut Session,
     catalog: &Catalog,
+    kept: &Kept,
 ) -> Result<Vec<(String, Vec<u8>)>, Error> {
-    for database in &catalog.databases {
+    for database in catalog.databases.iter().filter(|one| !kept.databases.contains(&one.name)) {
         run(
             session,
             &database.definition.0,
@@ -104,7 +117,8 @@ pub(super) async fn create_tables(
         children.iter().any(names_it)
     };
     // A column's default may name a sequence. The largest table's indexes take longest, so they start first.
-    let mut tables: Vec<&Table> = catalog.tables.iter().collect();
+    let mut tables: Vec<&Table> =
+        catalog.tables.iter().filter(|table| !kept.tables.contains(&table.quoted())).collect();
     tables
         .sort_by_key(|table| (table.storage != Storage::Sequence, std::cmp::Reverse(table.bytes)));
     let mut indexes = Vec::new();

@@ -1,16 +1,19 @@
 //! The server that is seeded, from the first check to its checkpoint (I21).
 
+use std::collections::BTreeSet;
+
 use plimsoll_mysql::server::{self, Session, quote_bytes, text};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::ServerConfig;
 use wal::ClusterId;
 
+use super::kept::Kept;
 use super::message::Start;
 use super::objects::{self, run};
 use super::{accounts, loaders, views};
 use crate::apply::ddl::overrides::{self, Override};
 use crate::apply::{self, Role, UNFINISHED_SEED, prepared_xids};
-use crate::snapshot::{Catalog, Error, ProgramKind, SYSTEM_DATABASES, Storage};
+use crate::snapshot::{Catalog, Error, ProgramKind, SYSTEM_DATABASES, Storage, Table};
 
 /// The databases whose contents seeding would destroy: those with a table, view, routine or event.
 ///
@@ -51,6 +54,15 @@ pub enum Found {
     Replica,
     /// Anything else.
     Other,
+}
+
+/// How [`Target::prepare`] has left the tables.
+#[derive(Debug)]
+pub struct Prepared {
+    /// The quoted names of those that still have their rows.
+    pub kept: BTreeSet<String>,
+    /// What to build after the rows: a table's name and its ALTER TABLE.
+    pub indexes: Vec<(String, Vec<u8>)>,
 }
 
 /// The session that controls the seeding. It holds the applier's lock, so a restart of the server ends the attempt.
@@ -166,7 +178,7 @@ impl Target {
     }
 
     /// Empties the server, and creates all that does not have to wait for the rows. With `exact`, accounts that the
-    /// donor lacks are dropped. Returns the indexes to build afterwards.
+    /// donor lacks are dropped. A table that it `may_keep` stays if it has the donor's definition.
     ///
     /// # Errors
     /// [`Error::Statement`] names the object.
@@ -174,7 +186,8 @@ impl Target {
         &mut self,
         catalog: &Catalog,
         exact: bool,
-    ) -> Result<Vec<(String, Vec<u8>)>, Error> {
+        may_keep: impl Fn(&Table) -> bool,
+    ) -> Result<Prepared, Error> {
         // Changing an event's status resets a session's settings.
         loaders::configure(&mut self.session).await?;
         let session = &mut self.session;
@@ -189,8 +202,9 @@ impl Target {
             .await?;
         }
         objects::lift_read_only(session).await?;
-        objects::drop_all(session).await?;
-        let indexes = objects::create_tables(session, catalog).await?;
+        let kept = Kept::find(session, catalog, may_keep).await?;
+        objects::drop_all(session, &kept).await?;
+        let indexes = objects::create_tables(session, catalog, &kept).await?;
         accounts::replace(session, &catalog.accounts, exact).await?;
         objects::create_programs(session, catalog, ProgramKind::Routine).await?;
         // Until a second reload, MySQL denies an account with an active role its grants on these routines.
@@ -200,7 +214,7 @@ impl Target {
         if session.value("SELECT @@GLOBAL.local_infile").await?.as_deref() == Some("0") {
             Override::LocalInfile.enable(session, "").await?;
         }
-        Ok(indexes)
+        Ok(Prepared { kept: kept.tables, indexes: [kept.indexes, indexes].concat() })
     }
 
     /// After the rows: creates triggers and events, sets the GTID state, and durably writes the checkpoint.

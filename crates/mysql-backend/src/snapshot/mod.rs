@@ -10,6 +10,7 @@
 mod accounts;
 mod catalog;
 mod checks;
+mod digest;
 mod error;
 pub mod held;
 pub(crate) mod labels;
@@ -27,6 +28,7 @@ mod zone;
 pub use accounts::{GrantTable, grant_tables};
 pub use catalog::{Blob, Catalog, Contents, Database};
 pub use checks::Checks;
+pub use digest::Digest;
 pub use error::Error;
 pub use later::Later;
 pub use offsets::Offsets;

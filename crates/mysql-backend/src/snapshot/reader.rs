@@ -1,6 +1,6 @@
 //! The open snapshot, and the scan of one table.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::catalog::{self, Catalog, Contents, RELEASE};
 use super::table::{self, Storage, Table};
-use super::{Checks, Error, Writer, accounts, labels, programs, watchdog, writers};
+use super::{Checks, Digest, Error, Writer, accounts, labels, programs, watchdog, writers};
 use crate::apply::prepared_xids;
 use crate::verify::{Key, KeyKind, Range, key};
 
@@ -51,6 +51,8 @@ pub struct Scan<'a> {
     batch_bytes: usize,
     /// The key of the last row.
     after: Option<Key>,
+    /// What is left to read. The first one goes on behind `after`.
+    ranges: VecDeque<Range>,
     rows: u64,
     /// Rows of the next range.
     limit: usize,
@@ -68,6 +70,7 @@ impl<'a> Scan<'a> {
             number,
             batch_bytes,
             after,
+            ranges: [Range::default()].into(),
             rows: 0,
             limit: FIRST_ROWS,
             pending,
@@ -79,6 +82,15 @@ impl<'a> Scan<'a> {
     /// The same, at the first row after this key.
     pub fn after(self, after: Option<Key>) -> Scan<'a> {
         Scan { after, ..self }
+    }
+
+    /// The same for only these ranges of the key.
+    pub fn within(self, ranges: Vec<Range>) -> Scan<'a> {
+        Scan {
+            after: ranges.first().and_then(|first| first.after.clone()),
+            ranges: ranges.into(),
+            ..self
+        }
     }
 
     /// The same with a first range of very few rows, which is done before the next DDL whatever their size.
@@ -108,7 +120,8 @@ impl<'a> Scan<'a> {
             // A table scan returns the rows of one snapshot in the same order each time.
             format!("USE INDEX () LIMIT {},{}", self.rows, i64::MAX)
         } else {
-            let range = key::condition(key, &Range { after: self.after.clone(), through: None })?;
+            let through = self.ranges.front().and_then(|range| range.through.clone());
+            let range = key::condition(key, &Range { after: self.after.clone(), through })?;
             format!(
                 "FORCE INDEX (PRIMARY){range} ORDER BY {} LIMIT {}",
                 key::order(key),
@@ -295,9 +308,16 @@ impl Snapshot {
     ) -> Result<bool, Error> {
         scan.table.check_supported()?;
         let before = scan.rows;
-        let complete = scan.table.storage == Storage::Elsewhere || self.select(scan, to).await?;
+        let range_ends = scan.table.storage == Storage::Elsewhere
+            || scan.ranges.is_empty()
+            || self.select(scan.select()?, scan, to).await?;
+        let complete = range_ends && scan.ranges.len() <= 1;
         if complete || !scan.pending.is_empty() {
             to.send(scan.batch(complete)).await.map_err(|_| receiver_gone())?;
+        }
+        if range_ends && !complete {
+            scan.ranges.pop_front();
+            scan.after = scan.ranges.front().and_then(|next| next.after.clone());
         }
         scan.stalls = if complete || scan.rows > before { 0 } else { scan.stalls + 1 };
         if scan.stalls >= STALLS_MAX && scan.table.key.is_empty() {
@@ -310,12 +330,29 @@ impl Snapshot {
         Ok(complete)
     }
 
+    /// The checksum of a range that is expected to have at most `rows`. `None` if it has given way to a lock.
+    ///
+    /// # Errors
+    /// [`Error::Changed`]; the server's.
+    pub async fn digest(
+        &mut self,
+        table: &Table,
+        range: &Range,
+        rows: u64,
+    ) -> Result<Option<Digest>, Error> {
+        // One row fills no batch, so nothing is sent.
+        let (mut scan, (unused, _)) = (Scan::new(table, 0, 1 << 20), mpsc::channel(1));
+        let complete = self.select(Digest::query(table, range, rows)?, &mut scan, &unused).await?;
+        Ok(scan.pending.first().filter(|_| complete).and_then(Digest::of))
+    }
+
     async fn select(
         &mut self,
+        sql: String,
         scan: &mut Scan<'_>,
         to: &mpsc::Sender<Batch>,
     ) -> Result<bool, Error> {
-        let sql = format!("{};{RELEASE}", scan.select()?);
+        let sql = format!("{sql};{RELEASE}");
         let (finished, interrupted) = (CancellationToken::new(), CancellationToken::new());
         scan.table.zone.enter(&mut self.session, &mut self.in_default_zone).await?;
         self.reading = true;

@@ -7,7 +7,7 @@ const HEX_OCTETS_MAX: u64 = 64;
 
 /// SQL for the value: never NULL where the column is not, never with a comma in it, and different for
 /// any two values that are stored differently.
-pub(super) fn encoded(column: &Column) -> String {
+pub(crate) fn encoded(column: &Column) -> String {
     let name = quoted(&column.name);
     let value = match column.data_type.as_str() {
         "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year" | "date"

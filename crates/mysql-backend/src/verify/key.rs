@@ -86,7 +86,7 @@ impl KeyKind {
 }
 
 /// The key's columns as select expressions, in the form of [`Key`].
-pub(super) fn selected(key: &[KeyColumn]) -> String {
+pub(crate) fn selected(key: &[KeyColumn]) -> String {
     let one = |column: &KeyColumn| match column.kind {
         KeyKind::Number | KeyKind::Word => quoted(&column.name),
         KeyKind::Text(_) | KeyKind::Binary => format!("HEX({})", quoted(&column.name)),

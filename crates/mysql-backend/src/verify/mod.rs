@@ -18,7 +18,7 @@
 //! Does not: hold an applier or the ACKs, keep a lease (agent), walk tables and tell (cli).
 
 mod catalog;
-mod column;
+pub(crate) mod column;
 mod compare;
 mod error;
 pub(crate) mod key;

@@ -1,5 +1,6 @@
 //! One attempt to seed the server, in the order that makes a crash at any point safe (I21).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use plimsoll_mysql::server::page_cache::flush_page_cache;
@@ -9,15 +10,15 @@ use plimsoll_mysql_backend::gtids::server::ServerGtids;
 use plimsoll_mysql_backend::power_loss::Mark;
 use plimsoll_mysql_backend::seed::message::{Ask, Start};
 use plimsoll_mysql_backend::seed::{Download, Found, Loaders, Target};
-use plimsoll_mysql_backend::snapshot::Error;
+use plimsoll_mysql_backend::snapshot::{Error, Table};
 use plimsoll_node::cluster::{MemberName, causes};
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::report::phase::SEED_COPYING;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::SeedParts;
 use super::progress::Progress;
+use super::transfer::Transfer;
+use super::{SeedParts, coded};
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::rejoin::demote::closed;
 use crate::engine::mysql::rejoin::fence::fence;
@@ -35,10 +36,6 @@ const PREPARE_MAX: Duration = Duration::from_secs(600);
 /// An unrelated file system may hang. By then, Linux has written back the others by itself.
 const SYNC_MAX: Duration = Duration::from_secs(60);
 const CLOSE_MAX: Duration = Duration::from_secs(10);
-
-fn coded(error: Error) -> Coded {
-    Coded::new(error.code(), causes(&error))
-}
 
 fn interrupted(text: impl Into<String>) -> Coded {
     Coded::new(Code::SEED_INTERRUPTED, text.into())
@@ -94,8 +91,13 @@ impl Attempt<'_, '_> {
         self.progress.donor(donor.as_str());
         let parallel = options.parallel.unwrap_or(PARALLEL);
         let automatic = self.request.after_power_loss;
-        let ask = Ask { interleave: parallel, max_rate: options.max_rate, automatic };
-        let (mut download, start) =
+        let ask = Ask {
+            interleave: parallel,
+            max_rate: options.max_rate,
+            automatic,
+            selective: self.request.keeps_rows,
+        };
+        let (download, start) =
             Box::pin(Download::start(&parts.identity, &donor, &address, &ask)).await?;
         let source = self.check_log(&start).await?;
         Box::pin(target.check(&start, &source)).await.map_err(coded)?;
@@ -119,28 +121,8 @@ impl Attempt<'_, '_> {
         Tenure::end(&parts.config).map_err(unwritable)?;
         parts.rejoin.held_tail.send_replace(None);
         parts.shared.alarm(Topic::Applier, None);
-        let tables = &start.catalog.tables;
-        tracing::info!(%donor, lsn = %start.lsn, tables = tables.len(), "replacing the server's data with a snapshot");
-        self.progress.begin(tables);
-        let preparing = Instant::now();
-        let indexes =
-            Box::pin(target.prepare(&start.catalog, options.overwrite)).await.map_err(coded)?;
-
-        if preparing.elapsed() > PREPARE_MAX {
-            let text = "dropping and creating the tables took more than 10 minutes";
-            return Err(Coded::new(Code::SEED_FAILED, text));
-        }
-        let mut loaders =
-            Box::pin(Loaders::connect(&self.server.connection, parallel)).await.map_err(coded)?;
-        self.progress.phase(SEED_COPYING);
-        while let Some(rows) = download.next().await? {
-            let table = tables.get(rows.table).ok_or_else(|| download.unexpected())?;
-            self.progress.received(&rows);
-            loaders.load(table, rows).await.map_err(coded)?;
-        }
-        drop(download);
-        self.progress.phase("indexing");
-        loaders.finish(indexes).await.map_err(coded)?;
+        tracing::info!(%donor, lsn = %start.lsn, tables = start.catalog.tables.len(), "replacing the server's data with a snapshot");
+        Box::pin(self.fill(target, (download, &start), &BTreeSet::new())).await?;
 
         self.progress.phase("finishing");
         // Before the checkpoint, which declares the copy complete.
@@ -148,8 +130,45 @@ impl Attempt<'_, '_> {
         Box::pin(target.finish(&start, parts.log.cluster(), &parts.config.name))
             .await
             .map_err(coded)?;
-        tracing::info!(lsn = %start.lsn, seconds = began.elapsed().as_secs(), "the server is seeded");
+        tracing::info!(lsn = %start.lsn, seconds = began.elapsed().as_secs(), copied_bytes = self.progress.bytes(), "the server is seeded");
         Ok(())
+    }
+
+    /// Gives the marked server the snapshot's tables. It is known to have the `unchanged` ones as they are there.
+    async fn fill(
+        &mut self,
+        target: &mut Target,
+        (download, start): (Download, &Start),
+        unchanged: &BTreeSet<String>,
+    ) -> Result<(), Coded> {
+        let (tables, options, began) =
+            (&start.catalog.tables, &self.request.options, Instant::now());
+        self.progress.begin(tables);
+        let may_keep = |table: &Table| {
+            start.selective && (!table.key.is_empty() || unchanged.contains(&table.quoted()))
+        };
+        let prepared = Box::pin(target.prepare(&start.catalog, options.overwrite, may_keep))
+            .await
+            .map_err(coded)?;
+        self.parts.requests.keep_rows(self.request.id, true).map_err(unwritable)?;
+        if began.elapsed() > PREPARE_MAX {
+            let text = "dropping and creating the tables took more than 10 minutes";
+            return Err(Coded::new(Code::SEED_FAILED, text));
+        }
+        let parallel = options.parallel.unwrap_or(PARALLEL);
+        let mut loaders =
+            Box::pin(Loaders::connect(&self.server.connection, parallel)).await.map_err(coded)?;
+        let mut transfer =
+            Transfer { download, tables, loaders: &mut loaders, progress: self.progress };
+        if start.selective {
+            Box::pin(transfer.load_differences(target.session(), &prepared.kept, unchanged))
+                .await?;
+        } else {
+            transfer.load().await?;
+        }
+        drop(transfer);
+        self.progress.phase("indexing");
+        loaders.finish(prepared.indexes).await.map_err(coded)
     }
 
     /// Whether an operator has put the server to use since the agent requested this itself.

@@ -1,15 +1,19 @@
 //! Fills this member's server from a snapshot of another member's (I21).
 //!
-//! Nothing happens without a `request`. `supervise` repeats attempts while one is pending, each `attempt` loads what
-//! it downloads, and `progress` reports how far it is.
+//! Nothing happens without a `request`. `supervise` repeats attempts while one is pending, each `attempt` prepares the
+//! server for the `transfer` of the rows, and `progress` reports how far it is.
 
 mod attempt;
 mod progress;
 pub(crate) mod supervise;
+mod transfer;
 
 use std::sync::Arc;
 
+use plimsoll_mysql_backend::snapshot::Error;
+use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentConfig;
+use plimsoll_node::explain::Coded;
 use plimsoll_node::freshness::Freshness;
 use plimsoll_node::wire::Identity;
 use plimsoll_replication::log::LogHandle;
@@ -34,4 +38,8 @@ pub(crate) struct SeedParts {
     pub freshness: Freshness,
     pub requests: Requests,
     pub rejoin: RejoinParts,
+}
+
+fn coded(error: Error) -> Coded {
+    Coded::new(error.code(), causes(&error))
 }

@@ -59,6 +59,10 @@ impl<'a> Progress<'a> {
         }
     }
 
+    pub fn bytes(&self) -> u64 {
+        self.now.bytes
+    }
+
     /// `stopped`: no attempt follows.
     pub fn failed(&mut self, error: Coded, stopped: bool) {
         self.now.error = Some(error);

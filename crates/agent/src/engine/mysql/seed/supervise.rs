@@ -45,10 +45,14 @@ async fn attempts(parts: &SeedParts, server: &AgentServer, id: u32) {
         let attempt =
             Attempt { parts, server, request: &request, progress: &mut progress, hook: &mut hook };
         let Err(Coded { code, text }) = Box::pin(attempt.run()).await else { return };
+        if code == Code::SEED_FAILED && failures > 0 {
+            // A kept table may be the cause. If this cannot be stored, the next attempt reports that.
+            let _ = parts.requests.keep_rows(id, false);
+        }
         failures += u32::from(code != Code::SEED_INTERRUPTED);
         let stopped =
             failures >= ATTEMPTS || code == Code::SEED_HAS_DATA || code == Code::SEED_REFUSED;
-        let what = if stopped { "seeding has stopped" } else { "seeding starts over" };
+        let what = if stopped { "seeding has stopped" } else { "seeding tries again" };
         let error = Coded::new(code, format!("{what}: {text}"));
         parts.shared.alarm(Topic::Applier, Some(error.clone()));
         progress.failed(error, stopped);

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use plimsoll_mysql::server::Session;
-use plimsoll_mysql_backend::seed::message::{Cursor, Note, Range};
+use plimsoll_mysql_backend::seed::message::{Cursor, Note, Range, Selection};
 use plimsoll_mysql_backend::snapshot::held::Held;
 use plimsoll_mysql_backend::snapshot::{
-    Batch, Error, Later, Scan, Snapshot, Storage, Table, receiver_gone,
+    Batch, Digest, Error, Later, Scan, Snapshot, Storage, Table, receiver_gone,
 };
+use plimsoll_mysql_backend::verify;
 use plimsoll_node::explain::Coded;
 use plimsoll_replication::report::MemberRole;
 use tokio::sync::mpsc;
@@ -32,11 +33,17 @@ pub(super) async fn in_log<T: Send + 'static>(
     done.map_err(|error| Error::Failed(format!("reading the log has failed: {error}")))?
 }
 
+/// All rows of all `tables`.
+pub(super) fn everything(tables: &[Table]) -> Selection {
+    (0..tables.len()).map(|at| (at, vec![verify::Range::default()])).collect()
+}
+
 /// An open snapshot whose rows have not been read.
 pub(crate) struct Copy {
     parts: VerifyParts,
     role: MemberRole,
     snapshot: Snapshot,
+    lsn: Lsn,
     /// The records up to here change none of the tables that are not proven yet.
     checked: Lsn,
     /// Rows that were read when the snapshot was opened.
@@ -67,7 +74,7 @@ impl Copy {
         lsn: Lsn,
         held: Vec<Held>,
     ) -> Copy {
-        Copy { parts, role, snapshot, checked: lsn, held, verdicts: None }
+        Copy { parts, role, snapshot, lsn, checked: lsn, held, verdicts: None }
     }
 
     /// From now on a table that changes is skipped, and the others are confirmed as they end.
@@ -102,8 +109,31 @@ impl Copy {
         batch_bytes: usize,
         to: mpsc::Sender<Batch>,
     ) -> Result<(), Error> {
+        self.send((tables, everything(tables)), interleave, batch_bytes, to).await
+    }
+
+    /// As [`Snapshot::digest`]. A later [`Copy::send`] of the table proves it.
+    pub async fn digest(
+        &mut self,
+        table: &Table,
+        range: &verify::Range,
+        rows: u64,
+    ) -> Result<Option<Digest>, Error> {
+        Box::pin(self.snapshot.digest(table, range, rows)).await
+    }
+
+    /// As [`Copy::run`], for some rows. The first call must select all non-transactional tables.
+    pub async fn send(
+        &mut self,
+        (tables, mut selection): (&[Table], Selection),
+        interleave: usize,
+        batch_bytes: usize,
+        to: mpsc::Sender<Batch>,
+    ) -> Result<(), Error> {
+        self.checked = self.lsn;
+        let mut unproven = self.send_held(tables, &to).await?;
+        unproven.retain(|at| selection.contains_key(at));
         // A table can be changed freely once it is copied. So the quick and the vulnerable ones go first.
-        let unproven = self.send_held(tables, &to).await?;
         let mut order: Vec<usize> = unproven.iter().copied().collect();
         let mut pending = Pending { tables, unproven, complete: Vec::new() };
         order.sort_by_key(|at| (!pending.is_unversioned(at), tables[*at].bytes));
@@ -113,7 +143,10 @@ impl Copy {
             .find(|at| pending.is_unversioned(at))
             .filter(|_| self.role == MemberRole::Source);
         let mut unlogged = Unlogged::new(exposed.map(|at| &tables[*at]));
-        let mut waiting = order.into_iter().map(|at| Scan::new(&tables[at], at, batch_bytes));
+        let mut waiting = order.into_iter().map(|at| {
+            Scan::new(&tables[at], at, batch_bytes)
+                .within(selection.remove(&at).unwrap_or_default())
+        });
         let (mut turns, mut last_check) = (VecDeque::new(), Instant::now());
         loop {
             turns.extend(waiting.by_ref().take(interleave.max(1).saturating_sub(turns.len())));

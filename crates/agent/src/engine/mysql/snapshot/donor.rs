@@ -4,18 +4,21 @@ use std::pin::pin;
 use std::time::Duration;
 
 use plimsoll_mysql_backend::feed::snapshot::export::{Choice, Export};
-use plimsoll_mysql_backend::seed::message::{Ask, Cursor, ExportRequest, Note, Start};
+use plimsoll_mysql_backend::seed::message::{
+    Ask, Cursor, ExportRequest, Note, Selection, Start, Want,
+};
 use plimsoll_mysql_backend::seed::{Rows, SESSIONS_MAX};
 use plimsoll_mysql_backend::snapshot::{Batch, Contents, Error, Scan, Table};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Coded;
 use plimsoll_node::wire::{self, Message, Receiver, Sender};
+use plimsoll_replication::ship::message::LIMIT;
 use plimsoll_replication::ship::message::kind::{EXPORT, SEED_NOTE, SEED_ROWS};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::answer::answer;
-use super::copy::Copy;
+use super::copy::{Copy, everything};
 use super::open::{Opened, open};
 use crate::engine::mysql::verify::VerifyParts;
 
@@ -37,7 +40,7 @@ pub(crate) async fn serve(
     let mut to = to.with_deadline(SEND_MAX);
     let sent = match message.kind {
         EXPORT => Box::pin(export(&mut to, &mut from, &message, &parts)).await,
-        _ => until_closed(&mut from, Box::pin(seed(&mut to, &message, &parts))).await,
+        _ => Box::pin(seed(&mut to, &mut from.with_limit(LIMIT), &message, &parts)).await,
     };
     let note = match sent {
         Ok(()) => Note::Done,
@@ -118,17 +121,26 @@ async fn export(
         let sending = send_ranges(to, copy, (table, cursor), choice.max_rate);
         return until_closed(from, Box::pin(sending)).await;
     }
-    let ask = Ask { interleave: 1, max_rate: choice.max_rate, automatic: false };
+    let ask = Ask { interleave: 1, max_rate: choice.max_rate, automatic: false, selective: false };
     let (verdicts, notes) = mpsc::unbounded_channel();
     if contents == Contents::ChangingTables {
         copy.judge_each_table(verdicts);
     }
-    until_closed(from, Box::pin(send_rows(to, copy, (&tables, ask), notes))).await
+    until_closed(
+        from,
+        Box::pin(send_rows(to, &mut copy, (&tables, everything(&tables)), &ask, notes)),
+    )
+    .await
 }
 
-async fn seed(to: &mut Sender, message: &Message, parts: &VerifyParts) -> Result<(), Error> {
+async fn seed(
+    to: &mut Sender,
+    from: &mut Receiver,
+    message: &Message,
+    parts: &VerifyParts,
+) -> Result<(), Error> {
     let ask: Ask = message.json().map_err(lost)?;
-    let opened = working(to, Box::pin(open(parts, Contents::Everything))).await;
+    let opened = until_closed(from, working(to, Box::pin(open(parts, Contents::Everything)))).await;
     let Opened { lsn, timestamp, catalog, prepared, gtids, mut copy } = match opened {
         Err(Error::Changed(why)) if ask.automatic => return Err(Error::Unavailable(why)),
         opened => opened?,
@@ -136,11 +148,59 @@ async fn seed(to: &mut Sender, message: &Message, parts: &VerifyParts) -> Result
     let lower_case_table_names =
         copy.outside().value("SELECT @@lower_case_table_names").await?.unwrap_or_default();
     let (family, tables) = (copy.outside().family(), catalog.tables.clone());
-    let start = Start { lsn, timestamp, family, lower_case_table_names, gtids, prepared, catalog };
+    let start = Start {
+        lsn,
+        timestamp,
+        family,
+        lower_case_table_names,
+        gtids,
+        prepared,
+        catalog,
+        selective: ask.selective,
+    };
     to.send_json(SEED_NOTE, &Note::Start(Box::new(start))).await.map_err(lost)?;
-    let sent = send_rows(to, copy, (&tables, ask), mpsc::unbounded_channel().1).await;
+    let sent = if ask.selective {
+        Box::pin(send_wanted((to, from), &mut copy, &tables, &ask)).await
+    } else {
+        let all = (&tables[..], everything(&tables));
+        until_closed(
+            from,
+            Box::pin(send_rows(to, &mut copy, all, &ask, mpsc::unbounded_channel().1)),
+        )
+        .await
+    };
     parts.busy_tables.note(&tables, &sent);
     sent
+}
+
+async fn send_wanted(
+    (to, from): (&mut Sender, &mut Receiver),
+    copy: &mut Copy,
+    tables: &[Table],
+    ask: &Ask,
+) -> Result<(), Error> {
+    let late = |_| Error::Unavailable("the target has asked for nothing for 10 minutes".to_owned());
+    while let Some(message) = timeout(SEND_MAX, from.next()).await.map_err(late)?.map_err(lost)? {
+        let note = match message.json().map_err(lost)? {
+            Want::Digest(at, range, rows) => {
+                let table = tables
+                    .get(at)
+                    .ok_or_else(|| Error::Failed(format!("the snapshot has no table {at}")))?;
+                Note::Digest(
+                    until_closed(from, working(to, copy.digest(table, &range, rows))).await?,
+                )
+            }
+            Want::Nothing => return Ok(()),
+            Want::Rows(selection) => {
+                let sending =
+                    send_rows(to, copy, (tables, selection), ask, mpsc::unbounded_channel().1);
+                until_closed(from, Box::pin(sending)).await?;
+                Note::Done
+            }
+        };
+        to.send_json(SEED_NOTE, &note).await.map_err(lost)?;
+    }
+    Err(closed())
 }
 
 fn batch_bytes(max_rate: Option<u64>) -> usize {
@@ -174,14 +234,15 @@ async fn send_ranges(
 
 async fn send_rows(
     to: &mut Sender,
-    copy: Copy,
-    (tables, ask): (&[Table], Ask),
+    copy: &mut Copy,
+    rows: (&[Table], Selection),
+    ask: &Ask,
     notes: mpsc::UnboundedReceiver<Note>,
 ) -> Result<(), Error> {
-    let Ask { interleave, max_rate, .. } = ask;
+    let Ask { interleave, max_rate, .. } = *ask;
     let (batches, received) = mpsc::channel(1);
     let mut reading =
-        Box::pin(copy.run(tables, interleave.min(SESSIONS_MAX), batch_bytes(max_rate), batches));
+        Box::pin(copy.send(rows, interleave.min(SESSIONS_MAX), batch_bytes(max_rate), batches));
     let mut sending = pin!(forward(to, received, notes, max_rate));
     tokio::select! {
         // Also after a failure: a message that is cut short would hide the reason from the target.
