@@ -40,6 +40,8 @@ pub enum Kind {
     Unfit,
     /// The server's WAL is not the log's.
     Diverged,
+    /// The same, and only a new copy helps.
+    NeedsRebuild,
     /// The log lacks WAL that the standby needs.
     Missing,
     /// The standby cannot follow a new timeline until it is restarted.
@@ -89,7 +91,7 @@ impl Error {
             | Kind::TimelineEnded
             | Kind::TornRecord => Code::POSTGRES_SERVER,
             Kind::Unfit => Code::POSTGRES_UNFIT,
-            Kind::Diverged => Code::WAL_DIVERGED,
+            Kind::Diverged | Kind::NeedsRebuild => Code::WAL_DIVERGED,
             Kind::Missing => Code::WAL_MISSING,
             Kind::Program => Code::POSTGRES_PROGRAM,
             Kind::Log(code) => code,

@@ -24,7 +24,7 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// Show, replay or drop the transactions that keep a former source from rejoining.
 ///
-/// These are transactions that the former source has and the cluster lacks (PLM744). Changes
+/// These are transactions that the former source has and the cluster lacks (PLM744, PLM755). Changes
 /// nothing without --replay or --drop. Both keep a copy of the transactions and of the server's
 /// binlogs in the agent's data_dir.
 #[derive(Debug, clap::Args)]
@@ -88,9 +88,12 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             false => say("an earlier run has replayed them already")?,
         }
     }
-    agents.post::<()>(member, PATH, &Request::Drop { id: tail.id })?;
+    agents.post::<()>(member, PATH, &Request::Drop { id: tail.id.clone() })?;
     let until = Instant::now() + WITHIN;
-    while agents.post::<Option<Summary>>(member, PATH, &Request::Show)?.is_some() {
+    while agents
+        .post::<Option<Summary>>(member, PATH, &Request::Show)?
+        .is_some_and(|next| next.id == tail.id)
+    {
         if Instant::now() > until {
             return Err(refused(format!(
                 "the decision is stored, but {name} has not rejoined yet: see `plimsoll status`"
@@ -98,7 +101,12 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         std::thread::sleep(POLL);
     }
-    say(format!("{name} has rejoined"))?;
+    say(match agents.post::<Option<Summary>>(member, PATH, &Request::Show)? {
+        Some(_) => {
+            format!("{name} has more transactions that wait for a decision: run this command again")
+        }
+        None => format!("{name} has rejoined"),
+    })?;
     Ok(ExitCode::SUCCESS)
 }
 

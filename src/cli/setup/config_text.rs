@@ -51,7 +51,7 @@ impl Host<'_> {
         format!(
             "{cluster}\n[agent]\nname = {name}\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\n\
              coordinators = [{coordinators}]\n\
-             keep_age = \"7d\"\nkeep_bytes = \"100GiB\"\nkeep_free = \"1GiB\"\n{more_agent}",
+             auto_repair = true\nkeep_age = \"7d\"\nkeep_bytes = \"100GiB\"\nkeep_free = \"1GiB\"\n{more_agent}",
             cluster = cluster(self.cluster, more),
             more_agent = more.agent,
             name = string(self.name.as_str()),

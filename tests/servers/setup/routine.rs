@@ -126,7 +126,7 @@ async fn build_an_older_cluster(db1: &mut Host<'_>, db2: &mut Host<'_>) -> Resul
         .await?;
     db1.set_up("plimsoll init --source mysql://root@localhost --yes").await?;
     let text = fs::read_to_string(db1.config())?;
-    let newer = ["encryption", "managed_etcd", "replace_slow_source"];
+    let newer = ["encryption", "managed_etcd", "replace_slow_source", "auto_repair"];
     let is_old = |line: &&str| !newer.iter().any(|key| line.starts_with(key));
     fs::write(db1.config(), text.split_inclusive('\n').filter(is_old).collect::<String>())?;
     db1.start_service()?;

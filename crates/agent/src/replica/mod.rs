@@ -3,6 +3,7 @@
 pub(crate) mod pause;
 pub(crate) mod readiness;
 pub(crate) mod relay;
+pub(crate) mod repair_limit;
 pub(crate) mod seed_request;
 
 use std::sync::Arc;

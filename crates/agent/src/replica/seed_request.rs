@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use plimsoll_node::cluster::MemberName;
+use plimsoll_node::explain::Coded;
 use plimsoll_replication::report::Seeding;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -71,6 +72,8 @@ pub(crate) struct Request {
     pub after_power_loss: bool,
     /// Rows that equal the donor's may stay. An operator's rebuild first drops every table, since one may be damaged.
     pub keeps_rows: bool,
+    /// The agent has made it, under `agent.auto_repair`.
+    pub repair: bool,
 }
 
 impl Request {
@@ -107,6 +110,7 @@ fn store(data_dir: &Path, request: Option<&Request>) -> io::Result<()> {
 pub(crate) struct Requests {
     data_dir: PathBuf,
     pending: watch::Sender<Option<Request>>,
+    last_error: watch::Sender<Option<Coded>>,
     shared: Shared,
 }
 
@@ -115,8 +119,12 @@ impl Requests {
     pub fn load(data_dir: &Path, shared: Shared) -> Requests {
         let text = std::fs::read(data_dir.join(FILE)).ok();
         let pending = text.map(|text| serde_json::from_slice(&text).unwrap_or_default());
-        let requests =
-            Requests { data_dir: data_dir.to_owned(), pending: watch::Sender::new(None), shared };
+        let requests = Requests {
+            data_dir: data_dir.to_owned(),
+            pending: watch::Sender::new(None),
+            last_error: watch::Sender::new(None),
+            shared,
+        };
         requests.announce(pending.as_ref());
         requests.pending.send_replace(pending);
         requests
@@ -152,6 +160,19 @@ impl Requests {
         Ok(true)
     }
 
+    /// Requests a repair, unless an operator has requested a rebuild.
+    pub fn repair(&self) -> Result<(), String> {
+        let options = SeedOptions { overwrite: true, ..SeedOptions::default() };
+        let request = Request { repair: true, keeps_rows: true, ..Request::new(options) };
+        self.replace_if(|now| now.is_none(), Some(request))
+            .map_err(|error| format!("cannot write to agent.data_dir: {error}"))
+    }
+
+    /// Why the last attempt has failed, even if its request is gone.
+    pub fn last_error(&self) -> Option<Coded> {
+        self.last_error.borrow().clone()
+    }
+
     pub fn start(&self, request: &Request) -> io::Result<()> {
         let started = Request { started: true, ..request.clone() };
         self.replace_if(|now| now.is_some_and(|now| now.id == request.id), Some(started))
@@ -178,6 +199,7 @@ impl Requests {
     pub fn show(&self, id: u32, seeding: Seeding) {
         let pending = self.pending.borrow();
         if pending.as_ref().is_some_and(|request| request.id == id) {
+            self.last_error.send_replace(seeding.error.clone());
             self.shared.change(|state| state.seeding = Some(seeding));
         }
     }

@@ -50,11 +50,14 @@ pub(crate) enum Topic {
     BinlogServer,
     /// A PostgreSQL standby lacks a logical slot, or has a stranded one.
     Slots,
+    /// Transactions of a former source are saved, and wait for an operator.
+    SavedTail,
 }
 
 impl Topic {
     /// Raised by the checks of a replica and of binlog readers.
-    pub const OF_CHECKS: [Topic; 6] = [
+    pub const OF_CHECKS: [Topic; 7] = [
+        Topic::SavedTail,
         Topic::Eligibility,
         Topic::Blocked,
         Topic::Discarded,
@@ -117,6 +120,7 @@ impl Topic {
             Topic::Filters => "filters",
             Topic::Eligibility => "eligibility",
             Topic::Blocked => "blocked",
+            Topic::SavedTail => "saved_tail",
             Topic::Gtids => "gtids",
             Topic::Discarded => "discarded",
             Topic::BinlogReaders => "binlog_readers",

@@ -7,13 +7,15 @@ use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::ServerConfig;
 use wal::ClusterId;
 
-use super::kept::Kept;
+use super::kept::{Kept, own_objects};
 use super::message::Start;
 use super::objects::{self, run};
 use super::{accounts, loaders, views};
 use crate::apply::ddl::overrides::{self, Override};
 use crate::apply::{self, Role, UNFINISHED_SEED, prepared_xids};
-use crate::snapshot::{Catalog, Error, ProgramKind, SYSTEM_DATABASES, Storage, Table};
+use crate::snapshot::{
+    Catalog, Error, Later, ProgramKind, SYSTEM_DATABASES, Storage, Table, quoted,
+};
 
 /// The databases whose contents seeding would destroy: those with a table, view, routine or event.
 ///
@@ -43,6 +45,14 @@ pub async fn has_privileges(session: &mut Session) -> Result<bool, server::Error
                   WHERE CAST(REPLACE(GRANTEE,'''','') AS BINARY)=CAST(CURRENT_USER() AS BINARY) AND PRIVILEGE_TYPE IN \
                   ('RELOAD','DROP','CREATE','ALTER','INSERT','DELETE','CREATE VIEW','CREATE ROUTINE','TRIGGER','EVENT')";
     Ok(session.value(direct).await?.as_deref() == Some("10"))
+}
+
+fn refuse_any(names: &[String]) -> Result<(), Error> {
+    let more = if names.len() > 5 { " and more" } else { "" };
+    match &names[..names.len().min(5)] {
+        [] => Ok(()),
+        first => Err(Error::HasData(format!("{}{more}", first.join(", ")))),
+    }
 }
 
 /// What the server's checkpoint says.
@@ -114,11 +124,35 @@ impl Target {
     pub async fn check_only(&mut self, confirmed: &[String]) -> Result<(), Error> {
         let mut names = user_data(&mut self.session).await?;
         names.retain(|name| !confirmed.contains(name));
-        let more = if names.len() > 5 { " and more" } else { "" };
-        match &names[..names.len().min(5)] {
-            [] => Ok(()),
-            first => Err(Error::HasData(format!("{}{more}", first.join(", ")))),
-        }
+        refuse_any(&names)
+    }
+
+    /// Checks that each table, view, routine and event is in the `catalog`, or that DDL in `history` explains why not.
+    ///
+    /// # Errors
+    /// [`Error::HasData`]; the server's.
+    pub async fn check_replaceable(
+        &mut self,
+        catalog: &Catalog,
+        history: &Later,
+    ) -> Result<(), Error> {
+        let programs = catalog.programs.iter().map(|program| program.quoted().to_owned());
+        let known: BTreeSet<String> =
+            catalog.tables.iter().map(Table::quoted).chain(programs).collect();
+        let only_here = |[database, name, keyword]: [String; 3]| {
+            Some(format!("{}.{}", quoted(&database), quoted(&name))).filter(|both| {
+                keyword != "TRIGGER"
+                    && !known.contains(both)
+                    && !history.may_redefine(&database, &name)
+            })
+        };
+        refuse_any(
+            &own_objects(&mut self.session)
+                .await?
+                .into_iter()
+                .filter_map(only_here)
+                .collect::<Vec<_>>(),
+        )
     }
 
     /// # Errors

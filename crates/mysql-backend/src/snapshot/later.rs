@@ -12,7 +12,7 @@ use plimsoll_mysql::binlog::{
 use plimsoll_mysql::changes::Dialect;
 use plimsoll_mysql::lexer::{Lexer, Token};
 use plimsoll_mysql::server::Family;
-use wal::{Body, Gtid, LogReader, Lsn, Record, TransactionClass};
+use wal::{Body, Gtid, LogReader, Lsn, Record, Transaction, TransactionClass};
 
 use super::table::{Storage, Table};
 use super::{Error, grant_tables};
@@ -28,6 +28,8 @@ pub struct Later {
     written: BTreeSet<(Vec<u8>, Vec<u8>)>,
     /// A change in statement format to some non-transactional table.
     statement: Option<String>,
+    /// Some change is in statement format, or ends an XA transaction whose rows came earlier.
+    has_unnamed_writes: bool,
     /// While a transaction is read: whether it is known to be transactional, and its first statement.
     current: (bool, Option<String>),
     /// The GTIDs, on MySQL.
@@ -135,19 +137,7 @@ impl Later {
     ) -> Result<(), binlog::Error> {
         match &record.body {
             Body::Transaction(transaction) | Body::ChunkEnd(transaction) => {
-                match &transaction.gtid {
-                    Some(Gtid::Mariadb { domain, .. }) => drop(self.domains.insert(*domain)),
-                    Some(gtid) => drop(self.gtids.add(gtid)),
-                    None => {}
-                }
-                let is_ddl = matches!(
-                    transaction.class,
-                    TransactionClass::Ddl | TransactionClass::CreateSelect
-                );
-                if is_ddl || writes {
-                    self.events(&transaction.events, checksum, is_ddl)?;
-                }
-                self.end_transaction();
+                self.transaction(transaction, checksum, writes)?;
             }
             // It may begin with the CREATE TABLE of a CREATE TABLE ... SELECT.
             Body::Chunk(events) => self.events(events, checksum, false)?,
@@ -156,7 +146,57 @@ impl Later {
         Ok(())
     }
 
+    fn transaction(
+        &mut self,
+        transaction: &Transaction,
+        checksum: Checksum,
+        writes: bool,
+    ) -> Result<(), binlog::Error> {
+        self.has_unnamed_writes |= matches!(transaction.class, TransactionClass::XaCommit);
+        match &transaction.gtid {
+            Some(Gtid::Mariadb { domain, .. }) => drop(self.domains.insert(*domain)),
+            Some(gtid) => drop(self.gtids.add(gtid)),
+            None => {}
+        }
+        let is_ddl =
+            matches!(transaction.class, TransactionClass::Ddl | TransactionClass::CreateSelect);
+        if is_ddl || writes {
+            self.events(&transaction.events, checksum, is_ddl)?;
+        }
+        self.end_transaction();
+        Ok(())
+    }
+
+    /// Adds transactions from a binlog with this format description. `None` if they cannot be read.
+    pub fn with_tail(mut self, format: &Bytes, tail: &[Transaction]) -> Option<Later> {
+        let checksum = Dialect::of(format).ok()?.checksum;
+        tail.iter().try_for_each(|one| self.transaction(one, checksum, true)).ok()?;
+        Some(self)
+    }
+
+    /// The quoted names of the tables whose rows none of this can have changed. The writes must have been read.
+    pub fn unchanged(&self, tables: &[Table]) -> BTreeSet<String> {
+        if self.has_unnamed_writes || !self.ddl.iter().all(Ddl::changes_nothing) {
+            return BTreeSet::new();
+        }
+        let folded = |database: &[u8], name: &[u8]| {
+            [database, name].map(|part| String::from_utf8_lossy(part).to_lowercase())
+        };
+        let written: BTreeSet<_> =
+            self.written.iter().map(|(database, name)| folded(database, name)).collect();
+        let is_unchanged = |table: &&Table| {
+            // The binlog lacks what a foreign key's action changes.
+            let definition = String::from_utf8_lossy(&table.definition.0);
+            ![" CASCADE", " SET NULL", " SET DEFAULT"]
+                .iter()
+                .any(|action| definition.contains(action))
+                && !written.contains(&folded(table.database.as_bytes(), table.name.as_bytes()))
+        };
+        tables.iter().filter(is_unchanged).map(Table::quoted).collect()
+    }
+
     fn end_transaction(&mut self) {
+        self.has_unnamed_writes |= self.current.1.is_some();
         if let (false, Some(statement)) = std::mem::take(&mut self.current) {
             self.statement = Some(statement);
         }

@@ -47,6 +47,8 @@ pub struct AgentConfig {
     pub backend: Backend,
     /// Whether that becomes the source.
     pub promotion: Promotion,
+    /// `agent.auto_repair`
+    pub auto_repair: bool,
     /// Its binlog server. Default: none.
     pub binlog: Option<super::BinlogConfig>,
 }
@@ -195,6 +197,7 @@ pub(super) fn validate(
         access,
         coordinators: raw.coordinators,
         promotion: raw.promotion,
+        auto_repair: raw.auto_repair,
         segment_bytes: raw.segment.0,
         recompress_after: raw.recompress_after.0.map(|after| after.0),
         keep,

@@ -46,6 +46,7 @@ pub(super) async fn start_tasks(
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     parts.rejoin.discarded.load().await?;
+    rejoin::saved_tail::restore_alarm(&parts.rejoin).await?;
     binlog_server::start(parts, stop);
     eligibility::checker::start(&parts.eligibility(), tasks, stop)?;
     tasks.spawn(rejoin::commit_watch::run(parts.rejoin.clone(), stop.clone()));

@@ -58,9 +58,9 @@ pub(super) fn divergence(
     own.fork(last).into_iter().chain(log.fork(last)).map(|(fork, _)| fork).min()
 }
 
-/// The server does not replicate until an operator rebuilds it.
+/// The server does not replicate until it is rebuilt.
 pub(super) fn needs_rebuild(why: &str) -> Error {
-    Error::new(Kind::Diverged, format!("{why}: run `plimsoll member rebuild` for this member"))
+    Error::new(Kind::NeedsRebuild, format!("{why}: run `plimsoll member rebuild` for this member"))
 }
 
 /// For [`Verdict::SameNumber`].

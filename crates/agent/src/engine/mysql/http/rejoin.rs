@@ -13,6 +13,7 @@ use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::binlog_readers::record_tail;
 use crate::engine::mysql::rejoin::evidence::Evidence;
 use crate::engine::mysql::rejoin::held_tail::{PAGE, Request, Summary};
+use crate::engine::mysql::rejoin::saved_tail;
 use crate::error::Error;
 use crate::http::response::refuse;
 
@@ -27,8 +28,18 @@ pub(super) async fn answer(
             return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
         }
     };
-    let held = parts.rejoin.held_tail.borrow().clone();
-    match (request, held) {
+    let held = parts.rejoin.held_tail.borrow().as_ref().map(|held| held.tail.clone());
+    let is_held = held.is_some();
+    let tail = match request {
+        Request::Show | Request::Steps { .. } | Request::Drop { .. } if !is_held => {
+            match saved_tail::oldest(&parts.rejoin).await {
+                Ok(saved) => saved,
+                Err(error) => return stored(Err::<(), _>(error)),
+            }
+        }
+        _ => held,
+    };
+    match (request, tail) {
         (Request::Show, held) => Json(held.as_ref().map(|held| &held.summary)).into_response(),
         (Request::Steps { id, skip }, Some(held)) if id == held.summary.id => {
             let mut bytes = 0;
@@ -40,7 +51,10 @@ pub(super) async fn answer(
             Json(page.collect::<Vec<_>>()).into_response()
         }
         (Request::Drop { id }, Some(held)) if id == held.summary.id => {
-            approve(&parts, &held.summary).await
+            if is_held && let Some(refusal) = approve(&parts, &held.summary).await {
+                return refusal;
+            }
+            stored(saved_tail::close(&parts.rejoin, held).await)
         }
         (Request::Truncate { gtids }, _) => {
             let what = "the transactions that `plimsoll rewind` truncated";
@@ -61,17 +75,18 @@ fn stored(result: Result<impl Serialize, Error>) -> Response {
     }
 }
 
-async fn approve(parts: &MysqlParts, tail: &Summary) -> Response {
+/// Returns the refusal, if there is one.
+async fn approve(parts: &MysqlParts, tail: &Summary) -> Option<Response> {
     if let Some(why) = &tail.cannot_undo {
         let why = format!("the transactions cannot be undone: {why}. Rebuild the server (PLM744)");
-        return refuse(StatusCode::CONFLICT, Code::REJOIN_REFUSED, why);
+        return Some(refuse(StatusCode::CONFLICT, Code::REJOIN_REFUSED, why));
     }
     if let Err(error) =
         (Evidence::Approved { up_to: tail.up_to.clone() }).store(&parts.rejoin).await
     {
-        return refuse(StatusCode::INTERNAL_SERVER_ERROR, error.code(), causes(&error));
+        return Some(stored(Err::<(), _>(error)));
     }
     tracing::info!(up_to = %tail.up_to, "an operator has approved undoing the tail");
     parts.adopted.notify_one();
-    Json(()).into_response()
+    None
 }

@@ -45,7 +45,7 @@ pub(super) async fn source_may_have_more(
 }
 
 /// Whether `plimsoll promote --force` may have given up writes of `epoch` or a later one.
-fn was_forced(parts: &RejoinParts, epoch: Epoch) -> bool {
+pub(crate) fn was_forced(parts: &RejoinParts, epoch: Epoch) -> bool {
     parts.view.borrow().iter().flat_map(|view| &view.given_up).any(|lost| lost.epoch >= epoch)
 }
 

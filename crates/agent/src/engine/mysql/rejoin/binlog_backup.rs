@@ -12,7 +12,7 @@ use plimsoll_mysql::tail::copy::RawDump;
 use plimsoll_mysql::tail::{StartAt, TailOptions};
 use plimsoll_node::config::AgentServer;
 use tokio::sync::mpsc;
-use wal::{BinlogPosition, Epoch};
+use wal::BinlogPosition;
 
 use super::RejoinParts;
 use super::tail_export::MAGIC;
@@ -24,7 +24,7 @@ const QUEUE: usize = 16;
 /// The server reports the end of its binlog with a heartbeat.
 const HEARTBEAT: Duration = Duration::from_millis(100);
 
-/// Copies every binlog file to a folder in `data_dir`, and returns that. Durable on return.
+/// Copies every binlog file to the folder `binlogs-NAME` in `data_dir`, and returns that. Durable on return.
 ///
 /// # Errors
 /// [`Error::Tenure`] if the copy fails, or would take more than half of the space that the log has left.
@@ -32,12 +32,12 @@ pub(crate) async fn back_up(
     parts: &RejoinParts,
     server: &AgentServer,
     session: &mut Session,
-    epoch: Epoch,
+    name: &str,
 ) -> Result<PathBuf, Error> {
     let rows = session.rows("SHOW BINARY LOGS").await?;
     let names: Vec<String> = rows.iter().map(|row| text(row, 0)).collect();
     let bytes: u64 = rows.iter().filter_map(|row| text(row, 1).parse::<u64>().ok()).sum();
-    let folder = parts.config.data_dir.join(format!("binlogs-of-epoch-{epoch}"));
+    let folder = parts.config.data_dir.join(format!("binlogs-{name}"));
     DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(Error::Tenure)?;
     let free = wal::free_bytes(&folder).map_err(plimsoll_replication::log::Error::Log)?;
     if bytes > free / 2 {

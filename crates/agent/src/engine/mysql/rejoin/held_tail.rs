@@ -6,9 +6,10 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use wal::{BinlogPosition, Gtid};
+use wal::{BinlogPosition, Epoch, Gtid};
 
 use super::replay::Step;
+use crate::engine::mysql::capture::reader::Rest;
 
 /// SQL in one answer, in bytes (I14).
 pub(crate) const PAGE: usize = 1 << 20;
@@ -17,6 +18,18 @@ pub(crate) const PAGE: usize = 1 << 20;
 pub(crate) type Slot = watch::Sender<Option<Arc<HeldTail>>>;
 
 pub(crate) struct HeldTail {
+    pub tail: Arc<Tail>,
+    pub epoch: Epoch,
+    pub rest: Arc<Rest>,
+    /// When the tail was read.
+    pub binlog_end: BinlogPosition,
+    /// The log has one of its GTIDs, so the two histories conflict.
+    pub is_in_log: bool,
+}
+
+/// What `plimsoll rejoin` needs.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Tail {
     pub summary: Summary,
     pub steps: Vec<Step>,
 }

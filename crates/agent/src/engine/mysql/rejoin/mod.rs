@@ -2,10 +2,11 @@
 //!
 //! `fence` disconnects its clients, and `demote` compares its binlog with the log. `undo` removes extra
 //! transactions if the `evidence` shows that no client heard OK for them; otherwise they wait for an
-//! operator in `held_tail`. `discarded` remembers their GTIDs, and which of the `binlog_readers` may hold them.
+//! operator in `held_tail`, or after an automatic repair in `saved_tail`.
+//! `discarded` remembers their GTIDs, and which of the `binlog_readers` may hold them.
 
-mod after_power_loss;
-mod binlog_backup;
+pub(crate) mod after_power_loss;
+pub(crate) mod binlog_backup;
 pub(crate) mod binlog_readers;
 pub(crate) mod commit_watch;
 mod dead_mans_switch;
@@ -15,6 +16,7 @@ pub mod evidence;
 pub(crate) mod fence;
 pub mod held_tail;
 pub mod replay;
+pub(crate) mod saved_tail;
 pub(crate) mod source_marker;
 mod tail_export;
 mod undo;

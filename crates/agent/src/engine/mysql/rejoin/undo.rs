@@ -18,7 +18,7 @@ use plimsoll_node::explain::Code;
 use wal::{BinlogPosition, Epoch, Gtid, LogReader};
 
 use super::evidence::{Evidence, Findings};
-use super::held_tail::{HeldTail, PAGE, Summary};
+use super::held_tail::{HeldTail, PAGE, Summary, Tail};
 use super::tail_export::{self, Special};
 use super::{RejoinParts, binlog_backup, binlog_readers, dead_mans_switch, replay};
 use crate::engine::mysql::capture::reader::Rest;
@@ -74,6 +74,7 @@ struct FormerTail<'a> {
     end: &'a BinlogPosition,
     rest: Arc<Rest>,
     special: Special,
+    binlog_end: BinlogPosition,
 }
 
 impl<'a> FormerTail<'a> {
@@ -89,12 +90,14 @@ impl<'a> FormerTail<'a> {
         if waiting > 0 {
             return Err(Error::StillOpen { waiting });
         }
+        let binlog_end = server::binlog_end(&mut session).await?;
         let mut special = Special::new();
         for table in tail_export::tables(&rest) {
             let listed = listed(&mut session, &table.0, &table.1).await?;
             special.insert(table, listed);
         }
-        let tail = FormerTail { parts, session, epoch, end, rest: Arc::new(rest), special };
+        let tail =
+            FormerTail { parts, session, epoch, end, rest: Arc::new(rest), special, binlog_end };
         binlog_readers::record_tail(parts, &tail.gtids(), &tail.rest.to_string()).await?;
         Ok(tail)
     }
@@ -149,7 +152,8 @@ impl<'a> FormerTail<'a> {
             // The file in which the log ends may be purged.
             let start = self.rest.transactions.first().map_or(self.end, |first| &first.start);
             before = Some(server::gtids_before(&mut self.session, start, &gtids).await?);
-            let copying = binlog_backup::back_up(self.parts, server, &mut self.session, self.epoch);
+            let name = format!("of-epoch-{}", self.epoch);
+            let copying = binlog_backup::back_up(self.parts, server, &mut self.session, &name);
             let folder = Box::pin(copying).await?;
             tracing::info!(folder = %folder.display(), "copied the server's binlogs");
         }
@@ -183,7 +187,15 @@ impl<'a> FormerTail<'a> {
             sql: String::from_utf8_lossy(sql.get(..PAGE).unwrap_or(&sql)).into_owned(),
             sql_truncated: sql.len() > PAGE,
         };
-        let held = HeldTail { summary, steps: steps.unwrap_or_default() };
+        let held = HeldTail {
+            tail: Arc::new(Tail { summary, steps: steps.unwrap_or_default() }),
+            epoch: self.epoch,
+            rest: self.rest.clone(),
+            binlog_end: self.binlog_end.clone(),
+            is_in_log: acknowledged(self.parts.log.reader().clone(), &self.gtids())
+                .await?
+                .is_some(),
+        };
         self.parts.held_tail.send_replace(Some(Arc::new(held)));
         Ok(Error::Ahead { end: self.end.clone(), what: self.rest.to_string(), why })
     }

@@ -5,4 +5,5 @@
 mod blocked;
 mod promotion_check;
 pub(crate) mod readiness;
+mod repair;
 pub(crate) mod role;

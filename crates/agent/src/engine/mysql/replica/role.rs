@@ -16,7 +16,7 @@ use plimsoll_replication::report::phase::APPLIER_STOPPED;
 use plimsoll_replication::report::{Durability, MemberRole};
 use tokio_util::sync::CancellationToken;
 
-use super::{blocked, promotion_check};
+use super::{blocked, promotion_check, repair};
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
@@ -37,7 +37,7 @@ const RETRY: Duration = Duration::from_millis(250);
 const RESTART: &str = "stop the server with SIGKILL and start it again";
 
 /// Applies what is visible until `stop`. An applier that stopped by an error stays stopped, with its
-/// reason as an alarm, until an operator retries, skips or adopts: the log goes on.
+/// reason as an alarm, until an operator retries, skips or adopts, or until a repair: the log goes on.
 pub(crate) async fn run(
     parts: MysqlParts,
     server: AgentServer,
@@ -104,10 +104,13 @@ async fn follow(
             }
             stopped = Some(Stop::of(&error));
         }
+        let cause = stopped.as_ref().map(|stop| stop.error.code);
         parts.applier_stop.send_replace(stopped.map(Arc::new));
         tokio::select! {
+            biased;
             () = stop.cancelled() => {}
             () = parts.adopted.notified() => tracing::info!("restarting the applier"),
+            () = Box::pin(repair::run(parts, server, cause)) => {}
         }
         parts.applier_stop.send_replace(None);
     }

@@ -67,7 +67,7 @@ impl Attempt<'_, '_> {
 
     async fn seed(&mut self, target: &mut Target) -> Result<(), Coded> {
         let found = target.found(self.parts.log.cluster()).await.map_err(coded)?;
-        if self.is_obsolete(target).await? {
+        if self.is_obsolete(target, found).await? {
             return Ok(());
         }
         if !(self.request.started && found == Found::Replica) {
@@ -90,7 +90,7 @@ impl Attempt<'_, '_> {
         let (donor, address) = self.donor()?;
         self.progress.donor(donor.as_str());
         let parallel = options.parallel.unwrap_or(PARALLEL);
-        let automatic = self.request.after_power_loss;
+        let automatic = self.request.after_power_loss || self.request.repair;
         let ask = Ask {
             interleave: parallel,
             max_rate: options.max_rate,
@@ -109,8 +109,14 @@ impl Attempt<'_, '_> {
             }
             target.check_only(&confirmed).await.map_err(coded)?;
         }
-        if self.is_obsolete(target).await? {
-            return Err(interrupted("the server was released or restored meanwhile"));
+        let (basis, mut unchanged) = (parts.basis.borrow().clone(), BTreeSet::new());
+        if let Some(basis) = basis.filter(|_| self.request.repair && found != Found::Unfinished) {
+            unchanged = Box::pin(basis.check(target, &start.catalog, parts.log.reader().clone()))
+                .await
+                .map_err(coded)?;
+        }
+        if self.is_obsolete(target, found).await? {
+            return Err(interrupted("the server was written, released or restored meanwhile"));
         }
 
         let recorded = Box::pin(self.record_own_gtids(target, found)).await;
@@ -119,10 +125,11 @@ impl Attempt<'_, '_> {
         parts.requests.start(self.request).map_err(unwritable)?;
         parts.rejoin.power.replaced();
         Tenure::end(&parts.config).map_err(unwritable)?;
+        parts.basis.send_replace(None);
         parts.rejoin.held_tail.send_replace(None);
         parts.shared.alarm(Topic::Applier, None);
         tracing::info!(%donor, lsn = %start.lsn, tables = start.catalog.tables.len(), "replacing the server's data with a snapshot");
-        Box::pin(self.fill(target, (download, &start), &BTreeSet::new())).await?;
+        Box::pin(self.fill(target, (download, &start), &unchanged)).await?;
 
         self.progress.phase("finishing");
         // Before the checkpoint, which declares the copy complete.
@@ -172,7 +179,14 @@ impl Attempt<'_, '_> {
     }
 
     /// Whether an operator has put the server to use since the agent requested this itself.
-    async fn is_obsolete(&self, target: &mut Target) -> Result<bool, Coded> {
+    async fn is_obsolete(&self, target: &mut Target, found: Found) -> Result<bool, Coded> {
+        if self.request.repair && !self.request.started && found != Found::Unfinished {
+            let Some(basis) = self.parts.basis.borrow().clone() else { return Ok(true) };
+            return Ok(!basis
+                .holds(target.session())
+                .await
+                .map_err(|error| coded(error.into()))?);
+        }
         if !self.request.after_power_loss || self.request.started {
             return Ok(false);
         }

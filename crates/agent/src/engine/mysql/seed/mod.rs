@@ -4,6 +4,7 @@
 //! server for the `transfer` of the rows, and `progress` reports how far it is.
 
 mod attempt;
+pub(crate) mod basis;
 mod progress;
 pub(crate) mod supervise;
 mod transfer;
@@ -37,6 +38,7 @@ pub(crate) struct SeedParts {
     pub eligibility: Eligibility,
     pub freshness: Freshness,
     pub requests: Requests,
+    pub basis: basis::Slot,
     pub rejoin: RejoinParts,
 }
 

@@ -12,7 +12,6 @@ use plimsoll_mysql_backend::snapshot::{Batch, Contents, Error, Scan, Table};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Coded;
 use plimsoll_node::wire::{self, Message, Receiver, Sender};
-use plimsoll_replication::ship::message::LIMIT;
 use plimsoll_replication::ship::message::kind::{EXPORT, SEED_NOTE, SEED_ROWS};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -26,6 +25,8 @@ use crate::engine::mysql::verify::VerifyParts;
 const BATCH_BYTES: usize = 4 << 20;
 /// Under a rate limit a batch is a fraction of a second's bytes, but no smaller than this.
 const BATCH_BYTES_MIN: usize = 4 << 10;
+/// Well above the ranges that a target asks for at once.
+const WANT_BYTES_MAX: usize = 64 << 20;
 /// The target hears something this often.
 const ALIVE: Duration = Duration::from_secs(5);
 /// The snapshot is given up if the target takes nothing for so long. The server's `net_write_timeout` is as long.
@@ -40,7 +41,7 @@ pub(crate) async fn serve(
     let mut to = to.with_deadline(SEND_MAX);
     let sent = match message.kind {
         EXPORT => Box::pin(export(&mut to, &mut from, &message, &parts)).await,
-        _ => Box::pin(seed(&mut to, &mut from.with_limit(LIMIT), &message, &parts)).await,
+        _ => Box::pin(seed(&mut to, &mut from.with_limit(WANT_BYTES_MAX), &message, &parts)).await,
     };
     let note = match sent {
         Ok(()) => Note::Done,

@@ -12,6 +12,7 @@ pub(crate) mod feed;
 mod missing_wal;
 pub(crate) mod readiness;
 mod rejoin;
+mod repair;
 pub(crate) mod seed;
 pub(crate) mod slots;
 pub(crate) mod standby;

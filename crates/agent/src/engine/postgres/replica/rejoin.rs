@@ -225,7 +225,14 @@ impl Rejoin {
                 Verdict::Unlogged | Verdict::Diverged => {
                     match self.rewind_source(&control, &log).await {
                         Ok(Some(source)) => return self.rewind(source, &control, &log).await,
-                        Err(error) if matches!(error.kind, Kind::Diverged | Kind::Unfit) => break,
+                        Err(error)
+                            if matches!(
+                                error.kind,
+                                Kind::Diverged | Kind::NeedsRebuild | Kind::Unfit
+                            ) =>
+                        {
+                            break;
+                        }
                         Ok(None) | Err(_) => {}
                     }
                 }

@@ -216,6 +216,11 @@ impl Seed<'_> {
 
     async fn may_overwrite(&self) -> Result<(), Coded> {
         let (options, directory) = (&self.request.options, &self.server.directory);
+        if self.request.repair
+            && let Some(why) = super::repair::obstacle(self.parts, self.server)
+        {
+            return Err(Coded::new(Code::SEED_HAS_DATA, why));
+        }
         if directory.is_empty().map_err(|error| error.coded())? {
             return Ok(());
         }

@@ -17,6 +17,7 @@ use super::backlog;
 use super::copied::logged;
 use super::missing_wal::FromArchive;
 use super::rejoin::Rejoin;
+use super::repair::Repair;
 use super::takeover::{Stays, drop_native_slot, take_over};
 use super::{seed, slots};
 use crate::engine::postgres::crashed::Restarter;
@@ -105,6 +106,7 @@ async fn follow(parts: &ReplicaParts, server: &Server) {
         rejoin,
         restarter: Restarter::default(),
         archive: FromArchive::default(),
+        repair: Repair::default(),
         well: Instant::now(),
     };
     let mut pause = Backoff::new(PAUSE_MIN, 4 * POLL);
@@ -119,6 +121,7 @@ async fn follow(parts: &ReplicaParts, server: &Server) {
             continue;
         };
         parts.shared.change(|state| state.former = false);
+        let error = watcher.repair.consider(parts, server, error);
         let waits = error.code() == Code::POSTGRES_SERVER;
         watcher.show(if waits { "waiting for its server" } else { NOT_REPLICATING }, Some(&error));
         tokio::select! {
@@ -132,6 +135,7 @@ struct Watcher {
     rejoin: Rejoin,
     restarter: Restarter,
     archive: FromArchive,
+    repair: Repair,
     /// When the standby last followed, or the agent last acted on it.
     well: Instant,
 }
@@ -255,14 +259,16 @@ impl Watcher {
             standby.error.as_ref().filter(|error| error.kind == Kind::Missing && native.is_none())
         {
             match self.archive.advance((parts, server), session, state.lsn).await {
-                Ok(()) => self.show("restoring WAL from the archive", None),
+                Ok(()) => {
+                    self.repair.reset();
+                    self.show("restoring WAL from the archive", None);
+                }
                 Err(error) => {
                     let text =
                         format!("{missing}. It cannot catch up from the WAL archive: {error}");
-                    self.show(
-                        "waiting for the standby to connect",
-                        Some(&Error::new(Kind::Missing, text)),
-                    );
+                    let error =
+                        self.repair.consider(parts, server, Error::new(Kind::Missing, text));
+                    self.show("waiting for the standby to connect", Some(&error));
                 }
             }
             return Ok(false);
@@ -283,6 +289,7 @@ impl Watcher {
             Some(Stays { phase, alarm }) => self.show(phase, alarm.or(standby.error).as_ref()),
         }
         if serving {
+            self.repair.reset();
             (self.well, self.rejoin.refusals.0) = (Instant::now(), 0);
             (self.archive, self.rejoin.archived) = (FromArchive::default(), None);
         }

@@ -421,7 +421,9 @@ async fn attach(
     let streams = Box::pin(stream(server, (&control, &state), end, feedback, passive)).await;
     match &streams {
         // It writes other WAL than the log has, on the same timeline.
-        Err(error) if error.kind == Kind::Diverged && !state.in_recovery => {
+        Err(error)
+            if matches!(error.kind, Kind::Diverged | Kind::NeedsRebuild) && !state.in_recovery =>
+        {
             server.set_overwrites(true)?
         }
         Err(_) => {}
