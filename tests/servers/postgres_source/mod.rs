@@ -16,6 +16,7 @@ mod playground;
 mod procedures;
 mod recovery;
 mod refusals;
+mod repair;
 mod restart;
 mod retention;
 mod setup;

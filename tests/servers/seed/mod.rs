@@ -1,8 +1,10 @@
 //! Seeding and `plimsoll member rebuild`, while the source takes writes.
 
+mod aged;
 mod data;
 mod exact;
 mod failover;
+mod repair;
 
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ use crate::support::{
 
 on_both_families!(
     existing_data_reaches_empty_replicas_and_a_former_source,
-    an_interrupted_copy_starts_over_and_never_serves
+    an_interrupted_copy_continues_and_never_serves
 );
 
 #[test]
@@ -198,7 +200,7 @@ async fn copying(play: &Playground, attempts_before: usize) -> Result<usize> {
     Ok(attempts)
 }
 
-async fn an_interrupted_copy_starts_over_and_never_serves(family: Family) -> Result<()> {
+async fn an_interrupted_copy_continues_and_never_serves(family: Family) -> Result<()> {
     let short_logs =
         ["--agent-option", "segment = \"64KiB\"", "--agent-option", "keep_bytes = \"256KiB\""];
     let play = Playground::start_with_witness(family, &short_logs).await?;

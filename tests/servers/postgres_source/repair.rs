@@ -1,0 +1,81 @@
+//! A standby is rebuilt beside its old data, whatever is mounted there, and without an operator.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::Value;
+
+use crate::support::operator::{self, order};
+use crate::support::postgres_source::{Cluster, on_postgres};
+use crate::support::{Result, Signal, ensure, privileges};
+
+on_postgres!(a_standby_keeps_its_data_until_the_copy_is_complete);
+
+const COUNT: &str = "SELECT count(*) FROM orders";
+
+struct Mount(PathBuf);
+
+impl Mount {
+    fn onto_itself(path: PathBuf) -> Result<Mount> {
+        ensure!(
+            Command::new("mount").arg("--bind").args([&path, &path]).status()?.success(),
+            "cannot mount {path:?}"
+        );
+        Ok(Mount(path))
+    }
+}
+
+impl Drop for Mount {
+    fn drop(&mut self) {
+        drop(Command::new("umount").arg("--lazy").arg(&self.0).status());
+    }
+}
+
+async fn a_standby_keeps_its_data_until_the_copy_is_complete() -> Result<()> {
+    privileges::require_mounts()?;
+    let cluster = Cluster::start_with_witness(&["--agent-option", "auto_repair = true"]).await?;
+    cluster.rows("s1", "CREATE TABLE orders AS SELECT 1 n").await?;
+    cluster.caught_up("s2").await?;
+    let data = cluster.data("s2")?;
+    // Too large to be saved with the configuration.
+    let backup = data.join("backups/last");
+    ensure!(
+        Command::new("cp")
+            .arg("-a")
+            .args([data.join("pg_twophase"), data.join("backups")])
+            .status()?
+            .success()
+    );
+    fs::write(&backup, vec![1; 5 << 20])?;
+    let mounts = ["pg_wal", "base", "backups", "pg_hba.conf"]
+        .map(|name| Mount::onto_itself(data.join(name)));
+    let mounts = mounts.into_iter().collect::<Result<Vec<_>>>()?;
+
+    order(&cluster, &["member", "rebuild", "s2", "--yes", "--no-wait", "--max-rate", "100K"])
+        .await?;
+    let copies = |now: &Value| now["members"][1]["seeding"]["bytes"].as_u64() > Some(0);
+    operator::status(&cluster, "the copy runs", copies).await?;
+    order(&cluster, &["member", "rebuild", "s2", "--cancel"]).await?;
+    cluster.shows("s2", COUNT, &["1"]).await?;
+    operator::promotable(&cluster, "s2").await?;
+    ensure!(!data.join("pgsql_tmp.plimsoll_copy").exists(), "the canceled copy is left");
+
+    order(&cluster, &["protect", "off"]).await?;
+    cluster.signal("s1-agent", Signal::Kill).await?;
+    cluster.set("s1", "max_slot_wal_keep_size", "1MB").await?;
+    for _ in 0..3 {
+        cluster.rows("s1", "INSERT INTO orders VALUES (2)").await?;
+        cluster.rows("s1", "SELECT pg_switch_wal(); CHECKPOINT").await?;
+    }
+    cluster.set("s1", "max_slot_wal_keep_size", "-1").await?;
+    cluster.restart("s1-agent").await?;
+    operator::alarm(&cluster, "PLM573", "No automatic repair: the cluster is in observe mode")
+        .await?;
+    order(&cluster, &["protect", "on"]).await?;
+    cluster.shows("s2", COUNT, &["4"]).await?;
+    operator::promotable(&cluster, "s2").await?;
+    ensure!(backup.exists(), "the mounted backup is deleted");
+    drop(mounts);
+    cluster.end().await
+}

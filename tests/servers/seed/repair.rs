@@ -1,0 +1,200 @@
+//! `agent.auto_repair`, and copies that keep the rows that are right. The oracle is a client that reads both servers.
+
+use std::time::Duration;
+
+use super::{rebuild, seeding};
+use crate::servers::former::is_source;
+use crate::support::operator::{self, SOON, order};
+use crate::support::random::Choices;
+use crate::support::{
+    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
+};
+
+on_both_families!(a_former_source_returns_with_any_tail, only_the_rows_that_differ_are_copied);
+
+/// Of `d.large`, and of `d.keyless`.
+const BYTES: u64 = 10_000 * 500;
+const SCHEMA: [&str; 18] = [
+    "CREATE DATABASE d",
+    "USE d",
+    "CREATE TABLE digits (n INT PRIMARY KEY)",
+    "INSERT INTO digits VALUES (0),(1),(2),(3),(4),(5),(6),(7),(8),(9)",
+    "CREATE VIEW numbers AS SELECT 1+a.n+10*b.n+100*c.n+1000*d.n n FROM digits a JOIN digits b JOIN digits c JOIN digits d",
+    "CREATE TABLE large (id INT AUTO_INCREMENT PRIMARY KEY, u INT UNIQUE, k INT, pad TEXT, KEY (k))",
+    "INSERT INTO large SELECT n, n, n, REPEAT('x', 500) FROM numbers",
+    "CREATE TABLE carts (id INT PRIMARY KEY)",
+    "INSERT INTO carts SELECT n FROM numbers WHERE n <= 2000",
+    "CREATE TABLE items (cart INT PRIMARY KEY, FOREIGN KEY (cart) REFERENCES carts (id) ON DELETE CASCADE ON UPDATE CASCADE)",
+    "INSERT INTO items SELECT id FROM carts",
+    "CREATE TABLE words (word VARCHAR(9), n INT, v DOUBLE, doc JSON, twice DOUBLE AS (2*v) STORED, PRIMARY KEY (word, n))",
+    "INSERT INTO words (word, n, v, doc) SELECT ELT(1+n%3, 'a', 'B', 'é'), n, n/7, JSON_ARRAY(n) FROM numbers WHERE n <= 2000",
+    "CREATE TABLE audit (n INT)",
+    "CREATE TRIGGER audited AFTER DELETE ON words FOR EACH ROW INSERT INTO audit VALUES (OLD.n)",
+    "CREATE TABLE plain (n INT) ENGINE=MyISAM",
+    "CREATE PROCEDURE p() SELECT 1",
+    "ANALYZE TABLE large",
+];
+/// `$` is a number from 1 to 2000.
+const ROW_CHANGES: [&str; 9] = [
+    "DELETE FROM carts WHERE id = $",
+    "UPDATE IGNORE carts SET id = -id WHERE id = $",
+    "UPDATE large SET u = NULL WHERE u = $; UPDATE large SET u = $ WHERE id = 10000 - $",
+    "INSERT INTO large (pad) VALUES ('$')",
+    "DELETE FROM words WHERE n BETWEEN $ AND $ + 40",
+    "UPDATE words SET word = UPPER(word) WHERE n = $",
+    "UPDATE words SET v = NULL, doc = '{}' WHERE n = $",
+    "INSERT IGNORE INTO words (word, n) VALUES ('', $), ('z', $)",
+    "INSERT INTO plain VALUES ($)",
+];
+const OTHER_CHANGES: [&str; 7] = [
+    "CREATE TABLE IF NOT EXISTS t$ (id INT PRIMARY KEY)",
+    "CREATE DATABASE IF NOT EXISTS d$; CREATE OR REPLACE VIEW d$.v AS SELECT 1",
+    "ALTER TABLE carts COMMENT '$'",
+    "TRUNCATE items",
+    "CREATE USER IF NOT EXISTS u$; GRANT SELECT ON d.large TO u$",
+    "XA START '$'; UPDATE large SET k = 0 WHERE id = $; XA END '$'; XA PREPARE '$'; XA COMMIT '$'",
+    "SET binlog_format = STATEMENT; UPDATE large SET k = -k WHERE id = $; SET binlog_format = ROW",
+];
+
+fn generate(choices: &mut Choices, kinds: &[&str]) -> String {
+    let one = |_| {
+        kinds[choices.pick(0..kinds.len() as u64) as usize]
+            .replace('$', &choices.pick(1..2001).to_string())
+    };
+    (0..24).map(one).collect::<Vec<_>>().join(";")
+}
+
+async fn start(family: Family) -> Result<Playground> {
+    let play = Playground::start_with_witness(
+        family,
+        &["--promote", "auto", "--agent-option", "auto_repair = true"],
+    )
+    .await?;
+    sql::run(&play.source()?, &SCHEMA).await?;
+    compare::caught_up(&play).await?;
+    Ok(play)
+}
+
+/// Waits for the member's copy with this number, checks the result, and returns how many bytes its last attempt took.
+async fn copied(play: &Playground, (name, number): (&str, usize), source: &str) -> Result<u64> {
+    let bytes = wait::until("the copy ends", SOON, async || {
+        let log = play.words(&format!("{name}-agent"));
+        let rest = log.split("copied_bytes=").nth(number).context("not logged")?;
+        Ok(rest.split_whitespace().next().unwrap_or_default().parse()?)
+    })
+    .await?;
+    operator::promotable(play, name).await?;
+    let (source, replica) = (play.server(source)?, play.server(name)?);
+    compare::equal(&source, &replica).await?;
+    for query in [
+        "SHOW DATABASES",
+        "SELECT User FROM mysql.tables_priv UNION ALL SELECT User FROM mysql.user WHERE User LIKE 'u%' ORDER BY 1",
+    ] {
+        ensure!(
+            sql::rows::<String>(&source, query).await?
+                == sql::rows::<String>(&replica, query).await?,
+            "{query}"
+        );
+    }
+    Ok(bytes)
+}
+
+/// `old` answers OK for `tail` while no agent watches, and crashes. It returns when `new` has run `later`.
+async fn fail_over(
+    play: &Playground,
+    family: Family,
+    (old, tail): (&str, &str),
+    (new, later): (&str, &str),
+) -> Result<()> {
+    let (old_agent, new_agent, server) =
+        (format!("{old}-agent"), format!("{new}-agent"), play.server(old)?);
+    operator::protected(play, new).await?;
+    operator::promotable(play, new).await?;
+    play.signal(&new_agent, Signal::Stop).await?;
+    play.signal(&old_agent, Signal::Kill).await?;
+    // Past the half second in which a server counts as having died with its agent.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    sql::unprotect(&server, family).await?;
+    sql::run(&server, &["USE d", tail]).await?;
+    play.signal(old, Signal::Kill).await?;
+    play.signal(&new_agent, Signal::Continue).await?;
+    is_source(play, new).await?;
+    sql::run(&play.server(new)?, &["USE d", later]).await?;
+    operator::start(play, &[old, &old_agent]).await
+}
+
+async fn no_alarm(play: &Playground) -> Result<()> {
+    operator::status(play, "PLM755 ends", |now| !now.to_string().contains("PLM755")).await.map(drop)
+}
+
+async fn a_former_source_returns_with_any_tail(family: Family) -> Result<()> {
+    let (play, mut choices) = (start(family).await?, Choices::new("tails"));
+    let s2 = play.server("s2")?;
+    // It has no key to compare by, so only the binlog and the log can show that it is unchanged.
+    sql::run(&play.source()?, &["CREATE TABLE d.keyless SELECT pad FROM d.large"]).await?;
+    let later = generate(&mut choices, &ROW_CHANGES[2..]);
+    // MySQL 9 logs the cascade, so there only the partial row keeps the tail from being undone.
+    let tail = "DELETE FROM carts WHERE id = 7; SET binlog_row_image = MINIMAL; INSERT INTO large (id) VALUES (-1)";
+    fail_over(&play, family, ("s1", tail), ("s2", &later)).await?;
+    let bytes = copied(&play, ("s1", 1), "s2").await?;
+    ensure!(bytes < BYTES / 4, "{bytes} bytes were copied");
+
+    play.restart("s1-agent").await?;
+    operator::promotable(&play, "s1").await?;
+    operator::alarm(&play, "PLM755", "s1").await?;
+    let password = play.dir().join("replay-password");
+    std::fs::write(&password, &s2.password)?;
+    let login = ["--user", &s2.user, "--password-file", password.to_str().context("a path")?];
+    let item = "SELECT COUNT(*) FROM d.items WHERE cart = 7";
+    ensure!(sql::number(&s2, item).await? == 1, "the tail has reached the log");
+    order(&play, &[&["rejoin", "--replica", "s1", "--replay", "--yes"][..], &login].concat())
+        .await?;
+    ensure!(sql::number(&s2, item).await? == 0, "the tail is not replayed");
+    no_alarm(&play).await?;
+
+    let kinds = [&ROW_CHANGES[..], &OTHER_CHANGES].concat();
+    let tail = generate(&mut choices, &kinds)
+        + "; DROP PROCEDURE p; XA START 'open'; DELETE FROM digits; XA END 'open'; XA PREPARE 'open'";
+    let later = generate(&mut choices, &kinds) + "; DROP TABLE keyless";
+    fail_over(&play, family, ("s2", &tail), ("s1", &later)).await?;
+    let bytes = copied(&play, ("s2", 1), "s1").await?;
+    ensure!(bytes < BYTES / 2, "{bytes} bytes were copied");
+    operator::alarm(&play, "PLM755", "s2").await?;
+    let shown = order(&play, &["rejoin", "--replica", "s2", "--drop", "--yes"]).await?;
+    ensure!(shown.contains("DROP PROCEDURE"), "{shown}");
+    no_alarm(&play).await?;
+    play.end().await
+}
+
+async fn only_the_rows_that_differ_are_copied(family: Family) -> Result<()> {
+    let (play, mut choices) = (start(family).await?, Choices::new("differences"));
+    let (s1, s2) = (play.server("s1")?, play.server("s2")?);
+    rebuild(&play, "s2", &["--max-rate", "400K", "--no-wait"]).await?;
+    seeding(&play, "a third is copied", |now| now["bytes"].as_u64() > Some(BYTES / 3)).await?;
+    play.signal("s2-agent", Signal::Kill).await?;
+    let lacking = BYTES - sql::number(&s2, "SELECT SUM(LENGTH(pad)) FROM d.large").await?;
+    sql::run(&s1, &["USE d", &generate(&mut choices, &ROW_CHANGES)]).await?;
+    play.restart("s2-agent").await?;
+    let bytes = copied(&play, ("s2", 1), "s1").await?;
+    ensure!(bytes < lacking + BYTES / 5, "{bytes} bytes were copied, and {lacking} were lacking");
+
+    order(&play, &["pause"]).await?;
+    let damage = generate(&mut choices, &ROW_CHANGES);
+    sql::run(
+        &s2,
+        &["SET sql_log_bin=0; USE d", &damage, "DELETE FROM digits; CREATE TABLE own SELECT 1 n"],
+    )
+    .await?;
+    sql::run(&s1, &["DELETE FROM d.digits WHERE n = 9"]).await?;
+    operator::alarm(&play, "PLM501", "No automatic repair: failover is paused").await?;
+    order(&play, &["resume"]).await?;
+    operator::alarm(&play, "PLM501", "holds data in `d`.`own`").await?;
+    sql::run(&s2, &["SET sql_log_bin=0", "DROP TABLE d.own"]).await?;
+    let bytes = copied(&play, ("s2", 2), "s1").await?;
+    ensure!(bytes < BYTES / 4, "{bytes} bytes were copied");
+
+    sql::run(&s2, &["INSERT INTO d.digits VALUES (9)"]).await?;
+    sql::run(&s1, &["INSERT INTO d.digits VALUES (9)"]).await?;
+    operator::alarm(&play, "PLM501", "No automatic repair: it has errant transactions").await?;
+    play.end().await
+}
