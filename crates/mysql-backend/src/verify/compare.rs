@@ -59,7 +59,29 @@ pub fn compare(source: &Catalog, replica: &Catalog) -> Vec<ObjectDifference> {
 
 /// A view that is created from another's SHOW CREATE VIEW shows `from a join b join c` as `from ((a join b) join c)`.
 fn same_view(source: &str, replica: &str) -> bool {
-    without_join_parentheses(source) == without_join_parentheses(replica)
+    let plain = |definition| without_column_databases(&without_join_parentheses(definition));
+    plain(source) == plain(replica)
+}
+
+/// A column is shown with its database if it is a table's, but not if it is a view's. That only tells tables of the same name apart.
+fn without_column_databases<'a>(tokens: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    let (mut kept, mut rest) = (Vec::new(), tokens);
+    while let [first, after @ ..] = rest {
+        rest = match after {
+            [b".", table, b".", ..]
+                if !tokens
+                    .windows(3)
+                    .any(|name| name[0] != *first && name[1] == b"." && name[2] == *table) =>
+            {
+                &after[1..]
+            }
+            _ => {
+                kept.push(*first);
+                after
+            }
+        };
+    }
+    kept
 }
 
 /// The tokens, without the parentheses that open a FROM clause and are not a subquery's. They change no meaning.
@@ -106,6 +128,14 @@ fn first_line(source: &str, replica: &str) -> Presence {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_columns_database_counts_only_where_it_names_the_table() {
+        assert!(same_view("select `a`.`t`.`c` from `a`.`t`", "select `t`.`c` from `a`.`t`"));
+        assert!(!same_view("select `a`.`t`.`c` from `a`.`t`", "select `b`.`t`.`c` from `b`.`t`"));
+        let of = |database| format!("select `{database}`.`t`.`c` from `a`.`t` join `b`.`t`");
+        assert!(!same_view(&of("a"), &of("b")));
+    }
 
     #[test]
     fn views_may_differ_in_redundant_parentheses_around_joins_only() {
