@@ -108,6 +108,11 @@ impl Duties {
             let open = state.succession.as_ref().is_none_or(|last| last.step == engine::Step::Open);
             open && reports.doubted().is_none() && snapshot.old.is_none()
         };
+        if let Some(host) = facts.better_first_host().filter(|_| calm)
+            && peers.request_move(host).is_ok()
+        {
+            info!(%host, "moving the coordinator's store to the host with the oldest etcd");
+        }
         let step = facts.next_step();
         let age = self.step.age(step.clone());
         if let (Some(etcd), Some(step)) = (etcd, step)

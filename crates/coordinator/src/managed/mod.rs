@@ -11,6 +11,7 @@ mod leader;
 mod node;
 mod peers;
 mod plan;
+mod program;
 mod transfer;
 
 use std::fs;
@@ -27,10 +28,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use self::leader::Duties;
-pub use self::node::etcd_is_installed;
 use self::node::{Directory, Node, Process};
 pub(crate) use self::peers::Peers;
 pub use self::peers::SHARED_KEYS;
+pub use self::program::etcd_is_installed;
 use self::transfer::Transfer;
 use crate::leader::election::Outputs;
 use crate::leader::term::Seat;

@@ -20,9 +20,9 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{info, warn};
 
+use super::program;
 use crate::store::replace_file;
 
-const PROGRAM: &str = "etcd";
 const NODE: &str = "node.json";
 const AUTHORITIES: &str = "ca.pem";
 const CERTIFICATE: &str = "certificate.pem";
@@ -44,16 +44,6 @@ const FLAGS: [&str; 8] = [
 ];
 /// A host with several addresses may connect from one that its certificate lacks. Before etcd 3.6, the flag is experimental.
 const ANY_PEER_ADDRESS: &str = "peer-skip-client-san-verification";
-
-fn program() -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|folder| folder.join(PROGRAM)).find(|file| file.is_file())
-}
-
-/// Whether the etcd program is on `PATH`.
-pub fn etcd_is_installed() -> bool {
-    program().is_some()
-}
 
 /// What `node.json` holds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -159,7 +149,7 @@ impl Directory {
     #[allow(unsafe_code)]
     async fn start(&self, others: &[String], alone: bool) -> anyhow::Result<Child> {
         let ManagedEtcd { listen, member, .. } = &self.managed;
-        let program = program().context("the etcd program is not on PATH; install it")?;
+        let program = program::path().context("the etcd program is not on PATH; install it")?;
         let help = Command::new(&program).arg("--help").env_clear().output().await?;
         let help = String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).into_owned();
         let stable = help.contains(&format!("--{ANY_PEER_ADDRESS}"));

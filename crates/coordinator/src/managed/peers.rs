@@ -14,6 +14,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::program::{self, Version};
 use super::transfer::{STORE, Transfer};
 use crate::observed::routers::KnownRouter;
 use crate::store::{EtcdMember, Leader};
@@ -53,8 +54,11 @@ pub(super) struct Hello {
     pub address: Leader,
     /// `coordinator.managed_etcd`.
     pub etcd: String,
-    /// Its host has the etcd program.
+    /// Its host has the etcd program, in a usable version.
     pub installed: bool,
+    /// Of that program. An older release does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<Version>,
     /// The id of its etcd node, once it has one.
     pub node: Option<String>,
     /// Its node is a voter and has a quorum, so it can lead.
@@ -136,6 +140,7 @@ impl Peers {
             address: Leader { http: config.http.clone(), listen: config.listen.clone() },
             etcd: managed.listen.clone(),
             installed: false,
+            version: None,
             node: None,
             ready: false,
             unreachable: false,
@@ -336,7 +341,9 @@ impl Peers {
         loop {
             let hears: BTreeSet<_> =
                 self.live().into_iter().map(|one| one.address.listen).collect();
-            let installed = super::node::etcd_is_installed();
+            let version = tokio::task::spawn_blocking(program::version).await.unwrap_or_default();
+            self.update(|own| own.version = version);
+            let installed = program::etcd_is_installed();
             let unreachable = hears.is_empty() || !plimsoll_node::descriptors::are_available();
             self.update(|own| {
                 (own.hears, own.installed, own.unreachable) = (hears, installed, unreachable)

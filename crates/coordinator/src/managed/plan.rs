@@ -6,6 +6,7 @@ use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
 
 use super::peers::{Hello, SHARED_KEYS};
+use super::program::{OLDEST, Version};
 use crate::observed::coordinators::{CoordinatorState, CoordinatorStatus};
 use crate::store::EtcdMember;
 
@@ -62,11 +63,54 @@ impl Facts {
         [&self.own].into_iter().chain(&self.others).find(owns)
     }
 
+    /// The version of `one`, and that of the oldest voter, if it cannot join them.
+    fn version_conflict(&self, one: &Hello) -> Option<(Version, Version)> {
+        let voters =
+            self.nodes.iter().filter(|node| !node.learner).map(|node| self.owner(node)?.version);
+        let oldest = voters.chain([self.own.version]).min()?;
+        one.version.zip(oldest).filter(|(its, oldest)| !its.can_join(*oldest))
+    }
+
+    /// The host to which the embedded store must move first, because only an etcd that starts there gets three nodes.
+    pub fn better_first_host(&self) -> Option<&MemberName> {
+        let starts_there = |one: &&Hello| {
+            let others = self
+                .others
+                .iter()
+                .chain([&self.own])
+                .filter(|other| other != one)
+                .cloned()
+                .collect();
+            Facts { own: Hello::clone(one), others, ..self.clone() }.can_be_full()
+        };
+        let mut older = self
+            .other_members()
+            .filter(|one| one.version.is_some() && one.version < self.own.version);
+        let is_stuck = self.nodes.is_empty() && !self.can_be_full();
+        older.find(|one| is_stuck && starts_there(one)).map(|one| &one.member)
+    }
+
+    fn version_alarm(&self, one: &Hello) -> Option<String> {
+        let member = &one.member;
+        if let Some(version) = one.version.filter(|version| *version < OLDEST) {
+            return Some(format!(
+                "the etcd of {member} is version {version}, which is too old: install {OLDEST} or later"
+            ));
+        }
+        let (its, oldest) =
+            self.version_conflict(one).filter(|_| self.own.installed && !one.ready)?;
+        Some(format!(
+            "the etcd of {member} is version {its}, which cannot join version {oldest}: install the same version on all hosts"
+        ))
+    }
+
     /// The coordinators that could get a node, each on a host that has none.
     fn spares(&self) -> Vec<&Hello> {
         let urls = self.nodes.iter().flat_map(|node| node.urls.clone()).chain([self.own.url()]);
         let mut hosts: BTreeSet<_> = urls.map(|url| host(&url)).collect();
-        let free = self.other_members().filter(|one| one.installed && one.node.is_none());
+        let free = self.other_members().filter(|one| {
+            one.installed && one.node.is_none() && self.version_conflict(one).is_none()
+        });
         free.filter(|one| hosts.insert(host(&one.url()))).collect()
     }
 
@@ -81,6 +125,7 @@ impl Facts {
         match self.owner(node) {
             _ if self.own.node.as_ref() == Some(&node.id) => false,
             _ if started && self.members.iter().all(|name| name.as_str() != node.name) => true,
+            Some(owner) if node.learner && self.version_conflict(owner).is_some() => true,
             Some(owner) => {
                 started
                     && (owner.node.as_ref() != Some(&node.id) || !node.urls.contains(&owner.url()))
@@ -142,7 +187,12 @@ impl Facts {
     }
 
     pub fn alarms(&self) -> Vec<Coded> {
-        let mut found = Vec::new();
+        let lacks_nodes = self.members.len() >= NODES && !self.can_be_full();
+        let needed = [&self.own]
+            .into_iter()
+            .chain(self.other_members())
+            .filter(|one| lacks_nodes || one.node.is_some());
+        let mut found: Vec<String> = needed.filter_map(|one| self.version_alarm(one)).collect();
         for node in &self.nodes {
             let url = node.urls.join(", ");
             let what = match self.owner(node) {
@@ -192,6 +242,7 @@ mod tests {
             address: Leader { http: format!("h{index}:2"), listen: format!("h{index}:1") },
             etcd: format!("h{index}:3"),
             installed: true,
+            version: None,
             node: (index <= voters).then(|| index.to_string()),
             ready: index <= voters,
             settings: vec!["Auto".into()],
@@ -212,6 +263,34 @@ mod tests {
             members: (1..=hosts).map(name).collect(),
             source: name(1),
             nodes: (1..=voters).map(node).collect(),
+        }
+    }
+
+    #[test]
+    fn any_mix_of_versions_starts_on_its_oldest_host_or_is_named() {
+        for mix in 0..64 {
+            let (mut facts, minors) =
+                (cluster(3, 0), [mix % 4, mix / 4 % 4, mix / 16].map(|minor| minor + 3));
+            for (one, minor) in [&mut facts.own].into_iter().chain(&mut facts.others).zip(minors) {
+                (one.version, one.installed) = (Some(Version(3, minor)), minor > 3);
+            }
+            let oldest = minors.into_iter().min().unwrap();
+            let first = if facts.can_be_full() {
+                Some(name(1))
+            } else {
+                facts.better_first_host().cloned()
+            };
+            if oldest > 3 && minors.iter().all(|minor| *minor <= oldest + 1) {
+                assert_eq!(
+                    first,
+                    minors.iter().position(|minor| *minor == oldest).map(|at| name(at + 1))
+                );
+            } else {
+                assert!(
+                    first.is_none() && facts.alarms()[0].text.contains("is version 3."),
+                    "{minors:?}"
+                );
+            }
         }
     }
 
