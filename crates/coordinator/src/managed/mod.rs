@@ -70,6 +70,7 @@ pub(crate) struct Manager {
 enum Interruption {
     Resign,
     Removed,
+    Broken,
     Takeover,
     NewSecret,
 }
@@ -355,12 +356,16 @@ impl Manager {
         loop {
             let local = self.connect(directory)?;
             let process = directory.run(&node.others, alone);
-            let ended = self.serve(&local, node, stop).await;
+            let ended = self.serve(&local, (node, &process), stop).await;
             process.stop().await;
             alone = match ended? {
                 None => return Ok(()),
                 Some(Interruption::Removed) => {
                     info!("this host's etcd node was removed; deleting its data");
+                    return self.forget_node(directory);
+                }
+                Some(Interruption::Broken) => {
+                    warn!(code = %Code::COORDINATORS_DEGRADED, "this host's etcd node cannot start, and is replaced from the others");
                     return self.forget_node(directory);
                 }
                 Some(Interruption::Takeover) => {
@@ -376,7 +381,7 @@ impl Manager {
     async fn serve(
         &self,
         local: &Local,
-        node: &Node,
+        (node, process): (&Node, &Process),
         stop: &CancellationToken,
     ) -> anyhow::Result<Option<Interruption>> {
         let mut resigned = false;
@@ -390,6 +395,7 @@ impl Manager {
             let until = async {
                 tokio::select! {
                     () = self.peers.takeover_requested() => Interruption::Takeover,
+                    () = self.until_replaceable(node, process) => Interruption::Broken,
                     reason = self.watch(local, node) => reason,
                 }
             };
@@ -399,6 +405,26 @@ impl Manager {
                 other => return Ok(other),
             }
             resigned = true;
+        }
+    }
+
+    /// Returns when this voter cannot start, and two others work and would admit a new node of its version.
+    /// That one begins as a learner, so a cause that lies elsewhere leads to no second replacement.
+    async fn until_replaceable(&self, node: &Node, process: &Process) {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let Some((_, roster)) = self.peers.leader().filter(|_| process.cannot_start()) else {
+                continue;
+            };
+            let versions: Vec<_> =
+                self.peers.live().iter().filter(|one| one.ready).map(|one| one.version).collect();
+            let both = self.peers.own().version.zip(versions.iter().copied().min().flatten());
+            if versions.len() >= 2
+                && both.is_some_and(|(own, oldest)| own.can_join(oldest))
+                && roster.nodes.iter().any(|listed| listed.id == node.id && !listed.learner)
+            {
+                return;
+            }
         }
     }
 

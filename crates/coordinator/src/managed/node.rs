@@ -15,8 +15,9 @@ use plimsoll_node::explain::Code;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
 use tokio::process::{Child, Command};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{info, warn};
 
@@ -28,6 +29,9 @@ const AUTHORITIES: &str = "ca.pem";
 const CERTIFICATE: &str = "certificate.pem";
 const KEY: &str = "key.pem";
 const RESTART_PAUSE: Duration = Duration::from_secs(3);
+/// A node cannot start if it has exited with an error so often in a row, each time so soon.
+const FAILED_STARTS: u32 = 6;
+const STARTS_WITHIN: Duration = Duration::from_secs(20);
 /// For passing its leadership on. It loses nothing if it is killed.
 const STOP_WITHIN: Duration = Duration::from_secs(2);
 
@@ -128,11 +132,19 @@ impl Directory {
     pub fn run(&self, others: &[String], mut alone: bool) -> Process {
         let (directory, others, stop) = (self.clone(), others.to_vec(), CancellationToken::new());
         let guard = stop.clone().drop_guard();
+        let (counter, failed_starts) = watch::channel(0);
         let task = tokio::spawn(async move {
             while !stop.is_cancelled() {
+                let began = Instant::now();
                 let reason = match directory.start(&others, std::mem::take(&mut alone)).await {
                     Ok(mut child) => match stop.run_until_cancelled(child.wait()).await {
                         Some(status) => {
+                            // A signal says nothing about its data.
+                            let has_failed = began.elapsed() < STARTS_WITHIN
+                                && status.as_ref().is_ok_and(|it| it.code() > Some(0));
+                            counter.send_modify(|count| {
+                                *count = if has_failed { *count + 1 } else { 0 }
+                            });
                             status.map_or_else(|why| why.to_string(), |it| it.to_string())
                         }
                         None => return terminate(child).await,
@@ -143,7 +155,7 @@ impl Directory {
                 stop.run_until_cancelled(sleep(RESTART_PAUSE)).await;
             }
         });
-        Process { guard, task }
+        Process { guard, task, failed_starts }
     }
 
     #[allow(unsafe_code)]
@@ -205,9 +217,14 @@ async fn terminate(mut child: Child) {
 pub(super) struct Process {
     guard: DropGuard,
     task: JoinHandle<()>,
+    failed_starts: watch::Receiver<u32>,
 }
 
 impl Process {
+    pub fn cannot_start(&self) -> bool {
+        *self.failed_starts.borrow() >= FAILED_STARTS
+    }
+
     pub async fn stop(self) {
         drop(self.guard);
         drop(self.task.await);
