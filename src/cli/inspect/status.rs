@@ -222,7 +222,7 @@ fn coordinators(status: &Status) -> String {
             CoordinatorState::Standby => "standby",
             CoordinatorState::Starting => "starting",
             CoordinatorState::Spare => "spare",
-            CoordinatorState::NoEtcd => "etcd is not installed",
+            CoordinatorState::NoEtcd => "etcd is missing or too old",
             CoordinatorState::Down => "down",
         };
         format!("{} ({state})", one.member)

@@ -13,7 +13,7 @@ use crate::explain::Coded;
 
 pub(crate) const DEFAULT_PORT: u16 = 7100;
 pub(super) const NO_ETCD: &str =
-    "etcd is not installed; install it now or later (Debian: etcd-server)";
+    "etcd is not installed, or is older than 3.4; install it at any time (Debian: etcd-server)";
 /// For agents, HTTP and `join`.
 const OWN_PORTS: u16 = 3;
 
