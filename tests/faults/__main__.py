@@ -19,7 +19,7 @@ from cluster import Cluster
 from engines import ENGINES
 from observer import Observer
 
-COLUMNS = ("cases", "passed", "lost", "status", "writes", "prediction", "source", "error")
+COLUMNS = ("cases", "passed", "lost", "status", "writes", "prediction", "source", "recovery", "error")
 
 
 def arguments():

@@ -61,6 +61,7 @@ def faults(engine):
     for disk, places in [("data-disk", SERVERS), ("binlog-disk", SERVERS), ("log-disk", roles)]:
         yield from (Fault("disk", role, disk, way) for role, way in product(places, (*WAYS, "full")))
     yield from (Fault("process", role, "host", way) for role, way in product(roles, ("hung", "slow")))
+    yield from (Fault("damage", role, "etcd", "damaged") for role in MEMBERS)
     yield from (Fault("power", role, "host", "gone") for role in roles)
 
 
@@ -74,8 +75,8 @@ def conflict(a, b):
 def pairs(singles, count, seed):
     """Draws each kind equally often, since most single faults are links. The source dies in every third pair."""
     generator, drawn = random.Random(seed), {}
-    # The large transaction must commit, which a second fault may prevent.
-    kinds = sorted({fault.kind for fault in singles} - {"large_transaction"})
+    # The large transaction must commit, which a second fault may prevent. Damage needs a working disk.
+    kinds = sorted({fault.kind for fault in singles} - {"large_transaction", "damage"})
     while len(drawn) < count:
         pair = [generator.choice([f for f in singles if f.kind == kind]) for kind in generator.choices(kinds, k=2)]
         pair = tuple(sorted(pair, key=singles.index))

@@ -1,5 +1,7 @@
 """Compares the product's reports with what the clients saw. Each check yields its violations."""
 
+from engines import ERRORS
+
 
 def status_agrees(seen, start, end, must_answer):
     """Judges each answer by the clients' preceding seconds. If those were mixed, either verdict is true."""
@@ -59,3 +61,18 @@ def nothing_is_lost(seen):
     (host,) = (host for host in seen.cluster.servers if host.name == seen.sources()[-1])
     if lost := keys - set(seen.engine.administer(host, f"SELECT id FROM {seen.engine.ledger}")):
         yield f"lost: {host.name} lacks {len(lost)} of {len(keys)} acknowledged writes, such as {min(lost)}"
+
+
+def weakness(seen, last_key):
+    """What keeps the cluster from full strength. Clients still write, so the servers are compared up to a key."""
+    _, status = seen.cluster.leader()
+    if not status:
+        return "no coordinator answers"
+    if status["risks"]:
+        return f"risks remain: {status['risks']}"
+    query = f"SELECT id FROM {seen.engine.ledger} WHERE id <= {last_key}"
+    try:
+        first, second = (set(seen.engine.administer(host, query)) for host in seen.cluster.servers)
+    except ERRORS as error:
+        return f"a server cannot be read: {error!r}"
+    return f"the servers differ in {len(first ^ second)} rows" if first != second else None

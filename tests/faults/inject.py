@@ -223,6 +223,16 @@ def disk(cluster, host, fault):
 
 
 @contextmanager
+def damage(cluster, host, fault):
+    """Overwrites the node's database and its WAL. Nothing undoes that."""
+    host.signal("etcd", SIGKILL)
+    (member,) = host.path("/var/lib/plimsoll").glob("**/etcd/data/member")
+    for path in [member / "snap/db", *member.glob("wal/*.wal")]:
+        path.write_bytes(b"damaged" * 10_000)
+    yield
+
+
+@contextmanager
 def power(cluster, host, fault):
     host.power_off()
     yield

@@ -20,9 +20,10 @@ class Limits(NamedTuple):
     hold: int = 25  # A fault lasts at least this long.
     commit: int = 1  # A slower commit is not prompt.
     client: int = 8  # The clients' timeout.
+    recovery: int = 120  # Until every member is back, with no operator.
 
 
-GENEROUS = Limits(status=60, resume=120, gradual=240, hold=12, commit=5, client=15)
+GENEROUS = Limits(status=60, resume=120, gradual=240, hold=12, commit=5, client=15, recovery=240)
 
 
 def watch(seen, start, hold, limit, needs_writes):
@@ -112,3 +113,10 @@ def run(seen, case, measured):
     yield from checks.status_agrees(seen, end, repaired, must_answer=False)
     yield from checks.status_agrees(seen, repaired, finished, must_answer=True)
     yield from checks.nothing_is_lost(seen)
+    last_key = seen.writes[-1].key
+    while (weakness := checks.weakness(seen, last_key)) and now() - repaired < limits.recovery:
+        time.sleep(1)
+    measured["full strength"] = f"{now() - repaired:.0f} s"
+    if weakness:
+        cluster.reusable = False
+        yield f"recovery: {limits.recovery} s after the repair, {weakness}"
