@@ -68,8 +68,7 @@ class Tokens {
     const isOwn = (/** @type {string} */ one) => cluster(one) === cluster(fresh);
     if (unusable === UNKNOWN && this.#hasUnknown) {
       // The placeholder may have stood for a write in any cluster.
-      this.#isPartial ||= !this.#all.every(isOwn);
-      [this.#all, this.#hasUnknown] = [this.#all.filter(isOwn), false];
+      [this.#all, this.#isPartial, this.#hasUnknown] = [this.#all.filter(isOwn), true, false];
     }
     const replaced = unusable.split('.');
     this.#keep([...this.#all.filter((one) => !isOwn(one) || !replaced.includes(one)), fresh]);

@@ -60,7 +60,7 @@ class Tokens:
         own = {one for one in self._all if _cluster(one) == _cluster(fresh)}
         if unusable == UNKNOWN and self._has_unknown:
             # The placeholder may have stood for a write in any cluster.
-            self._all, self._is_partial, self._has_unknown = set(own), self._is_partial or own != self._all, False
+            self._all, self._is_partial, self._has_unknown = set(own), True, False
         self._all = (self._all - own.intersection(unusable.split("."))) | {fresh}
         self._limit()
 

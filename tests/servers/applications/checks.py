@@ -176,7 +176,8 @@ class Stack:
             for token in (f"b.{forged(future, 0)}", f"b.{forged(future, 0)}.{fresh[HEADER]}"):
                 self.read(name, {HEADER: token})
             # A job returns no token.
-            assert following[HEADER][:6] == old[HEADER][:6] or self.name == "celery", f"{self.name}: {following} stays"
+            replaced = self.name == "celery" or following[HEADER].removeprefix("c.")[:6] == old[HEADER][:6]
+            assert replaced, f"{self.name}: {following} stays"
             assert self.write(headers={HEADER: future})[1][HEADER] != future, f"{self.name}: a forged token stays"
 
     def keep_writing(self, done):
