@@ -136,6 +136,11 @@ impl Link {
             }
             tokio::select! {
                 Some(()) = writes.drained() => {}
+                // Its writes would never end, and a switchover is its clients' way out.
+                () = self.shared.reachability.cut_off(), if writes.draining.is_some() => {
+                    writes.gate.finish_draining();
+                    writes.draining = None;
+                }
                 message = from.next() => {
                     let message = message.map_err(|error| error.to_string())?;
                     let message = message.ok_or("the agent closed the connection")?;

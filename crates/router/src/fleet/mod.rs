@@ -63,6 +63,7 @@ mod observed;
 mod picture;
 mod reachability;
 mod reading;
+mod retransmits;
 mod route;
 mod search;
 mod server;

@@ -11,7 +11,7 @@ use plimsoll_mysql::reach::{HOST_REFUSED, accepts_this_host};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Fleet, Target};
+use super::{Fleet, Target, retransmits};
 
 /// The server closes the connection after this error.
 pub(crate) const INIT_CONNECT_FAILED: u16 = 1184;
@@ -23,6 +23,8 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// So many more failed or slow logins than prompt ones are reported, for [`LOGINS_COUNT_FOR`] after the last.
 const BAD_LOGINS: u32 = 3;
 const LOGINS_COUNT_FOR: Duration = Duration::from_secs(6);
+/// Retransmits count for so long after a statement has begun to wait. An old connection is slow to notice a repair.
+const WAIT_COUNTS_FOR: Duration = Duration::from_secs(4);
 /// A router that stops waits so long for the leader to take note.
 const ANNOUNCE_WITHIN: Duration = Duration::from_millis(500);
 
@@ -47,6 +49,11 @@ pub(super) struct Reachability {
 }
 
 impl Reachability {
+    /// Returns when the router cannot reach the source.
+    pub async fn cut_off(&self) {
+        drop(self.problem.subscribe().wait_for(Option::is_some).await);
+    }
+
     /// Why a new client cannot write through this router.
     pub fn report(&self) -> Option<String> {
         let cut_off =
@@ -131,8 +138,11 @@ impl Fleet {
     pub async fn check_reachability(self, is_full: impl Fn() -> bool) {
         let state = &self.shared.reachability;
         let (mut known, mut failing_since): (Option<Target>, Option<Instant>) = (None, None);
+        let mut last_wait: Option<Instant> = None;
         loop {
             let waits = state.statement_waits.swap(false, Relaxed);
+            last_wait =
+                waits.then(Instant::now).or(last_wait).filter(|at| at.elapsed() < WAIT_COUNTS_FOR);
             state.answered.store(false, Relaxed);
             sleep(PERIOD).await;
             state.is_full.store(is_full(), Relaxed);
@@ -155,6 +165,12 @@ impl Fleet {
                 }
                 Err(error) => {
                     (source_works == Some(true) || self.is_cut_off()).then(|| error.to_string())
+                }
+                Ok(target) if last_wait.is_some() && retransmits::are_stuck(&target).await => {
+                    let Target { name, host, port } = target;
+                    Some(format!(
+                        "{name} at {host}:{port}: packets are lost; check the MTU and the firewalls"
+                    ))
                 }
                 Ok(Target { name, host, port })
                     if is_new || is_suspect || failing_since.is_some() =>
