@@ -9,6 +9,7 @@ use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::server_tls;
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
 use tokio_postgres::{Client, SimpleQueryMessage};
 use tokio_util::task::AbortOnDropHandle;
 use wal::BinlogPosition;
@@ -160,6 +161,25 @@ impl Session {
                 return Ok(Some(content));
             }
         }
+    }
+
+    /// Up to `length` bytes of such a file from `offset` on: how many there are, and the bytes unless they have the
+    /// SHA-256 hash `known`. None if the file is gone.
+    pub(crate) async fn read_unless_known(
+        &self,
+        path: &str,
+        (offset, length): (u64, usize),
+        known: &[u8],
+    ) -> Result<(usize, Option<Vec<u8>>), Error> {
+        let sql = format!(
+            "SELECT coalesce(length(piece), 0), CASE WHEN length($2) = 0 OR sha256(piece) <> $2 THEN piece END \
+             FROM pg_read_binary_file($1, {offset}, {length}, true) piece"
+        );
+        let read = async {
+            Ok(self.client.query_typed(&sql, &[(&path, Type::TEXT), (&known, Type::BYTEA)]).await?)
+        };
+        let row = within(SLOW, read).await?.pop().ok_or_else(|| Error::protocol("no row"))?;
+        Ok((row.try_get::<_, i32>(0)?.unsigned_abs() as usize, row.try_get(1)?))
     }
 
     /// Whether the query returns true.

@@ -8,9 +8,9 @@ use serde_json::Value;
 
 use crate::support::operator::{self, order};
 use crate::support::postgres_source::{Cluster, on_postgres};
-use crate::support::{Result, Signal, ensure, privileges};
+use crate::support::{Context, Result, Signal, ensure, interrupt, privileges};
 
-on_postgres!(a_standby_keeps_its_data_until_the_copy_is_complete);
+on_postgres!(a_standby_keeps_its_data_until_the_copy_is_complete, an_interrupted_copy_continues);
 
 const COUNT: &str = "SELECT count(*) FROM orders";
 
@@ -77,5 +77,53 @@ async fn a_standby_keeps_its_data_until_the_copy_is_complete() -> Result<()> {
     operator::promotable(&cluster, "s2").await?;
     ensure!(backup.exists(), "the mounted backup is deleted");
     drop(mounts);
+    cluster.end().await
+}
+
+async fn an_interrupted_copy_continues() -> Result<()> {
+    const HASH: &str = "SELECT md5(string_agg(t::text, '' ORDER BY n)) FROM large t";
+    let cluster = Cluster::start_with_witness(&[]).await?;
+    cluster.install_amcheck().await?;
+    for statement in [
+        "CREATE TABLE large AS SELECT n, repeat(md5(n::text), 30) pad FROM generate_series(1, 40000) n",
+        "ALTER TABLE large ADD PRIMARY KEY (n)",
+        "CREATE TABLE orders AS SELECT 1 n",
+        "CREATE UNLOGGED TABLE scratch AS SELECT 1 n",
+        "VACUUM FREEZE",
+    ] {
+        cluster.rows("s1", statement).await?;
+    }
+    cluster.caught_up("s2").await?;
+    order(&cluster, &["member", "rebuild", "s2", "--yes", "--no-wait", "--max-rate", "8M"]).await?;
+    let progress = |now: &Value, key: &str| now["members"][1]["seeding"][key].as_u64().unwrap_or(0);
+    let half = |now: &Value| progress(now, "bytes") > (progress(now, "bytes_total") / 2).max(1);
+    let seen = operator::status(&cluster, "half is copied", half).await?;
+    cluster.signal("s2-agent", Signal::Kill).await?;
+    for statement in [
+        "UPDATE large SET pad = 'changed' WHERE n IN (1, 39000)",
+        "DROP TABLE orders",
+        "CREATE TABLE orders AS SELECT generate_series(1, 2) n",
+    ] {
+        cluster.rows("s1", statement).await?;
+    }
+    cluster.restart("s2-agent").await?;
+    cluster.shows("s2", COUNT, &["2"]).await?;
+    operator::promotable(&cluster, "s2").await?;
+    let log = cluster.words("s2-agent");
+    let copied = log.split("copied_bytes=").nth(1).context("the copy has started over")?;
+    let copied: u64 = copied.split_whitespace().next().unwrap_or_default().parse()?;
+    let total = progress(&seen, "bytes_total");
+    ensure!(
+        copied < total - progress(&seen, "bytes") + total / 10,
+        "{copied} bytes were copied after {seen}"
+    );
+    ensure!(cluster.rows("s1", HASH).await? == cluster.rows("s2", HASH).await?);
+    cluster.amcheck("s2").await?;
+
+    interrupt::each_phase(&cluster, "s2", &["preparing", "copying", "finishing"]).await?;
+    operator::switchover(&cluster, "s2").await?;
+    ensure!(cluster.rows("s2", "SELECT count(*) FROM scratch").await? == ["0"]);
+    cluster.shows("s1", HASH, &[&cluster.rows("s2", HASH).await?.concat()]).await?;
+    cluster.amcheck("s2").await?;
     cluster.end().await
 }

@@ -258,6 +258,7 @@ impl DataDirectory {
             "--checkpoint=fast",
             "--wal-method=stream",
             "--no-manifest",
+            "--no-clean",
             "--verbose",
             "--dbname",
         ]);

@@ -4,7 +4,7 @@
 //! `control` reads its control file. `copy` runs `pg_rewind` and `pg_basebackup`, `config` keeps the server's
 //! configuration across those, and `archive` looks after its WAL archive. `diverged_wal` saves what a rewind removes, and
 //! `server_log` finds why the server has exited. `requirements` checks this host before a copy. `slots` adds logical slots
-//! to a stopped standby. `staging` replaces the data with a complete copy.
+//! to a stopped standby. `staging` replaces the data with a complete copy, and `resume` completes an interrupted one.
 //!
 //! An agent that runs as root does all of it as the directory's owner.
 
@@ -17,6 +17,7 @@ pub mod files;
 mod postmaster;
 pub mod programs;
 mod requirements;
+mod resume;
 pub mod server_log;
 pub mod slots;
 pub mod staging;

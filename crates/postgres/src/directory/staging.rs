@@ -14,8 +14,8 @@ use crate::error::Error;
 /// PostgreSQL's tools pass over names with this prefix.
 pub(super) const STAGING: &str = "pgsql_tmp.plimsoll_copy";
 
-/// The directories of a copy. Dropping this deletes what is in them.
-#[derive(Debug)]
+/// The directories of a copy.
+#[derive(Debug, Clone)]
 pub struct Staging {
     pub(super) data: PathBuf,
     /// The donor's.
@@ -23,19 +23,29 @@ pub struct Staging {
 }
 
 impl Staging {
-    /// Deletes what an earlier copy has left.
+    /// For a donor with these `tablespaces`.
     pub fn new(directory: &DataDirectory, tablespaces: &[PathBuf]) -> Staging {
-        let staging =
-            Staging { data: directory.path().to_owned(), tablespaces: tablespaces.to_vec() };
-        staging.clear();
-        staging
+        Staging { data: directory.path().to_owned(), tablespaces: tablespaces.to_vec() }
+    }
+
+    /// Whether an earlier attempt has left files of tables.
+    pub fn has_files(&self) -> bool {
+        let has_entries = |path: PathBuf| entries(&path).is_ok_and(|found| !found.is_empty());
+        has_entries(self.data.join(STAGING).join("base"))
+            || self.tablespaces.iter().any(|directory| has_entries(directory.join(STAGING)))
+    }
+
+    /// Where the copy has this WAL file, relative to the data directory.
+    pub fn wal_file(name: &str) -> PathBuf {
+        [STAGING, "pg_wal", name].iter().collect()
     }
 
     pub(super) fn wal(&self) -> PathBuf {
         self.data.join("pg_wal")
     }
 
-    fn clear(&self) {
+    /// Deletes the copy.
+    pub fn clear(&self) {
         for parent in self.tablespaces.iter().chain([&self.wal(), &self.data]) {
             // `pg_basebackup` names a directory that is left.
             let _ = fs::remove_dir_all(parent.join(STAGING));
@@ -61,17 +71,13 @@ impl Staging {
             File::open(copy.join("pg_tblspc"))?.sync_all()?;
             move_entries(&copy, &self.data)
         };
-        work().map_err(failed("move the copy into", &self.data))
-    }
-}
-
-impl Drop for Staging {
-    fn drop(&mut self) {
+        work().map_err(failed("move the copy into", &self.data))?;
         self.clear();
+        Ok(())
     }
 }
 
-fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
 }
 

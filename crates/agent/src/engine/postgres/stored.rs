@@ -16,6 +16,9 @@ pub(crate) struct Stored {
     pub overwrites: bool,
     /// What the agent has begun with the server, and must finish.
     pub step: Option<Step>,
+    /// The donor's tablespaces, while there may be an unfinished copy in those and in the data directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub staged: Option<Vec<PathBuf>>,
     /// What ALTER SYSTEM had set before the agent first changed a setting. `None`: nothing.
     pub replaced: BTreeMap<String, Option<String>>,
     /// The slot that this standby used before the agent took over, until it is dropped.

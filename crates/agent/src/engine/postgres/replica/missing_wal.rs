@@ -1,7 +1,9 @@
 //! Puts WAL files into `pg_wal` that the server needs and cannot stream, so that it need not be rebuilt.
 
+use std::ops::Range;
 use std::time::Duration;
 
+use plimsoll_postgres::directory::staging::Staging;
 use plimsoll_postgres::session::Session;
 use plimsoll_postgres::standby::segment;
 use plimsoll_postgres::{Error, Kind, blocking};
@@ -49,6 +51,33 @@ pub(super) async fn for_rewind(
             restored = true;
         }
         Ok(restored)
+    };
+    blocking(restore).await
+}
+
+/// From the log: the WAL that makes a resumed copy consistent. `range` is committed, and ends with a segment.
+pub(super) async fn for_copy(
+    parts: &ReplicaParts,
+    server: &Server,
+    timeline: u32,
+    range: Range<u64>,
+) -> Result<(), Error> {
+    let (timeline, visible) = (logged(parts).await?.up_to(timeline), *parts.log.visible().borrow());
+    let (reader, directory) = (parts.log.reader().clone(), server.directory.clone());
+    let restore = move || {
+        let first = timeline.system.segment_start(range.start);
+        for start in (first..range.end).step_by(timeline.system.segment_bytes as usize) {
+            let name = timeline.segment_file(start);
+            let bytes = visible
+                .map(|limit| segment::read(&reader, limit, &timeline, start))
+                .transpose()?
+                .flatten();
+            let bytes = bytes.ok_or_else(|| {
+                Error::new(Kind::Program, format!("the log lacks the WAL file {name}"))
+            })?;
+            directory.write(Staging::wal_file(&name), &bytes)?;
+        }
+        Ok(())
     };
     blocking(restore).await
 }

@@ -1,4 +1,4 @@
-//! Requests a rebuild of a standby that neither `pg_rewind` nor the WAL archive brings back (I29).
+//! Requests a rebuild of a standby that is empty or corrupt, or that neither `pg_rewind` nor the WAL archive brings back (I29).
 
 use std::time::Duration;
 
@@ -9,12 +9,22 @@ use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::{Step, Tail};
 use crate::replica::{ReplicaParts, repair_limit};
 
-/// The archive may only be unreachable, or behind.
-const ARCHIVE_PATIENCE: Duration = Duration::from_secs(30);
+/// The archive may only be unreachable or behind, and an empty directory may be about to be restored.
+const LASTS: Duration = Duration::from_secs(30);
+/// How a server that exits says that its files are corrupt.
+const CORRUPT: [&str; 7] = [
+    "could not locate a valid checkpoint record",
+    "could not locate required checkpoint record",
+    "invalid page",
+    "invalid magic",
+    "incorrect checksum",
+    "wrong magic",
+    "contains invalid data",
+];
 
 #[derive(Default)]
 pub(super) struct Repair {
-    /// Since when the standby has lacked WAL.
+    /// Since when the standby has lacked WAL, or its data.
     missing_since: Option<Instant>,
 }
 
@@ -26,13 +36,15 @@ impl Repair {
 
     /// Returns `error`, with the reason if it could be repaired but is not.
     pub fn consider(&mut self, parts: &ReplicaParts, server: &Server, error: Error) -> Error {
-        let is_due = match error.kind {
-            Kind::NeedsRebuild => true,
-            Kind::Missing => {
-                self.missing_since.get_or_insert_with(Instant::now).elapsed() >= ARCHIVE_PATIENCE
-            }
-            _ => false,
+        let directory = &server.directory;
+        let is_corrupt = || {
+            CORRUPT.iter().any(|words| error.text.contains(words)) && !directory.is_being_restored()
         };
+        let is_missing = error.kind == Kind::Missing
+            || !directory.is_running()
+                && (directory.is_empty().is_ok_and(|empty| empty) || is_corrupt());
+        let is_due = error.kind == Kind::NeedsRebuild
+            || is_missing && self.missing_since.get_or_insert_with(Instant::now).elapsed() >= LASTS;
         if !is_due || !parts.config.auto_repair || parts.seed_requests.pending().is_some() {
             return error;
         }
@@ -42,7 +54,7 @@ impl Repair {
                 parts,
                 &format!("the standby has stopped with {}", error.code()),
             )
-            .and_then(|()| parts.seed_requests.repair()),
+            .and_then(|_| parts.seed_requests.repair(true)),
         };
         match requested {
             Ok(()) => error,
@@ -57,7 +69,9 @@ pub(super) fn obstacle(parts: &ReplicaParts, server: &Server) -> Option<&'static
     let was_forced = parts.view.borrow().as_ref().is_none_or(|view| !view.given_up.is_empty());
     if matches!(step, Some(Step::Copying { .. })) {
         Some("its rebuild was canceled")
-    } else if matches!(step, Some(Step::Broken(_))) {
+    } else if matches!(step, Some(Step::Broken(_)))
+        || server.directory.is_empty().is_ok_and(|empty| empty)
+    {
         None
     } else if matches!(tail, Some(Tail::Unprotected | Tail::TakenOver))
         || !server.directory.has_standby_signal()

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::copied::{becomes_committed, logged};
 use super::copy_config::{self, Own, PathSetting};
+use super::missing_wal;
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::{Step, Stored};
 use crate::replica::ReplicaParts;
@@ -25,7 +26,7 @@ use crate::state::Topic;
 
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
-/// Each of these attempts may have copied nearly everything. An unreachable donor does not count.
+/// The last attempt starts over. An unreachable donor does not count.
 const ATTEMPTS: u32 = 3;
 /// Time for the command that follows the progress to see why a request is dropped.
 const SHOW_FAILURE: Duration = Duration::from_secs(5);
@@ -43,23 +44,37 @@ pub(crate) async fn databases(server: &Server) -> Result<Vec<String>, Error> {
     Ok(rows.iter().map(|row| text(row, 0).to_owned()).collect())
 }
 
+/// Deletes an unfinished copy, if there is one.
+pub(super) fn discard_copy(server: &Server) -> Result<(), Error> {
+    let Some(tablespaces) = server.stored.borrow().staged.clone() else { return Ok(()) };
+    Staging::new(&server.directory, &tablespaces).clear();
+    server.store(|stored| stored.staged = None)
+}
+
 /// Returns when the request is complete or dropped. After a failure that leaves the server unusable it never returns.
 pub(super) async fn run(parts: &ReplicaParts, server: &Server, request: &Request) {
     parts.shared.change(|state| (state.serving, state.former) = (false, false));
-    let mut seed = Seed { parts, server, request, progress: Seeding::default(), lacks_room: false };
-    let (mut pause, mut failures) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), 0);
+    let mut seed = Seed {
+        parts,
+        server,
+        request,
+        progress: Seeding::default(),
+        lacks_room: false,
+        failures: 0,
+    };
+    let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
         seed.phase("waiting");
         let Err(Coded { code, text }) = Box::pin(seed.attempt()).await else { return };
         seed.lacks_room |= text.contains("No space left on device");
-        failures += u32::from(code == Code::POSTGRES_PROGRAM);
-        let stopped = failures >= ATTEMPTS
+        seed.failures += u32::from(code == Code::POSTGRES_PROGRAM);
+        let stopped = seed.failures >= ATTEMPTS
             || [Code::SEED_HAS_DATA, Code::SEED_REFUSED, Code::POSTGRES_UNFIT].contains(&code);
         let error = Coded::new(
             code,
             format!(
                 "{}: {text}",
-                if stopped { "seeding has stopped" } else { "seeding starts over" }
+                if stopped { "seeding has stopped" } else { "seeding tries again" }
             ),
         );
         parts.shared.alarm(Topic::Applier, Some(error.clone()));
@@ -89,6 +104,7 @@ struct Seed<'a> {
     progress: Seeding,
     /// An attempt has filled a disk.
     lacks_room: bool,
+    failures: u32,
 }
 
 /// The server that is copied.
@@ -130,11 +146,24 @@ impl Seed<'_> {
         }
         directory.clear_output().await.map_err(coded)?;
         let (staging, mut beside) = (Staging::new(directory, &donor.tablespaces), false);
+        // A standby's backup may begin before the WAL that the log has.
+        let continues = self.request.options.from.is_none()
+            && self.server.stored.borrow().staged.as_ref() == Some(&donor.tablespaces)
+            && staging.has_files()
+            && self.failures < ATTEMPTS - 1;
+        if !continues {
+            discard_copy(self.server).map_err(coded)?;
+            staging.clear();
+        }
         if !is_started && !matches!(self.server.step(), Some(Step::Copying { .. })) {
             self.may_overwrite().await?;
-            beside = Box::pin(self.check_host(&donor, is_member)).await.map_err(coded)?
+            beside = (continues
+                || Box::pin(self.check_host(&donor, is_member)).await.map_err(coded)?)
                 && !self.lacks_room;
         }
+        self.server
+            .store(|stored| stored.staged = Some(donor.tablespaces.clone()))
+            .map_err(coded)?;
         self.parts.shared.alarm(Topic::Applier, None);
         self.progress.error = None;
         self.phase("preparing");
@@ -144,7 +173,7 @@ impl Seed<'_> {
             // It starts again if the copy fails or is canceled.
             self.server.stop().await.map_err(coded)?;
         }
-        Box::pin(self.copy(&donor, &staging)).await.map_err(coded)?;
+        Box::pin(self.copy(&donor, &staging, continues)).await.map_err(coded)?;
         if beside {
             self.may_overwrite().await?;
             self.delete_data(&donor, is_member).await.map_err(coded)?;
@@ -279,7 +308,12 @@ impl Seed<'_> {
         directory.set_startable(false)
     }
 
-    async fn copy(&mut self, donor: &Donor, staging: &Staging) -> Result<(), Error> {
+    async fn copy(
+        &mut self,
+        donor: &Donor,
+        staging: &Staging,
+        continues: bool,
+    ) -> Result<(), Error> {
         let (server, directory, facts) = (self.server, &self.server.directory, &donor.facts);
         self.phase(SEED_COPYING);
         let (began, places) = (Instant::now(), (staging, self.request.options.max_rate));
@@ -290,19 +324,37 @@ impl Seed<'_> {
             (self.progress.bytes, self.progress.bytes_total) = (bytes, total);
             self.phase(SEED_COPYING);
         };
-        let end = directory
-            .base_backup((&donor.server, facts.system.major, donor.has_free_slot), places, progress)
-            .await?;
+        let (start, end) = if continues {
+            let session = Session::connect_to(&donor.server, &server.config().database).await?;
+            let (start, end) = Box::pin(directory.resume_backup(&session, places, progress))
+                .await
+                .map_err(|error| {
+                    // Only a lost connection is worth any number of attempts.
+                    if session.is_closed() { error } else { Error::new(Kind::Program, error.text) }
+                })?;
+            // The backup's end closes its segment.
+            (Some(start), facts.system.segment_start(end - 1) + facts.system.segment_bytes + 1)
+        } else {
+            let source = (&donor.server, facts.system.major, donor.has_free_slot);
+            (None, directory.base_backup(source, places, progress).await?)
+        };
         self.phase("finishing");
         if !becomes_committed(self.parts, server, (donor.timeline, end)).await? {
             return Err(Error::new(Kind::Server, "a failover has removed the end of the copy"));
         }
-        Ok(())
+        match start {
+            Some(start) => {
+                missing_wal::for_copy(self.parts, server, donor.timeline, start..end - 1).await
+            }
+            None => Ok(()),
+        }
     }
 
     async fn install(&self, donor: &Donor, staging: Staging, is_member: bool) -> Result<(), Error> {
         let (server, directory, facts) = (self.server, &self.server.directory, &donor.facts);
         staging.move_in()?;
+        server.store(|stored| stored.staged = None)?;
+        directory.write_history(&logged(self.parts).await?.up_to(donor.timeline))?;
         let own = Own {
             has_config: directory.restore_config()?,
             is_member,

@@ -157,6 +157,7 @@ impl Watcher {
     async fn session(&mut self) -> Result<(), Error> {
         let Rejoin { parts, server, .. } = &self.rejoin;
         let (parts, server) = (parts.clone(), server.clone());
+        seed::discard_copy(&server)?;
         if server.step().is_some() {
             self.rejoin.finish().await?;
             self.well = Instant::now();
