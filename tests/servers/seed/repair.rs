@@ -1,5 +1,6 @@
 //! `agent.auto_repair`, and copies that keep the rows that are right. The oracle is a client that reads both servers.
 
+use std::io::Write;
 use std::time::Duration;
 
 use super::{rebuild, seeding};
@@ -117,6 +118,14 @@ async fn fail_over(
     sql::unprotect(&server, family).await?;
     sql::run(&server, &["USE d", tail]).await?;
     play.signal(old, Signal::Kill).await?;
+    if family == Family::Mariadb {
+        // A full disk leaves part of an event, which only MySQL's recovery removes.
+        let directory = play.dir().join(old);
+        let index = std::fs::read_to_string(directory.join("binlog.index"))?;
+        let last = directory.join(index.lines().last().context("no binlog")?);
+        let header = [&[0, 0, 0, 0, 2, 1, 0, 0, 0, 200][..], &[0; 14]].concat();
+        std::fs::OpenOptions::new().append(true).open(last)?.write_all(&header)?;
+    }
     play.signal(&new_agent, Signal::Continue).await?;
     is_source(play, new).await?;
     sql::run(&play.server(new)?, &["USE d", later]).await?;
@@ -182,7 +191,11 @@ async fn only_the_rows_that_differ_are_copied(family: Family) -> Result<()> {
     let damage = generate(&mut choices, &ROW_CHANGES);
     sql::run(
         &s2,
-        &["SET sql_log_bin=0; USE d", &damage, "DELETE FROM digits; CREATE TABLE own SELECT 1 n"],
+        &[
+            "SET sql_log_bin=0; USE d; CREATE USER backup",
+            &damage,
+            "DELETE FROM digits; CREATE TABLE own SELECT 1 n",
+        ],
     )
     .await?;
     sql::run(&s1, &["DELETE FROM d.digits WHERE n = 9"]).await?;
@@ -192,9 +205,27 @@ async fn only_the_rows_that_differ_are_copied(family: Family) -> Result<()> {
     sql::run(&s2, &["SET sql_log_bin=0", "DROP TABLE d.own"]).await?;
     let bytes = copied(&play, ("s2", 2), "s1").await?;
     ensure!(bytes < BYTES / 4, "{bytes} bytes were copied");
+    ensure!(
+        sql::number(&s2, "SELECT COUNT(*) FROM mysql.user WHERE User = 'backup'").await? == 1,
+        "its own account is gone"
+    );
 
     sql::run(&s2, &["INSERT INTO d.digits VALUES (9)"]).await?;
     sql::run(&s1, &["INSERT INTO d.digits VALUES (9)"]).await?;
     operator::alarm(&play, "PLM501", "No automatic repair: it has errant transactions").await?;
     play.end().await
+}
+
+#[test]
+fn a_table_that_nothing_writes_is_copied_again() {
+    crate::support::run(Family::Mariadb, async |family| {
+        let play = start(family).await?;
+        sql::run(&play.server("s2")?, &["SET sql_log_bin=0", "DROP TABLE d.words"]).await?;
+        operator::alarm(&play, "PLM533", "words").await?;
+        // The agent leaves a finding alone for so long.
+        tokio::time::sleep(Duration::from_secs(25)).await;
+        let bytes = copied(&play, ("s2", 1), "s1").await?;
+        ensure!(bytes < BYTES / 4, "{bytes} bytes were copied");
+        play.end().await
+    });
 }

@@ -1,5 +1,6 @@
-//! Decides when the agent may begin a repair of its server without an operator (I29).
+//! Decides when the agent may begin a repair without an operator (I29).
 
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use wal::Disk;
@@ -14,8 +15,8 @@ const FORGOTTEN_AFTER: u64 = 24 * 3600;
 
 type History = Vec<(String, u64)>;
 
-/// Counts a repair for `cause`, or says why none may begin now.
-pub(crate) fn begin(parts: &ReplicaParts, cause: &str) -> Result<(), String> {
+/// Counts a repair of the server for `cause`, or says why none may begin now. Returns whether it is the last attempt.
+pub(crate) fn begin(parts: &ReplicaParts, cause: &str) -> Result<bool, String> {
     let controls = parts.link.controls();
     if !parts.link.is_registered() {
         return Err("no coordinator answers".to_owned());
@@ -24,20 +25,28 @@ pub(crate) fn begin(parts: &ReplicaParts, cause: &str) -> Result<(), String> {
     } else if controls.paused {
         return Err("failover is paused".to_owned());
     }
-    let file = parts.config.data_dir.join(FILE);
+    let is_last = record(&parts.config.data_dir, cause).map_err(|why| {
+        match parts.seed_requests.last_error() {
+            Some(error) => format!("{why} ({})", error.text),
+            None => why,
+        }
+    })?;
+    tracing::info!(cause, "repairing the server");
+    Ok(is_last)
+}
+
+/// As [`begin`], whatever the cluster's mode is.
+pub(crate) fn record(data_dir: &Path, cause: &str) -> Result<bool, String> {
+    let file = data_dir.join(FILE);
     let mut history: History =
         serde_json::from_slice(&std::fs::read(&file).unwrap_or_default()).unwrap_or_default();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    count(&mut history, cause, now).map_err(|why| match parts.seed_requests.last_error() {
-        Some(error) => format!("{why} ({})", error.text),
-        None => why,
-    })?;
+    count(&mut history, cause, now)?;
     let json = serde_json::to_vec(&history).map_err(|error| error.to_string())?;
     Disk::system()
         .replace(&file, &json)
         .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
-    tracing::info!(cause, "repairing the server");
-    Ok(())
+    Ok(history.iter().filter(|(one, _)| one == cause).count() == PAUSES.len())
 }
 
 /// The text of an alarm, with the reason why it is not being resolved.

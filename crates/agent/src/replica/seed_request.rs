@@ -1,5 +1,6 @@
 //! The durable request to seed this member's server: a file in the agent's data directory.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -74,6 +75,8 @@ pub(crate) struct Request {
     pub keeps_rows: bool,
     /// The agent has made it, under `agent.auto_repair`.
     pub repair: bool,
+    /// The accounts with these user names are not dropped.
+    pub kept_users: BTreeSet<String>,
 }
 
 impl Request {
@@ -161,9 +164,9 @@ impl Requests {
     }
 
     /// Requests a repair, unless an operator has requested a rebuild.
-    pub fn repair(&self) -> Result<(), String> {
+    pub fn repair(&self, keeps_rows: bool) -> Result<(), String> {
         let options = SeedOptions { overwrite: true, ..SeedOptions::default() };
-        let request = Request { repair: true, keeps_rows: true, ..Request::new(options) };
+        let request = Request { repair: true, keeps_rows, ..Request::new(options) };
         self.replace_if(|now| now.is_none(), Some(request))
             .map_err(|error| format!("cannot write to agent.data_dir: {error}"))
     }
@@ -174,16 +177,21 @@ impl Requests {
     }
 
     pub fn start(&self, request: &Request) -> io::Result<()> {
-        let started = Request { started: true, ..request.clone() };
-        self.replace_if(|now| now.is_some_and(|now| now.id == request.id), Some(started))
+        self.amend(request.id, |now| now.started = true)
+    }
+
+    /// Changes the request `id`, if that is still pending.
+    pub fn amend(&self, id: u32, change: impl FnOnce(&mut Request)) -> io::Result<()> {
+        let Some(mut changed) = self.pending() else { return Ok(()) };
+        change(&mut changed);
+        let is_news =
+            |now: Option<&Request>| now.is_some_and(|now| now.id == id && *now != changed);
+        self.replace_if(is_news, Some(changed.clone()))
     }
 
     /// Sets [`Request::keeps_rows`] once the request `id` has started.
     pub fn keep_rows(&self, id: u32, keeps_rows: bool) -> io::Result<()> {
-        let changed = self
-            .pending()
-            .filter(|now| now.id == id && now.started && now.keeps_rows != keeps_rows);
-        changed.map_or(Ok(()), |now| self.start(&Request { keeps_rows, ..now }))
+        self.amend(id, |now| now.keeps_rows = if now.started { keeps_rows } else { now.keeps_rows })
     }
 
     pub fn complete(&self, request: &Request) -> io::Result<()> {

@@ -259,6 +259,9 @@ const DIFFERS: [u16; 20] = [
     1535, 1677, 1755, 3819,
 ];
 
+/// Those that mean: a table's files are corrupt or missing.
+const CORRUPT: [u16; 12] = [144, 145, 1017, 1033, 1034, 1194, 1195, 1712, 1812, 1814, 1877, 1932];
+
 impl Error {
     /// [`Error::FormerSource`].
     pub fn former_source(epoch: Option<Epoch>, position: &BinlogPosition) -> Error {
@@ -287,7 +290,9 @@ impl Error {
     pub fn code(&self) -> Code {
         match self {
             Error::Server(error)
-                if error.number().is_some_and(|number| DIFFERS.contains(&number)) =>
+                if error.number().is_some_and(|number| {
+                    DIFFERS.contains(&number) || CORRUPT.contains(&number)
+                }) =>
             {
                 Code::REPLICA_DIFFERS
             }

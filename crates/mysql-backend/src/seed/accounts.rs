@@ -74,11 +74,11 @@ fn literal(value: Option<&Blob>) -> String {
     }
 }
 
-/// With `exact`, also drops the accounts that the donor lacks.
+/// An account that the donor lacks stays if it `keeps` that user.
 pub(super) async fn replace(
     session: &mut Session,
     tables: &[GrantTable],
-    exact: bool,
+    keeps: impl Fn(&str) -> bool,
 ) -> Result<(), Error> {
     let names = grant_tables(session.family());
     if !tables.iter().map(|table| table.name.as_str()).eq(names.iter().copied()) {
@@ -97,7 +97,9 @@ pub(super) async fn replace(
     for table in tables {
         let (name, action) = (table.name.as_str(), format!("load mysql.{}", table.name));
         let mut old = Vec::from_iter(accounts_in(session, name).await?);
-        old.retain(|account| !owners.keeps(name, account) && (exact || incoming.contains(account)));
+        old.retain(|account| {
+            !owners.keeps(name, account) && (!keeps(&account.0) || incoming.contains(account))
+        });
         for accounts in old.chunks(ROWS) {
             let list: Vec<String> = accounts
                 .iter()

@@ -127,6 +127,19 @@ impl Target {
         refuse_any(&names)
     }
 
+    /// The user names of the accounts that nothing in `history` has created or dropped.
+    ///
+    /// # Errors
+    /// The server's.
+    pub async fn users_apart_from(&mut self, history: &Later) -> Result<BTreeSet<String>, Error> {
+        let rows = self.session.rows("SELECT DISTINCT User FROM mysql.user").await?;
+        Ok(rows
+            .iter()
+            .map(|row| text(row, 0))
+            .filter(|user| !history.may_name_account(user))
+            .collect())
+    }
+
     /// Checks that each table, view, routine and event is in the `catalog`, or that DDL in `history` explains why not.
     ///
     /// # Errors
@@ -211,15 +224,15 @@ impl Target {
         Ok(())
     }
 
-    /// Empties the server, and creates all that does not have to wait for the rows. With `exact`, accounts that the
-    /// donor lacks are dropped. A table that it `may_keep` stays if it has the donor's definition.
+    /// Empties the server, and creates all that does not have to wait for the rows. An account that the donor
+    /// lacks stays if it `keeps_user`. A table that it `may_keep` stays if it has the donor's definition.
     ///
     /// # Errors
     /// [`Error::Statement`] names the object.
     pub async fn prepare(
         &mut self,
         catalog: &Catalog,
-        exact: bool,
+        keeps_user: impl Fn(&str) -> bool,
         may_keep: impl Fn(&Table) -> bool,
     ) -> Result<Prepared, Error> {
         // Changing an event's status resets a session's settings.
@@ -239,7 +252,7 @@ impl Target {
         let kept = Kept::find(session, catalog, may_keep).await?;
         objects::drop_all(session, &kept).await?;
         let indexes = objects::create_tables(session, catalog, &kept).await?;
-        accounts::replace(session, &catalog.accounts, exact).await?;
+        accounts::replace(session, &catalog.accounts, keeps_user).await?;
         objects::create_programs(session, catalog, ProgramKind::Routine).await?;
         // Until a second reload, MySQL denies an account with an active role its grants on these routines.
         accounts::reload(session).await?;

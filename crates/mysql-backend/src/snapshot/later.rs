@@ -30,6 +30,8 @@ pub struct Later {
     statement: Option<String>,
     /// Some change is in statement format, or ends an XA transaction whose rows came earlier.
     has_unnamed_writes: bool,
+    /// The ids of the prepared XA transactions whose rows were read.
+    prepared: BTreeSet<Vec<u8>>,
     /// While a transaction is read: whether it is known to be transactional, and its first statement.
     current: (bool, Option<String>),
     /// The GTIDs, on MySQL.
@@ -62,6 +64,11 @@ fn head(sql: &[u8]) -> String {
     tokens.map_while(word).take(2).collect::<Vec<_>>().join(" ").replace(" ALGORITHM", " VIEW")
 }
 
+/// The id in an XA statement, which the server logs in one form.
+fn xid(sql: &[u8]) -> Vec<u8> {
+    sql.split(|byte| *byte == b' ').nth(2).unwrap_or_default().to_vec()
+}
+
 impl Ddl {
     fn new(sql: &[u8], database: &[u8]) -> Ddl {
         Ddl { head: head(sql), words: words(sql).chain(words(database)).collect() }
@@ -73,6 +80,16 @@ impl Ddl {
 
     fn changes_nothing(&self) -> bool {
         self.starts(&["ANALYZE", "FLUSH", "OPTIMIZE", "CREATE TEMPORARY", "DROP TEMPORARY"])
+    }
+
+    /// Whether it may change rows of a table that it does not name, as a function in a CREATE TABLE ... SELECT can.
+    fn may_write_elsewhere(&self) -> bool {
+        let is_known = self.changes_nothing()
+            || self.starts(&["CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE", "GRANT", "REVOKE"]);
+        !is_known
+            || self.words.contains("table")
+                && ["select", "values"].iter().any(|word| self.words.contains(*word))
+                && self.starts(&["CREATE"])
     }
 
     fn changes_catalog(&self) -> bool {
@@ -152,7 +169,6 @@ impl Later {
         checksum: Checksum,
         writes: bool,
     ) -> Result<(), binlog::Error> {
-        self.has_unnamed_writes |= matches!(transaction.class, TransactionClass::XaCommit);
         match &transaction.gtid {
             Some(Gtid::Mariadb { domain, .. }) => drop(self.domains.insert(*domain)),
             Some(gtid) => drop(self.gtids.add(gtid)),
@@ -170,13 +186,15 @@ impl Later {
     /// Adds transactions from a binlog with this format description. `None` if they cannot be read.
     pub fn with_tail(mut self, format: &Bytes, tail: &[Transaction]) -> Option<Later> {
         let checksum = Dialect::of(format).ok()?.checksum;
+        // The log may use an id again that the tail ends.
+        self.prepared.clear();
         tail.iter().try_for_each(|one| self.transaction(one, checksum, true)).ok()?;
         Some(self)
     }
 
     /// The quoted names of the tables whose rows none of this can have changed. The writes must have been read.
     pub fn unchanged(&self, tables: &[Table]) -> BTreeSet<String> {
-        if self.has_unnamed_writes || !self.ddl.iter().all(Ddl::changes_nothing) {
+        if self.has_unnamed_writes || self.ddl.iter().any(Ddl::may_write_elsewhere) {
             return BTreeSet::new();
         }
         let folded = |database: &[u8], name: &[u8]| {
@@ -191,6 +209,7 @@ impl Later {
                 .iter()
                 .any(|action| definition.contains(action))
                 && !written.contains(&folded(table.database.as_bytes(), table.name.as_bytes()))
+                && !self.ddl.iter().any(|ddl| ddl.names(&table.database, &table.name))
         };
         tables.iter().filter(is_unchanged).map(Table::quoted).collect()
     }
@@ -242,6 +261,11 @@ impl Later {
                         QueryRole::Other | QueryRole::CreateTable | QueryRole::CreateTableStart => {
                             self.ddl.push(Ddl::new(query.text, query.database));
                         }
+                        QueryRole::XaEnd => drop(self.prepared.insert(xid(query.text))),
+                        QueryRole::XaCommit => {
+                            self.has_unnamed_writes |= !self.prepared.remove(&xid(query.text))
+                        }
+                        QueryRole::XaRollback => drop(self.prepared.remove(&xid(query.text))),
                         _ => {}
                     }
                 }
@@ -269,6 +293,15 @@ impl Later {
     /// Whether the table may have had another definition, or none, before these records.
     pub fn may_redefine(&self, database: &str, table: &str) -> bool {
         self.ddl.iter().any(|ddl| ddl.changes_catalog() && ddl.names(database, table))
+    }
+
+    /// Whether these records may have created, renamed or dropped an account or role with this name.
+    pub fn may_name_account(&self, user: &str) -> bool {
+        let names = |ddl: &Ddl| {
+            ["user", "role", "grant"].iter().any(|word| ddl.words.contains(*word))
+                && words(user.as_bytes()).all(|word| ddl.words.contains(&word))
+        };
+        self.ddl.iter().any(names) || self.written.iter().any(|(database, _)| database == b"mysql")
     }
 
     /// # Errors
@@ -337,6 +370,20 @@ mod tests {
                 (catalog, table),
                 "{sql}"
             );
+        }
+    }
+
+    #[test]
+    fn only_a_query_or_an_unknown_statement_can_write_to_a_table_that_it_does_not_name() {
+        for (sql, may) in [
+            ("CREATE TABLE t SELECT f()", true),
+            ("CREATE OR REPLACE TEMPORARY TABLE t AS VALUES (f())", true),
+            ("SET STATEMENT lock_wait_timeout=1 FOR DELETE FROM t", true),
+            ("CREATE VIEW v AS SELECT f()", false),
+            ("ALTER TABLE t ADD PARTITION (PARTITION p VALUES LESS THAN (9))", false),
+            ("DROP TABLE t", false),
+        ] {
+            assert_eq!(Ddl::new(sql.as_bytes(), b"d").may_write_elsewhere(), may, "{sql}");
         }
     }
 

@@ -43,7 +43,9 @@ pub fn compare(source: &Catalog, replica: &Catalog) -> Vec<ObjectDifference> {
     let all = source.keys().chain(replica.keys().filter(|name| !source.contains_key(*name)));
     for &(kind, name) in all {
         let presence = match (source.get(&(kind, name)), replica.get(&(kind, name))) {
-            (Some(here), Some(there)) if here == there => continue,
+            (Some(here), Some(there)) if here == there || same_program(kind, here, there) => {
+                continue;
+            }
             (Some(here), Some(there)) if kind == ObjectKind::View && same_view(here, there) => {
                 continue;
             }
@@ -55,6 +57,13 @@ pub fn compare(source: &Catalog, replica: &Catalog) -> Vec<ObjectDifference> {
     }
     found.sort();
     found
+}
+
+/// MySQL keeps the semicolon after a program that was created among other statements. A copy of it has none.
+fn same_program(kind: ObjectKind, source: &str, replica: &str) -> bool {
+    let plain = |definition: &str| definition.replace(";\n", "\n");
+    matches!(kind, ObjectKind::Routine | ObjectKind::Trigger | ObjectKind::Event)
+        && plain(source) == plain(replica)
 }
 
 /// A view that is created from another's SHOW CREATE VIEW shows `from a join b join c` as `from ((a join b) join c)`.

@@ -119,6 +119,12 @@ impl Error {
         self
     }
 
+    /// Whether the dump has met a file that ends within an event, as MariaDB leaves one when its disk is full.
+    #[doc(hidden)]
+    pub fn is_torn_file(&self) -> bool {
+        self.refusal().is_some() && self.to_string().contains("truncated in the middle of event")
+    }
+
     /// Why the dump was refused; `None` if it is no such error.
     pub fn refusal(&self) -> Option<DumpRefusal> {
         let Error::Connection(protocol::Error::Server { code, message, .. }) = self else {

@@ -130,8 +130,12 @@ pub(crate) async fn waiting_writers(session: &mut Session) -> Result<Option<Stri
         NAMED + 1
     );
     let rows = optional(session, &sql).await?;
-    Ok((!rows.is_empty())
-        .then(|| format!("writes wait for a lock in {}", sessions(&rows, " and "))))
+    Ok((!rows.is_empty()).then(|| {
+        format!(
+            "writes wait for a lock that another session holds; waiting are {}",
+            sessions(&rows, " and ")
+        )
+    }))
 }
 
 impl Lock {

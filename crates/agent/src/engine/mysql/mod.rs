@@ -47,6 +47,9 @@ pub(super) async fn start_tasks(
 ) -> anyhow::Result<()> {
     parts.rejoin.discarded.load().await?;
     rejoin::saved_tail::restore_alarm(&parts.rejoin).await?;
+    let noting =
+        rejoin::source_marker::Tenure::note_resets(parts.config.clone(), parts.shared.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(noting));
     binlog_server::start(parts, stop);
     eligibility::checker::start(&parts.eligibility(), tasks, stop)?;
     tasks.spawn(rejoin::commit_watch::run(parts.rejoin.clone(), stop.clone()));

@@ -197,7 +197,19 @@ impl Reader {
         let mut rest = Rest { format, transactions: Vec::new(), obstacle: None };
         let (mut pieces, mut bytes, mut upgraded) = (Vec::new(), 0, false);
         while rest.obstacle.is_none() {
-            match tail.next().await? {
+            let next = match tail.next().await {
+                // The server's recovery has rolled that transaction back, and has begun a new file.
+                Err(torn) if torn.is_torn_file() => {
+                    let start = StartAt::Position(next_file(tail.position()).ok_or(torn)?);
+                    drop(tail);
+                    tail = self.dump(&start, false).await?.0;
+                    pieces.clear();
+                    let event = tail.format_description().clone();
+                    Tailed::FormatDescription { position: tail.position().clone(), event }
+                }
+                next => next?,
+            };
+            match next {
                 Tailed::Heartbeat { .. } => break,
                 // A server that died while it wrote a transaction never goes on with it.
                 Tailed::Rotated(_) => pieces.clear(),
@@ -372,6 +384,12 @@ impl Reader {
         }
         options
     }
+}
+
+fn next_file(position: &BinlogPosition) -> Option<BinlogPosition> {
+    let (base, number) = position.file.rsplit_once('.')?;
+    let file = format!("{base}.{:06}", number.parse::<u32>().ok()?.checked_add(1)?);
+    Some(BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET))
 }
 
 fn is_stuck<T>(connected: &Result<T, tail::Error>) -> bool {

@@ -49,22 +49,35 @@ pub(crate) async fn back_up(
         ))));
     }
     let first = names.first().ok_or(server::Error::NoBinlog)?;
-    let start = StartAt::Position(BinlogPosition::new(&**first, BinlogPosition::FIRST_OFFSET));
-    let connection = server.connection.clone();
-    // The server would first wait for the end of an earlier dump with the same id.
-    let id = rand::random_range(1 << 31..=u32::MAX);
-    let mut options = TailOptions::new(connection, id, replica_uuid(&parts.log), start);
-    options.heartbeat = HEARTBEAT;
-    let mut dump = Box::pin(RawDump::connect(options)).await?;
-    let ((events, received), into) = (mpsc::channel(QUEUE), folder.clone());
-    let writing = tokio::task::spawn_blocking(move || write(&into, &names, received));
+    let dump_from = |file: &str| {
+        let start = StartAt::Position(BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET));
+        // The server would first wait for the end of an earlier dump with the same id.
+        let id = rand::random_range(1 << 31..=u32::MAX);
+        let mut options =
+            TailOptions::new(server.connection.clone(), id, replica_uuid(&parts.log), start);
+        options.heartbeat = HEARTBEAT;
+        Box::pin(RawDump::connect(options))
+    };
+    let mut dump = dump_from(first).await?;
+    let ((events, received), into, all) = (mpsc::channel(QUEUE), folder.clone(), names.clone());
+    let writing = tokio::task::spawn_blocking(move || write(&into, &all, received));
     let read = async move {
-        while let Some(event) = dump.next().await? {
+        let (mut begun, mut dumped_from) = (0, 0);
+        loop {
+            let event = match dump.next().await {
+                Err(torn) if torn.is_torn_file() && begun > dumped_from => {
+                    dump = dump_from(names.get(begun).ok_or(torn)?).await?;
+                    dumped_from = begun;
+                    continue;
+                }
+                next => next?,
+            };
+            let Some(event) = event else { return Ok::<_, Error>(()) };
+            begun += usize::from(event.header.kind == EventKind::FORMAT_DESCRIPTION);
             if events.send(event).await.is_err() {
-                break;
+                return Ok(());
             }
         }
-        Ok::<_, Error>(())
     };
     let (read, written) = (read.await, writing.await.map_err(|_| Error::RoleTask)?);
     read.and(written.map_err(Error::Tenure)).map(|()| folder)

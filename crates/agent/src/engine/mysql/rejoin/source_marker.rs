@@ -6,14 +6,20 @@
 //! beside the log until it follows again: nobody can ask a server that is down.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 use plimsoll_node::config::AgentConfig;
 use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 use wal::{Disk, Epoch};
 
 use super::evidence::Evidence;
+use crate::state::Shared;
 
 const FILE: &str = "source.json";
+const RESET: &str = "binlog-was-reset";
 
 /// The server was opened as source, and has not followed since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,9 +38,33 @@ impl Tenure {
     /// It is over; said before the server's checkpoint says so: a binlog that grows again is never cut.
     pub fn end(config: &AgentConfig) -> std::io::Result<()> {
         Evidence::remove(&config.data_dir)?;
-        match std::fs::remove_file(config.data_dir.join(FILE)) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-            _ => std::fs::File::open(&config.data_dir)?.sync_all(),
+        for name in [RESET, FILE] {
+            match std::fs::remove_file(config.data_dir.join(name)) {
+                Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        std::fs::File::open(&config.data_dir)?.sync_all()
+    }
+
+    /// Whether the server's binlog was reset while it was the source. Its GTIDs then no longer show what it has.
+    pub fn had_reset(config: &AgentConfig) -> bool {
+        config.data_dir.join(RESET).exists()
+    }
+
+    /// Records that for [`Tenure::had_reset`], until it is dropped.
+    pub async fn note_resets(config: Arc<AgentConfig>, shared: Shared) {
+        let mut state = shared.watch();
+        while state.wait_for(|now| now.shield.was_reset).await.is_ok() {
+            let path = config.data_dir.join(RESET);
+            if matches!(
+                spawn_blocking(move || Disk::system().replace(&path, b"")).await,
+                Ok(Ok(()))
+            ) {
+                drop(state.wait_for(|now| !now.shield.was_reset).await);
+            } else {
+                sleep(Duration::from_secs(1)).await;
+            }
         }
     }
 

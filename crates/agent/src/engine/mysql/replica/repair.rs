@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use plimsoll_mysql::server::{self, Session};
-use plimsoll_mysql_backend::apply;
+use plimsoll_mysql_backend::apply::{self, Role};
+use plimsoll_mysql_backend::gtids::lookup;
+use plimsoll_mysql_backend::gtids::server::ServerGtids;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::{Code, Coded};
+use tokio::time::Instant;
+use wal::Lsn;
 
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::parts::MysqlParts;
@@ -14,6 +18,7 @@ use crate::engine::mysql::rejoin::after_power_loss::was_forced;
 use crate::engine::mysql::rejoin::binlog_backup::back_up;
 use crate::engine::mysql::rejoin::evidence::Evidence;
 use crate::engine::mysql::rejoin::saved_tail;
+use crate::engine::mysql::rejoin::source_marker::Tenure;
 use crate::engine::mysql::seed::basis::Basis;
 use crate::engine::mysql::session::CONNECT;
 use crate::replica::repair_limit;
@@ -21,8 +26,10 @@ use crate::state::Topic;
 
 const RETRY: Duration = Duration::from_secs(2);
 /// What a copy of the source's rows resolves.
-const REPAIRED: [Code; 7] = [
+const REPAIRED: [Code; 9] = [
     Code::FORMER_AHEAD,
+    Code::FORMER_SOURCE,
+    Code::LOST_ITS_TAIL,
     Code::REPLICA_DIFFERS,
     Code::REPLICA_TOO_FAR_BEHIND,
     Code::AMBIGUOUS,
@@ -31,10 +38,16 @@ const REPAIRED: [Code; 7] = [
     Code::XA_UNKNOWN,
 ];
 
+/// The findings that say that a replica lacks tables. With any other, it may be the best copy that is left.
+const LACKS_TABLES: [Code; 2] = [Code::NOT_SEEDED, Code::SCHEMAS_MISSING];
+/// A tool may be rebuilding a table outside the binlog.
+const FINDING_LASTS: Duration = Duration::from_secs(30);
+
 /// What follows a step.
 enum Next {
     Rejoin,
-    Seed(Basis),
+    /// It is requested.
+    Seed,
 }
 
 /// Runs while the applier is stopped for `cause`. Returns if the server should try to rejoin again.
@@ -48,15 +61,11 @@ pub(super) async fn run(parts: &MysqlParts, server: &AgentServer, cause: Option<
         .unwrap_or_default();
     while let Some(code) = cause.filter(|code| parts.config.auto_repair && REPAIRED.contains(code))
     {
-        let requested = match Box::pin(step(parts, server, code)).await {
+        let why_not = match Box::pin(step(parts, server, code)).await {
             Ok(Next::Rejoin) => return,
-            Ok(Next::Seed(basis)) => {
-                parts.repair_basis.send_replace(Some(basis));
-                parts.seed_requests.repair()
-            }
-            Err(error) => Err(format!("{error:#}")),
+            Ok(Next::Seed) => break,
+            Err(error) => format!("{error:#}"),
         };
-        let Err(why_not) = requested else { break };
         parts.shared.alarm(
             Topic::Applier,
             Some(Coded::new(code, repair_limit::explained(&alarm, &why_not))),
@@ -66,14 +75,48 @@ pub(super) async fn run(parts: &MysqlParts, server: &AgentServer, cause: Option<
     std::future::pending().await
 }
 
+/// Runs while the applier does. Returns a finding for which a repair may begin.
+pub(super) async fn lasting_finding(parts: &MysqlParts) -> Code {
+    let mut since = Instant::now();
+    loop {
+        tokio::time::sleep(RETRY).await;
+        let state = parts.shared.now();
+        let mut codes = state.eligibility.reasons.iter().map(|one| one.code);
+        let is_only_that = codes
+            .clone()
+            .all(|code| LACKS_TABLES.contains(&code) || code == Code::ACCOUNTS_MISSING);
+        match codes
+            .find(|code| LACKS_TABLES.contains(code))
+            .filter(|_| parts.config.auto_repair && state.serving && is_only_that)
+        {
+            None => since = Instant::now(),
+            Some(code)
+                if since.elapsed() > FINDING_LASTS && begin(parts, "it lacks tables").is_ok() =>
+            {
+                return code;
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+/// Requests the repair for a [`lasting_finding`]. The applier must have stopped.
+pub(super) async fn of_finding(parts: &MysqlParts, server: &AgentServer, code: Code) {
+    if let Err(error) = Box::pin(step(parts, server, code)).await {
+        tracing::info!(why_not = format!("{error:#}"), "no automatic repair");
+    }
+}
+
 async fn step(parts: &MysqlParts, server: &AgentServer, code: Code) -> anyhow::Result<Next> {
     let mut session = Session::open(&server.connection, CONNECT).await?;
     let next = async {
         ensure!(server::release_mark(&mut session).await?.is_none(), "the server was released");
-        if code == Code::FORMER_AHEAD {
-            former_source(parts, server, &mut session).await
-        } else {
-            replica(parts, server, &mut session, code).await
+        match code {
+            Code::FORMER_AHEAD => former_source(parts, server, &mut session).await,
+            Code::FORMER_SOURCE | Code::LOST_ITS_TAIL => {
+                outdated_source(parts, server, &mut session).await
+            }
+            _ => replica(parts, server, &mut session, code).await,
         }
     }
     .await;
@@ -81,8 +124,50 @@ async fn step(parts: &MysqlParts, server: &AgentServer, code: Code) -> anyhow::R
     next
 }
 
-fn begin(parts: &MysqlParts, cause: &str) -> anyhow::Result<()> {
+/// Returns whether this is the last attempt.
+fn begin(parts: &MysqlParts, cause: &str) -> anyhow::Result<bool> {
     repair_limit::begin(&parts.replica(), cause).map_err(anyhow::Error::msg)
+}
+
+fn seed(parts: &MysqlParts, basis: Basis, keeps_rows: bool) -> anyhow::Result<Next> {
+    parts.repair_basis.send_replace(Some(basis));
+    parts.seed_requests.repair(keeps_rows).map_err(anyhow::Error::msg)?;
+    Ok(Next::Seed)
+}
+
+/// A former source whose binlog does not meet the log: it was restored from a snapshot, or has been away for too long.
+async fn outdated_source(
+    parts: &MysqlParts,
+    server: &AgentServer,
+    session: &mut Session,
+) -> anyhow::Result<Next> {
+    ensure!(
+        !Tenure::had_reset(&parts.config),
+        "its binlog was reset, so it may have commits that no log has"
+    );
+    let had_gap =
+        parts.link.controls().binlog_gap.is_some_and(|(member, _)| member == parts.config.name);
+    ensure!(!had_gap, "it has run without its binlog");
+    let binlog_end = server::binlog_end(session).await?;
+    let gtids = ServerGtids::read(session).await?;
+    ensure!(!gtids.own().is_empty(), "it has no GTIDs that would show what it has written");
+    let logged = apply::read_log(parts.log.reader(), lookup::executed_at_end).await?;
+    ensure!(!logged.recovering, "the cluster's GTIDs are not known yet");
+    if let Some(more) = gtids.executed.not_in(&logged.gtids) {
+        bail!("it has transactions that the cluster lacks ({more})");
+    }
+    let found = apply::read_checkpoint(session).await?.map(|found| found.role);
+    let Some(Role::Source { epoch: Some(epoch), .. }) = found else {
+        bail!("its checkpoint names no epoch")
+    };
+    ensure!(!was_forced(&parts.rejoin, epoch), "a forced promotion has replaced this source");
+    begin(parts, &format!("the binlog of epoch {epoch} does not meet the log"))?;
+    Box::pin(back_up(&parts.rejoin, server, session, &format!("of-epoch-{epoch}"))).await?;
+    let applied =
+        parts.log.reader().epochs().iter().rfind(|end| end.epoch < epoch).map(|end| end.lsn);
+    let has_first_epoch = parts.log.reader().first_lsn() == Some(Lsn::FIRST);
+    let applied = applied.or(has_first_epoch.then_some(Lsn::FIRST));
+    seed(parts, Basis { binlog_end, applied, tail: None, has_sound_rows: false }, true)
 }
 
 async fn former_source(
@@ -117,11 +202,8 @@ async fn former_source(
     Box::pin(back_up(rejoin, server, session, &format!("of-epoch-{epoch}"))).await?;
     let applied =
         parts.log.reader().epochs().iter().rfind(|end| end.epoch <= epoch).map(|end| end.lsn);
-    Ok(Next::Seed(Basis {
-        binlog_end: held.binlog_end.clone(),
-        applied,
-        tail: Some(held.rest.clone()),
-    }))
+    let (binlog_end, has_sound_rows) = (held.binlog_end.clone(), held.rest.obstacle.is_none());
+    seed(parts, Basis { binlog_end, applied, tail: Some(held.rest.clone()), has_sound_rows }, true)
 }
 
 async fn replica(
@@ -139,8 +221,13 @@ async fn replica(
     );
     let applied =
         apply::read_checkpoint(session).await?.and_then(|found| found.applied).map(|(lsn, _)| lsn);
-    begin(parts, &format!("the applier has stopped with {code}"))?;
-    let name = format!("before-lsn-{}", wal::Lsn::after(applied));
+    let is_last = !LACKS_TABLES.contains(&code)
+        && begin(parts, &format!("the applier has stopped with {code}"))?;
+    let name = format!("before-lsn-{}", Lsn::after(applied));
     Box::pin(back_up(&parts.rejoin, server, session, &name)).await?;
-    Ok(Next::Seed(Basis { binlog_end, applied, tail: None }))
+    let has_sound_rows =
+        findings.iter().all(|one| one.code != Code::NOT_SEEDED) && code == Code::SCHEMAS_MISSING;
+    // No comparison of rows finds a corrupt index.
+    let keeps_rows = !(is_last && code == Code::REPLICA_DIFFERS);
+    seed(parts, Basis { binlog_end, applied, tail: None, has_sound_rows }, keeps_rows)
 }

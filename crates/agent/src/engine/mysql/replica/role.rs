@@ -54,12 +54,20 @@ pub(crate) async fn run(
             stop.run_until_cancelled(Box::pin(supervise::run(&parts.seed(), &server))).await;
         }
         let term = stop.child_token();
-        let until_seed_request = async {
-            term.run_until_cancelled(parts.seed_requests.other_than(None)).await;
-            term.cancel();
-            Ok(())
+        let until_copy_is_due = async {
+            let _ends_following = term.clone().drop_guard();
+            Ok(tokio::select! {
+                () = term.cancelled() => None,
+                () = parts.seed_requests.other_than(None) => None,
+                finding = repair::lasting_finding(&parts) => Some(finding),
+            })
         };
-        tokio::try_join!(Box::pin(follow(&parts, &server, &term)), until_seed_request)?;
+        let ((), finding) =
+            tokio::try_join!(Box::pin(follow(&parts, &server, &term)), until_copy_is_due)?;
+        if let Some(finding) = finding {
+            parts.applier.stop().await;
+            stop.run_until_cancelled(repair::of_finding(&parts, &server, finding)).await;
+        }
     }
     Ok(())
 }

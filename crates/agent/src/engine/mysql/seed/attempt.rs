@@ -16,6 +16,7 @@ use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::basis::Untouched;
 use super::progress::Progress;
 use super::transfer::Transfer;
 use super::{SeedParts, coded};
@@ -111,9 +112,13 @@ impl Attempt<'_, '_> {
         }
         let (basis, mut unchanged) = (parts.basis.borrow().clone(), BTreeSet::new());
         if let Some(basis) = basis.filter(|_| self.request.repair && found != Found::Unfinished) {
-            unchanged = Box::pin(basis.check(target, &start.catalog, parts.log.reader().clone()))
-                .await
-                .map_err(coded)?;
+            let checking = basis.check(target, &start.catalog, parts.log.reader().clone());
+            let Untouched { tables, users } = Box::pin(checking).await.map_err(coded)?;
+            parts
+                .requests
+                .amend(self.request.id, |request| request.kept_users = users)
+                .map_err(unwritable)?;
+            unchanged = tables;
         }
         if self.is_obsolete(target, found).await? {
             return Err(interrupted("the server was written, released or restored meanwhile"));
@@ -154,9 +159,10 @@ impl Attempt<'_, '_> {
         let may_keep = |table: &Table| {
             start.selective && (!table.key.is_empty() || unchanged.contains(&table.quoted()))
         };
-        let prepared = Box::pin(target.prepare(&start.catalog, options.overwrite, may_keep))
-            .await
-            .map_err(coded)?;
+        let kept_users = self.parts.requests.pending().unwrap_or_default().kept_users;
+        let keeps_user = |user: &str| !options.overwrite || kept_users.contains(user);
+        let prepared =
+            Box::pin(target.prepare(&start.catalog, keeps_user, may_keep)).await.map_err(coded)?;
         self.parts.requests.keep_rows(self.request.id, true).map_err(unwritable)?;
         if began.elapsed() > PREPARE_MAX {
             let text = "dropping and creating the tables took more than 10 minutes";

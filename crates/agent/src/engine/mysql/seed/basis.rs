@@ -21,6 +21,17 @@ pub(crate) struct Basis {
     pub applied: Option<Lsn>,
     /// At a former source: what it has beyond the log.
     pub tail: Option<Arc<Rest>>,
+    /// Nothing but the log's later records and the tail has made its rows differ.
+    pub has_sound_rows: bool,
+}
+
+/// What a repair leaves as it is.
+#[derive(Default)]
+pub(super) struct Untouched {
+    /// The quoted names of the tables that are the same at the donor.
+    pub tables: BTreeSet<String>,
+    /// If the donor lacks an account with one of these names, it is this server's own, such as a backup tool's.
+    pub users: BTreeSet<String>,
 }
 
 impl Basis {
@@ -30,18 +41,17 @@ impl Basis {
             && server::release_mark(session).await?.is_none())
     }
 
-    /// Checks that the snapshot can replace all that the server has. Returns the tables that are the same in both.
-    /// `log` must have the snapshot's record.
-    pub async fn check(
+    /// Checks that the snapshot can replace all that the server has. `log` must have the snapshot's record.
+    pub(super) async fn check(
         self,
         target: &mut Target,
         catalog: &Catalog,
         log: LogReader,
-    ) -> Result<BTreeSet<String>, Error> {
-        let is_only_difference = self.tail.as_ref().is_some_and(|tail| tail.obstacle.is_none());
+    ) -> Result<Untouched, Error> {
+        let has_sound_rows = self.has_sound_rows;
         let reading = tokio::task::spawn_blocking(move || {
             let after = self.applied.filter(|applied| log.first_lsn() <= Some(applied.next()))?;
-            let later = Later::read(&log, after, is_only_difference).ok()?;
+            let later = Later::read(&log, after, has_sound_rows).ok()?;
             match self.tail {
                 Some(tail) => later.with_tail(&tail.format, &tail.transactions),
                 None => Some(later),
@@ -49,9 +59,9 @@ impl Basis {
         });
         let history = reading.await.ok().flatten();
         target.check_replaceable(catalog, history.as_ref().unwrap_or(&Later::default())).await?;
-        Ok(history
-            .filter(|_| is_only_difference)
-            .map(|known| known.unchanged(&catalog.tables))
-            .unwrap_or_default())
+        let Some(history) = history else { return Ok(Untouched::default()) };
+        let tables =
+            if has_sound_rows { history.unchanged(&catalog.tables) } else { BTreeSet::new() };
+        Ok(Untouched { tables, users: target.users_apart_from(&history).await? })
     }
 }

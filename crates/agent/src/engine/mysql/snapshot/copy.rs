@@ -159,7 +159,13 @@ impl Copy {
                 match Box::pin(self.snapshot.read(&mut scan, &to)).await {
                     Ok(true) => pending.complete.push(at),
                     Ok(false) if pending.is_unversioned(&at) => turns.push_front(scan),
-                    Ok(false) => turns.push_back(scan),
+                    Ok(false) => {
+                        // It gave way to a lock. If that was for DDL, the next check finds it before the scan restarts.
+                        if tables[at].key.is_empty() {
+                            tokio::time::sleep(CHECK_EVERY).await;
+                        }
+                        turns.push_back(scan);
+                    }
                     Err(error) => self.skip(&mut pending, &[at], error)?,
                 }
             }
