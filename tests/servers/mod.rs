@@ -41,6 +41,7 @@ mod kill_loop;
 mod kills;
 mod large;
 mod levels;
+mod log_replacement;
 mod members;
 mod native;
 mod native_oracle;

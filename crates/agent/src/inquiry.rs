@@ -40,8 +40,19 @@ pub enum Inquiry {
     HasReaders,
     /// To the source, from `ship::latest`. Answer: a timestamp that covers every commit so far, or `null`.
     LatestCommit,
+    /// From a member that may replace its log, to the source. Answer: `SourceLog`, or `null`.
+    SourceLog,
     /// From a change feed. Answer: the server's definitions once it has applied `applied`, or `null`.
     Definitions { question: serde_json::Value, applied: Option<Lsn> },
+}
+
+/// The answer to [`Inquiry::SourceLog`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct SourceLog {
+    pub first: Option<Lsn>,
+    pub committed: Lsn,
+    /// `plimsoll pause`.
+    pub paused: bool,
 }
 
 /// Asks on a connection of its own. `None` if there is no answer soon.

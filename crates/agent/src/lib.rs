@@ -40,7 +40,7 @@ use plimsoll_node::metrics::Exporter;
 use plimsoll_node::renewal::{Doors, Renewals};
 use plimsoll_node::wire::{Identity, PeerRole};
 use plimsoll_replication::log::{self, LogHandle, LogService};
-use plimsoll_replication::report::Handle;
+use plimsoll_replication::report::{Handle, View};
 use plimsoll_replication::timestamp::{Server, Standing};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -81,6 +81,7 @@ use coordinator::link;
 use coordinator::timestamp_roster::{self, Timekeeping};
 use engine::Engine;
 use parts::Parts;
+use storage::replacement;
 
 /// The agent's OpenAPI document.
 #[doc(hidden)]
@@ -128,27 +129,21 @@ async fn run_member(
     let listener = peers::listener::bind(&config.listen, identity.clone()).await?;
     let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
     tokio::spawn(engine::mysql::health::version::log_unsupported_server(config.clone()));
+    replacement::at_start(&config.data_dir)?;
     let (link, view) = link::link(&config, &identity, &Disk::system(), &tasks, &stop);
-    let opened = tokio::select! {
-        () = told_to_stop.cancelled() => return Ok(()),
-        opened = storage::open::open(&config, view.clone(), &stop) => opened?,
+    let starting = async {
+        let (opened, archived) = storage::open::open(&config, view.clone(), &stop).await?;
+        let (server, time_ended) = Server::start(&config.data_dir, stop.clone())?;
+        let log = start_log(&config, opened, &link, server.standing())?;
+        anyhow::Ok((log, archived, server, time_ended))
     };
-    let (opened, archived) = opened;
-    let (server, time_ended) = Server::start(&config.data_dir, stop.clone())?;
-    let (log, log_ended) = start_log(&config, opened, &link, server.standing())?;
-    let (rosters, roster) = watch::channel(None);
-    let following =
-        timestamp_roster::follow(server.clone(), link.clone(), view.clone(), rosters, stop.clone());
-    tasks.spawn(following);
-    let resolving = coordinator::addresses::keep_resolved(link.clone(), view.clone());
-    tasks.spawn(stop.clone().run_until_cancelled_owned(resolving));
-    let parts = Parts::new(
-        config,
-        (identity, doors, exporter),
-        (log, archived),
-        (link, view),
-        Timekeeping { server, rosters: roster },
-    );
+    let known = || last_view(&Disk::system(), &config.data_dir);
+    let starting = Box::pin(replacement::if_corrupt(&config, &identity, known, starting));
+    let Some(started) = told_to_stop.run_until_cancelled(starting).await else { return Ok(()) };
+    let ((log, log_ended), archived, server, time_ended) = started?;
+    let timekeeping = follow_views(server, (&link, &view), &tasks, &stop);
+    let parts =
+        Parts::new(config, (identity, doors, exporter), (log, archived), (link, view), timekeeping);
     let engine = Engine::open(&parts, &stop)?;
     engine.start_tasks(&tasks, &stop).await?;
     let routes = engine::http::routes(&engine, http::server::routes(parts.clone()));
@@ -162,8 +157,10 @@ async fn run_member(
     start_upkeep(&parts, &engine, &tasks, &stop);
     let exit = Box::pin(engine.clone().before_exit());
     tokio::spawn(source::shutdown::run(parts.source(), exit, told_to_stop.clone(), stop.clone()));
+    let replaces_log = Box::pin(replacement::watch(parts.storage()));
     let role = tokio::spawn(roles::play_role(parts, engine, stop.clone()));
     let ended = tokio::select! {
+        why = replaces_log => Err(why.into()),
         Ok(Err(error)) = time_ended => Err(error).context("the timestamp server has stopped"),
         ended = log_ended => match ended {
             Ok(ended) => ended.context("the log has stopped; this member acknowledges nothing"),
@@ -179,6 +176,26 @@ async fn run_member(
     tasks.close();
     tasks.wait().await;
     ended
+}
+
+/// Keeps the timestamp server and the members' addresses current.
+fn follow_views(
+    server: Server,
+    (link, view): (&Handle, &watch::Receiver<Option<View>>),
+    tasks: &TaskTracker,
+    stop: &CancellationToken,
+) -> Timekeeping {
+    let (sender, rosters) = watch::channel(None);
+    tasks.spawn(timestamp_roster::follow(
+        server.clone(),
+        link.clone(),
+        view.clone(),
+        sender,
+        stop.clone(),
+    ));
+    let resolving = coordinator::addresses::keep_resolved(link.clone(), view.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(resolving));
+    Timekeeping { server, rosters }
 }
 
 /// Starts the log's thread and registers its incarnation, and with it the timestamp server.

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wal::Disk;
 
-use super::view_cache;
+use super::{controls_cache, view_cache};
 use crate::storage::open::is_made;
 
 /// What this agent says of itself; `log` once it is open.
@@ -64,6 +64,7 @@ pub(crate) fn link(
     );
     let known = view_cache::load(disk, &config.data_dir);
     link.remember(known.clone());
+    link.remember_controls(controls_cache::load(disk, &config.data_dir));
     if is_made(disk, config) {
         tasks.spawn(link.run_with_log(stop.clone()));
     } else {
@@ -74,6 +75,9 @@ pub(crate) fn link(
     tasks.spawn(view_cache::keep(heard, shown, place, known, stop.clone()));
     let saving =
         saved_coordinators::save(handle.watch_controls(), disk.clone(), config.data_dir.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(saving));
+    let saving =
+        controls_cache::save(handle.watch_controls(), disk.clone(), config.data_dir.clone());
     tasks.spawn(stop.clone().run_until_cancelled_owned(saving));
     (handle, view)
 }

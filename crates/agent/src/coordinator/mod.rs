@@ -4,6 +4,7 @@
 //! registration, status, replication position and performance figures.
 
 pub(crate) mod addresses;
+mod controls_cache;
 pub(crate) mod link;
 pub(crate) mod performance;
 pub(crate) mod position;

@@ -103,6 +103,7 @@ fn update_report(parts: &CoordinatorParts) {
         performance,
         totals,
         promotion: parts.config.promotion,
+        auto_repair: parts.config.auto_repair,
         applying,
         promotion_steps,
         findings: state.eligibility.reasons,

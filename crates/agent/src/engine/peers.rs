@@ -9,7 +9,7 @@ use serde_json::to_vec;
 use wal::Timestamp;
 
 use super::{Backend, Engine, mysql, postgres};
-use crate::inquiry::{Inquiry, Readiness};
+use crate::inquiry::{Inquiry, Readiness, SourceLog};
 use crate::peers::interface::LocalServer;
 
 #[async_trait]
@@ -43,6 +43,13 @@ impl LocalServer for Engine {
             (Inquiry::HasReaders, _) => {
                 drop(parts.shared.readers.enter());
                 to_vec(&())
+            }
+            (Inquiry::SourceLog, _) => {
+                to_vec(&parts.shared.let_go().released.map(|released| SourceLog {
+                    first: parts.log.reader().first_lsn(),
+                    committed: released.lsn,
+                    paused: parts.link.controls().paused,
+                }))
             }
             (Inquiry::LogEnd, _) => to_vec(&mysql::binlog_server::log_end(parts).await),
             (Inquiry::Inventory { known }, _) => {

@@ -287,7 +287,8 @@ impl Evidence {
             | Finding::NoBinlog
             | Finding::LoginHangs(_) => true,
             Finding::Broken(_) | Finding::NoAnswer(_) => !self.clients_commit_steadily(),
-            Finding::Blocked(_) => no_client_for >= LATE,
+            // Locks pile up behind a commit that the server holds up.
+            Finding::Blocked(_) => no_client_for >= LATE && self.longest().server < LATE,
             Finding::Unknown(_) => no_client_for.min(self.now - self.good_probe) >= RECENT,
         });
         let Elapsed { total, server, .. } = self.longest();

@@ -1,4 +1,4 @@
-//! Looks after the log's files: retention, repair, recompression and the archive.
+//! Looks after the log's files: retention, repair, replacement, recompression and the archive.
 //!
 //! No COMMIT waits for any of this.
 
@@ -11,6 +11,7 @@ pub(crate) mod maintenance;
 pub(crate) mod open;
 pub(crate) mod recompression;
 pub(crate) mod repair;
+pub(crate) mod replacement;
 pub(crate) mod retention;
 
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! In: the log as it lies on the disk; a word from whoever met damage while it served, shipped or
 //! applied. Out: damaged segments written anew with the records of a member that has them whole; an
 //! alarm for as long as that takes. A log that cannot be opened is not its business: the agent does
-//! not start then, and `plimsoll log repair` mends it.
+//! not start then, until `replacement` or `plimsoll log repair` has acted.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -51,6 +51,7 @@ pub struct CoordinatorLink {
     controls: watch::Sender<Controls>,
     /// What an earlier process of this agent heard last.
     remembered: Option<View>,
+    remembered_controls: Controls,
     /// What this agent was granted last: as good as promised.
     granted: Option<Shipper>,
     state: watch::Sender<LinkState>,
@@ -99,6 +100,7 @@ impl CoordinatorLink {
             view,
             controls,
             remembered: None,
+            remembered_controls: Controls::default(),
             granted: None,
             state,
         };
@@ -120,6 +122,12 @@ impl CoordinatorLink {
     /// Tells this, if a store is to be rebuilt before any coordinator has been heard.
     pub fn remember(&mut self, view: Option<View>) {
         self.remembered = view;
+    }
+
+    /// As [`CoordinatorLink::remember`].
+    #[doc(hidden)]
+    pub fn remember_controls(&mut self, controls: Controls) {
+        self.remembered_controls = controls;
     }
 
     /// As [`CoordinatorLink::run`], once the agent has registered its log: a coordinator of another cluster refuses
@@ -323,8 +331,10 @@ impl Session<'_> {
                     self.silent_at = Instant::now() + SILENCE;
                     if let Some(end) = self.take(&message, link)? {
                         if matches!(end, End::Refused(Code::RECOVER, _)) {
-                            let known = link.view.borrow().clone().or(link.remembered.clone());
-                            let controls = link.controls.borrow().clone();
+                            let (known, controls) = match link.view.borrow().clone() {
+                                None => (link.remembered.clone(), link.remembered_controls.clone()),
+                                heard => (heard, link.controls.borrow().clone()),
+                            };
                             self.send(KNOWN, &known.map(|view| ViewMessage::new(view, controls))).await?;
                         }
                         return Ok(end);

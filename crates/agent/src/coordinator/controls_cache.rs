@@ -1,0 +1,34 @@
+//! The last controls that this member has heard, on disk. A store that is rebuilt after all agents have restarted must
+//! still know of observe mode, a pause and an unprotected source (I19).
+
+use std::path::{Path, PathBuf};
+
+use plimsoll_node::blocking::blocking;
+use plimsoll_node::cluster::causes;
+use plimsoll_node::explain::Code;
+use plimsoll_replication::report::Controls;
+use tokio::sync::watch;
+use wal::Disk;
+
+const FILE: &str = "controls.json";
+
+/// The defaults if the file cannot be read.
+pub(super) fn load(disk: &Disk, data_dir: &Path) -> Controls {
+    let json = disk.read(&data_dir.join(FILE)).ok().flatten();
+    json.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+}
+
+/// Returns when the link to the coordinators has ended. A failed write is repeated at the next change.
+pub(super) async fn save(mut controls: watch::Receiver<Controls>, disk: Disk, data_dir: PathBuf) {
+    while controls.changed().await.is_ok() {
+        let Ok(json) = serde_json::to_vec(&*controls.borrow_and_update()) else { continue };
+        let (disk, data_dir) = (disk.clone(), data_dir.clone());
+        let write = move || {
+            disk.create_folders(&data_dir)?;
+            disk.replace(&data_dir.join(FILE), &json)
+        };
+        if let Ok(Err(error)) = blocking(write).await {
+            tracing::warn!(code = %Code::RECOVER, error = causes(&error), "cannot save the cluster view to disk");
+        }
+    }
+}
