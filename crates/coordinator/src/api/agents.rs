@@ -19,8 +19,10 @@ use super::standby::Standby;
 use super::{SILENCE, VIEW_EVERY, over, routers};
 use crate::leader::task::{CoreHandle, SharedReports, Tenure};
 use crate::leader::term::{self, Term};
+use crate::managed::Peers;
 use crate::observed::reports::ConnectionId;
 use crate::observed::snapshot::Snapshot;
+use crate::recover;
 
 /// Connections at a time; each member has one, and its last one while it reconnects.
 const CONNECTIONS: usize = 512;
@@ -60,6 +62,9 @@ async fn connection(incoming: Incoming, id: ConnectionId, standby: Standby) {
     let peer = connection.peer().clone();
     if let Some(peers) = standby.peers.as_ref().filter(|_| peer.role == PeerRole::Coordinator) {
         return peers.listen(connection).await;
+    }
+    if let Some(answers) = standby.peers.as_ref().and_then(Peers::recovery) {
+        return Box::pin(recover::collect(connection, answers)).await;
     }
     let term = match term::settled(standby.seats.clone()).await.term() {
         Ok(term) => term,

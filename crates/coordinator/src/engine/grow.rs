@@ -5,7 +5,7 @@
 //! the stored state alone. The timestamp servers come last: once there are three, the quorum policy is
 //! the operator's.
 
-use plimsoll_node::cluster::Voter;
+use plimsoll_node::cluster::{QuorumConfig, Voter};
 use plimsoll_replication::quorum::weights::Weighing;
 
 use super::{Asker, Command, Engine, Settings, Step, Wanted};
@@ -36,13 +36,7 @@ impl Engine {
 
     /// Starts the next step, if one is due. `ready`: the logs that have caught up.
     pub(crate) fn grow(&mut self, ready: &[Voter]) -> Vec<Command> {
-        let state = &self.state;
-        let settled = state.incoming.is_none()
-            && state.timestamps.change.is_none()
-            && state.granted.as_ref().is_some_and(|granted| granted.complete)
-            && state.succession.as_ref().is_none_or(|last| last.step == Step::Open)
-            && self.store_is_old().is_none();
-        let Some(config) = state.config.as_ref().filter(|_| settled) else { return Vec::new() };
+        let (state, Some(config)) = (&self.state, self.settled_config()) else { return Vec::new() };
         // A log that has counted before was left out by an operator.
         let is_new = |voter: &&Voter| {
             !state.counts(&voter.member)
@@ -72,10 +66,19 @@ impl Engine {
         vec![self.save(), Command::Publish]
     }
 
-    /// A refusal is silent: the step is tried again.
-    fn try_change(&mut self, wanted: Wanted, ready: &[Voter]) -> Vec<Command> {
-        let commands = self.change(Asker(0), wanted, ready);
-        if matches!(commands.first(), Some(Command::Save(_))) { commands } else { Vec::new() }
+    /// The active configuration, unless the members, the timestamp servers or the source are being changed.
+    pub(super) fn settled_config(&self) -> Option<&QuorumConfig> {
+        let state = &self.state;
+        let settled = state.incoming.is_none()
+            && state.timestamps.change.is_none()
+            && state.granted.as_ref().is_some_and(|granted| granted.complete)
+            && state.succession.as_ref().is_none_or(|last| last.step == Step::Open)
+            && self.store_is_old().is_none();
+        state.config.as_ref().filter(|_| settled)
+    }
+
+    pub(super) fn try_change(&mut self, wanted: Wanted, ready: &[Voter]) -> Vec<Command> {
+        super::if_saved(self.change(Asker(0), wanted, ready))
     }
 
     fn timestamp_servers_in_force(&self) -> Option<usize> {

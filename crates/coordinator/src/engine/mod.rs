@@ -12,6 +12,7 @@ mod degrade;
 mod finalize;
 mod grant;
 mod grow;
+mod readmit;
 mod register;
 mod state;
 mod succession;
@@ -282,6 +283,11 @@ impl Engine {
     fn save(&self) -> Command {
         Command::Save(Box::new(self.state.clone()))
     }
+}
+
+/// For a step that nobody has asked for. A refusal is silent, and the step is tried again.
+fn if_saved(commands: Vec<Command>) -> Vec<Command> {
+    if matches!(commands.first(), Some(Command::Save(_))) { commands } else { Vec::new() }
 }
 
 fn refused(asker: Asker, Coded { code, text }: Coded) -> Vec<Command> {

@@ -214,7 +214,7 @@ fn requested(
 fn against_new_epoch(observed: Observed<'_>, without: Option<&MemberName>) -> Vec<Obstacle> {
     let state = &observed.snapshot.state;
     let is_up = |voter: &Voter| Some(&voter.member) != without && observed.can_vote(voter);
-    let mut found = against_commits(observed, without);
+    let mut found = against_commits(observed, |member| Some(member) == without);
     let mut fences = state.fence.iter().chain(&state.config);
     if let Some(missing) = fences.find_map(|config| rule::missing_for_fence(config, is_up)) {
         found.retain(|obstacle| !matches!(obstacle, Obstacle::NoQuorum(_)));
@@ -240,10 +240,13 @@ fn why_cut_off(
     Some(format!("it cannot connect to {}", names.join(", ")))
 }
 
-/// What commits would wait for, if `without` were down too.
-pub fn against_commits(observed: Observed<'_>, without: Option<&MemberName>) -> Vec<Obstacle> {
+/// What commits would wait for, if each member that `is_lost` were down too.
+pub fn against_commits(
+    observed: Observed<'_>,
+    is_lost: impl Fn(&MemberName) -> bool,
+) -> Vec<Obstacle> {
     let (snapshot, state) = (observed.snapshot, &observed.snapshot.state);
-    let is_up = |voter: &Voter| Some(&voter.member) != without && observed.can_vote(voter);
+    let is_up = |voter: &Voter| !is_lost(&voter.member) && observed.can_vote(voter);
     let mut policies = state.config.iter().chain(&state.incoming);
     let missing = policies.find_map(|config| rule::missing_for_commit(config, is_up));
     // During a change, the servers that a new epoch will use are not settled.
@@ -251,7 +254,7 @@ pub fn against_commits(observed: Observed<'_>, without: Option<&MemberName>) -> 
         state.timestamps.in_force.as_ref().filter(|_| state.timestamps.change.is_none());
     let too_few = timestamps.is_some_and(|all| {
         let serving = all.servers.iter().filter(|server| {
-            Some(&server.member) != without
+            !is_lost(&server.member)
                 && observed.live(&server.member).is_some()
                 && !snapshot.has_lost_state(server)
         });
@@ -264,10 +267,14 @@ pub fn against_commits(observed: Observed<'_>, without: Option<&MemberName>) -> 
 /// Whether no coordinator could lead without the source's host.
 fn coordinators_need_source(observed: Observed<'_>, policy: &Policy) -> bool {
     let source = observed.source();
-    let mut working = observed.reports.coordinators.iter().filter(|one| one.state.can_lead());
+    let working = observed.reports.coordinators.iter().filter(|one| one.state.can_lead());
+    let mut leaders = working.map(|one| one.member.as_str());
+    let unattended = observed.reports.unattended_nodes.iter().map(String::as_str);
+    let nodes: Vec<&str> = leaders.clone().chain(unattended).collect();
     let its_host = observed.snapshot.state.member(source).and_then(|member| host(&member.listen));
     its_host.is_some() && policy.sole_coordinator.as_deref().and_then(host) == its_host
-        || working.clone().count() < 3 && working.any(|one| one.member == *source)
+        || nodes.contains(&source.as_str())
+            && (nodes.len() < 3 || leaders.all(|one| one == source.as_str()))
 }
 
 /// `None` for loopback: a cluster on one machine is a trial.

@@ -220,7 +220,9 @@ impl Failover {
             reached: asked
                 .filter(|_| was_up || self.took_over || self.has_heard_all(now))
                 .and_then(|asked| reports.reached_by(source, asked, now)),
-            cannot_start: observed.source_report().is_some_and(|now| now.cannot_start),
+            cannot_start: observed
+                .source_report()
+                .is_some_and(|now| now.cannot_start || snapshot.has_lost_log(source)),
             stuck: stalled.is_some_and(|stalled| stalled > limit)
                 && said.is_some_and(|report| !report.serving && report.waiting_for.is_empty()),
         }

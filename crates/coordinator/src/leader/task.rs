@@ -335,14 +335,23 @@ impl<S: DocumentStore> Core<S> {
         }
     }
 
-    /// Makes joined members voters, and strengthens the cluster with them.
+    /// Makes repaired and joined members voters, and strengthens the cluster with them.
     async fn grow(&mut self) -> Result<(), Error> {
-        if !self.joins {
-            return Ok(());
-        }
         let applied = self.engine.state().ack == AckWhen::Applied;
-        let ready = self.reports.lock().ready(applied, Instant::now());
-        let commands = self.engine.grow(&ready);
+        let commands = {
+            let reports = self.reports.lock();
+            let ready = reports.ready(applied, Instant::now());
+            let auto_repairs = |member: &MemberName| {
+                !self.controls.paused
+                    && reports.member(member).is_some_and(|one| one.report.auto_repair)
+            };
+            let readmitting = self.engine.readmit(&ready, auto_repairs);
+            if readmitting.is_empty() && self.joins {
+                self.engine.grow(&ready)
+            } else {
+                readmitting
+            }
+        };
         self.carry_out(commands, Answering::Nobody).await
     }
 

@@ -102,8 +102,10 @@ impl Duties {
         if !self.alarmed.has_held(!alarms.is_empty(), ALARM_AFTER) {
             alarms.clear();
         }
+        let unattended = unattended_nodes(etcd, &facts).await;
         let calm = {
             let mut reports = term.reports.lock();
+            reports.unattended_nodes = unattended;
             (reports.coordinators, reports.coordinator_alarms) = (facts.statuses(), alarms);
             let open = state.succession.as_ref().is_none_or(|last| last.step == engine::Step::Open);
             open && reports.doubted().is_none() && snapshot.old.is_none()
@@ -133,6 +135,13 @@ impl Duties {
             start_etcd: calm && facts.can_be_full(),
         }
     }
+}
+
+/// The members whose node works although their coordinator is silent.
+async fn unattended_nodes(etcd: Option<&EtcdStore>, facts: &Facts) -> Vec<String> {
+    let nodes = facts.unattended_voters();
+    let Some(etcd) = etcd.filter(|_| !nodes.is_empty()) else { return Vec::new() };
+    etcd.connected(nodes).await.into_iter().map(|node| node.name).collect()
 }
 
 async fn take(etcd: &EtcdStore, step: &Step) -> Result<(), Error> {

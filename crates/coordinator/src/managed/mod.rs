@@ -5,9 +5,11 @@
 //! The leader then adds the others, one learner at a time. etcd does all consensus.
 //!
 //! [`peers`]: what the coordinators tell each other. [`plan`]: the leader's decisions, which [`leader`] carries
-//! out. [`node`]: this host's etcd. [`transfer`]: the embedded store's way to another host. This file: which store the coordinator uses.
+//! out. [`node`]: this host's etcd. [`transfer`]: the embedded store's way to another host.
+//! [`lost_store`]: the way out when no node works. This file: which store the coordinator uses.
 
 mod leader;
+mod lost_store;
 mod node;
 mod peers;
 mod plan;
@@ -71,6 +73,10 @@ enum Interruption {
     Resign,
     Removed,
     Broken,
+    /// It can never have a quorum again.
+    StoreLost,
+    /// To this coordinator's address.
+    Move(String),
     Takeover,
     NewSecret,
 }
@@ -93,6 +99,9 @@ impl Manager {
     /// Until `stop`, or until this host's files cannot be used.
     pub async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
         let directory = Directory::new(&self.managed);
+        if directory.is_corrupt() {
+            directory.set_aside()?;
+        }
         // The first hello must name the node, or the leader would take it for lost.
         let node = directory.load()?;
         self.peers.update(|own| own.node = node.map(|node| node.id));
@@ -101,11 +110,13 @@ impl Manager {
         let announce = self.peers.clone().announce(self.identity.clone());
         tokio::spawn(announcing.run_until_cancelled_owned(announce));
 
-        let mut may_create = self.managed.first;
+        // A host whose agent knows a cluster has lost that cluster's store.
+        let mut may_create = self.managed.first && lost_store::listed(&self.managed).is_empty();
         while !stop.is_cancelled() {
             if let Some(store) =
                 self.embedded_store(&directory, std::mem::take(&mut may_create)).await?
             {
+                self.peers.update(|own| own.recovers = false);
                 Box::pin(self.use_embedded(&store, &directory, &stop)).await?;
             } else if let Some(node) = directory.load()? {
                 Box::pin(self.use_etcd(&node, &directory, &stop)).await?;
@@ -122,14 +133,15 @@ impl Manager {
     async fn wait_for_a_store(&self, directory: &Directory) -> anyhow::Result<()> {
         self.forget_node(directory)?;
         let folder = &self.managed.data_dir;
-        let sending = async {
+        let sending_or_rebuilding = async {
             if let Some(transfer) = Transfer::pending(folder)? {
+                self.peers.update(|own| own.recovers = false);
                 tokio::select! {
                     () = transfer.send(&self.identity) => {}
                     () = self.another_leads() => Transfer::forget(folder)?,
                 }
             }
-            std::future::pending().await
+            Box::pin(lost_store::rebuild(&self.config, &self.managed, &self.peers)).await
         };
         let receiving = async {
             loop {
@@ -150,14 +162,14 @@ impl Manager {
             Transfer::forget(folder).and_then(|()| directory.save(&node))
         };
         tokio::select! {
-            failed = sending => failed,
+            done = sending_or_rebuilding => done,
             done = receiving => done,
             done = joining => done,
         }
     }
 
     fn forget_node(&self, directory: &Directory) -> anyhow::Result<()> {
-        self.peers.update(|own| own.node = None);
+        self.peers.update(|own| (own.node, own.node_fails) = (None, false));
         directory.delete()
     }
 
@@ -351,12 +363,27 @@ impl Manager {
         directory: &Directory,
         stop: &CancellationToken,
     ) -> anyhow::Result<()> {
+        // The first node would start as a new, empty etcd.
+        if node.others.is_empty() && !directory.has_data() {
+            return self.forget_node(directory);
+        }
+        Transfer::forget(&self.managed.data_dir)?;
         self.peers.update(|own| own.node = Some(node.id.clone()));
         let mut alone = false;
         loop {
             let local = self.connect(directory)?;
             let process = directory.run(&node.others, alone);
-            let ended = self.serve(&local, (node, &process), stop).await;
+            let ended = self.serve(&local, (node, directory, &process), stop).await;
+            if let Ok(Some(Interruption::Move(to))) = &ended {
+                match Box::pin(self.prepare_move(&local.store, to)).await {
+                    Ok(()) => {
+                        process.stop().await;
+                        info!("the coordinator's store has moved to {to}");
+                        return directory.set_aside();
+                    }
+                    Err(error) => warn_of_failed_move(&error),
+                }
+            }
             process.stop().await;
             alone = match ended? {
                 None => return Ok(()),
@@ -368,20 +395,36 @@ impl Manager {
                     warn!(code = %Code::COORDINATORS_DEGRADED, "this host's etcd node cannot start, and is replaced from the others");
                     return self.forget_node(directory);
                 }
+                Some(Interruption::StoreLost) => {
+                    warn!(code = %Code::RECOVER, "etcd has lost its quorum for good; this host's node is set aside");
+                    return directory.set_aside();
+                }
                 Some(Interruption::Takeover) => {
                     warn!(code = %Code::COORDINATORS_LOST, "removing the other nodes from etcd");
                     true
                 }
-                Some(Interruption::NewSecret | Interruption::Resign) => false,
+                Some(Interruption::NewSecret | Interruption::Resign | Interruption::Move(_)) => {
+                    false
+                }
             };
         }
+    }
+
+    /// For an etcd with one node, which is no better than the embedded store. Setting that node aside commits the move.
+    async fn prepare_move(&self, store: &EtcdStore, to: &str) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            peers::has_one_copy(&store.members().await?),
+            "a second etcd node has started"
+        );
+        Transfer::prepare(&Configured::Etcd(store.clone()), &self.managed.data_dir, to.to_owned())
+            .await
     }
 
     /// Until etcd must be stopped.
     async fn serve(
         &self,
         local: &Local,
-        (node, process): (&Node, &Process),
+        (node, directory, process): (&Node, &Directory, &Process),
         stop: &CancellationToken,
     ) -> anyhow::Result<Option<Interruption>> {
         let mut resigned = false;
@@ -395,7 +438,9 @@ impl Manager {
             let until = async {
                 tokio::select! {
                     () = self.peers.takeover_requested() => Interruption::Takeover,
-                    () = self.until_replaceable(node, process) => Interruption::Broken,
+                    () = self.until_replaceable(node, directory, process) => Interruption::Broken,
+                    () = lost_store::until_due(&self.managed, &self.peers, lost_store::Step::SetNodeAside) => Interruption::StoreLost,
+                    to = self.peers.move_requested() => Interruption::Move(to),
                     reason = self.watch(local, node) => reason,
                 }
             };
@@ -410,9 +455,14 @@ impl Manager {
 
     /// Returns when this voter cannot start, and two others work and would admit a new node of its version.
     /// That one begins as a learner, so a cause that lies elsewhere leads to no second replacement.
-    async fn until_replaceable(&self, node: &Node, process: &Process) {
+    /// A node without data has nothing to lose, and must not pass for a copy of the store.
+    async fn until_replaceable(&self, node: &Node, directory: &Directory, process: &Process) {
         loop {
             sleep(LOOK_EVERY).await;
+            self.peers.update(|own| own.node_fails = process.cannot_start());
+            if process.has_failed_twice() && !directory.has_data() {
+                return;
+            }
             let Some((_, roster)) = self.peers.leader().filter(|_| process.cannot_start()) else {
                 continue;
             };

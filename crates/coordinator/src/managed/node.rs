@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -108,6 +108,27 @@ impl Directory {
             .with_context(|| self.cannot("delete"))
     }
 
+    /// Whether the node has ever joined etcd, and still has its files.
+    pub fn has_data(&self) -> bool {
+        self.path.join("data/member/wal").exists()
+    }
+
+    /// Whether `node.json` is there, and holds something else.
+    pub fn is_corrupt(&self) -> bool {
+        fs::read(self.path.join(NODE))
+            .is_ok_and(|json| serde_json::from_slice::<Node>(&json).is_err())
+    }
+
+    /// Renames the directory to `etcd.replaced`, in place of an earlier one.
+    pub fn set_aside(&self) -> anyhow::Result<()> {
+        let old = self.path.with_extension("replaced");
+        let removed = if old.exists() { fs::remove_dir_all(&old) } else { Ok(()) };
+        let renamed = removed.and_then(|()| fs::rename(&self.path, old));
+        renamed
+            .and_then(|()| File::open(&self.managed.data_dir)?.sync_all())
+            .with_context(|| self.cannot("rename"))
+    }
+
     /// Writes new certificates, and returns how the coordinator reaches the node.
     pub fn certify(&self, seeds: &CaSeeds) -> anyhow::Result<EtcdConfig> {
         let host = self.managed.listen.rsplit_once(':').unwrap_or_default().0;
@@ -137,19 +158,24 @@ impl Directory {
             while !stop.is_cancelled() {
                 let began = Instant::now();
                 let reason = match directory.start(&others, std::mem::take(&mut alone)).await {
-                    Ok(mut child) => match stop.run_until_cancelled(child.wait()).await {
-                        Some(status) => {
-                            // A signal says nothing about its data.
-                            let has_failed = began.elapsed() < STARTS_WITHIN
-                                && status.as_ref().is_ok_and(|it| it.code() > Some(0));
-                            counter.send_modify(|count| {
-                                *count = if has_failed { *count + 1 } else { 0 }
-                            });
-                            status.map_or_else(|why| why.to_string(), |it| it.to_string())
+                    Ok(mut child) => {
+                        match stop.run_until_cancelled(wait(&mut child, &counter)).await {
+                            Some(status) => {
+                                // A signal says nothing about its data.
+                                let has_failed = began.elapsed() < STARTS_WITHIN
+                                    && status.as_ref().is_ok_and(|it| it.code() > Some(0));
+                                counter.send_modify(|count| {
+                                    *count = if has_failed { *count + 1 } else { 0 }
+                                });
+                                status.map_or_else(|why| why.to_string(), |it| it.to_string())
+                            }
+                            None => return terminate(child).await,
                         }
-                        None => return terminate(child).await,
-                    },
-                    Err(error) => causes(error.as_ref()),
+                    }
+                    Err(error) => {
+                        counter.send_modify(|count| *count += u32::from(program::path().is_none()));
+                        causes(error.as_ref())
+                    }
                 };
                 warn!(code = %Code::COORDINATORS_DEGRADED, reason, "etcd has exited and is restarted");
                 stop.run_until_cancelled(sleep(RESTART_PAUSE)).await;
@@ -203,6 +229,15 @@ impl Directory {
     }
 }
 
+/// A node that keeps running has started, whatever came before.
+async fn wait(child: &mut Child, failed_starts: &watch::Sender<u32>) -> io::Result<ExitStatus> {
+    if let Ok(status) = timeout(STARTS_WITHIN, child.wait()).await {
+        return status;
+    }
+    failed_starts.send_replace(0);
+    child.wait().await
+}
+
 async fn terminate(mut child: Child) {
     if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
         // It may have exited just now.
@@ -223,6 +258,10 @@ pub(super) struct Process {
 impl Process {
     pub fn cannot_start(&self) -> bool {
         *self.failed_starts.borrow() >= FAILED_STARTS
+    }
+
+    pub fn has_failed_twice(&self) -> bool {
+        *self.failed_starts.borrow() >= 2
     }
 
     pub async fn stop(self) {

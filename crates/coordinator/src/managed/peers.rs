@@ -17,6 +17,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::program::{self, Version};
 use super::transfer::{STORE, Transfer};
 use crate::observed::routers::KnownRouter;
+use crate::recover::Answers;
 use crate::store::{EtcdMember, Leader};
 
 /// Coordinator to coordinator, unanswered: [`Hello`].
@@ -61,6 +62,12 @@ pub(super) struct Hello {
     pub version: Option<Version>,
     /// The id of its etcd node, once it has one.
     pub node: Option<String>,
+    /// That node keeps exiting at its start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub node_fails: bool,
+    /// It would take part in rebuilding a lost store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recovers: bool,
     /// Its node is a voter and has a quorum, so it can lead.
     pub ready: bool,
     /// Agents could not connect to it: it has no descriptors left, or no coordinator reaches its port.
@@ -121,6 +128,7 @@ struct Shared {
     /// The last address that an operator has named for the embedded store.
     destination: watch::Sender<String>,
     transfer: watch::Sender<Option<Transfer>>,
+    recovery: Mutex<Option<Answers>>,
 }
 
 impl Peers {
@@ -142,6 +150,8 @@ impl Peers {
             installed: false,
             version: None,
             node: None,
+            node_fails: false,
+            recovers: false,
             ready: false,
             unreachable: false,
             settings: values.iter().map(|value| format!("{value:?}")).collect(),
@@ -157,6 +167,7 @@ impl Peers {
             takeover: Notify::new(),
             destination: watch::Sender::default(),
             transfer: watch::Sender::default(),
+            recovery: Mutex::default(),
         }))
     }
 
@@ -282,13 +293,23 @@ impl Peers {
         self.0.takeover.notified().await;
     }
 
+    /// While this coordinator rebuilds the store: where the members' answers go.
+    pub fn recovery(&self) -> Option<Answers> {
+        lock(&self.0.recovery).clone().filter(|answers| !answers.is_closed())
+    }
+
+    /// Until the receiver of `answers` is dropped.
+    pub(super) fn begin_recovery(&self, answers: Answers) {
+        *lock(&self.0.recovery) = Some(answers);
+    }
+
     /// Has the leader move the embedded store to the host of `to`. An error says why not.
     pub fn request_move(&self, to: &MemberName) -> Result<(), String> {
-        if self.own().node.is_some() {
+        if self.own().roster.is_some_and(|roster| !has_one_copy(&roster.nodes)) {
             return Err("the store is in etcd, and the leader leaves the source's host by itself"
                 .to_owned());
         }
-        let target = self.live().into_iter().find(|one| one.member == *to && one.node.is_none());
+        let target = self.live().into_iter().find(|one| one.member == *to && !one.ready);
         let target = target.ok_or_else(|| {
             format!("no other coordinator runs on the host of {to}: start Plimsoll there, or run `plimsoll coordinator enable`")
         })?;
@@ -361,6 +382,11 @@ impl Peers {
             sleep(SEND_EVERY).await;
         }
     }
+}
+
+/// Whether the store is embedded, or in an etcd whose second node has never started.
+pub(super) fn has_one_copy(nodes: &[EtcdMember]) -> bool {
+    nodes.iter().filter(|node| !node.name.is_empty()).count() <= 1
 }
 
 fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {

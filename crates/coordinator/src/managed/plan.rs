@@ -63,6 +63,15 @@ impl Facts {
         [&self.own].into_iter().chain(&self.others).find(owns)
     }
 
+    /// The voters whose coordinator is silent.
+    pub fn unattended_voters(&self) -> Vec<EtcdMember> {
+        self.nodes
+            .iter()
+            .filter(|node| !node.learner && self.owner(node).is_none())
+            .cloned()
+            .collect()
+    }
+
     /// The version of `one`, and that of the oldest voter, if it cannot join them.
     fn version_conflict(&self, one: &Hello) -> Option<(Version, Version)> {
         let voters =
@@ -227,7 +236,7 @@ impl Facts {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::store::Leader;
 
@@ -236,20 +245,26 @@ mod tests {
     }
 
     /// db1 leads and is the source. The first `voters` of `hosts` have a node, whose id is their number.
-    fn cluster(hosts: usize, voters: usize) -> Facts {
-        let hello = |index: usize| Hello {
+    pub fn hello(index: usize, voters: usize) -> Hello {
+        Hello {
             member: name(index),
             address: Leader { http: format!("h{index}:2"), listen: format!("h{index}:1") },
             etcd: format!("h{index}:3"),
             installed: true,
             version: None,
+            node_fails: false,
+            recovers: true,
             node: (index <= voters).then(|| index.to_string()),
             ready: index <= voters,
             settings: vec!["Auto".into()],
             hears: BTreeSet::new(),
             unreachable: false,
             roster: None,
-        };
+        }
+    }
+
+    fn cluster(hosts: usize, voters: usize) -> Facts {
+        let hello = |index| hello(index, voters);
         let node = |index: usize| EtcdMember {
             id: index.to_string(),
             name: name(index).to_string(),

@@ -90,6 +90,8 @@ pub struct Reports {
     /// With `coordinator.managed_etcd`: each host's coordinator, and what is wrong with them.
     pub(crate) coordinators: Vec<CoordinatorStatus>,
     pub(crate) coordinator_alarms: Vec<Coded>,
+    /// The members whose etcd node works although their coordinator is silent.
+    pub(crate) unattended_nodes: Vec<String>,
     /// The members whose coordinator this process has heard, and hears no longer. Their hosts are not just starting.
     pub(crate) lost_hosts: Vec<MemberName>,
     pub(crate) routers: Routers,

@@ -68,6 +68,12 @@ impl Snapshot {
         known.is_some_and(|standing| standing.instance != server.instance)
     }
 
+    /// Whether the member votes with a log that its agent no longer has, and no change is replacing that (I16).
+    pub fn has_lost_log(&self, member: &MemberName) -> bool {
+        let mut voters = self.state.newest().into_iter().flat_map(|config| &config.voters);
+        voters.any(|voter| voter.member == *member && self.is_gone(voter))
+    }
+
     fn is_gone(&self, voter: &Voter) -> bool {
         let now = self.registered.get(&voter.member).and_then(|known| known.log);
         self.state.shortened.contains(voter)

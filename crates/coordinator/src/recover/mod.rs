@@ -4,7 +4,7 @@
 //! Out: a store from which the next coordinator goes on. Nothing is written before enough have answered, and
 //! nothing that is not known is guessed. Does not: lead, or answer an agent's questions.
 
-pub(super) mod rebuild;
+pub(crate) mod rebuild;
 
 #[cfg(test)]
 mod tests;
@@ -16,7 +16,7 @@ use plimsoll_node::cluster::{GrantId, MemberName};
 use plimsoll_node::config::CoordinatorConfig;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wall_clock::Time;
-use plimsoll_node::wire::{Identity, Incoming, Listener, PeerRole};
+use plimsoll_node::wire::{Connection, Identity, Listener, PeerRole};
 use plimsoll_replication::report::{
     ANSWER, Answer, Ask, Controls, Durability, KNOWN, MAX_BODY, Reply, Request, ViewMessage,
 };
@@ -61,8 +61,10 @@ pub async fn recover(
         loop {
             lead(&store).await?;
             info!(agents = %listener.local_addr(), "collecting state from the members");
+            let (tell, mut telling) = answers();
             let document = tokio::select! {
-                document = hear(&listener, &lost, &settings) => document?,
+                document = hear(&mut telling, &lost, &settings) => document,
+                error = accept(&listener, tell) => return Err(error.into()),
                 () = lease_lost(&store) => {
                     info!("another coordinator may have been the leader meanwhile; starting over");
                     continue;
@@ -109,14 +111,38 @@ async fn lead(store: &Configured) -> anyhow::Result<()> {
     }
 }
 
+/// Where [`collect`] sends what a member knows.
+pub(crate) type Answers = mpsc::Sender<(Told, Controls)>;
+
+pub(crate) fn answers() -> (Answers, mpsc::Receiver<(Told, Controls)>) {
+    mpsc::channel(TOLD)
+}
+
+/// Returns only if the listener fails.
+async fn accept(listener: &Listener, tell: Answers) -> plimsoll_node::wire::Error {
+    let mut connections = JoinSet::new();
+    loop {
+        let incoming = match listener.accept().await {
+            Ok(incoming) => incoming,
+            Err(error) => return error,
+        };
+        while connections.try_join_next().is_some() {}
+        let tell = tell.clone();
+        connections.spawn(async move {
+            match timeout(TELLS_WITHIN, Box::pin(incoming.handshake())).await {
+                Ok(Ok(connection)) => collect(connection, tell).await,
+                _ => debug!("no handshake"),
+            }
+        });
+    }
+}
+
 /// Until the answers are enough, and nobody else comes.
-async fn hear(
-    listener: &Listener,
+pub(crate) async fn hear(
+    telling: &mut mpsc::Receiver<(Told, Controls)>,
     lost: &BTreeSet<MemberName>,
     settings: &Settings,
-) -> Result<Document, plimsoll_node::wire::Error> {
-    let (tell, mut telling) = mpsc::channel(TOLD);
-    let mut connections = JoinSet::new();
+) -> Document {
     let mut told: BTreeMap<MemberName, Told> = BTreeMap::new();
     let mut controls = Controls { lost: lost.clone(), ..Controls::default() };
     let mut lacking = String::new();
@@ -125,15 +151,11 @@ async fn hear(
         tokio::select! {
             () = sleep_until(late), if found.is_some() => {
                 if let Some(state) = found.take() {
-                    return Ok(Document { state, controls });
+                    return Document { state, controls };
                 }
             }
-            incoming = listener.accept() => {
-                connections.spawn(connection(incoming?, tell.clone()));
-            }
-            Some(_) = connections.join_next() => {}
-            Some(one) = telling.recv() => {
-                let (one, heard): (Told, Controls) = one;
+            one = telling.recv() => {
+                let Some((one, heard)) = one else { return std::future::pending().await };
                 // Where members disagree, the setting that rules out automatic failover wins.
                 controls.observe |= heard.observe;
                 controls.paused |= heard.paused;
@@ -167,8 +189,9 @@ async fn hear(
     }
 }
 
-async fn connection(incoming: Incoming, tell: mpsc::Sender<(Told, Controls)>) {
-    match timeout(TELLS_WITHIN, ask(incoming)).await {
+/// Asks the member on `connection` what it knows.
+pub(crate) async fn collect(connection: Connection, tell: Answers) {
+    match timeout(TELLS_WITHIN, ask(connection)).await {
         // Gone: it is over.
         Ok(Ok(told)) => drop(tell.send(told).await),
         Ok(Err(why)) => debug!(why, "no answer"),
@@ -177,9 +200,8 @@ async fn connection(incoming: Incoming, tell: mpsc::Sender<(Told, Controls)>) {
 }
 
 /// A member registers; the refusal has it tell what it knows.
-async fn ask(incoming: Incoming) -> Result<(Told, Controls), String> {
+async fn ask(connection: Connection) -> Result<(Told, Controls), String> {
     let words = |error: plimsoll_node::wire::Error| error.to_string();
-    let connection = Box::pin(incoming.handshake()).await.map_err(words)?;
     let peer = connection.peer().clone();
     let (mut sender, receiver) = connection.split();
     let mut receiver = receiver.with_limit(MAX_BODY);
@@ -242,7 +264,7 @@ fn summary(Document { state, controls }: &Document, lost: &BTreeSet<MemberName>)
         );
     }
     text += &format!(
-        "\nProtection is {}, and automatic failover is {}, according to the running agents.",
+        "\nProtection is {}, and automatic failover is {}, according to the agents.",
         if controls.observe { "off" } else { "on" },
         if controls.paused { "paused" } else { "not paused" },
     );

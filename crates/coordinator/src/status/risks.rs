@@ -60,11 +60,14 @@ pub(super) fn risks(observed: Observed<'_>, policy: &Policy) -> Vec<Risk> {
         risks.push(Risk::new(source, format!("the agent of {source} stops"), &agent, &host));
     }
     if !snapshot.controls.observe {
-        let missing_already = against_commits(observed, None);
+        let is_cut_off = |member: &MemberName| {
+            observed.source_report().is_some_and(|source| source.unreachable.contains(member))
+        };
+        let missing_already = against_commits(observed, is_cut_off);
         for member in
             snapshot.state.members.iter().map(|one| &one.name).filter(|name| *name != source)
         {
-            let missing = against_commits(observed, Some(member));
+            let missing = against_commits(observed, |one| one == member || is_cut_off(one));
             risks.push(Risk::new(member, host_lost(member), &missing, &missing_already));
         }
     }

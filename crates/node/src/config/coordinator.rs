@@ -80,6 +80,10 @@ pub struct ManagedEtcd {
     pub member: MemberName,
     /// Its `agent.coordinators`.
     pub coordinators: Vec<String>,
+    /// Its `agent.data_dir`.
+    pub agent_dir: PathBuf,
+    /// Its `agent.auto_repair`.
+    pub auto_repair: bool,
     /// This host creates the cluster. On the others, `source` and `members` only name the host's own member.
     pub first: bool,
 }
@@ -191,6 +195,8 @@ fn validate_managed_etcd(
             data_dir: files.path(data_dir.clone()),
             member: agent.name.clone(),
             coordinators: agent.coordinators.clone(),
+            agent_dir: agent.data_dir.clone(),
+            auto_repair: agent.auto_repair,
             first: raw.source.is_some(),
         })),
     }

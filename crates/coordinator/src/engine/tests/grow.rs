@@ -92,3 +92,24 @@ fn removing_a_member_moves_its_timestamp_server_or_leaves_one() {
     rig.engine.grow(&[voter(0, 1), voter(1, 1), voter(2, 1)]);
     assert_eq!(rig.engine.state().timestamps.change.as_ref().unwrap().servers.len(), 3);
 }
+
+#[test]
+fn a_new_log_is_admitted_only_if_it_has_caught_up_and_the_others_can_commit_that() {
+    for case in 0..16 {
+        let [is_ready, other_is_ready, other_is_new, auto_repairs] =
+            [1, 2, 4, 8].map(|bit| case & bit != 0);
+        let mut rig = Rig::three();
+        let shipper = rig.granted(0, 1).shipper;
+        rig.complete(shipper);
+        let other = 1 + u8::from(other_is_new);
+        rig.register(1, other);
+        rig.register(2, 2);
+        let mut ready = vec![voter(0, 1)];
+        ready.extend(other_is_ready.then(|| voter(1, other)));
+        ready.extend(is_ready.then(|| voter(2, 2)));
+        rig.engine.readmit(&ready, |_| auto_repairs);
+        let expected = is_ready && other_is_ready && !other_is_new && auto_repairs;
+        let admitted = rig.engine.state().incoming.as_ref().map(|next| next.voters.clone());
+        assert_eq!(admitted, expected.then_some(ready), "case {case}");
+    }
+}

@@ -81,6 +81,15 @@ impl Gateway {
         answer.map_err(|why| Error::Etcd { doing, why })
     }
 
+    /// The first endpoint's metrics, in Prometheus's text format.
+    pub async fn metrics(self: &Arc<Self>) -> Option<String> {
+        let request = self.agent.get(format!("{}/metrics", self.endpoints.first()?));
+        let read = move || {
+            request.call().ok()?.body_mut().with_config().limit(ANSWER_MAX).read_to_string().ok()
+        };
+        tokio::task::spawn_blocking(read).await.ok()?
+    }
+
     fn ask_all(&self, path: &str, body: &Value) -> Result<Value, String> {
         let first = self.last.load(Ordering::Relaxed);
         let mut why = "no endpoint is configured".to_owned();

@@ -45,6 +45,18 @@ impl EtcdStore {
         Ok(members)
     }
 
+    /// Those of `nodes` to which the node that this store asks has a working connection.
+    pub(crate) async fn connected(&self, mut nodes: Vec<EtcdMember>) -> Vec<EtcdMember> {
+        let metrics = self.gateway.metrics().await.unwrap_or_default();
+        let peers =
+            || metrics.lines().filter(|line| line.starts_with("etcd_network_active_peers{"));
+        nodes.retain(|node| {
+            let active = node.id.parse::<u64>().map(|id| format!("Remote=\"{id:x}\"}} 1"));
+            active.is_ok_and(|end| peers().any(|line| line.ends_with(&end)))
+        });
+        nodes
+    }
+
     pub(crate) async fn add_learner(&self, url: &str) -> Result<(), Error> {
         let body = json!({"peerURLs": [url], "isLearner": true});
         self.order("add a node", "/cluster/member/add", body).await
