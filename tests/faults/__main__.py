@@ -33,6 +33,7 @@ def arguments():
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--jobs", type=int, default=1, help="how many clusters run at once")
     parser.add_argument("--resume", type=Path, help="an earlier run's output; its passed cases are only counted")
+    parser.add_argument("--bystander", type=int, default=0, metavar="MB", help="a table that no client writes")
     parser.add_argument("--generous", action="store_true", help="time limits for an overloaded machine")
     parser.add_argument("--list", action="store_true", help="only print the cases")
     return parser.parse_args()
@@ -51,7 +52,7 @@ def run_case(cluster, case, options):
     violations, measured = [], {}
     try:
         if not cluster.is_built:
-            cluster.build()
+            cluster.build(options.bystander)
         with seen:
             violations.extend(trial.run(seen, case, measured))
     except Exception as error:

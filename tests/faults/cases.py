@@ -56,12 +56,17 @@ def faults(engine):
         ports = [port for port in ports if (role, port) != ("router", "etcd")]
         ports += ["server", "all"] if peer in SERVERS else ["all"]
         yield from (Fault("link", role, port, way, peer) for port, way in product(ports, (*WAYS, "full")))
+    if engine.has_router:
+        yield Fault("link", "router", "server", "small-mtu", "source")
     yield from (Fault("network", role, "network", "gone") for role in roles)
     yield from (Fault("process", role, process, way) for (role, process), way in product(processes, WAYS))
     for disk, places in [("data-disk", SERVERS), ("binlog-disk", SERVERS), ("log-disk", roles)]:
         yield from (Fault("disk", role, disk, way) for role, way in product(places, (*WAYS, "full")))
     yield from (Fault("process", role, "host", way) for role, way in product(roles, ("hung", "slow")))
-    yield from (Fault("damage", role, "etcd", "damaged") for role in MEMBERS)
+    for part, places in [("etcd", (*MEMBERS, "all")), ("log", MEMBERS), ("server", ["replica"])]:
+        yield from (Fault("damage", role, part, way) for role, way in product(places, ("damaged", "emptied")))
+    yield from (Fault("damage", role, "log-disk", "emptied") for role in MEMBERS)
+    yield from (Fault("rollback", role, "host", "rolled-back") for role in MEMBERS)
     yield from (Fault("power", role, "host", "gone") for role in roles)
 
 
@@ -75,8 +80,9 @@ def conflict(a, b):
 def pairs(singles, count, seed):
     """Draws each kind equally often, since most single faults are links. The source dies in every third pair."""
     generator, drawn = random.Random(seed), {}
-    # The large transaction must commit, which a second fault may prevent. Damage needs a working disk.
-    kinds = sorted({fault.kind for fault in singles} - {"large_transaction", "damage"})
+    singles = [fault for fault in singles if fault.way in (*WAYS, "full") or fault.kind != "link"]
+    # The large transaction must commit, which a second fault may prevent. Damage and a snapshot need a working disk.
+    kinds = sorted({fault.kind for fault in singles} - {"large_transaction", "damage", "rollback"})
     while len(drawn) < count:
         pair = [generator.choice([f for f in singles if f.kind == kind]) for kind in generator.choices(kinds, k=2)]
         pair = tuple(sorted(pair, key=singles.index))

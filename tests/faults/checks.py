@@ -73,6 +73,9 @@ def weakness(seen, last_key):
     query = f"SELECT id FROM {seen.engine.ledger} WHERE id <= {last_key}"
     try:
         first, second = (set(seen.engine.administer(host, query)) for host in seen.cluster.servers)
+        ours, theirs = map(seen.engine.contents, seen.cluster.servers)
     except ERRORS as error:
         return f"a server cannot be read: {error!r}"
+    if differing := [query for query in ours if ours[query] != theirs[query]]:
+        return f"the servers differ in {differing}"
     return f"the servers differ in {len(first ^ second)} rows" if first != second else None

@@ -24,10 +24,11 @@ class Cluster:
         self.members = [*self.servers, self.hosts["witness"]]
         self.entry = [self.router] if self.router else self.servers
         self.is_built, self.reusable, self.source_changed = False, True, False
-        self.other_commits = []  # When the faults' own writers got an OK.
+        self.other_commits = []  # When writers other than the ledger's got an OK.
+        self.has_open_payment = False  # A failure may have left the clients' two-phase transaction prepared.
         self.packets = []  # How many each link fault of this case has met.
 
-    def build(self):
+    def build(self, bystander_mb):
         engine, source = self.engine, self.source
         for host in self.hosts.values():
             host.boot()
@@ -47,6 +48,7 @@ class Cluster:
             host.run(f"sync --file-system {DATA}")
         self.revive()
         engine.create_application(source)
+        engine.create_bystander(source, bystander_mb)
         self.set_up(source, f"init --source {engine.url}")
         for role, kind, option in [
             ("replica", "replicas", f"--server {engine.url} --overwrite"),
@@ -81,7 +83,7 @@ class Cluster:
                 host.release_disks()
                 host.boot()
                 self.start_plimsoll(host)
-        stopped = [host for host in self.servers if not host.processes("server")]
+        stopped = [host for host in self.servers if not host.processes("server") and not host.is_left_down]
         for host in stopped:
             host.start(self.engine.server, self.engine.user, "server")
         for host in stopped:

@@ -5,6 +5,7 @@ import socket
 import threading
 from contextlib import closing
 from pathlib import Path
+from signal import SIGKILL
 
 import psycopg
 import pymysql
@@ -15,6 +16,9 @@ ERRORS = (OSError, pymysql.MySQLError, psycopg.Error)
 TABLES = [
     "CREATE TABLE ledger (id BIGINT PRIMARY KEY, pad TEXT)",
     "CREATE TABLE bulk (id SERIAL PRIMARY KEY, pad TEXT)",
+    "CREATE TABLE carts (id BIGINT PRIMARY KEY)",
+    "CREATE TABLE items (id BIGINT PRIMARY KEY, FOREIGN KEY (id) REFERENCES carts (id) ON DELETE CASCADE)",
+    "CREATE TABLE payments (id BIGINT PRIMARY KEY)",
 ]
 MAX_CONNECTIONS = 300
 
@@ -31,6 +35,13 @@ class Engine:
     def prepare(self, servers):
         """Makes the server's programs available to the hosts."""
 
+    def create_bystander(self, host, megabytes):
+        table = self.ledger.replace("ledger", "bystander")
+        self.administer(host, f"CREATE TABLE {table} (id BIGINT PRIMARY KEY, pad TEXT)")
+        for first in range(0, megabytes * 1000, 1000):
+            rows = ",".join(f"({key}, '{os.urandom(500).hex()}')" for key in range(first, first + 1000))
+            self.administer(host, f"INSERT INTO {table} VALUES {rows}")
+
     def administer(self, host, *statements):
         with closing(self.administrator(host)) as connection:
             return execute(connection, *statements)
@@ -44,6 +55,8 @@ class MariaDB(Engine):
     settings = {"read_only": 1, "tx_read_only": 1}
     locks = {"global-lock": ["FLUSH TABLES WITH READ LOCK"], "table-lock": ["LOCK TABLES app.ledger READ"]}
     ledger = "app.ledger"
+    grants = []
+    unlock = []
     move_binlog = "sed -i s,^log_bin=,log_bin=/var/lib/binlog/, /etc/mysql/my.cnf"
 
     def configure(self, host):
@@ -54,7 +67,23 @@ class MariaDB(Engine):
 
     def create_application(self, host):
         account = ["CREATE USER app IDENTIFIED BY 'app'", "GRANT ALL ON app.* TO app"]
-        self.administer(host, "CREATE DATABASE app", *account, "USE app", *TABLES)
+        trigger = "CREATE TRIGGER fill AFTER INSERT ON carts FOR EACH ROW INSERT INTO items VALUES (NEW.id)"
+        self.administer(host, "CREATE DATABASE app", *account, *self.grants, "USE app", *TABLES, trigger)
+
+    def two_phase(self, name, statement):
+        xid = f"'{name}'"
+        return [f"XA START {xid}", statement, f"XA END {xid}", f"XA PREPARE {xid}", f"XA COMMIT {xid}"]
+
+    def contents(self, host):
+        """What must be equal on all servers, apart from the ledger."""
+        queries = [f"SELECT id FROM app.{table}" for table in ("carts", "items", "payments")]
+        queries += ["SHOW TABLES FROM app", "SHOW TRIGGERS FROM app", "SHOW GRANTS FOR app", "SHOW CREATE USER app"]
+        return {query: sorted(self.administer(host, query)) for query in queries}
+
+    def damage(self, host, way):
+        """No agent starts this kind of server or creates its own account there, so both stay intact."""
+        statement = "DROP DATABASE app" if way == "emptied" else "ALTER TABLE app.ledger DISCARD TABLESPACE"
+        self.administer(host, "SET sql_log_bin = 0", *self.unlock, statement)
 
     def administrator(self, host):
         path = str(host.path("/run/mysqld/mysqld.sock"))
@@ -84,6 +113,8 @@ class MySQL(MariaDB):
     initialize = f"{server} --initialize-insecure"
     options = [f"basedir={root}/usr", f"plugin_dir={root}/usr/lib/mysql/plugin", "secure_file_priv=NULL", "mysqlx=OFF"]
     options += ["innodb_redo_log_capacity=32M"]
+    grants = ["GRANT XA_RECOVER_ADMIN ON *.* TO app"]
+    unlock = ["SET GLOBAL super_read_only = 0"]
     settings = {"read_only": 1, "transaction_read_only": 1, "offline_mode": 1, "super_read_only": 1}
 
     def prepare(self, servers):
@@ -108,6 +139,7 @@ class PostgreSQL(Engine):
         self.server = f"{programs}/postgres -D {DATA}"
         self.initialize = f"""{programs}/initdb --no-sync --data-checksums -A trust --auth-host=scram-sha-256 {DATA}
             echo "listen_addresses = '*'\nmax_connections = {MAX_CONNECTIONS}" >>{DATA}/postgresql.conf
+            echo max_prepared_transactions = 10 >>{DATA}/postgresql.conf
             echo host all app samenet scram-sha-256 >>{DATA}/pg_hba.conf"""
 
     def configure(self, host):
@@ -115,7 +147,26 @@ class PostgreSQL(Engine):
 
     def create_application(self, host):
         account = ["CREATE USER app PASSWORD 'app'", "GRANT ALL ON SCHEMA public TO app"]
-        self.administer(host, *account, "SET ROLE app", *TABLES)
+        function = "CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql"
+        function += " AS 'BEGIN INSERT INTO items VALUES (NEW.id); RETURN NULL; END'"
+        trigger = "CREATE TRIGGER fill AFTER INSERT ON carts FOR EACH ROW EXECUTE FUNCTION fill()"
+        self.administer(host, *account, "SET ROLE app", *TABLES, function, trigger)
+
+    def two_phase(self, name, statement):
+        return ["BEGIN", statement, f"PREPARE TRANSACTION '{name}'", f"COMMIT PREPARED '{name}'"]
+
+    def contents(self, host):
+        queries = [f"SELECT id FROM {table}" for table in ("carts", "items", "payments")]
+        queries += ["SELECT (relname, relacl)::text FROM pg_class", "SELECT roles::text FROM pg_authid roles"]
+        return {query: sorted(self.administer(host, query)) for query in queries}
+
+    def damage(self, host, way):
+        host.signal("server", SIGKILL)
+        if way == "emptied":
+            host.run(f"rm -r {DATA}/*")
+        else:
+            host.run(f"cd {DATA}; for file in pg_logical/replorigin_checkpoint pg_wal/0*; do echo damaged >$file; done")
+        host.is_left_down = True
 
     def administrator(self, host):
         path, options = str(host.path("/run/postgresql")), "-c statement_timeout=60s"

@@ -27,6 +27,7 @@ class Host:
         self.directory = WORK / "cluster" / self.name
         self.pid = self.unshare = None
         self.needs_reboot = False
+        self.is_left_down = False  # Only its agent can get the server to start.
         self.disks = {disk: path for disk, path in DISKS.items() if has_binlog_disk or disk != "binlog-disk"}
         shell(f"mkdir -p {self.directory}; cd {self.directory}; mkdir -p etc overlay log")
         for disk, path in self.disks.items():

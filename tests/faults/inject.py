@@ -15,7 +15,7 @@ from signal import SIGCONT, SIGKILL, SIGSTOP
 import dns
 from cases import PORTS
 from engines import ERRORS, execute
-from sandbox import background, repeating, shell
+from sandbox import background, repeating, shell, wait_for
 
 FIFREEZE, FITHAW, EXT4_SHUTDOWN, NO_FLUSH = 0xC0045877, 0xC0045878, 0x8004587D, struct.pack("I", 2)
 # How long a slow disk holds each write, and a slow process pauses between short runs.
@@ -152,6 +152,7 @@ def link(cluster, host, fault):
         at, hook, action = host, "output", f'meta priority set "1:{number}"'
     else:
         actions = {"gone": "reject with tcp reset", "hung": "drop", "full": "numgen random mod 10 < 3 drop"}
+        actions["small-mtu"] = "meta length > 1400 drop"
         at, hook, action = peer, "input", actions[fault.way]
     rule = f"ip saddr {host.address} ip daddr {peer.address} tcp dport {port} counter {action}"
     at.run(f"nft 'table ip fault{number} {{ chain rules {{ type filter hook {hook} priority 0; {rule}; }}; }}'")
@@ -224,11 +225,41 @@ def disk(cluster, host, fault):
 
 @contextmanager
 def damage(cluster, host, fault):
-    """Overwrites the node's database and its WAL. Nothing undoes that."""
-    host.signal("etcd", SIGKILL)
-    (member,) = host.path("/var/lib/plimsoll").glob("**/etcd/data/member")
-    for path in [member / "snap/db", *member.glob("wal/*.wal")]:
-        path.write_bytes(b"damaged" * 10_000)
+    """Overwrites or deletes files. Nothing undoes that."""
+    cluster.reusable = False
+    if fault.resource == "server":
+        cluster.engine.damage(host, fault.way)
+        yield
+        return
+    owners, files = {
+        "etcd": (["etcd"], "*/etcd/data/*"),
+        "log": (["agent"], "*/log/*"),
+        "log-disk": (["agent", "coordinator", "etcd"], "*/*"),
+    }[fault.resource]
+    overwrite = f"find {files} -type f -exec shred -n 1 -s 64K {{}} +"
+    for one in [host] if host else cluster.members:
+        for owner in owners:
+            one.signal(owner, SIGSTOP)
+        one.run(f"cd /var/lib/plimsoll; {overwrite if fault.way == 'damaged' else f'rm -r {files}'}")
+        for owner in owners:
+            one.signal(owner, SIGKILL)
+    # Without any etcd node, no status can be demanded until the store is rebuilt.
+    yield None if host else background(wait_for, "a leader", lambda: time.sleep(10) or cluster.leader()[0], 90)
+
+
+@contextmanager
+def rollback(cluster, host, fault):
+    """The host is restored from a snapshot of its disks that is a few seconds old."""
+    cluster.reusable = False
+    with ExitStack() as frozen:
+        for name in host.disks:
+            root = frozen.enter_context(host.disk(name))
+            fcntl.ioctl(root, FIFREEZE)
+            frozen.callback(fcntl.ioctl, root, FITHAW)
+        shell(f"cd {host.directory}; for disk in {' '.join(host.disks)}; do cp --sparse=always $disk $disk.old; done")
+    time.sleep(8)
+    host.release_disks()
+    shell(f"cd {host.directory}; for disk in {' '.join(host.disks)}; do mv $disk.old $disk; done")
     yield
 
 

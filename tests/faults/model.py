@@ -4,6 +4,7 @@ A part that a fault touches counts as unsound, although it may still work. So th
 untouched parts can deliver.
 """
 
+from itertools import product
 from typing import NamedTuple
 
 from cases import MEMBERS, PROCESSES
@@ -34,7 +35,8 @@ def expect(faults, has_router):
         if fault.kind == "link":
             cut.add((fault.role, fault.peer, fault.resource))
         elif fault.kind not in FOLLOWS_ROLE:
-            unsound |= {(fault.role, part) for part in PARTS.get(fault.resource, [fault.resource])}
+            roles = MEMBERS if fault.role == "all" else [fault.role]
+            unsound |= set(product(roles, PARTS.get(fault.resource, [fault.resource])))
         elif fault.role == "source":
             excused = True
         else:

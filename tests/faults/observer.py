@@ -2,7 +2,8 @@
 
 import itertools
 import os
-from contextlib import ExitStack, closing
+import time
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from time import monotonic as now
 from typing import NamedTuple
@@ -39,12 +40,14 @@ class Observer(ExitStack):
         self.cluster, self.engine, self.limits = cluster, cluster.engine, limits
         self.writes, self.statuses, self.notes = [], [], []
         self.balancer = {"/readyz": [], "/v1/role": []}
+        self.mixing = ExitStack()
         self.session, self.started, self.as_balancer = None, now(), as_balancer
 
     def __enter__(self):
         cluster, self.started = self.cluster, now()
         self.callback(lambda: self.session and self.session.close())
         self.enter_context(repeating(self.write_in_session, 0.2))
+        self.enter_context(self.mixing).enter_context(repeating(self.write_mixed, 0.2))
         steps = [partial(self.log_in_and_write, "login", cluster.entry)]
         steps += [partial(self.read_status, host) for host in cluster.members]
         if self.as_balancer:
@@ -70,6 +73,23 @@ class Observer(ExitStack):
         except ERRORS as error:
             self.writes.append(Write(now(), "session", 0, error=repr(error)))
             self.session = self.session and self.session.close()
+
+    def write_mixed(self):
+        """Statements that are hard to undo: triggers, cascades, DDL and two-phase commits."""
+        key = next(KEYS)
+        payment = self.engine.two_phase("payment", f"INSERT INTO payments VALUES ({key})")
+        statements = [f"INSERT INTO carts VALUES ({key}), (-{key})", f"DELETE FROM carts WHERE id = {key}", *payment]
+        statements += [f"CREATE TABLE scratch{key} (id INT PRIMARY KEY)", f"DROP TABLE scratch{key}"]
+        with suppress(*ERRORS), closing(self.engine.connect(self.cluster.entry, self.limits.client)) as connection:
+            if self.cluster.has_open_payment:
+                with suppress(*ERRORS):
+                    self.engine.commit(connection, payment[-1], self.limits.client)
+            self.cluster.has_open_payment = True
+            for statement in statements:
+                self.engine.commit(connection, statement, self.limits.client)
+                self.cluster.other_commits.append(now())
+                time.sleep(0.1)
+            self.cluster.has_open_payment = False
 
     def log_in_and_write(self, client, hosts):
         try:

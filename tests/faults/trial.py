@@ -113,7 +113,8 @@ def run(seen, case, measured):
     yield from checks.status_agrees(seen, end, repaired, must_answer=False)
     yield from checks.status_agrees(seen, repaired, finished, must_answer=True)
     yield from checks.nothing_is_lost(seen)
-    last_key = seen.writes[-1].key
+    seen.mixing.close()
+    last_key = max(write.key for write in list(seen.writes))
     while (weakness := checks.weakness(seen, last_key)) and now() - repaired < limits.recovery:
         time.sleep(1)
     measured["full strength"] = f"{now() - repaired:.0f} s"

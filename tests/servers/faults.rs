@@ -17,6 +17,11 @@ fn a_sample_holds_at_the_replica_and_the_router() -> Result<()> {
     run(&["router/router/gone", "replica/server/no-descriptors"])
 }
 
+#[test]
+fn a_host_returns_from_a_snapshot_and_a_lost_etcd_is_rebuilt() -> Result<()> {
+    run(&["source/host/rolled-back", "all/etcd/damaged"])
+}
+
 fn run(cases: &[&str]) -> Result<()> {
     privileges::require_loop_devices()?;
     let cache = cache()?;

@@ -4,6 +4,7 @@
 pub mod compare;
 pub mod footprint;
 pub mod http;
+pub mod interrupt;
 pub mod ledger;
 pub mod native_replica;
 pub mod network;

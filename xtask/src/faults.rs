@@ -28,6 +28,9 @@ pub struct Args {
     /// Skip the cases that have passed in this saved output.
     #[arg(long)]
     resume: Option<PathBuf>,
+    /// Give the servers a table of this size, which no client writes.
+    #[arg(long, value_name = "MB", default_value_t = 0)]
+    bystander: usize,
     /// Test this binary instead of a release build.
     #[arg(long)]
     binary: Option<PathBuf>,
@@ -51,7 +54,7 @@ pub fn run(args: &Args) -> Result<()> {
     matrix.arg(args.binary.clone().unwrap_or_else(|| target.join("release/plimsoll")));
     matrix.arg("--servers").arg(&cache).arg("--logs").arg(target.join("tmp/faults"));
     matrix.args([format!("--pairs={}", args.pairs), format!("--seed={}", args.seed)]);
-    matrix.arg(format!("--jobs={}", args.jobs));
+    matrix.args([format!("--jobs={}", args.jobs), format!("--bystander={}", args.bystander)]);
     if let Some(output) = &args.resume {
         matrix.arg("--resume").arg(output);
     }

@@ -30,6 +30,12 @@ const RECOVERY: Duration = Duration::from_secs(180);
 /// MariaDB keeps this in a file that it does not sync, also when the server is seeded.
 const LATIN2: &str =
     "SELECT COUNT(*) FROM information_schema.SCHEMATA WHERE DEFAULT_CHARACTER_SET_NAME = 'latin2'";
+const CARTS: [&str; 4] = [
+    "CREATE TABLE ledger.carts (id INT AUTO_INCREMENT PRIMARY KEY)",
+    "CREATE TABLE ledger.items (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES ledger.carts (id) ON DELETE CASCADE)",
+    "CREATE TRIGGER ledger.fill AFTER INSERT ON ledger.carts FOR EACH ROW INSERT INTO ledger.items VALUES (NEW.id)",
+    "CREATE TABLE ledger.payments (id INT AUTO_INCREMENT PRIMARY KEY)",
+];
 /// EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH.
 const SHUT_DOWN: &str = "import fcntl,os,struct,sys; \
     [fcntl.ioctl(os.open(path,os.O_RDONLY),0x8004587D,struct.pack('I',2)) for path in sys.argv[1:]]";
@@ -37,7 +43,6 @@ const SHUT_DOWN: &str = "import fcntl,os,struct,sys; \
 /// How often the test had to act as an operator.
 #[derive(Debug, Default)]
 struct Repairs {
-    held_tails: usize,
     stray_files: usize,
     reinitialized: usize,
 }
@@ -124,7 +129,11 @@ async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> 
 async fn nothing_is_lost(family: Family) -> Result<()> {
     let losses = std::env::var("PLIMSOLL_TEST_POWER_LOSSES").map_or(Ok(4), |text| text.parse())?;
     let mut choices = Choices::new("power loss");
-    let play = Playground::start_in_own_mounts(family, &["--promote", "auto"]).await?;
+    let play = Playground::start_in_own_mounts(
+        family,
+        &["--promote", "auto", "--agent-option", "auto_repair = true"],
+    )
+    .await?;
     sql::run(&play.source()?, &["CREATE DATABASE czech CHARACTER SET latin2"]).await?;
     compare::caught_up(&play).await?;
     order(&play, &["pause"]).await?;
@@ -154,6 +163,10 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
         &["GRANT CREATE, ALTER, DROP, INDEX, UPDATE, DELETE, CREATE USER ON *.* TO app"],
     )
     .await?;
+    sql::run(&play.source()?, &CARTS).await?;
+    if family == Family::Mysql {
+        sql::run(&play.source()?, &["GRANT XA_RECOVER_ADMIN ON *.* TO app"]).await?;
+    }
     let (migrating, is_migrating) = watch::channel(false);
     let migrations = tokio::spawn(migrate(servers, is_migrating));
 
@@ -199,6 +212,18 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     }
     wait::until("all are equal", RECOVERY, async || compare::all_equal(&play).await).await?;
     verify::equal(&play).await?;
+    for query in [
+        "SELECT CONCAT(User) FROM mysql.user WHERE User IN ('app', 'migrator') ORDER BY 1",
+        "SHOW GRANTS FOR app",
+    ] {
+        let expected = sql::rows::<String>(&play.server("s1")?, query).await?;
+        for server in SERVERS {
+            ensure!(
+                sql::rows::<String>(&play.server(server)?, query).await? == expected,
+                "{query} at {server}"
+            );
+        }
+    }
     let seeded = SERVERS.map(|host| play.words(&format!("{host}-agent")).matches(SEEDING).count());
     println!(
         "{loss} power losses, {} acknowledged writes, binlog bytes discarded: {discarded:?}, seeded: {seeded:?}, {repairs:?}",
@@ -240,16 +265,6 @@ async fn recover(play: &Playground, repairs: &mut Repairs) -> Result<String> {
     wait::until("the cluster recovers", RECOVERY, async || {
         let now = crate::support::http::json(&play.coordinator()?, "/v1/status").await?;
         let members = now["members"].as_array().cloned().unwrap_or_default();
-        // On a starved machine COMMITs stall, and a tail is then left to an operator.
-        for member in members.iter().filter(|one| one["alarms"].to_string().contains("PLM744")) {
-            println!("held: {}", member["alarms"]);
-            order(
-                play,
-                &["member", "rebuild", member["name"].as_str().unwrap_or_default(), "--yes"],
-            )
-            .await?;
-            repairs.held_tails += 1;
-        }
         for member in members.iter().filter(|one| one["alarms"].to_string().contains(STRAY_FILES)) {
             remove_stray_files(play, member["name"].as_str().unwrap_or_default()).await?;
             repairs.stray_files += 1;
@@ -258,6 +273,7 @@ async fn recover(play: &Playground, repairs: &mut Repairs) -> Result<String> {
             members.iter().all(|one| one["serving"] == true && one["not_relaxed"].is_null()),
             "{now}"
         );
+        ensure!(now["risks"] == serde_json::json!([]), "{now}");
         Ok(())
     })
     .await?;
@@ -308,6 +324,11 @@ async fn migrate(servers: Vec<Server>, mut is_migrating: watch::Receiver<bool>) 
         "INSERT INTO ledger.b (x) VALUES (4)",
         "DROP USER migrator",
         "DROP TABLE ledger.b",
+        "INSERT INTO ledger.carts VALUES (), ()",
+        "DELETE FROM ledger.carts ORDER BY id DESC LIMIT 1",
+        "XA START 'pay'; INSERT INTO ledger.payments VALUES (); XA END 'pay'; XA PREPARE 'pay'; XA COMMIT 'pay'",
+        // A power loss may have left it prepared.
+        "XA COMMIT 'pay'",
     ];
     for statement in statements.into_iter().cycle() {
         let _ = is_migrating.wait_for(|now| *now).await;

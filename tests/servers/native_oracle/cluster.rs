@@ -27,7 +27,7 @@ pub enum Problem {
 }
 
 pub struct Cluster {
-    play: Playground,
+    pub play: Playground,
     family: Family,
     pub source: Server,
     ours: Server,
@@ -125,6 +125,16 @@ impl Cluster {
         let alike = snapshot::difference(&ours, &native, None).is_none();
         let problem = if alike { Problem::Both } else { Problem::Native };
         Ok(drift.map(|text| problem(format!("{legend}:{text}"))))
+    }
+
+    /// How our replica differs from the source, as a copy of it.
+    pub async fn difference_from_source(&mut self) -> Result<Option<String>> {
+        let [source, ours, _] = &mut self.observers;
+        // Seeding ends all sessions that could hold a lock, and changes the accounts.
+        ours.reconnect(&self.ours).await?;
+        let (source, ours) = tokio::try_join!(source.snapshot(), ours.snapshot())?;
+        let (source, ours) = (snapshot::as_copied(source), snapshot::as_copied(ours));
+        Ok(snapshot::difference(&ours, &source, Some(&source)))
     }
 
     async fn native_error(&mut self) -> Result<Option<String>> {

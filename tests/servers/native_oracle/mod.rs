@@ -11,6 +11,7 @@ mod cluster;
 mod generator;
 mod grammar;
 mod round;
+mod seeding;
 mod snapshot;
 mod tally;
 

@@ -31,13 +31,16 @@ pub struct Observer {
 
 impl Observer {
     pub async fn open(server: &Server, catalog: &[&str]) -> Result<Observer> {
-        let mut conn = sql::connect(server).await?;
-        let settings = "SET NAMES utf8mb4, time_zone = '+00:00', sql_mode = '', sql_log_bin = 0";
-        conn.query_drop(settings).await?;
+        let conn = connect(server).await?;
         let catalog = catalog.iter().map(|query| (*query).to_owned()).collect();
         let mut observer = Observer { conn, catalog, initial: Snapshot::new() };
         observer.initial = observer.snapshot().await?;
         Ok(observer)
+    }
+
+    pub async fn reconnect(&mut self, server: &Server) -> Result<()> {
+        self.conn = connect(server).await?;
+        Ok(())
     }
 
     pub async fn snapshot(&mut self) -> Result<Snapshot> {
@@ -115,6 +118,37 @@ impl Observer {
         }
         Ok(statements)
     }
+}
+
+async fn connect(server: &Server) -> Result<Conn> {
+    let mut conn = sql::connect(server).await?;
+    conn.query_drop("SET NAMES utf8mb4, time_zone = '+00:00', sql_mode = '', sql_log_bin = 0")
+        .await?;
+    Ok(conn)
+}
+
+/// Without what a copy has of its own: a replica's settings, and when its programs were created.
+/// As with mysqldump, an event that is disabled takes its database's present collation, and SHOW CREATE escapes a
+/// comment's backslashes even under NO_BACKSLASH_ESCAPES.
+pub fn as_copied(mut snapshot: Snapshot) -> Snapshot {
+    snapshot.retain(|query, _| !query.contains(REPLICAS_ONLY));
+    // Each server began with a salt of its own.
+    snapshot.values_mut().for_each(|lines| lines.retain(|line| !line.contains(" User=\"player\"")));
+    for line in snapshot.values_mut().flatten() {
+        let mut own = vec!["created", "modified", "last_altered", "CREATED", "LAST_ALTERED"];
+        if line.to_lowercase().starts_with("event_schema=") {
+            own.extend(["database_collation", "DATABASE_COLLATION"]);
+        }
+        if line.contains("NO_BACKSLASH_ESCAPES") {
+            own.extend(["event_comment", "EVENT_COMMENT"]);
+        }
+        for name in own {
+            if let Some((before, rest)) = line.split_once(&format!(" {name}=\"")) {
+                *line = format!("{before}{}", rest.split_once('"').unwrap_or_default().1);
+            }
+        }
+    }
+    snapshot
 }
 
 fn quote(name: &str) -> String {

@@ -46,13 +46,15 @@ const SAME_ON_BOTH_FLAVORS: [&str; 25] = [
 ];
 
 /// The tests that take about 30 s of processor time or more.
-const LONG: [&str; 14] = [
+const LONG: [&str; 16] = [
     "packaging::crates::every_package",
     "servers::applications::.*::(all_stacks|djangos)",
     "servers::binlog_server::failovers::twenty",
     "servers::chaos::operator::",
     "servers::clusters::order::fifty",
     "servers::durability::power_loss::",
+    "servers::faults::a_host_returns",
+    "servers::native_oracle::seeding::",
     "servers::packages::",
     "servers::postgres_source::chaos::nothing_is_lost",
     "servers::postgres_source::procedures::(patroni|pgbackrest|pitr|upgrade)::",
@@ -93,7 +95,7 @@ const LONG_ON_MYSQL: [&str; 32] = [
     "servers::router::answers::mysql::",
     "servers::scale::chaos::mysql::",
     "servers::scale::failover::mysql::(a_failover_repeats|backups)",
-    "servers::seed::(failover::mysql::|mysql::(an_interrupted|existing_data))",
+    "servers::seed::((failover|repair)::mysql::|mysql::(an_interrupted|existing_data))",
     "servers::setup::(routine::)?mysql::",
     "servers::statement_format::mysql::",
     "servers::stuck::mysql::",
