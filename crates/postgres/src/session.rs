@@ -170,16 +170,17 @@ impl Session {
         path: &str,
         (offset, length): (u64, usize),
         known: &[u8],
-    ) -> Result<(usize, Option<Vec<u8>>), Error> {
+    ) -> Result<Option<(usize, Option<Vec<u8>>)>, Error> {
         let sql = format!(
-            "SELECT coalesce(length(piece), 0), CASE WHEN length($2) = 0 OR sha256(piece) <> $2 THEN piece END \
+            "SELECT length(piece), CASE WHEN length($2) = 0 OR sha256(piece) <> $2 THEN piece END \
              FROM pg_read_binary_file($1, {offset}, {length}, true) piece"
         );
         let read = async {
             Ok(self.client.query_typed(&sql, &[(&path, Type::TEXT), (&known, Type::BYTEA)]).await?)
         };
         let row = within(SLOW, read).await?.pop().ok_or_else(|| Error::protocol("no row"))?;
-        Ok((row.try_get::<_, i32>(0)?.unsigned_abs() as usize, row.try_get(1)?))
+        let (length, bytes): (Option<i32>, _) = (row.try_get(0)?, row.try_get(1)?);
+        Ok(length.map(|length| (length.unsigned_abs() as usize, bytes)))
     }
 
     /// Whether the query returns true.

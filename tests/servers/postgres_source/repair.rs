@@ -1,6 +1,7 @@
 //! A standby is rebuilt beside its old data, whatever is mounted there, and without an operator.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -10,7 +11,11 @@ use crate::support::operator::{self, order};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, interrupt, privileges};
 
-on_postgres!(a_standby_keeps_its_data_until_the_copy_is_complete, an_interrupted_copy_continues);
+on_postgres!(
+    a_standby_keeps_its_data_until_the_copy_is_complete,
+    an_interrupted_copy_continues,
+    a_corrupt_page_replaces_no_good_one
+);
 
 const COUNT: &str = "SELECT count(*) FROM orders";
 
@@ -77,6 +82,29 @@ async fn a_standby_keeps_its_data_until_the_copy_is_complete() -> Result<()> {
     operator::promotable(&cluster, "s2").await?;
     ensure!(backup.exists(), "the mounted backup is deleted");
     drop(mounts);
+    cluster.end().await
+}
+
+async fn a_corrupt_page_replaces_no_good_one() -> Result<()> {
+    let cluster = Cluster::start_with_witness(&[]).await?;
+    cluster.rows("s1", "CREATE TABLE orders AS SELECT 1 n").await?;
+    cluster.rows("s1", "VACUUM FREEZE orders").await?;
+    cluster.caught_up("s2").await?;
+    let file =
+        cluster.rows("s1", "CHECKPOINT; SELECT pg_relation_filepath('orders')").await?.concat();
+    fs::File::options()
+        .write(true)
+        .open(cluster.data("s1")?.join(file))?
+        .write_all_at(b"damage", 4000)?;
+
+    let refusal = order(&cluster, &["member", "rebuild", "s2", "--yes"]).await;
+    let refusal = refusal.err().context("the corrupt page was copied")?.to_string();
+    ensure!(refusal.contains("checksum"), "{refusal}");
+    ensure!(
+        cluster.words("s2-agent").contains("cannot verify the source's checksums"),
+        "no attempt has continued"
+    );
+    cluster.shows("s2", COUNT, &["1"]).await?;
     cluster.end().await
 }
 

@@ -175,7 +175,7 @@ impl DataDirectory {
     }
 }
 
-/// Makes one file of the copy equal to the donor's. One that has been deleted there stays empty until WAL replay removes it.
+/// Makes one file of the copy equal to the donor's.
 async fn complete(
     donor: &Session,
     writer: &Writer,
@@ -191,7 +191,11 @@ async fn complete(
         (&file).take(PIECE as u64).read_to_end(&mut own).map_err(unwritable)?;
         let hash = digest(&SHA256, &own);
         let known = if own.is_empty() { &[] } else { hash.as_ref() };
-        let (length, bytes) = donor.read_unless_known(name, (offset, PIECE), known).await?;
+        let Some((length, bytes)) = donor.read_unless_known(name, (offset, PIECE), known).await?
+        else {
+            // An empty file in `pg_twophase` would keep the server from starting.
+            return fs::remove_file(&path).map_err(unwritable);
+        };
         bytes.iter().try_for_each(|bytes| file.write_all_at(bytes, offset)).map_err(unwritable)?;
         offset += length as u64;
         meter.count(length, bytes.is_some()).await;

@@ -332,6 +332,9 @@ impl Seed<'_> {
                     // Only a lost connection is worth any number of attempts.
                     if session.is_closed() { error } else { Error::new(Kind::Program, error.text) }
                 })?;
+            if session.holds("SELECT current_setting('data_checksums')::bool").await? {
+                directory.verify_checksums(&donor.server, facts.system.major).await?;
+            }
             // The backup's end closes its segment.
             (Some(start), facts.system.segment_start(end - 1) + facts.system.segment_bytes + 1)
         } else {
