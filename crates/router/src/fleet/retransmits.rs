@@ -8,34 +8,42 @@ use super::Target;
 
 /// Linux has waited 600 ms or more by then.
 const RETRANSMITS: u32 = 2;
+/// Every path carries so many bytes in one packet.
+const SMALL: u32 = 536;
 
-/// Whether this host keeps retransmitting on some connection to `target`.
+/// Whether this host keeps retransmitting large packets to `target`. One connection may just have lost its firewall state.
 pub(super) async fn are_stuck(target: &Target) -> bool {
     let (addresses, port) =
         (plimsoll_node::dns::resolve(&target.host).await.unwrap_or_default(), target.port);
     let look = move || {
         let table = |name| std::fs::read_to_string(format!("/proc/net/{name}")).unwrap_or_default();
-        let is_target =
-            |peer: SocketAddr| peer.port() == port && addresses.contains(&peer.ip().to_canonical());
+        let is_target = |peer: &SocketAddr| {
+            peer.port() == port && addresses.contains(&peer.ip().to_canonical())
+        };
         ["tcp", "tcp6"]
             .map(table)
             .iter()
             .flat_map(|text| text.lines())
             .filter_map(stuck_peer)
-            .any(is_target)
+            .filter(is_target)
+            .count()
+            > 1
     };
     tokio::task::spawn_blocking(look).await.unwrap_or(false)
 }
 
 /// The other end of the connection in this line of `/proc/net/tcp`, if it is stuck.
 fn stuck_peer(line: &str) -> Option<SocketAddr> {
-    const CONNECTING: &str = "02";
-    let [_, _, peer, state, _, _, retransmits, ..] =
+    const ESTABLISHED: &str = "01";
+    let [_, _, peer, state, queues, _, retransmits, ..] =
         line.split_whitespace().collect::<Vec<_>>()[..]
     else {
         return None;
     };
-    (state != CONNECTING && u32::from_str_radix(retransmits, 16).ok()? >= RETRANSMITS)
+    let unacknowledged = u32::from_str_radix(queues.split_once(':')?.0, 16).ok()?;
+    (state == ESTABLISHED
+        && unacknowledged > SMALL
+        && u32::from_str_radix(retransmits, 16).ok()? >= RETRANSMITS)
         .then_some(())?;
     let (address, port) = peer.split_once(':')?;
     let words = (0..address.len() / 8)
@@ -64,11 +72,14 @@ mod tests {
         };
         assert_eq!(found("0B00A40A:0CEA", "01", "00000002").unwrap(), "10.164.0.11:3306");
         assert_eq!(
-            found("00000000000000000000000001000000:0CEA", "04", "0000000A").unwrap(),
+            found("00000000000000000000000001000000:0CEA", "01", "0000000A").unwrap(),
             "[::1]:3306"
         );
         assert_eq!(found("0B00A40A:0CEA", "01", "00000001"), None);
         assert_eq!(found("0B00A40A:0CEA", "02", "00000005"), None);
+        assert_eq!(found("0B00A40A:0CEA", "04", "00000005"), None);
+        let small = line("0B00A40A:0CEA", "01", "00000005").replace("00000C00", "00000040");
+        assert_eq!(stuck_peer(&small), None);
         assert_eq!(found("rem_address", "st", "retrnsmt"), None);
     }
 }
