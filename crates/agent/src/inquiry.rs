@@ -42,6 +42,8 @@ pub enum Inquiry {
     LatestCommit,
     /// From a member that may replace its log, to the source. Answer: `SourceLog`, or `null`.
     SourceLog,
+    /// From a replica that would leave service for a repair. Answer: whether a copy is requested or running.
+    IsSeeding,
     /// From a change feed. Answer: the server's definitions once it has applied `applied`, or `null`.
     Definitions { question: serde_json::Value, applied: Option<Lsn> },
 }

@@ -129,7 +129,7 @@ async fn run_member(
     let listener = peers::listener::bind(&config.listen, identity.clone()).await?;
     let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
     tokio::spawn(engine::mysql::health::version::log_unsupported_server(config.clone()));
-    replacement::at_start(&config.data_dir)?;
+    replacement::at_start(&config)?;
     let (link, view) = link::link(&config, &identity, &Disk::system(), &tasks, &stop);
     let starting = async {
         let (opened, archived) = storage::open::open(&config, view.clone(), &stop).await?;

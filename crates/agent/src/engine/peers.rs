@@ -51,6 +51,7 @@ impl LocalServer for Engine {
                     paused: parts.link.controls().paused,
                 }))
             }
+            (Inquiry::IsSeeding, _) => to_vec(&parts.seed_requests.pending().is_some()),
             (Inquiry::LogEnd, _) => to_vec(&mysql::binlog_server::log_end(parts).await),
             (Inquiry::Inventory { known }, _) => {
                 to_vec(&mysql::inquiries::inventory(parts, known).await.as_deref())

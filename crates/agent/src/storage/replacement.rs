@@ -3,6 +3,7 @@
 //! The agent writes a request and exits. Its next start moves the files aside and creates new ones, which the coordinator
 //! admits. Only then are the old ones deleted.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -40,12 +41,12 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Carries out the last process's request.
-pub(crate) fn at_start(data_dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn at_start(config: &AgentConfig) -> anyhow::Result<()> {
+    let data_dir = &config.data_dir;
     let Ok(request) = fs::read_to_string(data_dir.join(REQUEST)) else { return Ok(()) };
     let work = || {
-        for name in
-            [LOG, TIMESTAMPS].into_iter().filter(|name| request.lines().any(|one| one == *name))
-        {
+        let is_due = |name: &&str| config.auto_repair && request.lines().any(|one| one == *name);
+        for name in [LOG, TIMESTAMPS].into_iter().filter(is_due) {
             let (path, old) = (data_dir.join(name), aside(data_dir, name));
             match (path.exists(), old.exists()) {
                 (false, _) => {}
@@ -54,12 +55,14 @@ pub(crate) fn at_start(data_dir: &Path) -> anyhow::Result<()> {
                 (true, false) => fs::rename(path, old)?,
             }
         }
-        fs::File::open(data_dir)?.sync_all()?;
-        fs::remove_file(data_dir.join(REQUEST))?;
         fs::File::open(data_dir)?.sync_all()
     };
+    // A request that has failed must not stop every later start.
+    let moved = work();
+    let ended =
+        fs::remove_file(data_dir.join(REQUEST)).and_then(|()| fs::File::open(data_dir)?.sync_all());
     let text = || format!("cannot move the unusable files in {} aside", data_dir.display());
-    work().with_context(|| Coded::new(Code::LOG_IO, text()))
+    moved.and(ended).with_context(|| Coded::new(Code::LOG_IO, text()))
 }
 
 /// What is corrupt, if that is why the agent cannot start.
@@ -121,6 +124,11 @@ async fn commits_without_us(
 
 fn request(config: &AgentConfig, names: &[&str], why: &str) -> Result<(), String> {
     let cause = format!("{} {why}", names[0]);
+    let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+    let log = config.data_dir.join(LOG);
+    if names.contains(&LOG) && (log.is_symlink() || device(&log) != device(&config.data_dir)) {
+        return Err(format!("{} is a link or a mount point", log.display()));
+    }
     repair_limit::record(&config.data_dir, &cause)?;
     let written =
         Disk::system().replace(&config.data_dir.join(REQUEST), names.join("\n").as_bytes());

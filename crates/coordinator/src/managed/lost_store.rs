@@ -49,13 +49,20 @@ fn next_step(own: &Hello, others: &[Hello], listed: &[String]) -> Option<Step> {
     (is_lost && is_first).then_some(Step::Rebuild)
 }
 
+/// The rebuild waits for each member's registered log. Without one, a node that still runs is the best that is left.
+fn has_its_log(managed: &ManagedEtcd) -> bool {
+    let files = std::fs::read_dir(managed.agent_dir.join("log"));
+    files.is_ok_and(|mut files| files.next().is_some())
+        && !managed.agent_dir.join("log.replaced").exists()
+}
+
 /// Also tells the others whether this host takes part.
 fn look(managed: &ManagedEtcd, peers: &Peers) -> Option<Step> {
     if peers.own().ready || peers.leader().is_some() {
         return None;
     }
     let listed = listed(managed);
-    peers.update(|own| own.recovers = !listed.is_empty());
+    peers.update(|own| own.recovers = !listed.is_empty() && has_its_log(managed));
     next_step(&peers.own(), &peers.live(), &listed)
 }
 

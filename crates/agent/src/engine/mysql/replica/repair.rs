@@ -21,6 +21,7 @@ use crate::engine::mysql::rejoin::saved_tail;
 use crate::engine::mysql::rejoin::source_marker::Tenure;
 use crate::engine::mysql::seed::basis::Basis;
 use crate::engine::mysql::session::CONNECT;
+use crate::inquiry::{Inquiry, ask_once};
 use crate::replica::repair_limit;
 use crate::state::Topic;
 
@@ -42,6 +43,8 @@ const REPAIRED: [Code; 9] = [
 const LACKS_TABLES: [Code; 2] = [Code::NOT_SEEDED, Code::SCHEMAS_MISSING];
 /// A tool may be rebuilding a table outside the binlog.
 const FINDING_LASTS: Duration = Duration::from_secs(30);
+/// Between the times at which two replicas would begin.
+const TURN: Duration = Duration::from_secs(5);
 
 /// What follows a step.
 enum Next {
@@ -91,13 +94,32 @@ pub(super) async fn lasting_finding(parts: &MysqlParts) -> Code {
         {
             None => since = Instant::now(),
             Some(code)
-                if since.elapsed() > FINDING_LASTS && begin(parts, "it lacks tables").is_ok() =>
+                if is_our_turn(parts, since).await && begin(parts, "it lacks tables").is_ok() =>
             {
                 return code;
             }
             Some(_) => {}
         }
     }
+}
+
+/// All replicas may have the finding. They leave service one at a time, so that a failover still finds one.
+async fn is_our_turn(parts: &MysqlParts, since: Instant) -> bool {
+    let members = parts.view.borrow().as_ref().map(|view| view.members.clone()).unwrap_or_default();
+    let others = || members.iter().filter(|one| one.has_server && one.member != parts.config.name);
+    let before_us: Duration =
+        others().filter(|one| one.member < parts.config.name).map(|_| TURN).sum();
+    if since.elapsed() < FINDING_LASTS + before_us {
+        return false;
+    }
+    for other in others() {
+        if ask_once(&parts.view, &parts.identity, &other.member, Inquiry::IsSeeding).await
+            == Some(true)
+        {
+            return false;
+        }
+    }
+    true
 }
 
 /// Requests the repair for a [`lasting_finding`]. The applier must have stopped.
