@@ -23,8 +23,10 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// So many more failed or slow logins than prompt ones are reported, for [`LOGINS_COUNT_FOR`] after the last.
 const BAD_LOGINS: u32 = 3;
 const LOGINS_COUNT_FOR: Duration = Duration::from_secs(6);
-/// Retransmits count for so long after a statement has begun to wait. An old connection is slow to notice a repair.
+/// Retransmits count for so long after a statement or login has waited. An old connection is slow to notice a repair.
 const WAIT_COUNTS_FOR: Duration = Duration::from_secs(4);
+/// Clients give up stuck connections, and the next ones take a moment to get stuck.
+const STUCK_COUNTS_FOR: Duration = Duration::from_secs(3);
 /// A router that stops waits so long for the leader to take note.
 const ANNOUNCE_WITHIN: Duration = Duration::from_millis(500);
 
@@ -138,11 +140,17 @@ impl Fleet {
     pub async fn check_reachability(self, is_full: impl Fn() -> bool) {
         let state = &self.shared.reachability;
         let (mut known, mut failing_since): (Option<Target>, Option<Instant>) = (None, None);
-        let mut last_wait: Option<Instant> = None;
+        let (mut last_wait, mut last_stuck): (Option<Instant>, Option<Instant>) = (None, None);
+        let is_recent =
+            |stuck: Option<Instant>| stuck.is_some_and(|at| at.elapsed() < STUCK_COUNTS_FOR);
         loop {
             let waits = state.statement_waits.swap(false, Relaxed);
-            last_wait =
-                waits.then(Instant::now).or(last_wait).filter(|at| at.elapsed() < WAIT_COUNTS_FOR);
+            let bad_login = state.bad_logins.borrow().as_ref().map(|(_, at, _)| *at);
+            last_wait = waits
+                .then(Instant::now)
+                .or(last_wait)
+                .max(bad_login)
+                .filter(|at| at.elapsed() < WAIT_COUNTS_FOR);
             state.answered.store(false, Relaxed);
             sleep(PERIOD).await;
             state.is_full.store(is_full(), Relaxed);
@@ -150,13 +158,20 @@ impl Fleet {
             let current = source.as_ref().ok().cloned();
             let is_new = current.is_some() && current != known;
             if is_new {
-                (known, failing_since) = (current.clone(), None);
+                (known, failing_since, last_stuck) = (current.clone(), None, None);
                 state.problem.send_replace(None);
                 state.bad_logins.send_replace(None);
             }
             let is_suspect =
                 state.login_fails.swap(false, Relaxed) || waits && !state.answered.load(Relaxed);
             let source_works = *state.source_works.borrow();
+            // One connection may just have lost its state in a firewall.
+            let enough = if is_recent(last_stuck) { 1 } else { 2 };
+            if let Some(target) = current.as_ref().filter(|_| last_wait.is_some())
+                && retransmits::count_stuck(target).await >= enough
+            {
+                last_stuck = Some(Instant::now());
+            }
             let failure = match source {
                 Err(_) if source_works.is_none() && known.is_some() => {
                     // The time counts if the source turns out to work.
@@ -166,12 +181,9 @@ impl Fleet {
                 Err(error) => {
                     (source_works == Some(true) || self.is_cut_off()).then(|| error.to_string())
                 }
-                Ok(target) if last_wait.is_some() && retransmits::are_stuck(&target).await => {
-                    let Target { name, host, port } = target;
-                    Some(format!(
-                        "{name} at {host}:{port}: packets are lost; check the MTU and the firewalls"
-                    ))
-                }
+                Ok(Target { name, host, port }) if is_recent(last_stuck) => Some(format!(
+                    "{name} at {host}:{port}: packets are lost; check the MTU and the firewalls"
+                )),
                 Ok(Target { name, host, port })
                     if is_new || is_suspect || failing_since.is_some() =>
                 {

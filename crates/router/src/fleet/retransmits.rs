@@ -11,8 +11,8 @@ const RETRANSMITS: u32 = 2;
 /// Every path carries so many bytes in one packet.
 const SMALL: u32 = 536;
 
-/// Whether this host keeps retransmitting large packets to `target`. One connection may just have lost its firewall state.
-pub(super) async fn are_stuck(target: &Target) -> bool {
+/// On how many connections to `target` this host keeps retransmitting large packets.
+pub(super) async fn count_stuck(target: &Target) -> usize {
     let (addresses, port) =
         (plimsoll_node::dns::resolve(&target.host).await.unwrap_or_default(), target.port);
     let look = move || {
@@ -27,9 +27,8 @@ pub(super) async fn are_stuck(target: &Target) -> bool {
             .filter_map(stuck_peer)
             .filter(is_target)
             .count()
-            > 1
     };
-    tokio::task::spawn_blocking(look).await.unwrap_or(false)
+    tokio::task::spawn_blocking(look).await.unwrap_or(0)
 }
 
 /// The other end of the connection in this line of `/proc/net/tcp`, if it is stuck.
