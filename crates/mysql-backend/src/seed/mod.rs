@@ -15,6 +15,7 @@ mod download;
 mod loaders;
 pub mod message;
 mod objects;
+mod programs;
 mod rows;
 mod stand_in;
 mod target;

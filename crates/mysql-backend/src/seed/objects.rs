@@ -1,21 +1,16 @@
-//! Drops and creates databases, tables, views and stored programs.
+//! Drops all objects, and creates databases and tables.
 
-use plimsoll_mysql::server::{self, Family, Session, is_own_table, quote, text};
+use plimsoll_mysql::server::{self, Family, Session, is_own_table, text};
 
 use super::definition::{Definition, find};
 use super::kept::{Kept, own_objects};
-use crate::apply::ddl::overrides::Override;
-use crate::snapshot::{
-    Catalog, Error, Program, ProgramKind, SYSTEM_DATABASES, Storage, Table, quoted,
-};
+use crate::snapshot::{Catalog, Error, SYSTEM_DATABASES, Storage, Table, quoted};
 
 /// Accepts whatever the donor has stored.
 pub(super) const SQL_MODE: &str =
     "sql_mode='NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'";
 /// A smaller table gains less from building its indexes by sorting than the ALTER TABLE costs.
 const LATE_INDEXES_FROM: u64 = 1 << 20;
-/// A function is not declared safe for statement-format logging.
-const UNSAFE_ROUTINE: u16 = 1418;
 /// DROP DATABASE has dropped all that the server knows, but cannot remove the directory.
 const DIRECTORY_LEFT: u16 = 1010;
 
@@ -146,63 +141,4 @@ pub(super) async fn create_tables(
         run(session, [using.as_bytes(), &sql].concat(), &format!("create table {name}")).await?;
     }
     Ok(indexes)
-}
-
-/// Creates the routines, triggers or events.
-pub(super) async fn create_programs(
-    session: &mut Session,
-    catalog: &Catalog,
-    kind: ProgramKind,
-) -> Result<(), Error> {
-    for program in catalog.programs.iter().filter(|program| program.kind == kind) {
-        let failed =
-            |source| Error::Statement { action: format!("create {}", program.label), source };
-        Box::pin(create(session, catalog, program)).await.map_err(failed)?;
-    }
-    Ok(())
-}
-
-/// A program stores the settings of the session, and the default collation of its database.
-pub(super) async fn create(
-    session: &mut Session,
-    catalog: &Catalog,
-    program: &Program,
-) -> Result<(), server::Error> {
-    let database = quoted(&program.database);
-    let current =
-        catalog.databases.iter().find(|one| one.name == program.database).map(|one| &one.collation);
-    let other = program.database_collation.as_ref().zip(current).filter(|(then, now)| then != now);
-    let alter =
-        |collation: &str| format!("ALTER DATABASE {database} COLLATE {}", quoted(collation));
-    session.execute(format!("USE {database}")).await?;
-    if let Some((then, _)) = other {
-        session.execute(alter(then)).await?;
-    }
-    let context = format!(
-        "SET sql_mode={}, character_set_client={}, collation_connection={}, time_zone={}",
-        quote(&program.sql_mode),
-        quote(&program.charset),
-        quote(&program.collation),
-        quote(program.time_zone.as_deref().unwrap_or("+00:00"))
-    );
-    let mut trusting = false;
-    let created = loop {
-        session.execute(&context).await?;
-        let created = session.execute(&program.definition.0).await;
-        session.execute(format!("SET NAMES utf8mb4, time_zone='+00:00', {SQL_MODE}")).await?;
-        if trusting
-            || created.as_ref().err().and_then(server::Error::number) != Some(UNSAFE_ROUTINE)
-        {
-            break created;
-        }
-        Override::FunctionCreators.enable(session, "").await?;
-        trusting = true;
-    };
-    if trusting {
-        Override::FunctionCreators.revert(session).await?;
-    }
-    if let Some((_, now)) = other {
-        session.execute(alter(now)).await?;
-    }
-    created.map(drop)
 }

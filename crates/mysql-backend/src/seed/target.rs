@@ -10,6 +10,7 @@ use wal::ClusterId;
 use super::kept::{Kept, own_objects};
 use super::message::Start;
 use super::objects::{self, run};
+use super::programs::create_programs;
 use super::{accounts, loaders, views};
 use crate::apply::ddl::overrides::{self, Override};
 use crate::apply::{self, Role, UNFINISHED_SEED, prepared_xids};
@@ -253,7 +254,7 @@ impl Target {
         objects::drop_all(session, &kept).await?;
         let indexes = objects::create_tables(session, catalog, &kept).await?;
         accounts::replace(session, &catalog.accounts, keeps_user).await?;
-        objects::create_programs(session, catalog, ProgramKind::Routine).await?;
+        create_programs(session, catalog, ProgramKind::Routine).await?;
         // Until a second reload, MySQL denies an account with an active role its grants on these routines.
         accounts::reload(session).await?;
         // Before the rows, because an invalid view may need a column for a moment.
@@ -275,8 +276,8 @@ impl Target {
         member: &MemberName,
     ) -> Result<(), Error> {
         let session = &mut self.session;
-        objects::create_programs(session, &start.catalog, ProgramKind::Trigger).await?;
-        objects::create_programs(session, &start.catalog, ProgramKind::Event).await?;
+        create_programs(session, &start.catalog, ProgramKind::Trigger).await?;
+        create_programs(session, &start.catalog, ProgramKind::Event).await?;
         server::make_replica(session).await?;
         for table in
             start.catalog.tables.iter().filter(|table| table.storage == Storage::NonTransactional)

@@ -4,7 +4,8 @@ use plimsoll_mysql::server::{self, Session};
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
 
-use super::objects::{create, run};
+use super::objects::run;
+use super::programs::create;
 use super::stand_in::{self, StandIn};
 use crate::snapshot::{Catalog, Error, Program, ProgramKind, SYSTEM_DATABASES, quoted};
 

@@ -1,5 +1,7 @@
 //! Routines, views, triggers and events, with the session settings that they were created under.
 
+use std::collections::BTreeMap;
+
 use plimsoll_mysql::server::{Row, Session, quote, text};
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +46,9 @@ pub struct Program {
     /// A view that does not work at the donor.
     #[serde(default)]
     pub invalid: bool,
+    /// A trigger's table.
+    #[serde(default)]
+    pub table: Option<String>,
 }
 
 impl Program {
@@ -99,6 +104,20 @@ async fn is_invalid(session: &mut Session, view: &str) -> Result<bool, Error> {
     Ok(warnings.iter().any(|warning| text(warning, 1) == VIEW_INVALID))
 }
 
+/// By database and trigger.
+async fn trigger_tables(session: &mut Session) -> Result<BTreeMap<[String; 2], String>, Error> {
+    let sql = format!(
+        "SELECT TRIGGER_SCHEMA,TRIGGER_NAME,EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS \
+         WHERE TRIGGER_SCHEMA NOT IN {SYSTEM_DATABASES};{RELEASE}"
+    );
+    Ok(session
+        .rows(sql)
+        .await?
+        .iter()
+        .map(|row| ([text(row, 0), text(row, 1)], text(row, 2)))
+        .collect())
+}
+
 /// In place of SHOW CREATE VIEW, which MySQL refuses if the view refers to a dropped database.
 async fn listed_view(
     session: &mut Session,
@@ -124,7 +143,7 @@ async fn listed_view(
 }
 
 pub(super) async fn read(session: &mut Session) -> Result<Vec<Program>, Error> {
-    let mut programs = Vec::new();
+    let (mut programs, mut tables) = (Vec::new(), trigger_tables(session).await?);
     for (kind, [database, bare_name, keyword]) in list(session).await? {
         let name = format!("{}.{}", quoted(&database), quoted(&bare_name));
         // The settings follow the statement; `sql_mode` and the time zone precede it.
@@ -140,8 +159,13 @@ pub(super) async fn read(session: &mut Session) -> Result<Vec<Program>, Error> {
             shown => (shown?, kind == ProgramKind::View && is_invalid(session, &name).await?),
         };
         let stored = kind != ProgramKind::View;
+        let table = match kind {
+            ProgramKind::Trigger => tables.remove(&[database.clone(), bare_name]),
+            _ => None,
+        };
         programs.push(Program {
             invalid,
+            table,
             kind,
             database,
             label: format!("{} {name}", keyword.to_lowercase()),
