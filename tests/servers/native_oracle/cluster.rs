@@ -133,7 +133,13 @@ impl Cluster {
         // Seeding ends all sessions that could hold a lock, and changes the accounts.
         ours.reconnect(&self.ours).await?;
         let (source, ours) = tokio::try_join!(source.snapshot(), ours.snapshot())?;
-        let (source, ours) = (snapshot::as_copied(source), snapshot::as_copied(ours));
+        let (mut source, mut ours) = (snapshot::as_copied(source), snapshot::as_copied(ours));
+        if self.family == Family::Mariadb {
+            let bodies =
+                "SELECT CONCAT_WS(' ', db, name, HEX(body)) FROM mysql.event ORDER BY db, name";
+            source.insert(bodies.to_owned(), sql::rows(&self.source, bodies).await?);
+            ours.insert(bodies.to_owned(), sql::rows(&self.ours, bodies).await?);
+        }
         Ok(snapshot::difference(&ours, &source, Some(&source)))
     }
 

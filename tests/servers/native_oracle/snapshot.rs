@@ -137,7 +137,8 @@ pub fn as_copied(mut snapshot: Snapshot) -> Snapshot {
     for line in snapshot.values_mut().flatten() {
         let mut own = vec!["created", "modified", "last_altered", "CREATED", "LAST_ALTERED"];
         if line.to_lowercase().starts_with("event_schema=") {
-            own.extend(["database_collation", "DATABASE_COLLATION"]);
+            // The caller compares the bytes that MariaDB runs. ALTER EVENT in another character set leaves this text stale.
+            own.extend(["database_collation", "DATABASE_COLLATION", "event_definition"]);
         }
         if line.contains("NO_BACKSLASH_ESCAPES") {
             own.extend(["event_comment", "EVENT_COMMENT"]);
