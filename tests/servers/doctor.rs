@@ -95,7 +95,7 @@ async fn a_sound_cluster_is_good(family: Family) -> Result<()> {
         ensure!(text.contains(line), "no {line:?} in\n{text}");
     }
     // The playground's replicas take packets as large as the source's.
-    ensure!(text.contains("less than 1.4 times"), "{text}");
+    ensure!(text.matches("is enough for the source's rows").count() == 2, "{text}");
     play.end().await
 }
 

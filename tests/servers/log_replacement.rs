@@ -23,12 +23,14 @@ async fn returns(play: &Playground, replacements: usize) -> Result<()> {
             play.restart(AGENT).await?;
         }
         let asked = play.words(AGENT).matches("the agent restarts to replace its files").count();
+        // An agent that has just asked still votes with its old log.
+        let created = play.words(AGENT).matches("creating a new log").count();
         let now: Value = http::json(&coordinator, "/v1/status").await?;
         ensure!(
-            asked == replacements
+            (asked, created) == (replacements, replacements + 1)
                 && now["risks"] == json!([])
                 && now["members"][2]["standing"] == "counts",
-            "{asked}: {now}"
+            "{asked}, {created}: {now}"
         );
         ensure!(!agent.log.with_extension("replaced").exists(), "the old log is still there");
         Ok(())
