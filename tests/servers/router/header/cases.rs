@@ -221,7 +221,8 @@ impl Service {
                 true => replacement
                     .strip_prefix(&format!("b.{token}."))
                     .context(replacement.to_owned())?,
-                false => replacement,
+                // A malformed header may have stood for other clusters too. Released packages omit that mark.
+                false => replacement.strip_prefix("c.").unwrap_or(replacement),
             };
             let real = timestamp(&valid)?..timestamp(&future)?;
             ensure!(real.contains(&timestamp(replacement)?), "{token} {kind}: {reply:?}");
