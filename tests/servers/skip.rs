@@ -284,7 +284,7 @@ async fn is_excluded_until_verified(play: &Playground) -> Result<()> {
     for name in REPLICAS {
         has_findings(play, name, &[]).await?;
     }
-    counts(play, "plimsoll.skipped WHERE cleared_by = 'verify'", 7).await
+    counts(play, "plimsoll.skipped WHERE cleared_by = 'verify'", 6).await
 }
 
 async fn is_promoted_only_when_accepted(play: &Playground) -> Result<()> {

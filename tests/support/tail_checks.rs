@@ -323,11 +323,10 @@ pub async fn starts_by_position_and_gtid(target: &Target) -> Outcome {
     sql.query_drop("FLUSH BINARY LOGS").await?;
     sql.query_drop("INSERT INTO tail_check.t (v) VALUES ('two'), ('three')").await?;
     sql.query_drop("CREATE OR REPLACE VIEW tail_check.w AS SELECT 1 AS one").await?;
-    let last = target.binlog_end(&mut sql).await?;
     let (mut by_position, _) = Tail::connect(target.options(4204, StartAt::Position(end))).await?;
     let (mut by_gtid, _) =
         Tail::connect(target.options(4205, StartAt::Gtid(gtids.clone()))).await?;
-    loop {
+    for _ in 0..3 {
         let (one, _) = transaction(&mut by_position).await?;
         let (other, _) = transaction(&mut by_gtid).await?;
         if one != other {
@@ -337,13 +336,16 @@ pub async fn starts_by_position_and_gtid(target: &Target) -> Outcome {
         if gtids.contains(gtid) {
             return Err(format!("{gtid} was not asked for").into());
         }
-        if one.end == last {
-            break;
-        }
     }
-    match by_gtid.next().await? {
-        Tailed::Heartbeat { position } if position == last => Ok(()),
-        other => Err(format!("no heartbeat at {last}: {other:?}").into()),
+    // After a rotation, MariaDB appends a checkpoint event when it likes.
+    loop {
+        let before = target.binlog_end(&mut sql).await?;
+        let (next, last) = (by_gtid.next().await?, target.binlog_end(&mut sql).await?);
+        match next {
+            Tailed::Heartbeat { position } if position == last => return Ok(()),
+            Tailed::Heartbeat { .. } if before != last => {}
+            other => return Err(format!("no heartbeat at {last}: {other:?}").into()),
+        }
     }
 }
 
