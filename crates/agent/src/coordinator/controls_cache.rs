@@ -12,10 +12,14 @@ use wal::Disk;
 
 const FILE: &str = "controls.json";
 
-/// The defaults if the file cannot be read.
+/// The defaults if there is no file. An unreadable one counts as a pause: it may have held one, or observe mode.
 pub(super) fn load(disk: &Disk, data_dir: &Path) -> Controls {
-    let json = disk.read(&data_dir.join(FILE)).ok().flatten();
-    json.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+    let parsed = match disk.read(&data_dir.join(FILE)) {
+        Ok(None) => return Controls::default(),
+        Ok(Some(json)) => serde_json::from_slice(&json).ok(),
+        Err(_) => None,
+    };
+    parsed.unwrap_or_else(|| Controls { paused: true, ..Controls::default() })
 }
 
 /// Returns when the link to the coordinators has ended. A failed write is repeated at the next change.
@@ -28,7 +32,24 @@ pub(super) async fn save(mut controls: watch::Receiver<Controls>, disk: Disk, da
             disk.replace(&data_dir.join(FILE), &json)
         };
         if let Ok(Err(error)) = blocking(write).await {
-            tracing::warn!(code = %Code::RECOVER, error = causes(&error), "cannot save the cluster view to disk");
+            tracing::warn!(code = %Code::RECOVER, error = causes(&error), "cannot save {FILE}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_file_counts_as_a_pause() {
+        let folder = tempfile::tempdir().unwrap();
+        let is_paused = || load(&Disk::system(), folder.path()).paused;
+        assert!(!is_paused());
+        let whole = serde_json::to_vec(&Controls::default()).unwrap();
+        for length in 0..=whole.len() {
+            std::fs::write(folder.path().join(FILE), &whole[..length]).unwrap();
+            assert_eq!(is_paused(), length < whole.len(), "{length} bytes");
         }
     }
 }
