@@ -1,6 +1,7 @@
 //! The single failures after which writes would not resume by themselves, and how the servers differ.
 
 use std::mem::discriminant;
+use std::time::Duration;
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_replication::report::Rehearsal;
@@ -13,6 +14,9 @@ use crate::failover::obstacle::Obstacle;
 use crate::failover::policy::Policy;
 use crate::observed::cluster::Observed;
 use crate::observed::reports::Reports;
+
+/// Commits would wait for a log that is further behind, which may never catch up.
+const LOG_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// One failure that the cluster would not survive now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -60,18 +64,33 @@ pub(super) fn risks(observed: Observed<'_>, policy: &Policy) -> Vec<Risk> {
         risks.push(Risk::new(source, format!("the agent of {source} stops"), &agent, &host));
     }
     if !snapshot.controls.observe {
-        let is_cut_off = |member: &MemberName| {
-            observed.source_report().is_some_and(|source| source.unreachable.contains(member))
-        };
-        let missing_already = against_commits(observed, is_cut_off);
+        let missing_already = missing_without(observed, None);
         for member in
             snapshot.state.members.iter().map(|one| &one.name).filter(|name| *name != source)
         {
-            let missing = against_commits(observed, |one| one == member || is_cut_off(one));
+            let missing = missing_without(observed, Some(member));
             risks.push(Risk::new(member, host_lost(member), &missing, &missing_already));
         }
     }
     risks.into_iter().flatten().collect()
+}
+
+/// What the source's commits would wait for without the host of `lost`.
+fn missing_without(observed: Observed<'_>, lost: Option<&MemberName>) -> Vec<Obstacle> {
+    let is_lost = |member: &MemberName| {
+        Some(member) == lost
+            || observed.source_report().is_some_and(|source| source.unreachable.contains(member))
+    };
+    let log_lags = |member: &MemberName| {
+        let end = observed.live(member).and_then(|entry| Some(entry.report.flushed?.lsn));
+        member != observed.source() && observed.reports.behind_for(end, observed.now) > LOG_LAG_MAX
+    };
+    let is_quorum = |one: &Obstacle| matches!(one, Obstacle::NoQuorum(_));
+    // The timestamp server beside a lagging log still works.
+    let mut missing = against_commits(observed, |one| is_lost(one) || log_lags(one));
+    missing.retain(is_quorum);
+    missing.extend(against_commits(observed, is_lost).into_iter().filter(|one| !is_quorum(one)));
+    missing
 }
 
 fn rehearsal<'a>(reports: &'a Reports, member: &MemberName) -> Option<&'a Rehearsal> {

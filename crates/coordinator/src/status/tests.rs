@@ -461,3 +461,20 @@ fn the_failures_that_would_stop_writes_are_named() {
         "the agent of s1 stops: no replica's agent can log in at its server (PLM760): denied";
     assert_eq!(risks(&rig, None), [expected]);
 }
+
+#[test]
+fn a_log_that_stays_behind_does_not_count_toward_surviving_a_failure() {
+    let mut rig = Rig::well();
+    let mut at_risk_after = |ms, stuck_at| {
+        rig.later(ms);
+        rig.report("s1", MemberRole::Source, 100, 100);
+        rig.report("s2", MemberRole::Replica, 100, 100);
+        rig.report("s3", MemberRole::Replica, stuck_at, stuck_at);
+        rig.report("w1", MemberRole::Witness, stuck_at, stuck_at);
+        let risks = risks::risks(rig.observed(&rig.snapshot()), &Policy::default());
+        risks.iter().any(|risk| risk.member == "s2" && risk.reason.contains("quorum"))
+    };
+    assert!(!at_risk_after(9000, 40));
+    assert!(at_risk_after(2000, 40));
+    assert!(!at_risk_after(1000, 100));
+}
