@@ -81,6 +81,16 @@ pub async fn restore(play: &Playground, family: Family) -> Result<()> {
     .await
 }
 
+/// The source's health check must not insert its row between a dump's CREATE TABLE and INSERT.
+pub async fn slow_restore(play: &Playground) -> Result<()> {
+    let source = play.source()?;
+    let row = "SELECT writes FROM plimsoll.canary WHERE id = 1";
+    wait::until("the check has run", SOON, async || sql::number(&source, row).await).await?;
+    let script =
+        ["TRUNCATE plimsoll.canary", "DO SLEEP(6)", "INSERT INTO plimsoll.canary VALUES (1, 1)"];
+    sql::run(&source, &script).await
+}
+
 /// The former source applies nothing twice, even if the switchover comes right after a restore.
 pub async fn switch_over(play: &Playground) -> Result<()> {
     let source = play.source()?;

@@ -27,6 +27,7 @@ async fn statements_run_in_their_original_context(family: Family) -> Result<()> 
 
     sessions::check(&play, family).await.context("sessions")?;
     accounts::check(&play, family).await.context("accounts")?;
+    dump::slow_restore(&play).await.context("slow restore")?;
     dump::restore(&play, family).await.context("dump")?;
     let (ours, theirs) = (
         sql::gtids(&play.source()?, family).await?,

@@ -30,6 +30,8 @@ const WRITERS: &str = "SELECT trx_id, trx_rows_modified, trx_query IS NOT NULL F
 const STORAGE_ERRORS: [u16; 9] = [3, 23, 1016, 1021, 1026, 1030, 1114, 1180, 1598];
 /// The server gets no memory or thread for a new session.
 const NO_RESOURCES: [u16; 3] = [1037, 1041, 1135];
+/// A restored dump creates the canary's table anew, and its INSERT fails if the row exists by then.
+const RESTORE_WAIT: Duration = Duration::from_secs(10);
 const LARGE_ROWS: u64 = 1000;
 const POLL: Duration = Duration::from_millis(100);
 
@@ -45,6 +47,8 @@ pub(super) struct CommitProbe {
     /// The last probe has found the server broken.
     pub was_broken: bool,
     pub epoch: u32,
+    /// From when on the canary's row may be inserted. `None` while it exists.
+    pub canary_due: Option<Instant>,
 }
 
 impl Probe for CommitProbe {
@@ -99,14 +103,14 @@ impl CommitProbe {
             return Err(Finding::ReadOnly(name));
         }
         disk_space::check(directories(&self.server, &settings)).await.map_err(Finding::Broken)?;
-        match session.execute(CANARY).await {
+        match self.write_canary(&mut session).await {
             Err(error) if error.number() == Some(LOCK_WAIT_TIMEOUT) => {
                 return Err(Finding::Blocked(
                     Lock::Backup.describe(&mut session, &self.server.user).await?,
                 ));
             }
             written => written?,
-        };
+        }
         let large_commit = self.large_commit(&mut session, measured.heavy_io).await?;
         load.send_modify(|load| load.large_commit = large_commit);
         let blocked = locks::waiting_writers(&mut session).await?;
@@ -127,6 +131,15 @@ impl CommitProbe {
             ));
         }
         blocked.map_or(Ok(()), |why| Err(Finding::Blocked(why)))
+    }
+
+    async fn write_canary(&mut self, session: &mut Session) -> Result<(), server::Error> {
+        let update = "UPDATE plimsoll.canary SET writes = writes + 1 WHERE id = 1";
+        let may_insert = self.canary_due.is_some_and(|due| due <= Instant::now());
+        let is_missing = session.execute(if may_insert { CANARY } else { update }).await? == [0];
+        let due = self.canary_due.unwrap_or_else(|| Instant::now() + RESTORE_WAIT);
+        self.canary_due = is_missing.then_some(due);
+        Ok(())
     }
 
     /// A MariaDB that cannot open its next binlog file goes on without one, and so without semi-sync (I19).

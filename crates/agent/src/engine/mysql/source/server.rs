@@ -204,6 +204,7 @@ impl Source for Mysql {
             large: Default::default(),
             link: parts.link.clone(),
             was_broken: false,
+            canary_due: Some(tokio::time::Instant::now()),
             epoch: epoch.get(),
         };
         let mut duties: Vec<Task<()>> = vec![
