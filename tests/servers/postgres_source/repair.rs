@@ -14,7 +14,8 @@ use crate::support::{Context, Result, Signal, ensure, interrupt, privileges};
 on_postgres!(
     a_standby_keeps_its_data_until_the_copy_is_complete,
     an_interrupted_copy_continues,
-    a_corrupt_page_replaces_no_good_one
+    a_corrupt_page_replaces_no_good_one,
+    an_emptied_primary_and_a_standby_with_a_blank_control_file_return
 );
 
 const COUNT: &str = "SELECT count(*) FROM orders";
@@ -82,6 +83,32 @@ async fn a_standby_keeps_its_data_until_the_copy_is_complete() -> Result<()> {
     operator::promotable(&cluster, "s2").await?;
     ensure!(backup.exists(), "the mounted backup is deleted");
     drop(mounts);
+    cluster.end().await
+}
+
+async fn an_emptied_primary_and_a_standby_with_a_blank_control_file_return() -> Result<()> {
+    let options = ["--replicas", "2", "--promote", "auto", "--agent-option", "auto_repair = true"];
+    let cluster = Cluster::start(&options).await?;
+    cluster.rows("s1", "CREATE TABLE orders AS SELECT 1 n").await?;
+    cluster.protected("").await?;
+    for name in ["s2", "s3"] {
+        cluster.caught_up(name).await?;
+        operator::promotable(&cluster, name).await?;
+    }
+    operator::stop(&cluster, &["s3", "s1"], Signal::Kill).await?;
+    fs::write(cluster.data("s3")?.join("global/pg_control"), "")?;
+    let data = cluster.data("s1")?;
+    let mut empty = Command::new("find");
+    ensure!(empty.arg(&data).args(["-mindepth", "1", "-delete"]).status()?.success());
+    operator::status(&cluster, "a failover", |now| now["source"] == "s2").await?;
+    for name in ["s1", "s3"] {
+        operator::status(&cluster, "a rebuild", |_| {
+            cluster.words(&format!("{name}-agent")).contains("repairing the server")
+        })
+        .await?;
+        cluster.shows(name, COUNT, &["1"]).await?;
+        operator::promotable(&cluster, name).await?;
+    }
     cluster.end().await
 }
 

@@ -63,6 +63,13 @@ impl Control {
 }
 
 impl DataDirectory {
+    /// Whether the control file is cut short or zeroed. A missing one may belong to a restore, which writes it last.
+    pub fn has_blank_control(&self) -> bool {
+        const BYTES: usize = 8192;
+        let file = std::fs::read(self.path().join("global/pg_control"));
+        file.is_ok_and(|bytes| bytes.len() < BYTES || bytes.iter().all(|byte| *byte == 0))
+    }
+
     /// Reads the control file.
     pub async fn control(&self) -> Result<Control, Error> {
         let output =

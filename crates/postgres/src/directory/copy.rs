@@ -3,6 +3,7 @@
 //! These programs can outlive the agent. Their output goes to a locked file, which tells the next agent whether one
 //! still runs, and how far it got.
 
+use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -14,7 +15,7 @@ use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 use wal::postgres::parse_lsn;
 
-use super::files::ignore_missing;
+use super::files::{SIGNAL, ignore_missing};
 use super::programs::{last_lines, other_version, read_end};
 use super::staging::{STAGING, Staging};
 use super::{DataDirectory, failed};
@@ -207,10 +208,11 @@ impl DataDirectory {
         Err(Error::new(Kind::Program, format!("cannot verify the source's checksums: {why}")))
     }
 
-    /// Whether it has nothing but a file system's own directory.
+    /// Whether it has nothing but a file system's own directory, and a `standby.signal` that the agent may have written.
     pub fn is_empty(&self) -> Result<bool, Error> {
         let mut entries = fs::read_dir(self.path()).map_err(failed("read", self.path()))?;
-        Ok(entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")))
+        let is_no_data = |name: OsString| name == "lost+found" || name == SIGNAL;
+        Ok(entries.all(|entry| entry.is_ok_and(|entry| is_no_data(entry.file_name()))))
     }
 
     /// Where `pg_wal` links to, if it is on another disk.

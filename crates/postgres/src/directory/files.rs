@@ -10,7 +10,7 @@ use super::{DataDirectory, failed};
 use crate::error::Error;
 use crate::timeline::Timeline;
 
-const SIGNAL: &str = "standby.signal";
+pub(super) const SIGNAL: &str = "standby.signal";
 const AUTO_CONF: &str = "postgresql.auto.conf";
 /// Ends each line of [`DataDirectory::set_temporarily`].
 const TEMPORARY: &str = " # temporary, set by plimsoll\n";
@@ -59,11 +59,12 @@ impl DataDirectory {
         write().map_err(failed("write", &path))
     }
 
-    /// Decides whether the server next starts as a standby. A running primary is not affected.
+    /// Decides whether the server next starts as a standby. A running primary is not affected, nor is a directory
+    /// without data, which a restore needs empty.
     pub fn set_standby_signal(&self, on: bool) -> Result<(), Error> {
         let path = self.path().join(SIGNAL);
         match (on, path.exists()) {
-            (true, false) => self.write(SIGNAL, b""),
+            (true, false) if self.major().is_some() => self.write(SIGNAL, b""),
             (false, true) => fs::remove_file(&path)
                 .and_then(|()| sync_parent(&path))
                 .map_err(failed("remove", &path)),

@@ -35,6 +35,10 @@ impl Restarter {
 
     async fn start(&mut self, server: &Server, controls: &Controls) -> Result<(), Error> {
         let directory = &server.directory;
+        if directory.has_blank_control() {
+            let text = "the server is down, and its global/pg_control is cut short or zeroed";
+            return Err(Error::new(Kind::Down, text));
+        }
         let reason = directory.exit_reason().await;
         let has_crashed = directory.control().await.is_ok_and(|control| !control.shut_down);
         self.stopped |= !has_crashed || directory.is_being_restored();

@@ -38,15 +38,26 @@ impl Repair {
     pub fn consider(&mut self, parts: &ReplicaParts, server: &Server, error: Error) -> Error {
         let directory = &server.directory;
         let is_corrupt = || {
-            CORRUPT.iter().any(|words| error.text.contains(words)) && !directory.is_being_restored()
+            (CORRUPT.iter().any(|words| error.text.contains(words))
+                || directory.has_blank_control())
+                && !directory.is_being_restored()
         };
         let is_missing = error.kind == Kind::Missing
             || !directory.is_running()
                 && (directory.is_empty().is_ok_and(|empty| empty) || is_corrupt());
         let is_due = error.kind == Kind::NeedsRebuild
             || is_missing && self.missing_since.get_or_insert_with(Instant::now).elapsed() >= LASTS;
-        if !is_due || !parts.config.auto_repair || parts.seed_requests.pending().is_some() {
+        if !parts.config.auto_repair || parts.seed_requests.pending().is_some() {
             return error;
+        }
+        if !is_due {
+            let Some(last) = parts.seed_requests.last_error().filter(|_| is_missing) else {
+                return error;
+            };
+            return Error::new(
+                error.kind,
+                format!("{}. The last rebuild: {}", error.text, last.text),
+            );
         }
         let requested = match obstacle(parts, server) {
             Some(why) => Err(why.to_owned()),

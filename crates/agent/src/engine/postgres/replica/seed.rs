@@ -157,9 +157,8 @@ impl Seed<'_> {
         }
         if !is_started && !matches!(self.server.step(), Some(Step::Copying { .. })) {
             self.may_overwrite().await?;
-            beside = (continues
-                || Box::pin(self.check_host(&donor, is_member)).await.map_err(coded)?)
-                && !self.lacks_room;
+            let fits = Box::pin(self.check_host(&donor, is_member, continues));
+            beside = fits.await.map_err(coded)? && !self.lacks_room;
         }
         self.server
             .store(|stored| stored.staged = Some(donor.tablespaces.clone()))
@@ -228,17 +227,26 @@ impl Seed<'_> {
     }
 
     /// Returns whether there is old data that can stay until the copy is complete.
-    async fn check_host(&self, donor: &Donor, is_member: bool) -> Result<bool, Error> {
+    async fn check_host(
+        &self,
+        donor: &Donor,
+        is_member: bool,
+        continues: bool,
+    ) -> Result<bool, Error> {
         let (directory, major) = (&self.server.directory, donor.facts.system.major);
-        directory.check_room(&donor.tablespaces, major)?;
         let session = Session::connect_to(&donor.server, &self.server.config().database).await?;
-        directory.check_disk_space(&session).await?;
         session.check_readable(false).await?;
         if is_member {
             directory.check_own_files().await?;
         } else {
             directory.check_donors_files(&session, major).await?;
         }
+        // The unfinished copy takes up the room that was checked for it.
+        if continues {
+            return Ok(true);
+        }
+        directory.check_room(&donor.tablespaces, major)?;
+        directory.check_disk_space(&session).await?;
         Ok(!directory.is_empty()?
             && directory.has_room_beside(&session, &donor.tablespaces).await?)
     }
