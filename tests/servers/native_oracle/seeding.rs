@@ -77,7 +77,15 @@ async fn copies_equal_the_source(family: Family) -> Result<()> {
         cluster.everywhere(&format!("SET GLOBAL sql_mode = '{mode}'")).await?;
         if seed == options.seed {
             sql::run(&cluster.source, &LARGE).await?;
-            let phases = ["waiting", "preparing", "copying", "comparing", "indexing", "finishing"];
+            let phases = [
+                "waiting",
+                "checking",
+                "preparing",
+                "copying",
+                "comparing",
+                "indexing",
+                "finishing",
+            ];
             interrupt::each_phase(&cluster.play, "s2", &phases).await?;
         } else {
             order(&cluster.play, &["member", "rebuild", "s2", "--yes"]).await?;

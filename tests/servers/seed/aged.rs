@@ -85,3 +85,29 @@ async fn invalid_views_and_a_read_only_schema_are_copied_as_they_are(family: Fam
     }
     play.end().await
 }
+
+#[test]
+fn a_default_may_name_a_dropped_sequence() {
+    crate::support::run(Family::Mariadb, async |family| {
+        let play = Playground::start_with_witness(family, &[]).await?;
+        let (s1, s2) = (play.server("s1")?, play.server("s2")?);
+        let aging = [
+            "CREATE DATABASE d; CREATE DATABASE gone; USE d; CREATE SEQUENCE `s``1`; CREATE SEQUENCE gone.s",
+            "CREATE TABLE t (id INT PRIMARY KEY DEFAULT NEXTVAL(`s``1`), n INT DEFAULT LASTVAL(gone.s))",
+            "INSERT INTO t VALUES (7, 1), (8, 2); DROP SEQUENCE `s``1`; DROP DATABASE gone",
+        ];
+        sql::run(&s1, &aging).await?;
+        rebuild(&play, "s2", &[]).await?;
+        operator::promotable(&play, "s2").await?;
+        for query in
+            ["SHOW DATABASES", "SHOW TABLES FROM d", "SHOW CREATE TABLE d.t", "SELECT * FROM d.t"]
+        {
+            let (theirs, ours) = (
+                sql::rows::<mysql_async::Row>(&s1, query).await?,
+                sql::rows::<mysql_async::Row>(&s2, query).await?,
+            );
+            ensure!(format!("{theirs:?}") == format!("{ours:?}"), "{query}: {ours:?}");
+        }
+        play.end().await
+    });
+}

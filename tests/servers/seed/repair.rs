@@ -11,7 +11,11 @@ use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
 };
 
-on_both_families!(a_former_source_returns_with_any_tail, only_the_rows_that_differ_are_copied);
+on_both_families!(
+    a_former_source_returns_with_any_tail,
+    only_the_rows_that_differ_are_copied,
+    no_table_is_dropped_for_one_that_the_source_cannot_read
+);
 
 /// Of `d.large`, and of `d.keyless`.
 const BYTES: u64 = 10_000 * 500;
@@ -214,6 +218,48 @@ async fn only_the_rows_that_differ_are_copied(family: Family) -> Result<()> {
     sql::run(&s1, &["INSERT INTO d.digits VALUES (9)"]).await?;
     operator::alarm(&play, "PLM501", "No automatic repair: it has errant transactions").await?;
     play.end().await
+}
+
+async fn no_table_is_dropped_for_one_that_the_source_cannot_read(family: Family) -> Result<()> {
+    let play = start(family).await?;
+    let (s1, s2) = (play.server("s1")?, play.server("s2")?);
+    sql::run(&s1, &["CREATE TABLE d.keyless SELECT pad FROM d.large"]).await?;
+    compare::caught_up(&play).await?;
+    let stays = async |table: &str| {
+        let refusal = rebuild(&play, "s2", &[]).await.err().context("it was rebuilt")?.to_string();
+        ensure!(refusal.contains(&format!("at s1: cannot read table `d`.`{table}`")), "{refusal}");
+        let rows = sql::number(&s2, &format!("SELECT COUNT(*) FROM d.{table}")).await?;
+        ensure!(rows == 10_000, "{table} has {rows} rows");
+        Ok(())
+    };
+    sql::run(&s1, &["SET sql_log_bin=0", "ALTER TABLE d.keyless DISCARD TABLESPACE"]).await?;
+    stays("keyless").await?;
+    operator::promotable(&play, "s2").await?;
+
+    // A repair compares this one, and would copy everything in its last attempt.
+    let damage = [
+        "SET sql_log_bin=0; USE d; DROP TABLE keyless; CREATE TABLE keyless SELECT pad FROM large",
+        "ALTER TABLE large DISCARD TABLESPACE",
+    ];
+    sql::run(&s1, &damage).await?;
+    sql::run(&s2, &["SET sql_log_bin=0", "DELETE FROM d.digits"]).await?;
+    sql::run(&s1, &["DELETE FROM d.digits WHERE n = 9"]).await?;
+    operator::alarm(&play, "PLM544", "seeding has stopped").await?;
+    stays("large").await?;
+    play.end().await
+}
+
+#[test]
+fn a_table_without_its_file_is_copied_again() {
+    crate::support::run(Family::Mariadb, async |family| {
+        let play = start(family).await?;
+        operator::stop(&play, &["s2"], Signal::Terminate).await?;
+        std::fs::remove_file(play.dir().join("s2/d/digits.ibd"))?;
+        operator::start(&play, &["s2"]).await?;
+        sql::run(&play.source()?, &["DELETE FROM d.digits WHERE n = 9"]).await?;
+        copied(&play, ("s2", 1), "s1").await?;
+        play.end().await
+    });
 }
 
 #[test]

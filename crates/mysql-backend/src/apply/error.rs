@@ -262,6 +262,13 @@ const DIFFERS: [u16; 20] = [
 /// Those that mean: a table's files are corrupt or missing.
 const CORRUPT: [u16; 12] = [144, 145, 1017, 1033, 1034, 1194, 1195, 1712, 1812, 1814, 1877, 1932];
 
+/// Whether error 1030 passes on a storage engine's error of that kind. Others, such as a full disk, have this number too.
+fn is_corrupt_in_engine(error: &server::Error) -> bool {
+    let server::Error::Server { code: 1030, message, .. } = error else { return false };
+    let number = message.split(' ').find_map(|word| word.parse::<u16>().ok());
+    number.is_some_and(|number| [126, 127, 134, 144, 145, 180, 194].contains(&number))
+}
+
 impl Error {
     /// [`Error::FormerSource`].
     pub fn former_source(epoch: Option<Epoch>, position: &BinlogPosition) -> Error {
@@ -292,7 +299,7 @@ impl Error {
             Error::Server(error)
                 if error.number().is_some_and(|number| {
                     DIFFERS.contains(&number) || CORRUPT.contains(&number)
-                }) =>
+                }) || is_corrupt_in_engine(error) =>
             {
                 Code::REPLICA_DIFFERS
             }

@@ -120,6 +120,15 @@ impl Download {
         self.send(kind::SEED, want).await
     }
 
+    /// Returns when the donor has read these tables to their end. Only after [`Start::selective`].
+    pub async fn check_readable(&mut self, tables: Vec<usize>) -> Result<(), Coded> {
+        self.want(&Want::Readable(tables)).await?;
+        match self.receive().await? {
+            Received::Done => Ok(()),
+            _ => Err(self.unexpected()),
+        }
+    }
+
     pub(super) async fn next_digest(&mut self) -> Result<Option<Digest>, Coded> {
         match self.receive().await? {
             Received::Digest(digest) => Ok(digest),

@@ -6,7 +6,6 @@ use plimsoll_mysql::server::{Session, text};
 use plimsoll_node::cluster::ErrorClass;
 
 use super::definition::Definition;
-use super::objects::run;
 use crate::snapshot::{Catalog, Error, SYSTEM_DATABASES, Storage, Table, quoted};
 
 #[derive(Default)]
@@ -17,10 +16,11 @@ pub(super) struct Kept {
     pub databases: BTreeSet<String>,
     /// The indexes that an interrupted copy has not built: a table's name and its ALTER TABLE.
     pub indexes: Vec<(String, Vec<u8>)>,
+    /// The statements that raise their AUTO_INCREMENT counters to the donor's.
+    pub counters: Vec<String>,
 }
 
 impl Kept {
-    /// Also raises their AUTO_INCREMENT counters to the donor's.
     pub async fn find(
         session: &mut Session,
         catalog: &Catalog,
@@ -69,8 +69,7 @@ impl Kept {
             ));
         }
         if own_counter < counter {
-            let sql = format!("alter table {name} auto_increment={counter}");
-            run(session, &sql, &sql).await?;
+            self.counters.push(format!("alter table {name} auto_increment={counter}"));
         }
         self.databases.insert(table.database.clone());
         self.tables.insert(name);

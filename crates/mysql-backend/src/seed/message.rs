@@ -34,6 +34,8 @@ pub enum Want {
     Digest(usize, verify::Range, u64),
     /// Answered with rows and [`Note::Done`], which also confirms the digests of these tables.
     Rows(Selection),
+    /// The donor reads these tables, and sends no rows. Answered with [`Note::Done`].
+    Readable(Vec<usize>),
     /// Ends the snapshot.
     Nothing,
 }

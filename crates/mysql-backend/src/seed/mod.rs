@@ -34,6 +34,7 @@ pub fn fuzz(bytes: &[u8]) {
     crate::snapshot::labels::fuzz(bytes);
     let (document, listed) = bytes.split_at(definition::find(bytes, b"\n").unwrap_or(0));
     let _ = json::replacements(&rows::unescape(document), listed);
+    let _ = stand_in::sequences(bytes, "d");
     for number in stand_in::ERRORS {
         let _ = stand_in::for_error(listed, "d", number, &String::from_utf8_lossy(document));
     }

@@ -4,6 +4,7 @@ use plimsoll_mysql::server::{self, Family, Session, is_own_table, text};
 
 use super::definition::{Definition, find};
 use super::kept::{Kept, own_objects};
+use super::stand_in;
 use crate::snapshot::{Catalog, Error, SYSTEM_DATABASES, Storage, Table, quoted};
 
 /// Accepts whatever the donor has stored.
@@ -100,6 +101,10 @@ pub(super) async fn create_tables(
             &format!("create database {}", quoted(&database.name)),
         )
         .await?;
+    }
+    // They stay until the rows are loaded.
+    for one in stand_in::for_sequences(catalog) {
+        run(session, &one.create, &one.create).await?;
     }
     let refers = |table: &&Table| find(&table.definition.0, b" REFERENCES ").is_some();
     let children: Vec<&Table> = catalog.tables.iter().filter(refers).collect();

@@ -1,8 +1,10 @@
-//! What must exist for a moment so that a server accepts a view whose table, column or function is gone. Pure.
+//! What must exist for a while so that a server accepts a view or a column's default that names a dropped object. Pure.
+
+use std::collections::BTreeSet;
 
 use plimsoll_mysql::lexer::{Lexer, Token};
 
-use crate::snapshot::quoted;
+use crate::snapshot::{Catalog, SYSTEM_DATABASES, quoted};
 
 const NO_DATABASE: u16 = 1049;
 const NO_COLUMN: u16 = 1054;
@@ -103,6 +105,51 @@ pub(super) fn for_error(
         }
     }
     found
+}
+
+/// The databases and names of the sequences that a table's `definition` in `database` uses.
+pub(super) fn sequences(definition: &[u8], database: &str) -> Vec<(String, String)> {
+    let tokens: Vec<Token<'_>> = Lexer::logged(definition).collect();
+    let used = |at: usize| match &tokens[at..] {
+        [function, ..] if !["NEXTVAL", "LASTVAL", "SETVAL"].iter().any(|one| function.is(one)) => {
+            None
+        }
+        [
+            _,
+            Token::Symbol(b'('),
+            Token::Name(schema),
+            Token::Symbol(b'.'),
+            Token::Name(name),
+            ..,
+        ] => Some((unquoted(schema), unquoted(name))),
+        [_, Token::Symbol(b'('), Token::Name(name), ..] => {
+            Some((database.to_owned(), unquoted(name)))
+        }
+        _ => None,
+    };
+    (0..tokens.len()).filter_map(used).collect()
+}
+
+/// The dropped sequences that tables still use, after their databases if those are gone too.
+pub(super) fn for_sequences(catalog: &Catalog) -> Vec<StandIn> {
+    let mut missing: BTreeSet<(String, String)> = catalog
+        .tables
+        .iter()
+        .flat_map(|table| sequences(&table.definition.0, &table.database))
+        .filter(|(database, _)| !SYSTEM_DATABASES.contains(&format!("'{database}'")))
+        .collect();
+    for table in &catalog.tables {
+        missing.remove(&(table.database.clone(), table.name.clone()));
+    }
+    let mut databases: BTreeSet<&String> = missing.iter().map(|(database, _)| database).collect();
+    databases.retain(|name| {
+        *name != "plimsoll" && catalog.databases.iter().all(|one| one.name != **name)
+    });
+    let sequence = |(database, name): &(String, String)| {
+        StandIn::new("SEQUENCE", format!("{}.{}", quoted(database), quoted(name)), "")
+    };
+    let databases = databases.iter().map(|name| StandIn::new("DATABASE", quoted(name), ""));
+    databases.chain(missing.iter().map(sequence)).collect()
 }
 
 /// The column in each table with this name or alias.

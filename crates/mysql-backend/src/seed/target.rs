@@ -11,7 +11,7 @@ use super::kept::{Kept, own_objects};
 use super::message::Start;
 use super::objects::{self, run};
 use super::programs::create_programs;
-use super::{accounts, loaders, views};
+use super::{accounts, loaders, stand_in, views};
 use crate::apply::ddl::overrides::{self, Override};
 use crate::apply::{self, Role, UNFINISHED_SEED, prepared_xids};
 use crate::snapshot::{
@@ -209,6 +209,25 @@ impl Target {
         Err(Error::Refused(why))
     }
 
+    /// The indexes in the `catalog` of the tables that this server has, and that [`Target::prepare`] would drop.
+    ///
+    /// # Errors
+    /// The server's.
+    pub async fn replaced_tables(
+        &mut self,
+        catalog: &Catalog,
+        may_keep: impl Fn(&Table) -> bool,
+    ) -> Result<Vec<usize>, Error> {
+        let kept = Kept::find(&mut self.session, catalog, may_keep).await?;
+        let own = own_objects(&mut self.session).await?;
+        let own: BTreeSet<_> = own.iter().map(|[database, name, _]| (database, name)).collect();
+        let is_replaced = |table: &Table| {
+            own.contains(&(&table.database, &table.name)) && !kept.tables.contains(&table.quoted())
+        };
+        let tables = catalog.tables.iter().enumerate();
+        Ok(tables.filter(|(_, table)| is_replaced(table)).map(|(at, _)| at).collect())
+    }
+
     /// Makes the server read-only, and durably replaces its checkpoint with one that no applier accepts.
     ///
     /// # Errors
@@ -251,6 +270,9 @@ impl Target {
         }
         objects::lift_read_only(session).await?;
         let kept = Kept::find(session, catalog, may_keep).await?;
+        for sql in &kept.counters {
+            run(session, sql, sql).await?;
+        }
         objects::drop_all(session, &kept).await?;
         let indexes = objects::create_tables(session, catalog, &kept).await?;
         accounts::replace(session, &catalog.accounts, keeps_user).await?;
@@ -276,6 +298,9 @@ impl Target {
         member: &MemberName,
     ) -> Result<(), Error> {
         let session = &mut self.session;
+        for one in stand_in::for_sequences(&start.catalog).iter().rev() {
+            run(session, &one.remove, &one.remove).await?;
+        }
         create_programs(session, &start.catalog, ProgramKind::Trigger).await?;
         create_programs(session, &start.catalog, ProgramKind::Event).await?;
         server::make_replica(session).await?;

@@ -9,7 +9,7 @@ use plimsoll_mysql_backend::gtids::lookup;
 use plimsoll_mysql_backend::gtids::server::ServerGtids;
 use plimsoll_mysql_backend::power_loss::Mark;
 use plimsoll_mysql_backend::seed::message::{Ask, Start};
-use plimsoll_mysql_backend::seed::{Download, Found, Loaders, Target};
+use plimsoll_mysql_backend::seed::{Download, Found, Loaders, Target, user_data};
 use plimsoll_mysql_backend::snapshot::{Error, Table};
 use plimsoll_node::cluster::{MemberName, causes};
 use plimsoll_node::config::AgentServer;
@@ -44,6 +44,20 @@ fn interrupted(text: impl Into<String>) -> Coded {
 
 fn unwritable(error: std::io::Error) -> Coded {
     interrupted(format!("cannot write to agent.data_dir: {error}"))
+}
+
+/// Whether its rows can be compared, or need not be.
+fn may_keep(table: &Table, unchanged: &BTreeSet<String>) -> bool {
+    !table.key.is_empty() || unchanged.contains(&table.quoted())
+}
+
+/// One that is open at the donor.
+struct Snapshot {
+    donor: MemberName,
+    download: Download,
+    start: Box<Start>,
+    /// The tables that this server is known to have as they are there.
+    unchanged: BTreeSet<String>,
 }
 
 pub(super) struct Attempt<'a, 'b> {
@@ -85,41 +99,12 @@ impl Attempt<'_, '_> {
     }
 
     async fn replace(&mut self, target: &mut Target, found: Found) -> Result<(), Coded> {
-        let (parts, options, began) = (self.parts, &self.request.options, Instant::now());
+        let (parts, began) = (self.parts, Instant::now());
         target.check_privileges().await.map_err(coded)?;
         Box::pin(self.fence_former_source(target)).await?;
-        let (donor, address) = self.donor()?;
-        self.progress.donor(donor.as_str());
-        let parallel = options.parallel.unwrap_or(PARALLEL);
-        let automatic = self.request.after_power_loss || self.request.repair;
-        let ask = Ask {
-            interleave: parallel,
-            max_rate: options.max_rate,
-            automatic,
-            selective: self.request.keeps_rows,
-        };
-        let (download, start) =
-            Box::pin(Download::start(&parts.identity, &donor, &address, &ask)).await?;
-        let source = self.check_log(&start).await?;
-        Box::pin(target.check(&start, &source)).await.map_err(coded)?;
         sleep_until(began + NOTICE).await;
-        if let Some(mut confirmed) = options.confirmed().filter(|_| found != Found::Unfinished) {
-            if found == Found::Replica || self.request.after_power_loss {
-                // Replication may have created these since the confirmation.
-                confirmed.extend(start.catalog.databases.iter().map(|one| one.name.clone()));
-            }
-            target.check_only(&confirmed).await.map_err(coded)?;
-        }
-        let (basis, mut unchanged) = (parts.basis.borrow().clone(), BTreeSet::new());
-        if let Some(basis) = basis.filter(|_| self.request.repair && found != Found::Unfinished) {
-            let checking = basis.check(target, &start.catalog, parts.log.reader().clone());
-            let Untouched { tables, users } = Box::pin(checking).await.map_err(coded)?;
-            parts
-                .requests
-                .amend(self.request.id, |request| request.kept_users = users)
-                .map_err(unwritable)?;
-            unchanged = tables;
-        }
+        let Snapshot { donor, download, start, unchanged } =
+            Box::pin(self.open_readable(target, found)).await?;
         if self.is_obsolete(target, found).await? {
             return Err(interrupted("the server was written, released or restored meanwhile"));
         }
@@ -146,6 +131,68 @@ impl Attempt<'_, '_> {
         Ok(())
     }
 
+    /// A snapshot for which the donor has just read each table that is dropped here. Only this copy may be intact.
+    async fn open_readable(
+        &mut self,
+        target: &mut Target,
+        found: Found,
+    ) -> Result<Snapshot, Coded> {
+        let keeps_rows = self.request.keeps_rows;
+        let continues = keeps_rows && self.request.started && found == Found::Unfinished;
+        let data = user_data(target.session()).await.map_err(|error| coded(error.into()))?;
+        if !continues && !data.is_empty() {
+            let mut first = Box::pin(self.open(target, found, true)).await?;
+            let keeps = |table: &Table| keeps_rows && may_keep(table, &first.unchanged);
+            let replaced = target.replaced_tables(&first.start.catalog, keeps).await;
+            let replaced = replaced.map_err(coded)?;
+            if !first.start.selective || keeps_rows && replaced.is_empty() {
+                return Ok(first);
+            }
+            self.progress.phase("checking");
+            first.download.check_readable(replaced).await?;
+            // The older a snapshot is, the more likely DDL ends it.
+            self.progress.phase("waiting");
+        }
+        Box::pin(self.open(target, found, keeps_rows)).await
+    }
+
+    /// Asks for a snapshot, and checks that it may replace the server's data. Changes nothing there.
+    async fn open(
+        &mut self,
+        target: &mut Target,
+        found: Found,
+        selective: bool,
+    ) -> Result<Snapshot, Coded> {
+        let (parts, options) = (self.parts, &self.request.options);
+        let (donor, address) = self.donor()?;
+        self.progress.donor(donor.as_str());
+        let parallel = options.parallel.unwrap_or(PARALLEL);
+        let automatic = self.request.after_power_loss || self.request.repair;
+        let ask = Ask { interleave: parallel, max_rate: options.max_rate, automatic, selective };
+        let (download, start) =
+            Box::pin(Download::start(&parts.identity, &donor, &address, &ask)).await?;
+        let source = self.check_log(&start).await?;
+        Box::pin(target.check(&start, &source)).await.map_err(coded)?;
+        if let Some(mut confirmed) = options.confirmed().filter(|_| found != Found::Unfinished) {
+            if found == Found::Replica || self.request.after_power_loss {
+                // Replication may have created these since the confirmation.
+                confirmed.extend(start.catalog.databases.iter().map(|one| one.name.clone()));
+            }
+            target.check_only(&confirmed).await.map_err(coded)?;
+        }
+        let (basis, mut unchanged) = (parts.basis.borrow().clone(), BTreeSet::new());
+        if let Some(basis) = basis.filter(|_| self.request.repair && found != Found::Unfinished) {
+            let checking = basis.check(target, &start.catalog, parts.log.reader().clone());
+            let Untouched { tables, users } = Box::pin(checking).await.map_err(coded)?;
+            parts
+                .requests
+                .amend(self.request.id, |request| request.kept_users = users)
+                .map_err(unwritable)?;
+            unchanged = tables;
+        }
+        Ok(Snapshot { donor, download, start, unchanged })
+    }
+
     /// Gives the marked server the snapshot's tables. It is known to have the `unchanged` ones as they are there.
     async fn fill(
         &mut self,
@@ -156,9 +203,7 @@ impl Attempt<'_, '_> {
         let (tables, options, began) =
             (&start.catalog.tables, &self.request.options, Instant::now());
         self.progress.begin(tables);
-        let may_keep = |table: &Table| {
-            start.selective && (!table.key.is_empty() || unchanged.contains(&table.quoted()))
-        };
+        let may_keep = |table: &Table| start.selective && may_keep(table, unchanged);
         let kept_users = self.parts.requests.pending().unwrap_or_default().kept_users;
         let keeps_user = |user: &str| !options.overwrite || kept_users.contains(user);
         let prepared =

@@ -122,6 +122,25 @@ impl Copy {
         Box::pin(self.snapshot.digest(table, range, rows)).await
     }
 
+    /// Reads the table to its end, and discards the rows. A change since the snapshot is no error.
+    pub async fn check_readable(&mut self, table: &Table, batch_bytes: usize) -> Result<(), Error> {
+        let (to, mut batches) = mpsc::channel(1);
+        let reading = Box::pin(async move {
+            let mut scan = Scan::new(table, 0, batch_bytes);
+            while !self.snapshot.read(&mut scan, &to).await? {
+                // As in `send`: it has given way to a lock.
+                if table.key.is_empty() && table.storage != Storage::NonTransactional {
+                    tokio::time::sleep(CHECK_EVERY).await;
+                }
+            }
+            Ok(())
+        });
+        match tokio::join!(reading, async { while batches.recv().await.is_some() {} }).0 {
+            Err(Error::Changed(_)) => Ok(()),
+            read => read,
+        }
+    }
+
     /// As [`Copy::run`], for some rows. The first call must select all non-transactional tables.
     pub async fn send(
         &mut self,

@@ -181,15 +181,23 @@ async fn send_wanted(
     ask: &Ask,
 ) -> Result<(), Error> {
     let late = |_| Error::Unavailable("the target has asked for nothing for 10 minutes".to_owned());
+    let table = |at: usize| {
+        tables.get(at).ok_or_else(|| Error::Failed(format!("the snapshot has no table {at}")))
+    };
     while let Some(message) = timeout(SEND_MAX, from.next()).await.map_err(late)?.map_err(lost)? {
         let note = match message.json().map_err(lost)? {
-            Want::Digest(at, range, rows) => {
-                let table = tables
-                    .get(at)
-                    .ok_or_else(|| Error::Failed(format!("the snapshot has no table {at}")))?;
-                Note::Digest(
-                    until_closed(from, working(to, copy.digest(table, &range, rows))).await?,
-                )
+            Want::Digest(at, range, rows) => Note::Digest(
+                until_closed(from, working(to, copy.digest(table(at)?, &range, rows))).await?,
+            ),
+            Want::Readable(numbers) => {
+                let reading = async {
+                    for at in numbers {
+                        copy.check_readable(table(at)?, BATCH_BYTES).await?;
+                    }
+                    Ok(())
+                };
+                until_closed(from, working(to, reading)).await?;
+                Note::Done
             }
             Want::Nothing => return Ok(()),
             Want::Rows(selection) => {
