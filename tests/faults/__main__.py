@@ -59,6 +59,7 @@ def run_case(cluster, case, options):
         violations.append(f"error: {error!r}")
         seen.note(traceback.format_exc())
         cluster.reusable = False
+    measured |= cluster.figures
     measured["load"] = f"{os.getloadavg()[0]:.0f}"
     figures = ", ".join(f"{name} {value}" for name, value in measured.items())
     lines = [f"{'FAIL' if violations else 'ok  '} {cluster.engine.name} {case}: {figures}"]
@@ -110,7 +111,7 @@ def main():
     plan = [
         (name, case)
         for name in ([options.engine] if options.engine else ENGINES)
-        for case in cases.generate(ENGINES[name], options.pairs, options.seed)
+        for case in cases.generate(ENGINES[name], options.pairs, options.seed, options.bystander > 0)
         if re.search(options.filter, str(case))
     ]
     if not plan:

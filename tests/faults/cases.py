@@ -91,7 +91,9 @@ def pairs(singles, count, seed):
     return list(drawn.values())
 
 
-def generate(engine, pair_count, seed):
+def generate(engine, pair_count, seed, has_bystander):
     singles = list(faults(engine))
     ordered = sorted(singles, key=lambda fault: (fault.kind == "link", fault.role != "source"))
-    return [Case((fault,), dies) for dies in (False, True) for fault in ordered] + pairs(singles, pair_count, seed)
+    cases = [Case((fault,), dies) for dies in (False, True) for fault in ordered] + pairs(singles, pair_count, seed)
+    # A copy without that table ends too soon.
+    return cases + [Case((Fault("interrupted_rebuild", "replica", "rebuild", "interrupted"),))] * has_bystander

@@ -26,6 +26,7 @@ class Cluster:
         self.is_built, self.reusable, self.source_changed = False, True, False
         self.other_commits = []  # When writers other than the ledger's got an OK.
         self.has_open_payment = False  # A failure may have left the clients' two-phase transaction prepared.
+        self.figures = {}  # What a fault has measured. Such a cluster is not reused.
         self.packets = []  # How many each link fault of this case has met.
 
     def build(self, bystander_mb):

@@ -1,5 +1,6 @@
 """A host: its own network, processes, /etc, /run and /var, and an ext4 file system for each disk."""
 
+import json
 import os
 import re
 import signal
@@ -78,6 +79,10 @@ class Host:
 
     def start(self, command, user, log):
         self.run(f"ulimit -n $(ulimit -Hn); setsid {command} >>/var/log/{log}.log 2>&1 &", user)
+
+    def received_bytes(self):
+        """Since its boot."""
+        return json.loads(self.run("ip -json -statistics link show eth0"))[0]["stats64"]["rx"]["bytes"]
 
     def path(self, path):
         return Path(f"/proc/{self.pid}/root{path}")

@@ -264,6 +264,30 @@ def rollback(cluster, host, fault):
 
 
 @contextmanager
+def interrupted_rebuild(cluster, host, fault):
+    """The host goes down halfway through a rebuild. In all, it may receive a tenth more than for its first copy."""
+
+    def is_promotable():
+        return any(one["name"] == host.name and one["promotable"] for one in cluster.leader()[1]["members"])
+
+    cluster.reusable, whole = False, host.received_bytes()
+    cluster.source.run(f"plimsoll member rebuild {host.name} --yes --no-wait")
+    wait_for("half of the copy", lambda: host.received_bytes() > 1.5 * whole, 1800)
+    received = host.received_bytes() - whole
+    host.power_off()
+    cluster.revive()
+    start = time.monotonic()
+    wait_for("the copy to continue", lambda: not is_promotable())
+    wait_for("the end of the copy", is_promotable, 1800)
+    repeated = (received + host.received_bytes()) / whole - 1
+    cluster.figures["first copy"] = f"{whole / 1e6:.0f} MB"
+    cluster.figures |= {"repeated": f"{repeated:.1%}", "second half": f"{time.monotonic() - start:.0f} s"}
+    if repeated > 0.1:
+        raise RuntimeError("more than a tenth of the copy was repeated")
+    yield
+
+
+@contextmanager
 def power(cluster, host, fault):
     host.power_off()
     yield

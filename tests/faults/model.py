@@ -17,6 +17,7 @@ PARTS = {
     "log-disk": ["log", "coordinator", "etcd"],
     "host": PROCESSES,
     "network": PROCESSES,
+    "rebuild": ["server"],
     "dns": [],  # The last good addresses remain valid.
 }
 

@@ -92,7 +92,8 @@ def enter():
         signal.signal(number, interrupt)
     libc.prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
     hosts = "\n".join(f"{ADDRESSES[role]} {name}.test" for role, name in NAMES.items())
-    shell(f"""mount --make-rprivate /; mount -t proc proc /proc; mount -t tmpfs tmpfs /run; mkdir -p {WORK}/bin
+    shell(f"""mount --make-rprivate /; mount -t proc proc /proc; mount -t tmpfs -o size=80% tmpfs /run
+        mkdir -p {WORK}/bin
         echo '{hosts}' >{WORK}/hosts; mount --bind {WORK}/hosts /etc/hosts
         ip link set lo up; ip link add name lan address 02:00:00:00:00:01 up type bridge
         ip address add {GATEWAY}/24 dev lan""")
