@@ -66,6 +66,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let Some(tail) = agents.post::<Option<Summary>>(member, PATH, &Request::Show)? else {
         say(format!("{name} has no transactions that wait for a decision"))?;
+        if !member.serving {
+            say(
+                "It does not replicate, and its agent may be unable to read what only its server has. Read its alarms in `plimsoll status` before you rebuild it",
+            )?;
+        }
         return Ok(ExitCode::SUCCESS);
     };
     show(name, &tail)?;

@@ -137,8 +137,8 @@ pub(super) struct RawAgent {
     /// Whether this member's server is promoted in a failover or switchover. Default: "normal".
     #[serde(default)]
     pub promotion: Promotion,
-    /// Repairs this member's server from the source when it cannot replicate. Transactions that only a former source
-    /// has are saved first. `plimsoll init` and `join` turn it on. Default: false.
+    /// Repairs this member's server, log and timestamp state, and a lost coordinator store. Transactions that only a
+    /// former source has are saved first. `plimsoll init` and `join` turn it on. Default: false.
     #[serde(default)]
     pub auto_repair: bool,
     /// Age at which a sealed segment is recompressed in the background to save space. Default: "1h".
