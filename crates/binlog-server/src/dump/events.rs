@@ -36,6 +36,12 @@ impl Builder {
         }
     }
 
+    /// The `event` with the offset of its end, which MariaDB 11.4 and later leave out inside a transaction.
+    pub fn with_position(self, event: &Event, end: u64) -> Result<Bytes, Error> {
+        let header = EventHeader { log_pos: end as u32, ..event.header };
+        build_event(&header, &[event.body(self.checksum)?], self.checksum)
+    }
+
     /// Tells the reader where the next event is.
     pub fn artificial_rotate(self, to: Position) -> Result<Bytes, Error> {
         let header = self.header(EventKind::ROTATE, 0, EventFlags::ARTIFICIAL);

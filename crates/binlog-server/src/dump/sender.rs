@@ -104,7 +104,8 @@ impl Sender {
         // Slices, because a `Bytes` for each event costs two atomic operations.
         let (dialect, mut rest) = (self.dialect, &all[..]);
         while !rest.is_empty() {
-            let EventHeader { kind, flags, event_len: declared, .. } = EventHeader::decode(rest)?;
+            let EventHeader { kind, flags, event_len: declared, log_pos, .. } =
+                EventHeader::decode(rest)?;
             let split = rest
                 .split_at_checked(declared as usize)
                 .filter(|(raw, _)| raw.len() >= EventHeader::LEN);
@@ -117,6 +118,13 @@ impl Sender {
                 EventKind::MARIADB_GTID if !dialect.gtid_events => {
                     let begin = self.builder.in_place_of_gtid(&Event::new(all.slice_ref(raw))?)?;
                     begin.into_iter().for_each(|begin| self.packets.event(begin));
+                }
+                // Without it, a replica that reconnects inside a transaction asks for a wrong offset.
+                _ if log_pos == 0 => {
+                    let start = self.at.as_ref().map_or(0, |(_, offset)| *offset);
+                    let end = start + (all.len() - rest.len()) as u64;
+                    let event = Event::new(all.slice_ref(raw))?;
+                    self.packets.event(self.builder.with_position(&event, end)?);
                 }
                 _ => self.packets.event_within(all, raw),
             }
