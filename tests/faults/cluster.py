@@ -63,7 +63,8 @@ class Cluster:
         self.token = source.path("/etc/plimsoll/http-token").read_text().strip()
         CA.write_text(source.run("plimsoll config ca"))
         self.tls = ssl.create_default_context(cafile=CA)
-        wait_for("a replica", lambda: any(member["promotable"] for member in self.leader()[1]["members"]))
+        seconds = 180 + bystander_mb
+        wait_for("a replica", lambda: any(member["promotable"] for member in self.leader()[1]["members"]), seconds)
         wait_for("protection", lambda: source.run("plimsoll protect on"))
         self.is_built = wait_for("a whole cluster", self.is_whole)
 
