@@ -210,6 +210,21 @@ impl Client {
         }
     }
 
+    /// Has `server` verify its page checksums, as it does for `pg_basebackup`, and send no data.
+    pub async fn verify_checksums(server: &ServerConfig) -> Result<(), Error> {
+        /// After its checkpoint, it reports its progress each second.
+        const SILENCE: Duration = Duration::from_secs(600);
+        let command = "BASE_BACKUP (TARGET 'blackhole', CHECKPOINT 'fast', WAIT false)";
+        // Under the agent's usual name, it would count as the agent's stream.
+        let mode =
+            [("replication", "true"), ("options", OPTIONS), ("application_name", "plimsoll_seed")];
+        let mut client = Client::connect_with(server, &mode).await?;
+        client.send(|out| frontend::query(command, out)).await?;
+        while within(SILENCE, client.reader.next()).await?.0 != b'Z' {}
+        client.close().await;
+        Ok(())
+    }
+
     /// Runs a command that returns one row, and returns its first two columns.
     async fn row(&mut self, command: &str) -> Result<(Bytes, Bytes), Error> {
         let mut row = within(ANSWER, self.run(command)).await?.into_iter();

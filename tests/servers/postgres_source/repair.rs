@@ -127,10 +127,10 @@ async fn a_corrupt_page_replaces_no_good_one() -> Result<()> {
     let refusal = order(&cluster, &["member", "rebuild", "s2", "--yes"]).await;
     let refusal = refusal.err().context("the corrupt page was copied")?.to_string();
     ensure!(refusal.contains("checksum"), "{refusal}");
-    ensure!(
-        cluster.words("s2-agent").contains("cannot verify the source's checksums"),
-        "no attempt has continued"
-    );
+    let is_found = |line: &str| {
+        line.contains("cannot verify the source's checksums") && line.contains("verification fail")
+    };
+    ensure!(cluster.words("s2-agent").lines().any(is_found), "no continued attempt has found it");
     cluster.shows("s2", COUNT, &["1"]).await?;
     cluster.end().await
 }
@@ -165,6 +165,7 @@ async fn an_interrupted_copy_continues() -> Result<()> {
     cluster.shows("s2", COUNT, &["2"]).await?;
     operator::promotable(&cluster, "s2").await?;
     let log = cluster.words("s2-agent");
+    ensure!(!log.contains("PLM576"), "an attempt has failed: {log}");
     let copied = log.split("copied_bytes=").nth(1).context("the copy has started over")?;
     let copied: u64 = copied.split_whitespace().next().unwrap_or_default().parse()?;
     let total = progress(&seen, "bytes_total");

@@ -192,22 +192,6 @@ impl DataDirectory {
         output.is_ok_and(|output| output.status.success())
     }
 
-    /// Has `source` verify its page checksums, as it does for `pg_basebackup`, and send no data.
-    pub async fn verify_checksums(&self, source: &ServerConfig, major: u32) -> Result<(), Error> {
-        let mut psql = self.command("psql", Some(major))?;
-        psql.args(["-Xwc", "BASE_BACKUP (TARGET 'blackhole', CHECKPOINT 'fast', WAIT false)"])
-            .arg(conninfo(source, "plimsoll_seed") + " replication=true")
-            .env("PGPASSWORD", source.last_password().reveal())
-            .env("PGOPTIONS", crate::login::superuser_options());
-        let ended = psql.kill_on_drop(true).output().await;
-        let ended = ended.map_err(failed("run", &self.program("psql", Some(major))))?;
-        if ended.status.success() {
-            return Ok(());
-        }
-        let why = last_lines(&String::from_utf8_lossy(&ended.stderr));
-        Err(Error::new(Kind::Program, format!("cannot verify the source's checksums: {why}")))
-    }
-
     /// Whether it has nothing but a file system's own directory, and a `standby.signal` that the agent may have written.
     pub fn is_empty(&self) -> Result<bool, Error> {
         let mut entries = fs::read_dir(self.path()).map_err(failed("read", self.path()))?;

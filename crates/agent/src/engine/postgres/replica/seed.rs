@@ -341,7 +341,10 @@ impl Seed<'_> {
                     if session.is_closed() { error } else { Error::new(Kind::Program, error.text) }
                 })?;
             if session.holds("SELECT current_setting('data_checksums')::bool").await? {
-                directory.verify_checksums(&donor.server, facts.system.major).await?;
+                Box::pin(Client::verify_checksums(&donor.server)).await.map_err(|error| {
+                    let text = format!("cannot verify the source's checksums: {error}");
+                    Error::new(Kind::Program, text)
+                })?;
             }
             // The backup's end closes its segment.
             (Some(start), facts.system.segment_start(end - 1) + facts.system.segment_bytes + 1)
