@@ -199,6 +199,16 @@ impl DataDirectory {
         Ok(entries.all(|entry| entry.is_ok_and(|entry| is_no_data(entry.file_name()))))
     }
 
+    /// A segment in `pg_wal` whose size no segment can have. The server gives each its full size before its name.
+    pub fn short_wal_file(&self) -> Option<String> {
+        let mut files = fs::read_dir(self.path().join("pg_wal")).ok()?.flatten();
+        files.find_map(|file| {
+            let (name, bytes) = (file.file_name().into_string().ok()?, file.metadata().ok()?.len());
+            let is_segment = name.len() == 24 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+            (is_segment && !(bytes.is_power_of_two() && bytes >= 1 << 20)).then_some(name)
+        })
+    }
+
     /// Where `pg_wal` links to, if it is on another disk.
     pub fn wal_directory(&self) -> Option<PathBuf> {
         fs::read_link(self.path().join("pg_wal")).ok().map(|target| self.path().join(target))

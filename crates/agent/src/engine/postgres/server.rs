@@ -195,6 +195,22 @@ impl Server {
         if stays_closed { Ok(None) } else { Err(error) }
     }
 
+    /// Why a standby that accepts no logins would wait for WAL forever.
+    pub(super) fn missing_wal(&self) -> Option<Error> {
+        if self.tail().is_some() || !self.directory.is_running() {
+            return None;
+        }
+        let refused = self.standby.borrow().error.clone();
+        refused.filter(|error| error.kind == Kind::Missing).or_else(|| {
+            let name = self.directory.short_wal_file()?;
+            let text = format!(
+                "the standby does not open, and its WAL file {name} is cut short: run `plimsoll member rebuild` for \
+                 this member"
+            );
+            Some(Error::new(Kind::Missing, text))
+        })
+    }
+
     /// Opens a replication connection. After an SQL login, a refusal comes from this server's own `pg_hba.conf`.
     pub async fn connect_for_replication(&self) -> Result<Client, Error> {
         Client::connect(&self.config().connection).await.map_err(|error| match error.kind {

@@ -167,7 +167,13 @@ impl Watcher {
             server.directory.set_standby_signal(true)?;
         }
         self.restarter.check(&server, &parts.link.controls()).await?;
-        let Some((session, mut facts)) = server.connect_unless_closed().await? else {
+        let connected = server.connect_unless_closed().await;
+        if !matches!(connected, Ok(Some(_)))
+            && let Some(missing) = server.missing_wal()
+        {
+            return Err(missing);
+        }
+        let Some((session, mut facts)) = connected? else {
             return Box::pin(self.rejoin.closed()).await;
         };
         let (mut read, mut log, mut paused) = (None::<Instant>, None, false);
