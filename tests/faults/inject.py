@@ -275,6 +275,7 @@ def interrupted_rebuild(cluster, host, fault):
     wait_for("half of the copy", lambda: host.received_bytes() > 1.5 * whole, 1800)
     received = host.received_bytes() - whole
     host.power_off()
+    host.is_left_down = cluster.engine.name == "postgresql"  # Its agent stops it for the copy.
     cluster.revive()
     start = time.monotonic()
     wait_for("the copy to continue", lambda: not is_promotable())
