@@ -32,7 +32,8 @@ pub(super) async fn save(mut controls: watch::Receiver<Controls>, disk: Disk, da
             disk.replace(&data_dir.join(FILE), &json)
         };
         if let Ok(Err(error)) = blocking(write).await {
-            tracing::warn!(code = %Code::RECOVER, error = causes(&error), "cannot save {FILE}");
+            tracing::warn!(code = %Code::RECOVER, file = FILE, error = causes(&error),
+                "cannot save the cluster view to disk");
         }
     }
 }

@@ -59,12 +59,12 @@ impl DataDirectory {
         write().map_err(failed("write", &path))
     }
 
-    /// Decides whether the server next starts as a standby. A running primary is not affected, nor is a directory
-    /// without data, which a restore needs empty.
+    /// Decides whether the server next starts as a standby. A running primary is not affected, nor is an empty
+    /// directory, which a restore needs.
     pub fn set_standby_signal(&self, on: bool) -> Result<(), Error> {
         let path = self.path().join(SIGNAL);
         match (on, path.exists()) {
-            (true, false) if self.major().is_some() => self.write(SIGNAL, b""),
+            (true, false) if !self.is_empty().is_ok_and(|empty| empty) => self.write(SIGNAL, b""),
             (false, true) => fs::remove_file(&path)
                 .and_then(|()| sync_parent(&path))
                 .map_err(failed("remove", &path)),
