@@ -206,9 +206,10 @@ async fn an_interrupted_copy_continues_and_never_serves(family: Family) -> Resul
     let play = Playground::start_with_witness(family, &short_logs).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     let fill = "INSERT INTO d.keyless SELECT n, filler FROM d.keyless";
+    sql::run(&s1, &["CREATE DATABASE d", "CREATE TABLE d.other (id INT PRIMARY KEY)"]).await?;
+    // First, because a replica that is found to lack a table honors no token.
+    compare::caught_up(&play).await?;
     let mut setup = vec![
-        "CREATE DATABASE d",
-        "CREATE TABLE d.other (id INT PRIMARY KEY)",
         "SET sql_log_bin=0",
         "CREATE TABLE d.keyless (n INT, filler TEXT)",
         "INSERT INTO d.keyless VALUES (1, REPEAT('a', 1000)), (2, REPEAT('b', 999)), (3, REPEAT('c', 998))",
@@ -217,7 +218,6 @@ async fn an_interrupted_copy_continues_and_never_serves(family: Family) -> Resul
     setup.extend([fill; 12]);
     setup.extend(["SET @n=0", "UPDATE d.keyless SET n=(@n:=@n+1)", "ANALYZE TABLE d.keyless"]);
     sql::run(&s1, &setup).await?;
-    compare::caught_up(&play).await?;
     sql::run(&s2, &["INSERT INTO d.other VALUES (1)", "CREATE USER stale"]).await?;
     sql::run(&s1, &["INSERT INTO d.other VALUES (1)"]).await?;
     operator::alarm(&play, "PLM501", "").await?;
