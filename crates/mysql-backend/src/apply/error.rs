@@ -278,6 +278,10 @@ impl Error {
     /// What a supervisor does about it.
     pub fn class(&self) -> ErrorClass {
         match self {
+            // A full disk or table. The applier goes on by itself once there is room.
+            Error::Server(error) if matches!(error.number(), Some(1021 | 1114)) => {
+                ErrorClass::Reconnect
+            }
             Error::Server(error) => error.class(),
             Error::At { source, .. } => source.class(),
             // It ends when somebody ends it.
