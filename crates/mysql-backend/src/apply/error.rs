@@ -262,6 +262,15 @@ const DIFFERS: [u16; 20] = [
 /// Those that mean: a table's files are corrupt or missing.
 const CORRUPT: [u16; 12] = [144, 145, 1017, 1033, 1034, 1194, 1195, 1712, 1812, 1814, 1877, 1932];
 
+/// Whether a disk or table is full. The errors about files pass on the system's or the storage engine's reason.
+fn is_full(error: &server::Error) -> bool {
+    let server::Error::Server { code, message, .. } = error else { return false };
+    let is_about_a_file = [1, 3, 4, 1004, 1005, 1006, 1026, 1030, 1180].contains(code);
+    let reasons = ["No space left on device", "No more room in", "Disk quota exceeded"];
+    [1021, 1114].contains(code)
+        || is_about_a_file && reasons.iter().any(|one| message.contains(one))
+}
+
 /// Whether error 1030 passes on a storage engine's error of that kind. Others, such as a full disk, have this number too.
 fn is_corrupt_in_engine(error: &server::Error) -> bool {
     let server::Error::Server { code: 1030, message, .. } = error else { return false };
@@ -278,10 +287,8 @@ impl Error {
     /// What a supervisor does about it.
     pub fn class(&self) -> ErrorClass {
         match self {
-            // A full disk or table. The applier goes on by itself once there is room.
-            Error::Server(error) if matches!(error.number(), Some(1021 | 1114)) => {
-                ErrorClass::Reconnect
-            }
+            // The applier goes on by itself once there is room.
+            Error::Server(error) if is_full(error) => ErrorClass::Reconnect,
             Error::Server(error) => error.class(),
             Error::At { source, .. } => source.class(),
             // It ends when somebody ends it.
