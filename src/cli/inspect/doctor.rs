@@ -321,6 +321,12 @@ async fn ask(
         // An observed source must not depend on its agent after a restart.
         findings.retain(|finding| finding.topic != "read_only");
     }
+    if server.manage_settings
+        && role == Role::Source
+        && (facts.is_observed() || will_observe && !was_source)
+    {
+        plimsoll_mysql_backend::doctor::protection::postpone(&mut findings);
+    }
     if agent_is_away && role == Role::Source {
         findings.extend(doctor::read_only_source(&facts));
     }

@@ -88,7 +88,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             note(format!("{later}. If it differs, the position or the backup was wrong"));
             return Ok(failure);
         }
-        // Such a cluster can never be verified.
+        // From the source's agent of an earlier release.
         Err(error) if coded(&error, Code::SYSTEM).code == Code::VERIFY_NO_GTIDS => {
             note(format!("warning: {error:#}"));
             note(later);

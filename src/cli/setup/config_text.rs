@@ -121,7 +121,8 @@ pub(super) fn server(
     let tls = tls_keys("tls", &connection.tls);
     format!(
         "\n[agent.server]\nhost = {host}\nport = {port}\n{socket}{fallback}{tls}user = {user}\n\
-         password_file = \"{PASSWORD}\"\noption_file = {option_file}\nreplica_binlog = {replica_binlog}\n",
+         password_file = \"{PASSWORD}\"\noption_file = {option_file}\nmanage_settings = true\n\
+         replica_binlog = {replica_binlog}\n",
         host = string(&connection.host),
         port = connection.port,
         socket = socket.unwrap_or_default(),

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::plan::ENFORCE;
+use plimsoll_mysql_backend::gtids::mode::ENFORCE;
+
 use crate::cluster::causes;
 use crate::doctor;
 use crate::server::Session;

@@ -159,6 +159,9 @@ async fn init_mysql(
     let member = Member { cluster, name, address, source: None, server_tls: false };
     let server = Preparation::inspect(&mut admin, &args.host, &member).await?;
     server.show(accounts::USER)?;
+    say_lines(
+        "\nThe flush settings, semi-sync and GTIDs stay as they are until `plimsoll protect on`.",
+    )?;
     confirm(args.host.yes, "\nMake these changes?", "--yes")?;
 
     let _lock = layout.create(true)?;

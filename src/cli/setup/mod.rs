@@ -35,6 +35,7 @@ pub(super) mod postgres;
 pub(crate) mod postgres_source;
 pub(crate) mod postgres_url;
 mod prepare;
+pub(super) mod protection;
 pub(super) mod replacement;
 mod replica;
 pub(crate) mod service;

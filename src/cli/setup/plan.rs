@@ -1,9 +1,11 @@
 //! What must change on a server before it can be a member: doctor's fixes, and those of a new host. [pure]
 
 use plimsoll_mysql::mysql_5_7::without_removed_modes;
+use plimsoll_mysql_backend::doctor::protection;
+use plimsoll_mysql_backend::gtids;
 use serde::{Deserialize, Serialize};
 
-use crate::doctor::{Facts, Finding, Mend, Role, Verdict};
+use crate::doctor::{self, Facts, Finding, Mend, Role, Verdict};
 use crate::server::version::{is_mysql_5_7, numbers};
 use crate::server::{Family, Variables};
 
@@ -13,8 +15,6 @@ const ELSEWHERE: [&str; 6] =
     ["privileges", "read_only", "event_scheduler", "spare_port", "gtid_mode", "server_id"];
 /// With one of these, a replica would silently differ from the source.
 const BLOCKING: [&str; 3] = ["native_replication", "binlog_filter", "replication_filter"];
-pub(super) const ENFORCE: &str = "SET PERSIST enforce_gtid_consistency=ON";
-const GTID_MODES: [&str; 4] = ["OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"];
 /// No server accepts a larger packet.
 const PACKET_MAX: u64 = 1 << 30;
 
@@ -105,12 +105,6 @@ pub(super) struct Plan {
     /// Why the server needs each change.
     pub reasons: Vec<String>,
     pub statements: Vec<String>,
-    /// Switch GTIDs on, after `statements`.
-    pub gtid_statements: Vec<String>,
-    /// They run only if the application's writes allow it.
-    pub gtid_trial: bool,
-    /// Lines of the option file, once the server has accepted `gtid_statements`.
-    pub gtid_options: Vec<String>,
     /// Lines of the option file.
     pub options: Vec<String>,
     /// The settings that wait for a restart.
@@ -123,12 +117,16 @@ pub(super) struct Plan {
 impl Plan {
     pub fn new(facts: &Facts, findings: &[Finding], needs: &Needs) -> Plan {
         let mut plan = Plan::default();
-        let open =
-            |one: &&Finding| one.verdict <= Verdict::Warning && !ELSEWHERE.contains(&one.topic);
-        findings.iter().filter(open).for_each(|finding| plan.add(facts, finding));
+        let is_planned = |one: &&Finding| {
+            let waits_for_protection = needs.source.is_none()
+                && one.verdict != Verdict::Impossible
+                && protection::only_protects(one);
+            !waits_for_protection && !ELSEWHERE.contains(&one.topic)
+        };
+        findings.iter().filter(is_planned).for_each(|finding| plan.add(facts, finding));
         plan.server_id(facts, needs.server_id);
-        plan.gtid_mode(facts, needs);
         if let Some(source) = needs.source {
+            plan.gtid_mode(facts, source);
             plan.packet_size(facts, source);
             plan.defaults(facts, source);
         }
@@ -136,7 +134,21 @@ impl Plan {
         plan
     }
 
+    /// The flush settings, which `init` leaves to `plimsoll protect on`.
+    pub fn flushes(facts: &Facts) -> Plan {
+        let mut plan = Plan::default();
+        let findings = doctor::quick(facts);
+        findings
+            .iter()
+            .filter(|one| protection::is_flush(one))
+            .for_each(|one| plan.add(facts, one));
+        plan
+    }
+
     fn add(&mut self, facts: &Facts, finding: &Finding) {
+        if finding.verdict > Verdict::Warning {
+            return;
+        }
         if finding.topic == "log_bin" && !facts.variables.is_on("log_bin") {
             self.reasons.push(finding.what.clone());
             return self.enable_binlog(facts);
@@ -193,39 +205,13 @@ impl Plan {
         }
     }
 
-    /// Switches GTIDs on without a restart, one mode at a time.
-    fn gtid_mode(&mut self, facts: &Facts, needs: &Needs) {
-        let now = facts.variables.get("gtid_mode");
-        let Some(now) = GTID_MODES[..3].iter().position(|mode| Some(*mode) == now) else { return };
-        match needs.source {
-            Some(source) if !source.gtid_mode => return,
-            None if !facts.readers.is_empty() => {
-                let text =
-                    "gtid_mode stays as it is: a change would stop this server's native replicas";
-                return self.warnings.push(text.to_owned());
-            }
-            _ => {}
+    fn gtid_mode(&mut self, facts: &Facts, source: &SourceSettings) {
+        let steps = gtids::mode::steps(facts.variables.get("gtid_mode").unwrap_or("ON"));
+        if source.gtid_mode && !steps.is_empty() {
+            self.reasons.push("gtid_mode must be ON, as on the source".to_owned());
+            self.statements.extend(steps);
+            self.options.extend(gtids::mode::OPTIONS.map(str::to_owned));
         }
-        self.gtid_trial =
-            needs.source.is_none() && !facts.variables.is_on("enforce_gtid_consistency");
-        let condition = match self.gtid_trial {
-            true => {
-                ". It stays as it is if a table is not transactional, or if a few seconds with \
-                enforce_gtid_consistency=WARN show such a statement"
-            }
-            false => "",
-        };
-        self.reasons.push(format!(
-            "gtid_mode is not ON: GTIDs identify transactions across servers. Statements that are \
-             unsafe with GTIDs will be refused{condition}"
-        ));
-        // Persisted first: MySQL does not start with gtid_mode=ON alone.
-        self.gtid_statements.push(ENFORCE.to_owned());
-        let steps = GTID_MODES[now + 1..3].iter();
-        self.gtid_statements.extend(steps.map(|mode| format!("SET GLOBAL gtid_mode={mode}")));
-        self.gtid_statements.push("SET PERSIST gtid_mode=ON".to_owned());
-        self.gtid_options
-            .extend(["enforce_gtid_consistency=ON", "gtid_mode=ON"].map(str::to_owned));
     }
 
     fn packet_size(&mut self, facts: &Facts, source: &SourceSettings) {
@@ -321,7 +307,6 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::{self, Reader};
 
     fn facts(role: Role, family: Family, variables: &[(&str, &str)]) -> Facts {
         Facts {
@@ -350,15 +335,12 @@ mod tests {
     }
 
     #[test]
-    fn gtids_are_switched_on_without_a_restart_unless_replicas_would_stop() {
-        let variables = [("gtid_mode", "OFF_PERMISSIVE"), ("server_id", "1")];
-        let mut facts = facts(Role::Source, Family::Mysql, &variables);
-        let alone = plan(&facts);
-        let steps = [ENFORCE, "SET GLOBAL gtid_mode=ON_PERMISSIVE", "SET PERSIST gtid_mode=ON"];
-        assert!(alone.gtid_statements == steps && alone.restart.is_empty(), "{alone:?}");
-        assert!(alone.gtid_trial && !alone.options.iter().any(|line| line.contains("gtid")));
-        facts.readers.push(Reader { user: "repl".into(), host: "db9".into(), ours: false });
-        assert!(plan(&facts).gtid_statements.is_empty());
+    fn a_source_gets_neither_flushes_nor_gtids_before_protection() {
+        let variables = [("gtid_mode", "OFF"), ("sync_binlog", "0"), ("server_id", "1")];
+        let facts = facts(Role::Source, Family::Mysql, &variables);
+        let observed = plan(&facts);
+        assert!(observed.statements.is_empty() && observed.options.is_empty(), "{observed:?}");
+        assert_eq!(Plan::flushes(&facts).statements, ["SET PERSIST sync_binlog=1"]);
     }
 
     #[test]

@@ -10,9 +10,9 @@ use plimsoll_node::config::ServerConfig;
 use super::accounts::{NEEDS_PRIVILEGES, agent_connection};
 use super::address::{Address, server_listens};
 use super::login::{Admin, TIMEOUT};
-use super::option_file::{self, OptionFile};
+use super::option_file::OptionFile;
 use super::plan::{Needs, Plan, SourceSettings};
-use super::{HostArgs, files, gtid_trial, left_settings, list, server_refused, socket_unit};
+use super::{HostArgs, files, left_settings, list, server_refused, socket_unit};
 use crate::cli::inspect::doctor::CHECKING;
 use crate::cli::inspect::status::clean;
 use crate::cli::terminal::output::{note, say, say_lines, with_progress};
@@ -118,10 +118,9 @@ impl Preparation {
     /// Prints the changes. `user` is the agent's account. Fails with PLM142 if only the restart is missing.
     pub fn show(&self, user: &str) -> anyhow::Result<()> {
         let Preparation { plan, option_file, .. } = self;
-        let options = [plan.options.as_slice(), plan.gtid_options.as_slice()].concat();
-        let missing = option_file.missing(&options)?;
+        let missing = option_file.missing(&plan.options)?;
         let is_written = missing.is_empty() && option_file.include_in.is_none();
-        if is_written && plan.statements.is_empty() && plan.gtid_statements.is_empty() {
+        if is_written && plan.statements.is_empty() {
             self.check_restart(". If you have restarted it, it does not read that file, or a later option overrides it")?;
         }
         list("Warnings", &plan.warnings)?;
@@ -138,10 +137,7 @@ impl Preparation {
             )?;
         }
         list("Findings", &plan.reasons)?;
-        list(
-            "Statements to run",
-            &[plan.statements.as_slice(), plan.gtid_statements.as_slice()].concat(),
-        )?;
+        list("Statements to run", &plan.statements)?;
         let path = option_file.path.display();
         list(&format!("Lines to write to {path}"), &missing)?;
         if let Some(main) = &option_file.include_in {
@@ -182,7 +178,6 @@ impl Preparation {
                 Box::pin(self.record_format_change(admin, config)).await?;
             }
         }
-        Box::pin(self.enable_gtids(&mut admin.session)).await?;
         Ok(self.check_restart("")?)
     }
 
@@ -207,29 +202,9 @@ impl Preparation {
         let file = config.with_file_name(format!("plimsoll-{}.json", self.name));
         files::replace(&file, &serde_json::to_string(&change)?, 0o644, None)
     }
-
-    async fn enable_gtids(&self, session: &mut Session) -> anyhow::Result<()> {
-        if self.plan.gtid_statements.is_empty() {
-            return Ok(());
-        }
-        if self.plan.gtid_trial
-            && let Some(obstacle) = Box::pin(gtid_trial::enforce(session)).await?
-        {
-            note(format!(
-                "warning: gtid_mode stays as it is, because GTIDs could make writes fail: {}. \
-                 `plimsoll verify` needs them; `plimsoll explain PLM914` lists the steps",
-                clean(&obstacle)
-            ));
-            return Ok(());
-        }
-        for statement in &self.plan.gtid_statements {
-            run(session, statement).await?;
-        }
-        option_file::edit(&self.option_file.path, &self.plan.gtid_options, &[])
-    }
 }
 
-async fn run(session: &mut Session, statement: &str) -> anyhow::Result<()> {
+pub(super) async fn run(session: &mut Session, statement: &str) -> anyhow::Result<()> {
     let mut attempts = if statement.ends_with("gtid_mode=ON") { GTID_ATTEMPTS } else { 1 };
     while let Err(error) = doctor::run(session, &[statement]).await {
         attempts -= 1;

@@ -11,6 +11,7 @@ use plimsoll_replication::report::phase::GONE;
 use serde::de::IgnoredAny;
 
 use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::cli::setup::protection::ManagedServer;
 use crate::cli::setup::startup;
 use crate::cli::terminal::output::note;
 use crate::explain::{Code, Coded};
@@ -28,7 +29,8 @@ const LASTING: [Code; 2] = [Code::POSTGRES_UNFIT, Code::POSTGRES_UNPROTECTED];
 /// Make COMMITs wait for the quorum (on), or only observe the source (off).
 ///
 /// Clients keep writing during the switch. On a host set up with `plimsoll init` or `join`, it also
-/// sets whether a MySQL or MariaDB server starts read-only, so run it as root on the source's host.
+/// sets whether a MySQL or MariaDB server starts read-only, and `on` gives the server the flush settings and
+/// GTIDs. So run it as root on the source's host.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Whether to protect commits.
@@ -54,6 +56,10 @@ enum Switch {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(args.coordinator)?;
     let on = args.switch == Switch::On;
+    let own = ManagedServer::on_this_host(api.discovery.file(), &api.status()?).filter(|_| on);
+    if let Some(Err(error)) = own.as_ref().map(ManagedServer::set_flushes) {
+        note(format!("warning: the flush settings are not saved for a restart: {error:#}"));
+    }
     api.post_json::<IgnoredAny>(if on { "/v1/protect/on" } else { "/v1/protect/off" })?;
     let status = api.status()?;
     // The agent of a PostgreSQL source writes and removes standby.signal itself.
@@ -71,6 +77,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
                 }
             };
             say(&format!("protection is on: COMMITs at {source} wait for the quorum. {startup}"))?;
+            if let Some(Err(error)) = own.map(|own| own.enable_gtids(&api.status()?)) {
+                note(format!("warning: cannot enable GTIDs; run this command again: {error:#}"));
+            }
             if let Err(error) = warn_of_limits(&api) {
                 note(format!("warning: cannot check what protection covers: {error:#}"));
             }

@@ -6,10 +6,12 @@ use std::process::Command;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
+use super::commands::has;
 use super::server::only_read;
 use crate::servers::setup::host::{Host, Outcome, PATIENCE, READY, Site, outcome, with_logs};
 use crate::servers::setup::tls::Authority;
 use crate::servers::setup::until_status;
+use crate::support::postgres::Standalone;
 use crate::support::{Context, Family, Result, ensure, on_both_families, wait};
 
 const DATA: &str = "CREATE DATABASE shop; CREATE TABLE shop.t (id INT PRIMARY KEY, n INT UNSIGNED); \
@@ -25,7 +27,7 @@ answer = to.getresponse()
 print(answer.read().decode(), file=sys.stdout if answer.status == 200 else sys.stderr)
 sys.exit(answer.status != 200)";
 
-on_both_families!(a_cluster_only_reads_its_source);
+on_both_families!(a_cluster_only_reads_its_source, a_postgres_replica_joins);
 
 async fn a_cluster_only_reads_its_source(family: Family) -> Result<()> {
     let names = ["managed", "app", "db2"];
@@ -103,6 +105,41 @@ async fn use_everything(family: Family, [managed, app, db2]: &mut [Host<'_>; 3])
     only_read(&general_log)
 }
 
+async fn a_postgres_replica_joins(family: Family) -> Result<()> {
+    let site = Site::new(&["managed", "app", "pg"]).await?;
+    let (mut managed, mut app) = (Host::new("managed", &site)?, Host::new("app", &site)?);
+    let mut pg = Host::new("pg", &site)?;
+    let options = format!("{READY}\nbinlog_format=ROW\nbinlog_row_metadata=MINIMAL");
+    managed.install_with(family, false, &options).await?;
+    managed
+        .value(&DATA.replace(" REQUIRE SSL", "").replace("SLAVE", "SLAVE, REPLICATION CLIENT"))
+        .await?;
+    fs::write(app.home.join("reader"), "secret\n")?;
+    app.set_up("plimsoll init --external --source mysql://reader@10.77.0.1 --password-file reader")
+        .await?;
+    app.start_service()?;
+    until_status(&app, "the cluster runs", |status| status["healthy"] == true).await?;
+
+    let mut postgres = Standalone::create(pg.address_for_tests()?, &["listen_addresses='*'"])?;
+    postgres.restart_by(|command| pg.wrap(&command)).await?;
+    fs::write(pg.home.join("role"), Standalone::PASSWORD)?;
+    let printed = app.run("plimsoll invite").await?.succeeded()?.out;
+    let invitation = printed.split_whitespace().last().context("no invitation")?;
+    let url = format!("postgres://plimsoll@localhost:{}/app", postgres.address.port());
+    pg.set_up(&format!(
+        "plimsoll join --invitation {invitation} --password-file role --server {url}"
+    ))
+    .await?;
+    pg.start_service()?;
+    has(&postgres, "SELECT id, n FROM shop.t", &["1|4294967295"])
+        .await
+        .with_context(|| pg.log())?;
+    managed.value("ALTER TABLE shop.t ADD word TEXT AFTER id; INSERT INTO shop.t VALUES (2, 'b', 4294967294)").await?;
+    has(&postgres, "SELECT word, n FROM shop.t WHERE id = 2", &["b|4294967294"])
+        .await
+        .with_context(|| pg.log())
+}
+
 async fn resync_after_a_purge(
     managed: &Host<'_>,
     app: &mut Host<'_>,
@@ -140,7 +177,7 @@ async fn wait_for_writes(app: &Host<'_>, replica: &Host<'_>) -> Result<()> {
         .map(drop)
 }
 
-async fn get(host: &Host<'_>, url: &str) -> Result<Outcome> {
+pub async fn get(host: &Host<'_>, url: &str) -> Result<Outcome> {
     let mut python = Command::new("python3");
     python.args(["-c", GET, &format!("https://{url}")]).arg(host.home.join("etc/http-token"));
     outcome(host.wrap(&python)?).await

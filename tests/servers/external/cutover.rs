@@ -1,9 +1,11 @@
 //! `plimsoll cutover`: off an external source, and from MySQL 5.7 to 8.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
 
+use super::cluster::get;
 use super::server::{Kind, only_read};
 use crate::servers::setup::host::{Host, PATIENCE, READY, Site, outcome, with_logs};
 use crate::servers::setup::until_status;
@@ -78,6 +80,7 @@ async fn move_out(kind: Kind, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result
     app.run(CUTOVER).await?.failed_with("SHOW VIEW, TRIGGER, EVENT ON *.*")?;
     ensure!(!db2.log().contains("PLM533"), "a view that cannot be copied excludes the replica");
     managed.value("GRANT SHOW VIEW, TRIGGER, EVENT ON *.* TO reader").await?;
+    Box::pin(a_read_replica_is_refused(kind, managed, app)).await?;
     let differs = app.run(CUTOVER).await?.failed_with("plimsoll member rebuild db2")?;
     ensure!(differs.out.contains("trigger shop.tagged is missing"), "{differs:?}");
     app.run("plimsoll member rebuild db2 --yes").await?.succeeded()?;
@@ -89,7 +92,17 @@ async fn move_out(kind: Kind, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result
     ensure!(db2.value("SELECT @@read_only").await? == "1", "the replica is writable");
     let heartbeat =
         "INSERT INTO mysql.rds_heartbeat2 VALUES (1, 0) ON DUPLICATE KEY UPDATE value = value + 1";
+    let password = app.home.join("etc/password");
+    let before = [(app.config(), fs::read(app.config())?), (password.clone(), fs::read(password)?)];
     beside(managed, heartbeat, app, "").await?.succeeded()?;
+    // As after an interruption between the promotion and the last step.
+    let after = fs::read(app.config())?;
+    for (file, content) in before {
+        fs::write(&file, content)?;
+        fs::set_permissions(file, fs::Permissions::from_mode(0o600))?;
+    }
+    app.run(CUTOVER).await?.succeeded()?;
+    ensure!(fs::read(app.config())? == after, "a repeated cutover writes another configuration");
     let (expected, found) = (managed.value(ROWS).await?, db2.value(ROWS).await?);
     ensure!(expected == found, "{expected}\n{found}");
 
@@ -112,6 +125,21 @@ async fn move_out(kind: Kind, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result
     })
     .await?;
     only_read(&general_log)
+}
+
+async fn a_read_replica_is_refused(kind: Kind, managed: &Host<'_>, app: &Host<'_>) -> Result<()> {
+    let change = match kind {
+        Kind::Mysql => {
+            "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT=1, SOURCE_USER='x'"
+        }
+        _ => "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT=1, MASTER_USER='x'",
+    };
+    let replica = kind.replica();
+    managed.value(&format!("{change}; START {replica}")).await?;
+    app.run(CUTOVER).await?.failed_with("the source is a replica")?;
+    let refused = async || get(app, "10.77.0.2:7002/v1/token").await?.failed_with("is a replica");
+    wait::until("tokens are refused", PATIENCE, refused).await?;
+    managed.value(&format!("STOP {replica}; RESET {replica} ALL")).await.map(drop)
 }
 
 /// Runs the cutover while the source repeats a statement.

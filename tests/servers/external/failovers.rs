@@ -15,7 +15,8 @@ super::on_each_kind!(
     three_failovers,
     twenty_failovers,
     a_rolling_schema_change_is_followed,
-    unlogged_transactions_are_not_skipped
+    unlogged_transactions_are_not_skipped,
+    lost_transactions_need_a_resync
 );
 
 const SHOP: &str = "CREATE DATABASE shop; CREATE TABLE shop.t (id INT PRIMARY KEY, old VARCHAR(40) CHARSET latin1, n INT)";
@@ -75,6 +76,36 @@ async fn unlogged_transactions_are_not_skipped(kind: Kind) -> Result<()> {
     address.move_to(&standby);
     tail.start()?;
     tail.fails_with("PLM307").await
+}
+
+async fn lost_transactions_need_a_resync(kind: Kind) -> Result<()> {
+    let (mut source, standby, postgres) = tokio::try_join!(
+        Server::start(kind, 1, kind.gtids()),
+        Server::start(kind, 2, kind.gtids()),
+        Standalone::start(&[])
+    )?;
+    standby.follow(&source).await?;
+    source.run(&format!("{SHOP}; INSERT INTO shop.t (id) VALUES (1)")).await?;
+    standby.catch_up(&source).await?;
+    standby.promote().await?;
+    let address = Address::of(&source).await?;
+    let mut mirror = Job::mirror(address.port, &postgres)?;
+    mirror.says("applying").await?;
+    source.run("INSERT INTO shop.t (id) VALUES (2)").await?;
+    let ids = "SELECT id FROM shop.t ORDER BY id";
+    has(&postgres, ids, &["1", "2"]).await.with_context(|| mirror.said())?;
+    source.kill();
+    standby.run("INSERT INTO shop.t (id) VALUES (3)").await?;
+    address.move_to(&standby);
+    mirror.says("PLM218").await?;
+    mirror.stop(Signal::Interrupt).await?;
+    has(&postgres, ids, &["1", "2"]).await?;
+
+    mirror.arguments.push("--resync".to_owned());
+    mirror.start()?;
+    has(&postgres, ids, &["1", "3"]).await.with_context(|| mirror.said())?;
+    standby.run("INSERT INTO shop.t (id) VALUES (4)").await?;
+    has(&postgres, ids, &["1", "3", "4"]).await.with_context(|| mirror.said())
 }
 
 async fn three_failovers(kind: Kind) -> Result<()> {

@@ -40,7 +40,7 @@ impl Kind {
     }
 
     /// The word in `START SLAVE`.
-    fn replica(self) -> &'static str {
+    pub fn replica(self) -> &'static str {
         if self == Kind::Mysql { "REPLICA" } else { "SLAVE" }
     }
 }

@@ -1,20 +1,23 @@
-//! How `init` changes the settings and option files of a MySQL server that needs no restart.
+//! How `init` and `protect on` change the settings and option files of a server that needs no restart.
 
 use std::fs;
 
-use super::host::{Host, Site};
-use crate::support::{Family, Result, Signal, ensure, on_one_family};
+use super::host::{Host, PATIENCE, Site};
+use super::until_status;
+use crate::support::{Family, Result, Signal, ensure, on_one_family, wait};
 
-on_one_family!(mysql, Mysql, init_persists_settings_and_spares_other_servers);
+on_one_family!(mysql, Mysql, flushes_plugin_and_gtids_wait_for_protection);
+on_one_family!(mariadb, Mariadb, the_agent_sets_the_flushes_when_protection_begins_elsewhere);
 
 const INIT: &str = "plimsoll init --source mysql://root@localhost --yes";
-const GTIDS: &str = "SELECT CONCAT(@@gtid_mode, ' ', @@enforce_gtid_consistency)";
+const SETTINGS: &str = "SELECT CONCAT_WS(' ', @@gtid_mode, @@enforce_gtid_consistency, @@sync_binlog, \
+    @@innodb_flush_log_at_trx_commit, COUNT(*)) FROM information_schema.PLUGINS WHERE PLUGIN_NAME LIKE '%semi_sync%'";
 
-async fn init_persists_settings_and_spares_other_servers(family: Family) -> Result<()> {
-    let site = Site::new(&["db1"]).await?;
+async fn flushes_plugin_and_gtids_wait_for_protection(family: Family) -> Result<()> {
+    let site = Site::new(&["db1", "db2"]).await?;
     let mut db1 = Host::new("db1", &site)?;
-    let options =
-        "bind-address=0.0.0.0\r\ngtid_mode=OFF\r\nenforce_gtid_consistency=OFF\r\nsync_binlog=0";
+    let options = "bind-address=0.0.0.0\r\ngtid_mode=OFF\r\nenforce_gtid_consistency=OFF\r\nsync_binlog=0\r\n\
+        innodb_flush_log_at_trx_commit=2";
     db1.install_with(family, false, options).await?;
     db1.value("CREATE DATABASE d; CREATE TABLE d.t (id INT PRIMARY KEY) ENGINE=MyISAM").await?;
     let (main, own) = (db1.home.join("mysql/my.cnf"), db1.home.join("mysql/my-plimsoll.cnf"));
@@ -27,21 +30,61 @@ async fn init_persists_settings_and_spares_other_servers(family: Family) -> Resu
     ensure!(!own.exists() && db1.value("SELECT @@sync_binlog").await? == "0");
     fs::write(&main, &original)?;
 
-    let warnings = db1.run(INIT).await?.succeeded()?.err;
+    db1.set_up(INIT).await?;
+    db1.start_service()?;
+    until_status(&db1, "the cluster runs", |status| status["healthy"] == true).await?;
+    db1.run("plimsoll doctor").await?.succeeded()?;
+    ensure!(db1.value(SETTINGS).await? == "OFF OFF 0 2 0");
+    ensure!(fs::read_to_string(&main)? == format!("{original}\n!include {}\n", own.display()));
+
+    let mut db2 = Host::new("db2", &site)?;
+    db2.install_with(family, false, options).await?;
+    db2.set_up(&(db1.run("plimsoll invite").await?.succeeded()?.out + " --yes")).await?;
+    db2.start_service()?;
+    db2.logs("db2 is seeded and replicating").await?;
+    db1.run("plimsoll verify").await?.succeeded()?;
+    ensure!(db1.value(SETTINGS).await? == "OFF OFF 0 2 0");
+
+    let warnings = db1.run("plimsoll protect on").await?.succeeded()?.err;
     ensure!(warnings.contains("d.t is not a transactional table"), "{warnings}");
-    ensure!(db1.value(GTIDS).await? == "OFF OFF" && !fs::read_to_string(&own)?.contains("gtid"));
+    ensure!(db1.value(SETTINGS).await? == "OFF OFF 1 1 1");
+    ensure!(!fs::read_to_string(&own)?.contains("gtid"));
 
     db1.value("ALTER TABLE d.t ENGINE=InnoDB").await?;
-    fs::remove_file(db1.config())?;
-    db1.run(INIT).await?.succeeded()?;
-    ensure!(db1.value(GTIDS).await? == "ON ON");
-    ensure!(fs::read_to_string(&main)? == format!("{original}\n!include {}\n", own.display()));
-    let persisted = fs::read_to_string(db1.home.join("mysql/data/mysqld-auto.cnf"))?;
-    ensure!(persisted.contains("gtid_mode") && persisted.contains("sync_binlog"), "{persisted}");
+    db1.run("plimsoll protect on").await?.succeeded()?;
+    ensure!(db1.value(SETTINGS).await? == "ON ON 1 1 1");
+    wait::until("the replica enables GTIDs", PATIENCE, async || {
+        ensure!(db2.value(SETTINGS).await? == "ON ON 1 1 1");
+        Ok(())
+    })
+    .await?;
+    db1.run("plimsoll verify").await?.succeeded()?;
 
-    db1.stop_server(Signal::Kill).await?;
-    db1.start_server().await?;
-    ensure!(db1.value(GTIDS).await? == "ON ON");
-    ensure!(db1.value("SELECT CONCAT(@@sync_binlog, @@binlog_row_metadata)").await? == "1FULL");
+    for host in [&mut db2, &mut db1] {
+        host.stop_service().await?;
+        host.stop_server(Signal::Kill).await?;
+        host.start_server().await?;
+        ensure!(host.value(SETTINGS).await? == "ON ON 1 1 1");
+        ensure!(host.value("SELECT @@binlog_row_metadata").await? == "FULL");
+    }
+    Ok(())
+}
+
+async fn the_agent_sets_the_flushes_when_protection_begins_elsewhere(family: Family) -> Result<()> {
+    const FLUSHES: &str = "SELECT CONCAT(@@sync_binlog, @@innodb_flush_log_at_trx_commit)";
+    let site = Site::new(&["db1"]).await?;
+    let mut db1 = Host::new("db1", &site)?;
+    let options = "bind-address=0.0.0.0\nlog_bin=binlog\ninnodb_flush_log_at_trx_commit=2";
+    db1.install_with(family, false, options).await?;
+    db1.set_up(INIT).await?;
+    db1.start_service()?;
+    until_status(&db1, "the cluster runs", |status| status["healthy"] == true).await?;
+    ensure!(db1.value(FLUSHES).await? == "02");
+
+    // As on another host, or through the HTTP API: the command does not know this server.
+    let config = fs::read_to_string(db1.config())?;
+    fs::write(db1.config(), config.replace("manage_settings = true\n", ""))?;
+    db1.run("plimsoll protect on").await?.succeeded()?;
+    ensure!(db1.value(FLUSHES).await? == "11");
     Ok(())
 }

@@ -44,7 +44,8 @@ impl Facts {
     }
 
     /// An agent reads the binlog and no COMMIT waits for it, as in observe mode.
-    pub(super) fn is_observed(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_observed(&self) -> bool {
         self.role == Role::Source && self.is_captured() && self.own_clients == 0
     }
 }

@@ -26,6 +26,8 @@ pub mod filters;
 mod finding;
 mod fix;
 mod probe;
+#[doc(hidden)]
+pub mod protection;
 mod settings;
 mod waiting;
 

@@ -4,6 +4,7 @@
 //! the whole snapshot, and every writer of that table behind it.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ const PAUSE_FACTOR: u32 = 10;
 pub(crate) struct KeptLocks {
     /// Quoted.
     tables: Arc<Mutex<BTreeSet<String>>>,
+    unwatched: Arc<AtomicBool>,
     _stop: DropGuard,
 }
 
@@ -36,21 +38,38 @@ impl KeptLocks {
         if !reader.is_external() || reader.family() != Family::Mariadb {
             return Ok(None);
         }
-        let (mut session, id) = (watchdog::beside(reader, server, DEADLINE).await?, reader.id());
+        let (uuid, id) = (server::identity(reader).await?.uuid, reader.id());
+        let mut session = watchdog::at(server, Some(&uuid), DEADLINE).await?;
         let (tables, stop) = (Arc::<Mutex<_>>::default(), CancellationToken::new());
+        let unwatched = Arc::<AtomicBool>::default();
         let (held, stopped) = (Arc::clone(&tables), stop.clone());
+        let (server, blind) = (server.clone(), Arc::clone(&unwatched));
         tokio::spawn(async move {
-            if let Err(error) = give_way(&mut session, id, &held, &stopped).await {
+            while let Err(error) = give_way(&mut session, id, &held, &stopped).await {
                 tracing::info!(error = causes(&error), "cannot watch the snapshot's locks");
+                while !stopped.is_cancelled() {
+                    let opened = watchdog::at(&server, Some(&uuid), DEADLINE).await;
+                    blind.store(opened.is_err(), Ordering::Relaxed);
+                    if let Ok(opened) = opened {
+                        session = opened;
+                        break;
+                    }
+                    sleep(PERIOD).await;
+                }
             }
             session.close().await;
         });
-        Ok(Some(KeptLocks { tables, _stop: stop.drop_guard() }))
+        Ok(Some(KeptLocks { tables, unwatched, _stop: stop.drop_guard() }))
     }
 
-    /// Before the table is read.
-    pub fn add(&self, quoted_table: &str) {
+    /// Before each read of the table. Fails while nobody would notice a waiting DDL, so that the snapshot ends.
+    pub fn add(&self, quoted_table: &str) -> Result<(), server::Error> {
+        if self.unwatched.load(Ordering::Relaxed) {
+            let found = "the server refuses a further connection".to_owned();
+            return Err(server::Error::Answer { what: "watching the snapshot's locks", found });
+        }
         self.tables.lock().unwrap_or_else(PoisonError::into_inner).insert(quoted_table.to_owned());
+        Ok(())
     }
 }
 

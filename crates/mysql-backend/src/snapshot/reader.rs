@@ -369,7 +369,7 @@ impl Snapshot {
         scan.table.zone.enter(&mut self.session, &mut self.in_default_zone).await?;
         self.reading = true;
         let table = scan.table.quoted();
-        self.kept_locks.iter().for_each(|locks| locks.add(&table));
+        self.kept_locks.iter().try_for_each(|locks| locks.add(&table))?;
         let (session, second) = self.sessions();
         let id = session.id();
         let reading = async {

@@ -21,9 +21,19 @@ pub(super) async fn beside(
     server: &ServerConfig,
     deadline: Duration,
 ) -> Result<Session, server::Error> {
+    let uuid = if reader.is_external() { Some(server::identity(reader).await?.uuid) } else { None };
+    at(server, uuid.as_deref(), deadline).await
+}
+
+/// Opens a session, unless another server than `uuid` answers at the address.
+pub(super) async fn at(
+    server: &ServerConfig,
+    uuid: Option<&str>,
+    deadline: Duration,
+) -> Result<Session, server::Error> {
     let mut session = Session::open(server, deadline).await?;
-    if session.is_external() {
-        external::expect_server(&mut session, &server::identity(reader).await?.uuid).await?;
+    if let Some(uuid) = uuid {
+        external::expect_server(&mut session, uuid).await?;
     }
     Ok(session)
 }
@@ -39,10 +49,20 @@ pub(super) async fn is_awaited(
     };
     let probes: Vec<String> =
         tables.iter().map(|it| format!("{prefix} 1 FROM {it} LIMIT 0")).collect();
-    match session.execute(probes.join(";")).await {
-        Ok(_) => Ok(false),
-        Err(error) => error.number().map(|number| TIMED_OUT.contains(&number)).ok_or(error),
+    let mut times_out = async |sql: String| match session.execute(sql).await {
+        Ok(_) => Ok(Some(false)),
+        Err(error) => error.number().map(|it| TIMED_OUT.contains(&it).then_some(true)).ok_or(error),
+    };
+    if let Some(answer) = times_out(probes.join(";")).await? {
+        return Ok(answer);
     }
+    // A table that is gone has hidden those after it.
+    for probe in probes {
+        if times_out(probe).await? == Some(true) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Watches the session `reader` until `finished`. Cancels `interrupted` before it kills the statement.

@@ -145,7 +145,7 @@ impl Reading {
 
     async fn rows_of(&mut self, table: &Table, sql: String) -> Result<Vec<Row>, Error> {
         let name = format!("{}.{}", quoted(&table.name.schema), quoted(&table.name.name));
-        self.kept_locks.iter().for_each(|locks| locks.add(&name));
+        self.kept_locks.iter().try_for_each(|locks| locks.add(&name))?;
         let found = self.session.rows(sql).await;
         self.let_go().await?;
         found.map_err(|error| Error::about(format!("table {}", table.name), error))

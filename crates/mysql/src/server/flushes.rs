@@ -49,6 +49,19 @@ impl Flushes {
     }
 }
 
+/// Replaces an operator's own values with those that protection needs, until a restart.
+pub async fn switch_on(session: &mut Session) -> Result<(), Error> {
+    let found = Flushes::read(session).await?;
+    if found.are_full() || found.are_relaxed() {
+        return Ok(());
+    }
+    tracing::info!(
+        "setting sync_binlog=1 and innodb_flush_log_at_trx_commit=1, which protection needs"
+    );
+    restore_redo(session).await?;
+    change(session, "SET GLOBAL sync_binlog=1").await
+}
+
 /// Whether [`relax`] has given the variable `name` its value.
 pub fn is_relaxed(variables: &Variables, name: &str) -> bool {
     variables.get("sync_binlog") == Some(RELAXED)

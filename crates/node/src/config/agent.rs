@@ -255,6 +255,7 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
         password,
         tls,
         external: raw.external,
+        manage_settings: raw.manage_settings,
         ..ServerConfig::default()
     }
     .with_password_file(password_file);

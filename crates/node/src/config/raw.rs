@@ -229,6 +229,10 @@ pub(super) struct RawServer {
     /// The server's option file that `plimsoll init` or `join` wrote. `plimsoll protect on|off` sets in it
     /// whether the server starts read-only.
     pub option_file: Option<PathBuf>,
+    /// Plimsoll gives the server what protection needs when that begins: the flush settings and, on MySQL, GTIDs.
+    /// Otherwise you set them. `plimsoll init` and `join` write true. Default: false.
+    #[serde(default)]
+    pub manage_settings: bool,
 }
 
 /// TLS for connections to a server.

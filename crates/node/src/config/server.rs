@@ -52,6 +52,8 @@ pub struct ServerConfig {
     pub bind_address: Option<std::net::IpAddr>,
     /// `agent.server.external`: sessions only read (I31).
     pub external: bool,
+    /// `agent.server.manage_settings`
+    pub manage_settings: bool,
 }
 
 impl Default for ServerConfig {
@@ -70,6 +72,7 @@ impl Default for ServerConfig {
             password_sha1: None,
             bind_address: None,
             external: false,
+            manage_settings: false,
         }
     }
 }

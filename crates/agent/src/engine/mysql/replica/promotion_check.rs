@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::doctor::{self, Finding, Role};
+use plimsoll_mysql_backend::gtids;
 use plimsoll_node::cluster::causes;
-use plimsoll_node::config::ServerConfig;
+use plimsoll_node::config::{AgentServer, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{Instant, sleep};
 
@@ -20,7 +21,7 @@ const PING_EVERY: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Looks again and again. A server that does not answer is told of by the applier.
-pub(crate) async fn look(parts: MysqlParts, server: ServerConfig) {
+pub(crate) async fn look(parts: MysqlParts, server: AgentServer) {
     loop {
         let Err(error) = poll(&parts, &server).await;
         tracing::debug!(
@@ -31,10 +32,14 @@ pub(crate) async fn look(parts: MysqlParts, server: ServerConfig) {
     }
 }
 
-async fn poll(parts: &MysqlParts, server: &ServerConfig) -> Result<Infallible, server::Error> {
+async fn poll(parts: &MysqlParts, own: &AgentServer) -> Result<Infallible, server::Error> {
+    let server = &own.connection;
     loop {
         let mut session = parts.monitor.quick.lock(server).await?;
         let (unfit, login) = (unfit(&mut session, server).await?, session.login());
+        if let Err(error) = gtids::mode::follow_source(&mut session, own).await {
+            tracing::warn!(error = causes(&error), "cannot enable GTIDs, which the source has");
+        }
         drop(session);
         parts.shared.change(|state| state.unfit = unfit);
         let looked = Instant::now();
@@ -62,6 +67,7 @@ async fn unfit(
     let refused: Vec<String> = doctor::quick(&facts)
         .iter()
         .filter(|finding| finding.refuses)
+        .filter(|finding| !(server.manage_settings && doctor::protection::is_flush(finding)))
         .map(Finding::sentence)
         .chain(full)
         .collect();

@@ -255,7 +255,10 @@ impl Watcher {
         let mode = mode(parts);
         if mode == Mode::Protect && !shared.now().acknowledges {
             // MySQL serves a semi-synchronous replica only with the plugin.
-            let installed = server::install_semi_sync(session).await;
+            let mut installed = server::install_semi_sync(session).await;
+            if installed.is_ok() && server.manage_settings {
+                installed = server::flushes::switch_on(session).await;
+            }
             let alarm =
                 installed.as_ref().err().map(|error| Coded::new(error.code(), causes(error)));
             shared.alarm(Topic::Source, alarm);

@@ -73,10 +73,6 @@ pub(super) async fn open(
         let why = "the replica has applied nothing yet, or is in the middle of DDL";
         return Err(Error::Unavailable(why.to_owned()));
     }
-    let has_gtids = match verify::snapshot::check_mysql(session).await {
-        Err(verify::Error::NoGtids { .. }) => false,
-        checked => checked.map(|()| true)?,
-    };
     let (mut may_lock, mut lock_due) = (!session.is_external(), started);
     for attempt in (0..).take_while(|_| started.elapsed() < SEARCH_MAX) {
         let is_mysql = session.family() == Family::Mysql;
@@ -88,7 +84,7 @@ pub(super) async fn open(
             lock_due = Instant::now() + LOCK_PAUSE;
             may_lock = !matches!(&place, Err(Error::Server(error)) if error.is_denial());
             if may_lock { place? } else { None }
-        } else if is_mysql && (!has_gtids || started.elapsed() > BY_ROWS_AFTER) {
+        } else if is_mysql && started.elapsed() > BY_ROWS_AFTER {
             Box::pin(mysql_by_rows(parts, session)).await?
         } else {
             Box::pin(try_source_snapshot(parts, session, attempt)).await?

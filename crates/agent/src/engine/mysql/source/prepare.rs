@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::binlog::{self, Checksum};
-use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql::server::{self, Session, flushes};
 use plimsoll_mysql::tail;
 use plimsoll_mysql_backend::apply;
 use plimsoll_mysql_backend::doctor::{self, Finding, Role, Verdict};
@@ -224,12 +224,6 @@ pub(super) async fn inbound_channel(session: &mut Session) -> Result<Option<Stri
     }
 }
 
-/// Whether a finding is in the way only of an agent that acknowledges.
-fn only_protects(topic: &str) -> bool {
-    topic.contains("semi_sync")
-        || ["sync_binlog", "innodb_flush_log_at_trx_commit"].contains(&topic)
-}
-
 /// Checks that the server can be a source. Does not enable semi-sync: that comes last (I18).
 ///
 /// Gives the binlog's end, if COMMITs did not wait for ACKs yet: later, on MariaDB, the question for
@@ -251,6 +245,9 @@ async fn check(
         );
         return Err(Error::NotASource { host, port, problems });
     }
+    if acknowledges && server.connection.manage_settings {
+        flushes::switch_on(control).await?;
+    }
     // One acknowledging replica may be this agent's own: of a life that was killed, and the server has
     // not noticed yet. A foreign one is the second as soon as the tail is attached, and the guard raises
     // the alarm.
@@ -260,7 +257,8 @@ async fn check(
         .filter(|finding| finding.verdict <= Verdict::Warning)
         // A source in observe mode must start writable.
         .filter(|finding| finding.topic != "read_only" || !parts.link.controls().observe)
-        .partition(|finding| finding.refuses && (acknowledges || !only_protects(finding.topic)));
+        .filter(|finding| acknowledges || !doctor::protection::only_protects(finding))
+        .partition(|finding| finding.refuses);
     // Refusing a source that we protect already would leave its COMMITs waiting; the guard raises the alarm.
     let keeps_going =
         gate.holds() && !gate.read_only && parts.log.progress().borrow().flushed.is_some();

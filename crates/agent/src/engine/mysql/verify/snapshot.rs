@@ -52,9 +52,6 @@ pub(crate) async fn source_snapshot(
     let server = role(parts, MemberRole::Source, "it must be the source")?;
     let slot = parts.verifications.begin(id, parts.config.name.as_str(), &parts.hold)?;
     let mut session = reading_session(&server.connection).await?;
-    if !session.is_external() {
-        snapshot::check_mysql(&mut session).await?;
-    }
     let mut why = "the log had no record of it";
     let deadline = Instant::now() + SEARCH_MAX;
     for attempt in (0..).take_while(|_| Instant::now() < deadline) {
@@ -88,11 +85,21 @@ pub(crate) async fn try_source_snapshot(
 ) -> Result<Option<Place>, Error> {
     match session.family() {
         Family::Mariadb => mariadb(parts, session).await,
-        Family::Mysql if session.is_external() => mysql_by_rows(parts, session).await,
+        Family::Mysql if session.is_external() || !has_ordered_gtids(session).await? => {
+            mysql_by_rows(parts, session).await
+        }
         Family::Mysql if attempt < HELD_TRIES && holds_commits(parts) => {
             mysql(parts, session).await
         }
         Family::Mysql => mysql_unheld(parts, session).await,
+    }
+}
+
+/// Whether `gtid_executed` tells which transactions a snapshot shows.
+async fn has_ordered_gtids(session: &mut Session) -> Result<bool, Error> {
+    match snapshot::check_mysql(session).await {
+        Err(Error::NoGtids { .. }) => Ok(false),
+        checked => checked.map(|()| true),
     }
 }
 

@@ -1,0 +1,96 @@
+//! Gives this host's MySQL or MariaDB server the settings that only protection needs, at `plimsoll protect on`.
+//!
+//! The agent sets the flush settings too, but cannot write the option file. Replicas enable GTIDs when they apply one.
+
+use std::path::PathBuf;
+
+use plimsoll_coordinator::Status;
+use plimsoll_mysql_backend::doctor::{self, Role};
+use plimsoll_mysql_backend::gtids;
+use plimsoll_node::config::{AgentPart, AgentServer, ConfigFile};
+
+use super::login::TIMEOUT;
+use super::plan::Plan;
+use super::{block_on, gtid_trial, option_file, prepare};
+use crate::cli::inspect::status::clean;
+use crate::cli::terminal::output::{note, say};
+
+use crate::server::Session;
+
+/// A member's server with `manage_settings`.
+pub(in crate::cli) struct ManagedServer {
+    server: AgentServer,
+    member: String,
+    option_file: PathBuf,
+}
+
+impl ManagedServer {
+    pub fn on_this_host(file: Option<&ConfigFile>, status: &Status) -> Option<ManagedServer> {
+        let (agent, option_file) =
+            (file?.agent(&[AgentPart::Server]).ok()?, file?.option_file().ok()??);
+        let server = agent.server().filter(|own| own.connection.manage_settings)?.clone();
+        let member = agent.name.to_string();
+        (agent.cluster.name == status.name).then_some(ManagedServer { server, member, option_file })
+    }
+
+    /// Before protection begins.
+    pub fn set_flushes(&self) -> anyhow::Result<()> {
+        block_on(async {
+            let connection = &self.server.connection;
+            let mut session = Session::open(connection, TIMEOUT).await?;
+            let plan = Plan::flushes(&doctor::facts(&mut session, connection, Role::Source).await?);
+            option_file::edit(&self.option_file, &plan.options, &[])?;
+            for statement in &plan.statements {
+                prepare::run(&mut session, statement).await?;
+                say(format!("{}: ran {statement}", self.member))?;
+            }
+            session.close().await;
+            Ok(())
+        })
+    }
+
+    /// Once commits are protected: with `gtid_mode=ON`, the server sends no earlier transaction that the log lacks.
+    pub fn enable_gtids(&self, status: &Status) -> anyhow::Result<()> {
+        if self.member != status.source {
+            return Ok(());
+        }
+        block_on(async {
+            let connection = &self.server.connection;
+            let mut session = Session::open(connection, TIMEOUT).await?;
+            let facts = doctor::facts(&mut session, connection, Role::Source).await?;
+            let steps = gtids::mode::steps(facts.variables.get("gtid_mode").unwrap_or("ON"));
+            if steps.is_empty() {
+                return Ok(());
+            }
+            let mut ports = status.members.iter().filter_map(|member| member.binlog.as_ref());
+            let has_readers = self.server.replica_binlog
+                || facts.readers.iter().any(|reader| !reader.ours)
+                || ports.any(|port| !port.readers.is_empty());
+            let obstacle = if has_readers {
+                Some("a change would stop native replicas".to_owned())
+            } else if facts.variables.is_on("enforce_gtid_consistency") {
+                None
+            } else {
+                let found = Box::pin(gtid_trial::enforce(&mut session)).await?;
+                found.map(|why| format!("GTIDs could make writes fail: {why}"))
+            };
+            if let Some(why) = obstacle {
+                let why = clean(&why);
+                note(format!(
+                    "warning: gtid_mode stays as it is, because {why}. See `plimsoll explain PLM914`"
+                ));
+                return Ok(());
+            }
+            for statement in &steps {
+                prepare::run(&mut session, statement).await?;
+            }
+            gtids::mode::announce(&mut session).await?;
+            session.close().await;
+            option_file::edit(&self.option_file, &gtids::mode::OPTIONS.map(str::to_owned), &[])?;
+            Ok(say(format!(
+                "{}: gtid_mode is now ON, and the replicas follow. Statements that are unsafe with GTIDs are refused",
+                self.member
+            ))?)
+        })
+    }
+}
