@@ -134,6 +134,8 @@ const MOVED: &[(&str, &str, &str)] = &[
         "plimsoll_agent::engine::mysql::source",
         "drain dump enable_writes own_rows prepare read_only save_baseline visibility",
     ),
+    ("plimsoll_mysql_backend::apply", "plimsoll_mysql_backend::apply::execute", "early prefetch"),
+    ("plimsoll_mysql_backend::apply", "plimsoll_mysql_backend::apply::plan", "compact"),
     ("plimsoll_postgres", "plimsoll_mysql_to_postgres", "apply detach"),
     ("plimsoll_postgres::physical", "plimsoll_postgres", "directory"),
 ];

@@ -15,93 +15,64 @@
 //! Does not: decide what is committed (quorum), receive the log (ship), open a server as source
 //! (agent).
 
-mod adopt;
-mod ahead;
-#[doc(hidden)]
-pub mod backup;
-mod barrier;
-mod batch;
-mod changes;
-mod checkpoint;
-mod compact;
-pub(crate) mod context;
 pub(crate) mod ddl;
-mod early;
-pub(crate) mod effect;
-mod engines;
 mod error;
-mod feed;
-mod fingerprint;
-mod history;
-mod intent;
-mod join;
-mod large;
-mod large_packets;
-pub(crate) mod locate;
-mod logged_batch;
-mod logged_packets;
-mod names;
-mod nontransactional;
-mod outlook;
-mod packet;
-mod parked;
-mod pieces;
-mod pipeline;
-mod prefetch;
-mod progress;
-mod replay;
-mod rest;
-mod schedule;
-mod sequences;
+mod execute;
+mod plan;
+pub(crate) mod position;
+mod read;
+mod row_event;
 mod service;
+mod session;
 #[doc(hidden)]
 pub mod skip;
-mod single_byte;
-mod slices;
-#[doc(hidden)]
-pub mod statement;
+pub(crate) mod sql;
 mod statements;
-mod subject;
+mod table_name;
 mod undo;
-mod worker;
 
 use bytes::Bytes;
 use wal::{LogReader, Lsn};
 
 #[doc(hidden)]
-pub use adopt::Adoption;
-pub use adopt::{At, adopt};
-#[doc(hidden)]
-pub use barrier::DDL_SECONDS;
-pub(crate) use checkpoint::UNFINISHED_SEED;
-#[doc(hidden)]
-pub use checkpoint::read_if_any as checkpoint_if_any;
-pub use checkpoint::{Checkpoint, Role, mark_source, place, read as read_checkpoint};
-#[doc(hidden)]
-pub use compact::fuzz as fuzz_compaction;
-#[doc(hidden)]
 pub use ddl::overrides::revert as revert_temporary_changes;
 #[doc(hidden)]
 pub use ddl::{fuzz_statement, rewrite::APPLIER_COMMENT};
 pub use error::{Error, Place};
-pub use feed::Seen;
 #[doc(hidden)]
-pub use names::applied_gtids;
-pub use names::name_applied;
-pub(crate) use names::{add_gtids_through, remove_gtids};
-pub use parked::{Needs, needs, prepare_parked};
+pub use execute::barrier::DDL_SECONDS;
+pub use execute::prepared_xa::prepare_parked;
+pub(crate) use execute::prepared_xa::prepared_xids;
 #[doc(hidden)]
-pub use parked::{
+pub use execute::prepared_xa::{
     REPEATED_XA_THREAD, is_prepared_for_promotion, park_prepared, prepare_for_promotion,
 };
-pub(crate) use parked::{gtid_at, prepared_xids};
-pub use rest::{Rest, at_rest, leave};
-pub use schedule::Limits;
 #[doc(hidden)]
-pub use sequences::fuzz_sequence_event;
-pub use service::{Applied, Applier, ApplierOptions, ApplierState, Exit};
+pub use execute::sequences::fuzz_sequence_event;
+pub use execute::worker::ApplierOptions;
+#[doc(hidden)]
+pub use plan::compact::fuzz as fuzz_compaction;
+pub use plan::schedule::Limits;
+#[doc(hidden)]
+pub use position::adopt::Adoption;
+pub use position::adopt::{At, adopt};
+pub(crate) use position::checkpoint::UNFINISHED_SEED;
+#[doc(hidden)]
+pub use position::checkpoint::read_if_any as checkpoint_if_any;
+pub use position::checkpoint::{Checkpoint, Role, mark_source, place, read as read_checkpoint};
+pub use position::lock::APPLIER_IS_FREE;
+#[doc(hidden)]
+pub use position::names::applied_gtids;
+pub use position::names::name_applied;
+pub(crate) use position::names::{add_gtids_through, remove_gtids};
+pub(crate) use position::parked::gtid_at;
+pub use position::parked::{Needs, needs};
+pub use position::rest::{Rest, at_rest, leave};
+pub use read::feed::Seen;
+pub use service::{Applied, Applier, ApplierState, Exit};
 pub use undo::{Obstacle, Undo, finish_undo, undone_up_to};
-pub use worker::APPLIER_IS_FREE;
+#[doc(hidden)]
+pub use {position::backup, sql::statement};
 
 use plimsoll_mysql::binlog::Checksum;
 

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Session};
-use plimsoll_node::cluster::{ErrorClass, MemberName};
-use plimsoll_node::config::ServerConfig;
+use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Coded;
 use plimsoll_node::freshness::Shown;
 use plimsoll_replication::report::Applying;
@@ -13,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 use wal::{LogReader, Lsn, Timestamp};
 
 use super::Error;
-use super::feed::Seen;
-use super::schedule::Limits;
+use super::execute::worker::{ApplierOptions, Parts};
+use super::read::feed::Seen;
+use super::session::Standing;
 use super::skip::{self, Stop};
-use super::worker::{Parts, Standing};
 use crate::power_loss::PowerWatch;
 
 /// First pause before a new session; doubles up to [`PAUSE_MAX`], and half of it is random, so that
@@ -25,20 +24,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// For the login that tells whether the server is still up.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// What an applier is told.
-#[derive(Debug, Clone)]
-pub struct ApplierOptions {
-    /// This member, for the checkpoint.
-    pub member: MemberName,
-    /// The server to apply to.
-    pub server: ServerConfig,
-    /// The server writes its own binlog, under the source's GTIDs; one server transaction each.
-    /// Default: false, its binlog does not know what was applied.
-    pub replica_binlog: bool,
-    /// How much one server transaction may hold.
-    pub limits: Limits,
-}
 
 /// How far a replica's server is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,7 +133,7 @@ impl Applier {
                 Ok(()) => return Exit::Stopped,
                 Err(error) => error,
             };
-            if let Some(bytes) = super::large_packets::needed(&error, packet_bytes) {
+            if let Some(bytes) = super::execute::large_packets::needed(&error, packet_bytes) {
                 tracing::info!(bytes, "the applier reconnects with a larger max_allowed_packet");
                 packet_bytes = bytes;
                 continue;

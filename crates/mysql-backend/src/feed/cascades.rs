@@ -7,7 +7,7 @@ use plimsoll_node::explain::Code;
 
 use super::definitions::{Answer, Definitions, Question, Scope};
 use super::{Tables, Warning};
-use crate::apply::effect::{Ddl, Effect, TableName};
+use crate::apply::sql::effect::{Ddl, Effect, TableName};
 
 /// A filter with more databases is checked with one query for all. MariaDB opens each table that a query covers.
 const DATABASES_MAX: usize = 8;

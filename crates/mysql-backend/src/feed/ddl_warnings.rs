@@ -4,7 +4,7 @@ use plimsoll_node::explain::Code;
 use wal::Lsn;
 
 use super::{ExcludedColumns, Tables, Warning};
-use crate::apply::effect::{Ddl, Effect, TableName};
+use crate::apply::sql::effect::{Ddl, Effect, TableName};
 
 /// For a JSON feed with these filters. The target of SQL output runs the statement itself.
 pub(super) fn of(ddl: &Ddl, lsn: Lsn, tables: &Tables, excluded: &ExcludedColumns) -> Vec<Warning> {

@@ -8,7 +8,7 @@ use plimsoll_node::explain::Code;
 
 use super::definitions::{Answer, Question, Scope, rows_of};
 use super::{Definitions, Warning};
-use crate::apply::effect::TableName;
+use crate::apply::sql::effect::TableName;
 use crate::snapshot::quoted;
 
 /// The names of a table's AUTO_INCREMENT column, and of the virtual columns that depend on it.

@@ -6,7 +6,7 @@ use plimsoll_mysql::changes::statement::unicode_session;
 use plimsoll_mysql::changes::{Change, Table};
 
 use super::pattern::Pattern;
-use crate::apply::statement::Statement;
+use crate::apply::sql::statement::Statement;
 
 /// More are a list that belongs in the consumer.
 pub(super) const ENTRIES_MAX: usize = 1000;

@@ -3,7 +3,7 @@
 use plimsoll_node::explain::Code;
 use serde::Serialize;
 
-use crate::apply::effect::TableName;
+use crate::apply::sql::effect::TableName;
 
 /// An entry of `warnings`; `schemas/change.schema.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

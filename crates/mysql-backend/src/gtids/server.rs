@@ -44,6 +44,16 @@ pub fn parse(found: String) -> Result<GtidState, Error> {
     found.parse().map_err(|_| Error::Answer { what: "its GTID state", found })
 }
 
+/// Whether the server has logged this GTID already, as it does for a statement that failed halfway.
+/// MySQL would ignore a second transaction with it, and MariaDB would log a duplicate.
+pub(crate) async fn is_logged(session: &mut Session, gtid: &Gtid) -> Result<bool, Error> {
+    let sql = match session.family() {
+        Family::Mysql => format!("SELECT GTID_SUBSET('{gtid}', @@GLOBAL.gtid_executed)"),
+        Family::Mariadb => format!("SELECT FIND_IN_SET('{gtid}', @@GLOBAL.gtid_binlog_state) > 0"),
+    };
+    Ok(session.value(sql).await?.as_deref() == Some("1"))
+}
+
 /// Statements that switch the binlog on, and give the next transaction this GTID.
 pub(crate) fn log_as(gtid: Option<&Gtid>) -> Vec<String> {
     let on = "SET sql_log_bin=1".to_owned();

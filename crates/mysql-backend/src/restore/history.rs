@@ -16,7 +16,7 @@ use wal::{Body, ClusterId, Disk, Incarnation, Label, Log, LogOptions, LogReader,
 use super::server::Start;
 use super::target::refused;
 use super::{Error, Point, Target};
-use crate::apply::locate::Position;
+use crate::apply::position::locate::Position;
 use crate::gtids::lookup::{back, executed_at};
 use crate::gtids::record::MAX_DISTANCE;
 

@@ -26,8 +26,8 @@ pub use self::history::{History, LogDirectory};
 pub use self::server::MARK_AS_MEMBER;
 use self::server::{Server, Start};
 pub use self::target::{Entry, Plan, Point, Target, statement};
-use crate::apply::backup::Backup;
-use crate::apply::locate::Position;
+use crate::apply::position::backup::Backup;
+use crate::apply::position::locate::Position;
 use crate::apply::{self, Applied, Applier, ApplierOptions, ApplierState, Exit, Limits, Seen};
 
 /// A server that stays away for this long ends the restore.

@@ -9,8 +9,9 @@ use plimsoll_node::explain::{Code, Coded};
 use wal::{Body, ClusterId, LogReader, Lsn};
 
 use super::{Entry, Error, Finished, Origin};
-use crate::apply::backup::{Backup, Owner, unless_missing};
-use crate::apply::locate::Position;
+use crate::apply::position::backup::{Backup, Owner};
+use crate::apply::position::checkpoint::unless_missing;
+use crate::apply::position::locate::Position;
 use crate::apply::{self, APPLIER_IS_FREE};
 use crate::gtids::server::ServerGtids;
 

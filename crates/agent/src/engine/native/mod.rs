@@ -7,7 +7,7 @@
 //! appliers is missed, no backlog is waited for, and whatever was acknowledged before is in every server that goes.
 //!
 //! Invariants: a server has one master of its rows. Whoever applies sees native replication at the server, and
-//! keeps off (`apply/worker.rs`): so that alone says whose a replica is, also after a crash at any point. How the
+//! keeps off (`apply/session.rs`): so that alone says whose a replica is, also after a crash at any point. How the
 //! source is held stands in a file beside the log: nothing at the server would tell a restarted agent.
 
 pub(crate) mod request;

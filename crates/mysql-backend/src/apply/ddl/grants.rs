@@ -4,7 +4,7 @@
 use plimsoll_mysql::server::{Error, Family, Row, Session, quote, quote_name, text};
 
 use super::charset::Charset;
-use crate::apply::statement::{Granted, Statement};
+use crate::apply::sql::statement::{Granted, Statement};
 
 const ROUTINES: [&str; 3] = ["PROCEDURE", "FUNCTION", "PACKAGE"];
 

@@ -1,25 +1,25 @@
 //! What a native applier thread gets from the server, done for an ordinary session: the invoker, any default
 //! database, and exemptions from checks. `barrier` puts the parts together.
 
-pub(super) mod charset;
-pub(super) mod default_database;
-pub(super) mod first_release;
+pub(crate) mod charset;
+pub(crate) mod default_database;
+pub(crate) mod first_release;
 mod grant_tables;
-pub(super) mod grants;
-pub(super) mod outcome;
+pub(crate) mod grants;
+pub(crate) mod outcome;
 pub(crate) mod overrides;
 pub(crate) mod own_schema;
 pub(crate) mod rewrite;
 mod role_mappings;
-pub(super) mod scope;
-pub(super) mod single_statement;
+pub(crate) mod scope;
+pub(crate) mod single_statement;
 
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
 use plimsoll_mysql::changes::credentials;
 use plimsoll_mysql::lexer::Lexer;
 use plimsoll_mysql::server::Family;
 
-use super::statement::Statement;
+use super::sql::statement::Statement;
 use rewrite::Rewrite;
 
 /// For the fuzzer: reads and rewrites any text as a logged statement. `bits` choose the session.

@@ -2,7 +2,7 @@
 
 use plimsoll_mysql::server::Family;
 
-use crate::apply::statement::Statement;
+use crate::apply::sql::statement::Statement;
 
 /// A network error, a shutdown, KILL or a time limit.
 const INTERRUPTED: [u16; 7] = [1053, 1158, 1160, 1184, 1317, 1927, 1969];

@@ -9,7 +9,7 @@ use plimsoll_mysql::server::{Error, Family, Session, quote, text};
 
 use super::role_mappings::{ADMIN_ROLE, EMPTY_ROLE};
 use super::{default_database, grant_tables};
-use crate::apply::statement::{Granted, Statement};
+use crate::apply::sql::statement::{Granted, Statement};
 
 /// Marks the agent's temporary row in `mysql.proxies_priv`.
 const GRANTOR: &str = "plimsoll override";

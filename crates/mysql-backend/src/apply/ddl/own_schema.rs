@@ -6,9 +6,8 @@
 use plimsoll_mysql::provider;
 use plimsoll_mysql::server::is_own_table;
 
-use crate::apply::join::Group;
-use crate::apply::packet;
-use crate::apply::statement::{DATABASE, DEFINING, Name, Statement};
+use crate::apply::row_event::{self, Group};
+use crate::apply::sql::statement::{DATABASE, DEFINING, Name, Statement};
 
 const SCHEMA: &[u8] = b"plimsoll";
 const REQUESTS: &[u8] = b"requests";
@@ -34,8 +33,8 @@ pub fn is_local(database: &[u8], table: &[u8]) -> bool {
 /// One statement's row events without those of the table with this map.
 pub fn without_table(mut group: Group, map: &[u8], checksum: bool) -> Group {
     group.retain(|event| event.get(TABLE_ID) != map.get(TABLE_ID));
-    match group.last_mut().filter(|last| !packet::is_map(last)) {
-        Some(last) => *last = packet::with_end(last, true, checksum),
+    match group.last_mut().filter(|last| !row_event::is_map(last)) {
+        Some(last) => *last = row_event::with_end(last, true, checksum),
         None => group.clear(),
     }
     group
@@ -102,7 +101,7 @@ pub fn renames_own_table(statement: &Statement<'_>, database: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::apply::statement::tests::read;
+    use crate::apply::sql::statement::tests::read;
 
     #[test]
     fn statements_about_the_agents_tables_are_replaced() {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use plimsoll_mysql::server::{Family, quote_name};
 
-use crate::apply::statement::{Granted, Statement};
+use crate::apply::sql::statement::{Granted, Statement};
 
 const CURRENT: [&str; 2] = ["CURRENT_USER", "CURRENT_ROLE"];
 /// What a DROP may remove one by one, or fail to find after a crash.
@@ -150,7 +150,7 @@ fn name_invoker(statement: &Statement<'_>, invoker: &[u8]) -> Vec<Edit> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::apply::statement::tests::read;
+    use crate::apply::sql::statement::tests::read;
 
     fn check(rewrite: &Rewrite, changed: &[(&str, &str)], unchanged: &[&str]) {
         let unchanged = unchanged.iter().map(|&sql| (sql, sql));

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::apply::statement::{DATABASE, DEFINING, Name, Statement};
+use crate::apply::sql::statement::{DATABASE, DEFINING, Name, Statement};
 
 const PROGRAMS: [&str; 5] = ["PROCEDURE", "FUNCTION", "EVENT", "PACKAGE", "TRIGGER"];
 /// With any of these, the statement changes what SHOW CREATE does not show.
@@ -163,7 +163,7 @@ fn reuses_names(statement: &Statement<'_>, at: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::apply::statement::tests::read;
+    use crate::apply::sql::statement::tests::read;
 
     fn scope(sql: &str) -> String {
         match Scope::of(&read(sql), b"d") {

@@ -8,7 +8,7 @@ use plimsoll_mysql::lexer::{Lexer, Token};
 use plimsoll_mysql::server::{Family, Session, quote_bytes};
 
 use crate::apply::Error;
-use crate::apply::statement::Statement;
+use crate::apply::sql::statement::Statement;
 
 const STORED_PROGRAMS: [&str; 5] = ["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT", "PACKAGE"];
 const SYNTAX_ERROR: u16 = 1064;

@@ -5,9 +5,9 @@ use plimsoll_mysql::changes::xid;
 use plimsoll_node::explain::Coded;
 use wal::{Body, LogReader, Lsn, Transaction, TransactionClass};
 
-use super::super::Format;
-use super::super::schedule::Mark;
 use super::{coded, refused};
+use crate::apply::Format;
+use crate::apply::plan::schedule::Mark;
 
 /// The records of one transaction.
 pub(super) struct Extent {

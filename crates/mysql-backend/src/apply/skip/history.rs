@@ -6,8 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::Transaction;
 
-use super::super::Error;
 use super::SkipRequest;
+use crate::apply::Error;
 
 /// Rows that one query returns (I14).
 const LATEST: usize = 20;

@@ -14,22 +14,25 @@ mod stop;
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_mysql::server::Session;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use wal::{Gtid, LogReader, Lsn};
+use wal::{LogReader, Lsn};
 
 use self::extent::Extent;
 use self::history::SkippedTransaction;
 pub use self::preview::FailedTransaction;
 pub(super) use self::rejected::{check_intent, settle};
 pub use self::stop::Stop;
-use super::checkpoint::{self, Origin};
-use super::logged_batch;
-use super::worker::LOCK_SOON;
-use super::{Error, intent, parked};
+use super::Error;
+use super::plan::work::Origin;
+use super::position::checkpoint;
+use super::position::intent;
+use super::position::lock::LOCK_SOON;
+use super::position::logged_batch;
+use super::position::parked;
 use crate::gtids::server::log_empty;
 
 /// Longer than the wait for the applier's lock.
@@ -182,16 +185,6 @@ async fn commit(
         log_empty(session, &gtid).await?;
     }
     Ok(inserted)
-}
-
-/// Whether the server has logged this GTID already, as it does for a statement that failed halfway.
-/// MySQL would ignore a second transaction with it, and MariaDB would log a duplicate.
-pub(super) async fn is_logged(session: &mut Session, gtid: &Gtid) -> Result<bool, server::Error> {
-    let sql = match session.family() {
-        Family::Mysql => format!("SELECT GTID_SUBSET('{gtid}', @@GLOBAL.gtid_executed)"),
-        Family::Mariadb => format!("SELECT FIND_IN_SET('{gtid}', @@GLOBAL.gtid_binlog_state) > 0"),
-    };
-    Ok(session.value(sql).await?.as_deref() == Some("1"))
 }
 
 /// A session without a binlog that keeps every applier away.

@@ -9,9 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::{Body, LogReader, Lsn, TransactionClass};
 
-use super::super::{Error, Format, Place};
 use super::extent::Extent;
 use super::secrets::hide_credentials;
+use crate::apply::{Error, Format, Place};
 
 /// Statements, and rows, that are shown (I14).
 const SHOWN_MAX: usize = 20;

@@ -11,9 +11,10 @@ use plimsoll_node::explain::{Code, Coded};
 use tokio::task::spawn_blocking;
 use wal::{Body, LogReader};
 
-use super::super::intent::{self, Intent, Step};
-use super::super::{Error, Place};
-use super::{DEADLINE, Stop, coded, is_logged, locked_session, preview, secrets, unlock};
+use super::{DEADLINE, Stop, coded, locked_session, preview, secrets, unlock};
+use crate::apply::position::intent::{self, Intent, Step};
+use crate::apply::{Error, Place};
+use crate::gtids::server::is_logged;
 
 /// ER_PARSE_ERROR, whose message quotes the statement.
 const SYNTAX_ERROR: u16 = 1064;

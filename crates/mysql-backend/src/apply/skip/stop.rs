@@ -4,8 +4,8 @@ use plimsoll_mysql::server;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::Coded;
 
-use super::super::{Error, Place};
 use super::refused;
+use crate::apply::{Error, Place};
 
 /// Why an applier is stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]

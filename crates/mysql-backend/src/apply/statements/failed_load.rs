@@ -8,9 +8,9 @@ use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::server::{Session, quote, text};
 
 use crate::apply::Error;
-use crate::apply::changes::TableName;
 use crate::apply::ddl::charset::Charset;
 use crate::apply::ddl::overrides::objects::{Change, identifier};
+use crate::apply::table_name::TableName;
 
 /// The trigger does nothing unless this user variable is true.
 pub const SWITCH: &str = "@plimsoll_stop_at_duplicate";

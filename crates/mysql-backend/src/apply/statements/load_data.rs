@@ -23,7 +23,7 @@ const PACKET_BYTES: usize = 64 << 10;
 const DUPLICATE_ENTRY: &str = "1062";
 
 /// A file without a name, so that a crash leaves nothing behind.
-pub(super) struct Spool(File);
+pub(crate) struct Spool(File);
 
 impl Spool {
     pub async fn create(dir: &Path) -> Result<Spool, Error> {
@@ -53,7 +53,7 @@ fn disk(error: std::io::Error) -> Error {
 ///
 /// `local_infile` is off by default on MySQL. The server checks it before it asks for the file, so a second
 /// session switches it on for just that moment.
-pub(super) async fn execute(
+pub(crate) async fn execute(
     session: &mut Session,
     server: &ServerConfig,
     query: &Query,

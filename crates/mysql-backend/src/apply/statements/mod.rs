@@ -1,37 +1,29 @@
 //! Statement-format events: DML inside transactions, with its context events, LOAD DATA files and temporary tables.
 //!
-//! `read` turns events into [`Logged`] parts and a [`Summary`], `send` executes the parts, and `temporary` tracks
-//! which temporary tables the applier's session holds for the source's connections. `preparation` enables the
-//! overrides that statements need.
+//! `read` turns events into [`Logged`] parts and a [`Summary`]. `execute/` has the rest: `sender`, `temporary` and `preparation`.
 
-mod definers;
-mod failed_load;
-mod load_data;
-mod preparation;
-mod programs;
+pub(crate) mod definers;
+pub(crate) mod failed_load;
+pub(crate) mod load_data;
+pub(crate) mod programs;
 mod reach;
 mod read;
-mod send;
-mod temporary;
 mod text;
-mod variables;
+pub(crate) mod variables;
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use plimsoll_mysql::binlog::context_events::{ContextEvent, Duplicates};
 
-pub(super) use preparation::Preparation;
-pub(super) use programs::StoredPrograms;
-pub(super) use read::StatementReader;
-pub(super) use send::{Sender, Target};
-pub(super) use temporary::TemporaryTables;
-pub(super) use text::{fuzz_text, savepoint};
+pub(crate) use programs::StoredPrograms;
+pub(crate) use read::StatementReader;
+pub(crate) use text::{fuzz_text, savepoint};
 
-use super::changes::TableName;
+use super::table_name::TableName;
 
 /// Which of these a duplicate key gives depends on the server version and the code path.
-const DUPLICATE_KEY: [u16; 4] = [1022, 1062, 1569, 1586];
+pub const DUPLICATE_KEY: [u16; 4] = [1022, 1062, 1569, 1586];
 
 /// A statement-format part of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,16 +54,16 @@ impl Logged {
 /// A statement, and the session that it ran in at the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
-    thread_id: u32,
-    seconds: u32,
+    pub thread_id: u32,
+    pub seconds: u32,
     /// The error with which it failed at the source, or 0.
-    error_code: u16,
-    status_vars: Bytes,
-    database: Bytes,
-    text: Bytes,
-    variables: Vec<ContextEvent>,
+    pub error_code: u16,
+    pub status_vars: Bytes,
+    pub database: Bytes,
+    pub text: Bytes,
+    pub variables: Vec<ContextEvent>,
     /// For LOAD DATA.
-    load: Option<Duplicates>,
+    pub load: Option<Duplicates>,
 }
 
 impl Query {
@@ -83,14 +75,14 @@ impl Query {
 
 /// A client connection of a source.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Connection {
-    server_id: u32,
-    thread_id: u32,
+pub struct Connection {
+    pub server_id: u32,
+    pub thread_id: u32,
 }
 
 /// What a statement does to its connection's set of temporary tables.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum TemporaryChange {
+pub enum TemporaryChange {
     Create {
         table: TableName,
         if_not_exists: bool,
@@ -113,17 +105,17 @@ pub struct Summary {
     /// A statement without a default database calls DATABASE(), which must then return NULL.
     pub asks_for_no_database: bool,
     /// Those of `names` whose triggers may fire.
-    changed: BTreeSet<TableName>,
-    failed_loads: Vec<failed_load::FailedLoad>,
-    connection: Connection,
-    seconds: u32,
+    pub changed: BTreeSet<TableName>,
+    pub failed_loads: Vec<failed_load::FailedLoad>,
+    pub connection: Connection,
+    pub seconds: u32,
     /// The source flagged a statement as depending on its connection, other than DROP TEMPORARY TABLE.
-    thread_specific: bool,
-    temporary: Vec<TemporaryChange>,
+    pub thread_specific: bool,
+    pub temporary: Vec<TemporaryChange>,
     /// Temporary tables that no statement names before the one that creates them.
-    created_before_use: Vec<TableName>,
+    pub created_before_use: Vec<TableName>,
     /// The context events of a DDL statement.
-    ddl_variables: Vec<ContextEvent>,
+    pub ddl_variables: Vec<ContextEvent>,
 }
 
 impl Summary {

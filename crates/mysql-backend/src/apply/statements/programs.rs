@@ -35,7 +35,7 @@ pub struct StoredPrograms {
 
 impl StoredPrograms {
     /// The definers as which the statements may write, as `user@host`.
-    pub(super) async fn definers(
+    pub(crate) async fn definers(
         &mut self,
         session: &mut Session,
         statements: &Summary,

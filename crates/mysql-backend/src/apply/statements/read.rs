@@ -10,14 +10,14 @@ use plimsoll_mysql::provider;
 use plimsoll_mysql::server::Family;
 
 use super::failed_load::FailedLoad;
-use super::temporary::same_name;
 use super::text::Text;
 use super::{Connection, DUPLICATE_KEY, Logged, Query, Summary, TemporaryChange};
 use crate::apply::Error;
 use crate::apply::ddl::own_schema::is_local;
 use crate::apply::ddl::rewrite::Rewrite;
 use crate::apply::ddl::single_statement;
-use crate::apply::statement::Statement;
+use crate::apply::sql::statement::Statement;
+use crate::apply::table_name::same_name;
 
 /// Network errors, shutdown, KILL, timeouts and deadlocks. A statement that ended with one of them stopped at a
 /// row that the binlog does not name.

@@ -8,7 +8,7 @@ use plimsoll_mysql::server::{Family, quote_name};
 
 use super::TemporaryChange;
 use super::reach::{Kind, Program, key};
-use crate::apply::changes::TableName;
+use crate::apply::table_name::TableName;
 
 /// The longest identifier, in bytes.
 const NAME_LEN_MAX: usize = 256;
@@ -22,7 +22,7 @@ fn is_number(word: &[u8]) -> bool {
 
 /// A cursor over a statement's tokens, without its comments.
 #[derive(Clone)]
-pub(super) struct Text<'a> {
+pub(crate) struct Text<'a> {
     lexer: Lexer<'a>,
     sql: &'a [u8],
     database: &'a [u8],

@@ -4,7 +4,7 @@ use plimsoll_mysql::binlog::context_events::{ContextEvent, UserValue};
 use plimsoll_mysql::server::quote_name;
 
 /// The approximate size of an event's SET statement.
-pub(super) fn len(event: &ContextEvent) -> usize {
+pub(crate) fn len(event: &ContextEvent) -> usize {
     match event {
         ContextEvent::UserVar(name, UserValue::String(_, bytes)) => name.len() + bytes.len(),
         _ => size_of::<ContextEvent>(),
@@ -12,7 +12,7 @@ pub(super) fn len(event: &ContextEvent) -> usize {
 }
 
 /// Assignments for INTVAR and RAND events, each with a leading comma. They are valid in any session context.
-pub(super) fn numbers(events: &[ContextEvent]) -> String {
+pub(crate) fn numbers(events: &[ContextEvent]) -> String {
     let assignment = |event: &ContextEvent| match event {
         ContextEvent::LastInsertId(id) => format!(",last_insert_id={id}"),
         ContextEvent::InsertId(id) => format!(",insert_id={id}"),
@@ -23,7 +23,7 @@ pub(super) fn numbers(events: &[ContextEvent]) -> String {
 }
 
 /// One packet for each user variable. They need the applier's own `sql_mode`, and restore its character sets.
-pub(super) fn user_variables(events: &[ContextEvent]) -> Vec<Vec<u8>> {
+pub(crate) fn user_variables(events: &[ContextEvent]) -> Vec<Vec<u8>> {
     let packet = |event: &ContextEvent| match event {
         ContextEvent::UserVar(name, value) => Some(assign(name, value)),
         _ => None,
@@ -32,7 +32,7 @@ pub(super) fn user_variables(events: &[ContextEvent]) -> Vec<Vec<u8>> {
 }
 
 /// Assignments that free the user variables, each with a leading comma.
-pub(super) fn release(events: &[ContextEvent]) -> Vec<u8> {
+pub(crate) fn release(events: &[ContextEvent]) -> Vec<u8> {
     let assignment = |event: &ContextEvent| match event {
         ContextEvent::UserVar(name, _) => [b",@", &quote_variable(name)[..], b"=NULL"].concat(),
         _ => Vec::new(),

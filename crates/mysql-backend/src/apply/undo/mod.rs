@@ -14,10 +14,11 @@ use bytes::Bytes;
 use plimsoll_mysql::binlog::{Checksum, Event, Image, QueryEvent, RowsEvent, TableMap, inverse};
 use wal::{Gtid, Lsn, Transaction, TransactionClass};
 
-use super::changes::{self, Changes, TableName};
-use super::join::Group;
-use super::packet::{self, PacketLimit, Part};
+use super::plan::changes::{self, Changes};
+use super::plan::packet::{PacketLimit, Part};
+use super::row_event::{self, Group};
 use super::statements::Logged;
+use super::table_name::TableName;
 use super::{Error, Format};
 
 pub use server::{finish_undo, undone_up_to};
@@ -143,7 +144,7 @@ impl Undo {
         for raw in group {
             let event = Event::new(raw.clone())?;
             let body = event.body(checksum)?;
-            if packet::is_map(raw) {
+            if row_event::is_map(raw) {
                 let table = TableMap::decode(body)?;
                 if tables.insert(table.table_id, table).is_none() {
                     maps.push(raw.clone());
@@ -162,7 +163,7 @@ impl Undo {
         }
         rows.reverse();
         if let Some(last) = rows.last_mut() {
-            *last = packet::with_end(last, true, !checksum.is_empty());
+            *last = row_event::with_end(last, true, !checksum.is_empty());
         }
         maps.append(&mut rows);
         Ok(maps)

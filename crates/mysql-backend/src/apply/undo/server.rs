@@ -11,9 +11,10 @@ use plimsoll_node::config::ServerConfig;
 use wal::BinlogPosition;
 
 use super::{Obstacle, Undo};
-use crate::apply::changes::TableName;
-use crate::apply::packet::{self, PacketLimit, Part};
-use crate::apply::{Error, context};
+use crate::apply::Error;
+use crate::apply::plan::packet::{self, PacketLimit, Part};
+use crate::apply::sql::context;
+use crate::apply::table_name::TableName;
 
 /// For each statement but those that change rows.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -1,5 +1,6 @@
 //! The way back over what real servers have written.
 
+use crate::apply::row_event;
 use plimsoll_mysql::binlog::{Assembled, Assembler, AssemblerOptions, events};
 
 use super::*;
@@ -138,9 +139,10 @@ fn the_last_statement_comes_first_and_each_ends_with_its_last_event() {
         });
         assert_eq!(undo.groups, one_by_one.collect::<Vec<_>>());
         for group in &undo.groups {
-            let ends: Vec<bool> = group.iter().map(|event| packet::ends_statement(event)).collect();
-            let rows = group.iter().filter(|event| !packet::is_map(event)).count();
-            assert!(rows > 0 && packet::is_map(&group[0]));
+            let ends: Vec<bool> =
+                group.iter().map(|event| row_event::ends_statement(event)).collect();
+            let rows = group.iter().filter(|event| !row_event::is_map(event)).count();
+            assert!(rows > 0 && row_event::is_map(&group[0]));
             let before = &ends[group.len() - rows..group.len() - 1];
             assert!(ends[group.len() - 1] && !before.contains(&true), "{ends:?}");
         }

@@ -8,7 +8,7 @@ use plimsoll_mysql::binlog::{Event, begins_transaction, gap};
 use plimsoll_mysql::changes::{self, Change, Changes, DeclaredColumns, Table};
 use wal::{Body, LogReader, Lsn, TransactionClass};
 
-use crate::apply::effect::{Ddl, DeclaredType, Effect, TableName};
+use crate::apply::sql::effect::{Ddl, DeclaredType, Effect, TableName};
 use crate::feed::Error;
 use crate::feed::monitor::Monitor;
 use crate::feed::xa::dialect_at;

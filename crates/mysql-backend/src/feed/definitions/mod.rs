@@ -25,7 +25,7 @@ pub use self::question::{Answer, Question, Scope};
 pub use self::tracked::Tracked;
 use super::Tables;
 use super::monitor::Monitor;
-use crate::apply::effect::{Ddl, DeclaredType, Effect, TableName};
+use crate::apply::sql::effect::{Ddl, DeclaredType, Effect, TableName};
 
 /// After a failed attempt no server is asked for this long, since each attempt may wait for a timeout.
 const RETRY_AFTER: Duration = Duration::from_secs(60);

@@ -11,7 +11,7 @@ use wal::Body;
 
 use super::tracked::Tracked;
 use super::{Definitions, Question, Scope, has_new_server};
-use crate::apply::effect::TableName;
+use crate::apply::sql::effect::TableName;
 use crate::schema::{self, Context, RowDefinition, is_system_database};
 
 /// What is known at the position.

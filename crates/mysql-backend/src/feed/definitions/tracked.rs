@@ -6,7 +6,7 @@ use plimsoll_mysql::binlog::Event;
 use wal::{LogReader, Lsn};
 
 use super::history::{LastChanges, Seen, read};
-use crate::apply::effect::TableName;
+use crate::apply::sql::effect::TableName;
 use crate::feed::Error;
 use crate::feed::monitor::Monitor;
 use crate::feed::snapshot::export::Export;

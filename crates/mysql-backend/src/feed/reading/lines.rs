@@ -9,7 +9,7 @@ use wal::{Lsn, Transaction, TransactionClass};
 use super::out::Gone;
 use super::shaping::NO_SERVER;
 use super::{Language, Reading};
-use crate::apply::effect::Ddl;
+use crate::apply::sql::effect::Ddl;
 use crate::feed::{Error, ddl_warnings, line};
 
 impl Reading {

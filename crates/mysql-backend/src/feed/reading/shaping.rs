@@ -8,7 +8,7 @@ use plimsoll_mysql::changes::{self, Change, Detail, Envelope, Line, Numbered, Ta
 use plimsoll_node::explain::Code;
 use serde::Serialize;
 
-use crate::apply::effect::{Ddl, DeclaredType, TableName};
+use crate::apply::sql::effect::{Ddl, DeclaredType, TableName};
 use crate::feed::shape::{TableShape, Types};
 use crate::feed::warning::NamedTable;
 use crate::feed::{Definitions, Error, Shape, Warning};

@@ -6,7 +6,7 @@ use plimsoll_mysql::changes::{Change, Error, Numbered, Operation, Row, RowChange
 use wal::{LogReader, Lsn};
 
 use super::{Cursor, Options};
-use crate::apply::effect::TableName;
+use crate::apply::sql::effect::TableName;
 use crate::feed::Tables;
 use crate::feed::definitions::scan;
 use crate::feed::monitor::Monitor;

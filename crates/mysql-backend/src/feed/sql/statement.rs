@@ -5,9 +5,9 @@ use plimsoll_mysql::changes::{Dialect, charset_of_collation, credentials};
 use plimsoll_mysql::server::{Family, quote_name};
 
 use super::{SESSION, Said, Unsaid};
-use crate::apply::context;
 use crate::apply::ddl::rewrite::{self, Rewrite};
-use crate::apply::statement::Statement;
+use crate::apply::sql::context;
+use crate::apply::sql::statement::Statement;
 
 /// What MySQL puts behind a CREATE TABLE whose rows follow.
 const GROUP: &[u8] = b" START TRANSACTION";

@@ -9,7 +9,7 @@ use plimsoll_mysql::changes::{self, DeclaredColumns, Detail, Value};
 use plimsoll_mysql::server::{self, Session, quote, quote_bytes, text};
 
 use super::history::{RowStates, Values};
-use crate::apply::effect::TableName;
+use crate::apply::sql::effect::TableName;
 use crate::schema::{self, Context, ForeignKey, IndexKind, Kind, RowDefinition};
 use crate::snapshot::quoted;
 

@@ -1,0 +1,253 @@
+//! The temporary tables of the source's connections.
+//!
+//! They live in the applier's session, each under its connection's `pseudo_thread_id`, and end with that session.
+//! `plimsoll.temporary_tables` lists them, so that the next session knows which ones are lost. It stops at a
+//! statement that needs one, which could otherwise change a permanent table of the same name.
+
+use plimsoll_mysql::binlog::FormatDescription;
+use plimsoll_mysql::server::session_state::LOCK_WAITS;
+use plimsoll_mysql::server::{self, Row, quote, quote_bytes, quote_name};
+use wal::Lsn;
+
+use super::worker::Worker;
+use crate::apply::Error;
+use crate::apply::plan::changes::Changes;
+use crate::apply::statements::{Connection, Summary, TemporaryChange, variables};
+use crate::apply::table_name::{TableName, same_name};
+
+/// A lock wait timeout would end the session. This is the highest value that both flavors accept.
+const WAIT_FOREVER: &str = "SET innodb_lock_wait_timeout=100000000";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Table {
+    connection: Connection,
+    name: TableName,
+    /// The record that created it, and that statement's time at the source.
+    lsn: u64,
+    seconds: u32,
+    /// This session holds it. Otherwise it is lost, or about to be created.
+    open: bool,
+}
+
+impl Table {
+    fn is(&self, connection: Connection, name: &TableName) -> bool {
+        self.connection == connection && same_name(&self.name, name)
+    }
+
+    fn key(&self) -> String {
+        let Connection { server_id, thread_id } = self.connection;
+        let (database, table) = (quote_bytes(&self.name.database), quote_bytes(&self.name.table));
+        format!("{server_id},{thread_id},{database},{table}")
+    }
+
+    fn parse(row: &Row) -> Option<Table> {
+        let number = |column| server::text(row, column).parse().ok();
+        let bytes = |column: usize| row.get(column).cloned().flatten();
+        Some(Table {
+            connection: Connection { server_id: number(0)?, thread_id: number(1)? },
+            name: TableName { database: bytes(2)?, table: bytes(3)? },
+            lsn: server::text(row, 4).parse().ok()?,
+            seconds: number(5)?,
+            open: false,
+        })
+    }
+}
+
+/// The temporary tables that the source's connections have, as far as the log is applied.
+#[derive(Debug, Default)]
+pub struct TemporaryTables {
+    tables: Vec<Table>,
+    loaded: bool,
+}
+
+impl TemporaryTables {
+    /// Whether anything would be lost with the session.
+    pub fn any_open(&self) -> bool {
+        self.tables.iter().any(|table| table.open)
+    }
+
+    /// Whether the transaction comes from another source than the tables.
+    pub fn outlived_by(&self, changes: &Changes) -> bool {
+        let differs = |id| self.tables.iter().any(|table| table.connection.server_id != id);
+        changes.server_id.is_some_and(differs)
+    }
+
+    /// A statement for the start of each transaction, while the session must not end.
+    pub fn keep_session(&self) -> Option<String> {
+        self.any_open().then(|| WAIT_FOREVER.to_owned())
+    }
+
+    /// The lost tables that the statements may need: those of their connection that they do not create anew.
+    fn lost(&self, summary: &Summary) -> Vec<TableName> {
+        let created =
+            |name: &TableName| summary.created_before_use.iter().any(|it| same_name(it, name));
+        let of_connection = self.tables.iter().filter(|it| it.connection == summary.connection);
+        of_connection
+            .filter(|it| !it.open && !created(&it.name))
+            .map(|it| it.name.clone())
+            .collect()
+    }
+
+    /// The list after the statements of record `lsn`.
+    fn after(&self, summary: &Summary, lsn: Lsn) -> Vec<Table> {
+        let (connection, seconds, mut tables) =
+            (summary.connection, summary.seconds, self.tables.clone());
+        for change in &summary.temporary {
+            let has = |name| tables.iter().any(|it| it.is(connection, name) && it.open);
+            let (old, new) = match change {
+                TemporaryChange::Create { table, if_not_exists: true } if has(table) => continue,
+                TemporaryChange::Create { table, .. } => (table, Some(table)),
+                TemporaryChange::Drop(table) => (table, None),
+                TemporaryChange::Rename { from, to } if has(from) => (from, Some(to)),
+                TemporaryChange::Rename { .. } => continue,
+            };
+            tables.retain(|it| !it.is(connection, old));
+            let table = |name: &TableName| Table {
+                connection,
+                name: name.clone(),
+                lsn: lsn.get(),
+                seconds,
+                open: true,
+            };
+            tables.extend(new.map(table));
+        }
+        tables
+    }
+}
+
+impl Worker<'_> {
+    /// Called with each format description. A source that has restarted has no temporary tables, and after a crash
+    /// it has logged no DROP for them.
+    pub async fn drop_temporary_tables_after_restart(&mut self) -> Result<(), Error> {
+        if !std::mem::replace(&mut self.temporary.loaded, true) {
+            let rows = self.session.rows("SELECT * FROM plimsoll.temporary_tables").await?;
+            for row in &rows {
+                let bad = || Error::BadRow { table: "temporary_tables", found: format!("{row:?}") };
+                self.temporary.tables.push(Table::parse(row).ok_or_else(bad)?);
+            }
+            // Their statements will be executed again.
+            let applied = self.at.map_or(0, Lsn::get);
+            self.discard(|table| table.lsn > applied).await?;
+        }
+        let (started, lsn) =
+            (FormatDescription::decode(&self.format.event)?.created, self.format.lsn);
+        self.discard(|table| table.lsn < lsn.get() && table.seconds <= started).await
+    }
+
+    /// Before a transaction of record `lsn`, outside any server transaction: checks that it needs no lost table,
+    /// and lists the tables that it creates.
+    pub async fn before_temporary_tables(
+        &mut self,
+        lsn: Lsn,
+        changes: &Changes,
+    ) -> Result<(), Error> {
+        if let Some(server_id) = changes.server_id {
+            // After a failover, the new source's connections reuse the ids of the former one's.
+            self.discard(|table| table.connection.server_id != server_id).await?;
+        }
+        let Some(summary) = changes.statements.as_ref().filter(|it| it.uses_temporary_tables())
+        else {
+            return Ok(());
+        };
+        for name in self.temporary.lost(summary) {
+            let named = summary.names.iter().any(|named| same_name(named, &name));
+            // A trigger or function can use it without the statement naming it.
+            if named || summary.thread_specific && self.is_permanent(&name).await? {
+                let what = format!(
+                    "it needs the temporary table {} of source connection {}, which was lost when \
+                     the applier's previous session ended. Make its changes to permanent tables by \
+                     hand and skip the transaction, or rebuild this replica",
+                    name.display(),
+                    summary.connection.thread_id
+                );
+                return Err(Error::StatementEvent { what });
+            }
+        }
+        for table in self.temporary.after(summary, lsn).iter().filter(|it| it.lsn == lsn.get()) {
+            let values = format!("{},{},{}", table.key(), table.lsn, table.seconds);
+            let sql = format!("REPLACE INTO plimsoll.temporary_tables VALUES ({values})");
+            self.session.execute_unbounded(sql).await?;
+        }
+        Ok(())
+    }
+
+    /// After the checkpoint has passed record `lsn`.
+    pub async fn after_temporary_tables(
+        &mut self,
+        lsn: Lsn,
+        changes: &Changes,
+    ) -> Result<(), Error> {
+        let Some(summary) = changes.statements.as_ref().filter(|it| !it.temporary.is_empty())
+        else {
+            return Ok(());
+        };
+        let after = self.temporary.after(summary, lsn);
+        for table in std::mem::replace(&mut self.temporary.tables, after) {
+            if !self.temporary.tables.iter().any(|kept| kept.key() == table.key()) {
+                self.unlist(&table).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets the connection and the context events of a DDL statement. They stay until [`Worker::leave_connection`].
+    pub async fn enter_connection(&mut self, changes: &Changes) -> Result<(), Error> {
+        let Some(summary) = &changes.statements else { return Ok(()) };
+        for assignment in variables::user_variables(&summary.ddl_variables) {
+            self.limit.check(assignment.len())?;
+            self.session.execute_unbounded(assignment).await?;
+        }
+        let (id, numbers) =
+            (summary.connection.thread_id, variables::numbers(&summary.ddl_variables));
+        self.session.execute(format!("SET pseudo_thread_id={id}{numbers}")).await?;
+        Ok(())
+    }
+
+    /// Undoes [`Worker::enter_connection`].
+    pub async fn leave_connection(&mut self, changes: &Changes) -> Result<(), Error> {
+        let Some(summary) = &changes.statements else { return Ok(()) };
+        let own = format!("SET pseudo_thread_id={}", self.session.id()).into_bytes();
+        self.session.execute([own, variables::release(&summary.ddl_variables)].concat()).await?;
+        Ok(())
+    }
+
+    async fn is_permanent(&mut self, name: &TableName) -> Result<bool, Error> {
+        let literal = |bytes| quote(&String::from_utf8_lossy(bytes));
+        let sql = format!(
+            "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+            literal(&name.database),
+            literal(&name.table)
+        );
+        Ok(self.session.value(sql).await?.is_some())
+    }
+
+    /// Drops and forgets the tables that no longer exist at the source.
+    async fn discard(&mut self, gone: impl Fn(&Table) -> bool) -> Result<(), Error> {
+        while let Some(index) = self.temporary.tables.iter().position(&gone) {
+            let table = self.temporary.tables.swap_remove(index);
+            let name =
+                [quote_name(&table.name.database), quote_name(&table.name.table)].join(&b'.');
+            if table.open {
+                let sql = format!(
+                    "SET pseudo_thread_id={};DROP TEMPORARY TABLE IF EXISTS {};SET pseudo_thread_id={}",
+                    table.connection.thread_id,
+                    String::from_utf8_lossy(&name),
+                    self.session.id()
+                );
+                self.session.execute_unbounded(sql).await?;
+            }
+            self.unlist(&table).await?;
+        }
+        Ok(())
+    }
+
+    async fn unlist(&mut self, table: &Table) -> Result<(), Error> {
+        let sql = format!(
+            "DELETE FROM plimsoll.temporary_tables WHERE (server_id,thread_id,db,name) = ({});\
+             SET {LOCK_WAITS}",
+            table.key()
+        );
+        self.session.execute_unbounded(sql).await?;
+        Ok(())
+    }
+}

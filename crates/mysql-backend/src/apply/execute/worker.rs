@@ -1,0 +1,116 @@
+//! The applier's session and its state. The other files of this folder add what it does.
+
+use plimsoll_mysql::server::{Family, Session};
+use plimsoll_node::freshness::Shown;
+use plimsoll_replication::report::Applying;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use wal::{LogReader, Lsn, Timestamp};
+
+use super::engines::Engines;
+use super::prefetch::Prefetch;
+use crate::apply::plan::packet::{self, PacketLimit};
+use crate::apply::plan::schedule::Limits;
+use crate::apply::plan::schedule::Mark;
+use crate::apply::position::intent::Intent;
+use crate::apply::{Error, Format};
+use crate::power_loss::PowerWatch;
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::config::ServerConfig;
+
+/// What an applier is told.
+#[derive(Debug, Clone)]
+pub struct ApplierOptions {
+    /// This member, for the checkpoint.
+    pub member: MemberName,
+    /// The server to apply to.
+    pub server: ServerConfig,
+    /// The server writes its own binlog, under the source's GTIDs; one server transaction each.
+    /// Default: false, its binlog does not know what was applied.
+    pub replica_binlog: bool,
+    /// How much one server transaction may hold.
+    pub limits: Limits,
+}
+
+/// Executed in the server transaction that is open.
+pub(crate) struct Early {
+    pub marks: Vec<Mark>,
+    /// When it is rolled back.
+    pub until: Instant,
+}
+
+/// What a worker is given; stays the same from session to session.
+pub(crate) struct Parts {
+    pub options: ApplierOptions,
+    pub reader: LogReader,
+    pub visible: watch::Receiver<Option<Lsn>>,
+    /// The last record that is written here, committed or not.
+    pub written: watch::Receiver<Option<Lsn>>,
+    pub shown: Shown,
+    pub applying: watch::Sender<Applying>,
+    /// Held while non-transactional tables are changed or overrides are in force. A stop waits for it.
+    pub uninterrupted: tokio::sync::Mutex<()>,
+    /// At a member's own server.
+    pub power: Option<PowerWatch>,
+}
+
+pub(crate) struct Worker<'a> {
+    pub parts: &'a Parts,
+    pub session: Session,
+    pub limit: PacketLimit,
+    pub format: Format,
+    pub intent: Option<Intent>,
+    pub engines: Engines,
+    pub keys: crate::apply::plan::compact::Catalog,
+    pub temporary: super::temporary::TemporaryTables,
+    pub programs: crate::apply::statements::StoredPrograms,
+    /// Holds [`Parts::uninterrupted`] while accounts or tables are changed for statements.
+    pub overriding: Option<tokio::sync::MutexGuard<'a, ()>>,
+    pub chunked: super::large::Chunked,
+    pub prefetch: Prefetch,
+    /// Called with each mark that is reached, durable at the server; without a number where only time
+    /// has gone on.
+    pub reached: &'a Reached<'a>,
+    /// The last mark that was reached.
+    pub at: Option<Lsn>,
+    /// Executed, and not committed.
+    pub early: Option<Early>,
+    /// Nothing is executed early before this.
+    pub early_from: Instant,
+    /// The session has the lock timeouts of early execution.
+    pub short_lock_waits: bool,
+}
+
+/// Hears how far the server is.
+pub(crate) type Reached<'a> = dyn Fn(Option<Lsn>, Timestamp) + Send + Sync + 'a;
+
+impl Worker<'_> {
+    /// Everything up to `mark` is durable at the server.
+    pub fn reached(&mut self, mark: Mark) {
+        self.at = Some(mark.lsn);
+        self.parts.applying.send_replace(Applying { applied: self.at, long: None });
+        (self.reached)(Some(mark.lsn), mark.timestamp);
+    }
+
+    /// Whether row events end with a CRC32.
+    pub fn checksum(&self) -> bool {
+        !self.format.checksum.is_empty()
+    }
+
+    /// Tells the session the format of the row events to come.
+    pub async fn set_format(&mut self, format: Format) -> Result<(), Error> {
+        let told = self.session.execute(packet::format_statement(&format.event)).await;
+        told.map_err(|error| {
+            error.or_privilege(
+                "apply row events (BINLOG)",
+                "SUPER (MySQL: BINLOG_ADMIN and REPLICATION_APPLIER; MariaDB: BINLOG REPLAY)",
+            )
+        })?;
+        if self.session.family() == Family::Mysql {
+            // It leaves gtid_next undetermined, and then the next BEGIN or write fails (1782).
+            self.session.execute("SET gtid_next='AUTOMATIC'").await?;
+        }
+        self.format = format;
+        self.drop_temporary_tables_after_restart().await
+    }
+}

@@ -1,0 +1,10 @@
+//! From the log's transactions to the steps and packets for the server.
+
+pub mod changes;
+pub mod compact;
+pub mod join;
+pub mod packet;
+pub mod pieces;
+pub mod schedule;
+pub mod single_byte;
+pub mod work;

@@ -1,0 +1,106 @@
+//! What is read ahead of the server: a queue whose bytes are bounded, not only its length (I14).
+//!
+//! One record may become hundreds of megabytes (a compressed transaction of MySQL's), so a number of
+//! frames alone would bound nothing.
+
+use std::sync::Arc;
+
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+use crate::apply::Error;
+
+/// Enough that neither side waits for the other, little enough to throw away at a reconnect. One larger
+/// transaction still goes, alone.
+pub(crate) const AHEAD_BYTES: usize = 16 << 20;
+
+/// Portions in the queue: of small ones, as they come live.
+const PORTIONS: usize = 64;
+
+/// Permits are of so many bytes: a semaphore counts in 32 bits.
+const PERMIT_BYTES: usize = 1 << 10;
+
+/// Taken from the queue; its room is free again when it is dropped.
+pub struct Portion<T> {
+    /// In order.
+    pub items: Vec<T>,
+    _room: OwnedSemaphorePermit,
+}
+
+/// For the thread that reads.
+pub struct Ahead<T> {
+    queue: mpsc::Sender<Result<Portion<T>, Error>>,
+    room: Arc<Semaphore>,
+    runtime: Handle,
+}
+
+/// For the worker: portions, or why there are no more.
+pub type Fed<T> = mpsc::Receiver<Result<Portion<T>, Error>>;
+
+/// An empty queue. To be called within a runtime.
+pub fn queue<T>() -> (Ahead<T>, Fed<T>) {
+    let (queue, fed) = mpsc::channel(PORTIONS);
+    let room = Arc::new(Semaphore::new(AHEAD_BYTES / PERMIT_BYTES));
+    (Ahead { queue, room, runtime: Handle::current() }, fed)
+}
+
+impl<T> Ahead<T> {
+    /// Hands on `items` of so many `bytes`, when there is room. `false` if nobody wants them any more.
+    pub fn send(&self, items: Vec<T>, bytes: usize) -> bool {
+        let permits = (bytes / PERMIT_BYTES).min(AHEAD_BYTES / PERMIT_BYTES);
+        let permits = u32::try_from(permits).unwrap_or(u32::MAX);
+        // A queue that is dropped gives all its room back.
+        let room = self.runtime.block_on(self.room.clone().acquire_many_owned(permits));
+        let Ok(_room) = room else { return false };
+        self.queue.blocking_send(Ok(Portion { items, _room })).is_ok()
+    }
+
+    /// The last word.
+    pub fn fail(&self, error: Error) {
+        // Nobody listens any more if this fails: the worker has gone.
+        let _ = self.queue.blocking_send(Err(error));
+    }
+
+    /// Returns when nobody wants more.
+    pub async fn closed(&self) {
+        self.queue.closed().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn what_is_read_ahead_is_bounded_by_its_bytes() {
+        const EACH: usize = 5 << 20;
+        let (ahead, mut fed) = queue();
+        let reading = tokio::task::spawn_blocking(move || {
+            // The last one is larger than all that may be ahead.
+            let sizes = [EACH; 20].into_iter().chain([3 * AHEAD_BYTES]);
+            sizes.take_while(|&bytes| ahead.send(vec![bytes], bytes)).count()
+        });
+        let mut taken = 0;
+        while taken < 21 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            assert!(fed.len() * EACH <= AHEAD_BYTES, "{} portions are ahead", fed.len());
+            let portion = fed.recv().await.unwrap().unwrap();
+            taken += portion.items.len();
+        }
+        assert_eq!(reading.await.unwrap(), 21);
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_waits_for_room_ends_with_the_worker() {
+        let (ahead, fed) = queue();
+        let reading =
+            tokio::task::spawn_blocking(move || while ahead.send(vec![()], AHEAD_BYTES) {});
+        while fed.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        drop(fed);
+        reading.await.unwrap();
+    }
+}

@@ -1,0 +1,341 @@
+//! One session's life: set up, told where it stands, fed until it ends.
+
+use std::time::Duration;
+
+use plimsoll_mysql::server::{self, Family, Session};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use wal::{LogReader, Lsn, Timestamp};
+
+use super::ddl::overrides;
+use super::execute::engines::Engines;
+use super::execute::prefetch::Prefetch;
+use super::plan::packet::PacketLimit;
+use super::plan::schedule::{Item, Kind, Scheduler, Step};
+use super::plan::work::Work;
+use super::position::checkpoint;
+use super::position::history;
+use super::position::intent::{self, Intent};
+use super::read::ahead::Portion;
+use super::read::feed::{self, Fed, FeedOptions};
+use super::sql::context;
+use super::{Error, Format};
+use crate::power_loss::{self};
+
+use super::execute::worker::{Parts, Reached, Worker};
+use super::position::lock::LOCK;
+
+/// For each statement except those that may rightly take long.
+const DEADLINE: Duration = Duration::from_secs(30);
+/// A server that was given nothing to do for so long is asked whether it is there: it may have gone
+/// away without a word, and would be taken for one that serves reads. Nothing that is to be applied
+/// waits for the answer longer than for the server itself.
+const IDLE: Duration = Duration::from_secs(1);
+
+/// A session that is set up, and where its server stands.
+pub(crate) struct Standing {
+    session: Session,
+    limit: PacketLimit,
+    pub intent: Option<Intent>,
+    /// The last applied record, by the checkpoint.
+    pub applied: Option<(Lsn, Timestamp)>,
+}
+
+impl Standing {
+    /// Logs in, makes the server a replica, and reads where it stands.
+    pub async fn of(parts: &Parts, packet_bytes: usize) -> Result<Standing, Error> {
+        let options = &parts.options;
+        let (mut session, limit) =
+            super::execute::large_packets::open(&options.server, DEADLINE, packet_bytes).await?;
+        server::create_schema(&mut session).await?;
+        if session.value(LOCK).await?.as_deref() != Some("1") {
+            return Err(Error::Busy);
+        }
+        if let Some(power) = &parts.power
+            && power.check(&mut session).await? == power_loss::Mark::PowerLost
+        {
+            return Err(Error::Unplaced { example: power_loss::CAUSE.to_owned() });
+        }
+        // Also where native replication has taken over since the last applier.
+        overrides::revert(&mut session).await?;
+        alone(&mut session).await?;
+        super::position::logged_batch::recover(&mut session, &parts.reader).await?;
+        let applied = match checkpoint::read(&mut session).await? {
+            None => first_start(&mut session, parts).await?,
+            Some(found) => found.replica_of(parts.reader.cluster())?,
+        };
+        server::make_replica(&mut session).await?;
+        // Nobody acknowledges here, so any local statement that is logged, even FLUSH, would hang.
+        match server::disable_semi_sync(&mut session).await {
+            // That COMMIT must not hear OK (I3), and an applier without a binlog is not held up by it.
+            Err(server::Error::Waiting { .. }) if !parts.options.replica_binlog => {}
+            done => done?,
+        }
+        super::execute::prepared_xa::roll_back_prepared(&mut session).await?;
+        session.execute(context::ROWS).await?;
+        if session.family() == Family::Mysql {
+            session.execute(server::session_state::MYSQL_APPLIER).await?;
+        }
+        if options.replica_binlog {
+            session.execute(server::session_state::NO_STATEMENT_TEXT).await?;
+        }
+        let intent = intent::read(&mut session).await?;
+        Ok(Standing { session, limit, intent, applied })
+    }
+
+    /// Applies until cancelled (`Ok`) or something is wrong; up to `singly` in server transactions of
+    /// one each.
+    pub async fn work(
+        mut self,
+        parts: &Parts,
+        singly: Option<Lsn>,
+        reached: &Reached<'_>,
+        cancel: &CancellationToken,
+    ) -> Result<(), Error> {
+        let next = Lsn::after(self.applied.map(|(lsn, _)| lsn));
+        let mut visible = parts.visible.clone();
+        if let Some(applied) = self.applied {
+            let has = (&parts.reader, applied);
+            if !self.sees(applied.0, Some(has), &mut visible, cancel).await? {
+                return Ok(());
+            }
+            history::is_ours(&parts.reader, applied).await?;
+            if parts.options.replica_binlog {
+                // It may have applied without a binlog until now, or come from a backup.
+                super::add_gtids_through(&mut self.session, &parts.reader, applied.0).await?;
+                crate::gtids::server::forget_native_position(&mut self.session).await?;
+            }
+        }
+        if !self.sees(next, None, &mut visible, cancel).await? {
+            return Ok(());
+        }
+        if let Some(first) = parts.reader.first_lsn().filter(|&first| first > next) {
+            return Err(Error::LogGone { needed: next, first });
+        }
+        let (lsn, event) = super::read_log(&parts.reader, move |log| log.format_at(next)).await?;
+        let format = Format::new(lsn, event)?;
+        let mut worker = Worker {
+            parts,
+            session: self.session,
+            limit: self.limit,
+            format: format.clone(),
+            intent: self.intent,
+            engines: Engines::default(),
+            keys: Default::default(),
+            temporary: Default::default(),
+            programs: Default::default(),
+            overriding: None,
+            chunked: Default::default(),
+            prefetch: Prefetch::start(&parts.options.server),
+            reached,
+            at: self.applied.map(|(lsn, _)| lsn),
+            early: None,
+            early_from: Instant::now(),
+            short_lock_waits: false,
+        };
+        worker.set_format(format.clone()).await?;
+        let options = FeedOptions { limit: self.limit, single: parts.options.replica_binlog };
+        // Ends with this session: the next one reads from its own checkpoint.
+        let done = cancel.child_token();
+        let _ends = done.clone().drop_guard();
+        let written = parts.written.clone();
+        let seen = feed::Seen { visible, written };
+        let (feed, early) = feed::start(parts.reader.clone(), next, format, options, seen, done);
+        worker.run(feed, early, singly, cancel).await
+    }
+
+    /// Waits until `lsn` is visible; `false`: it is over before that. `has`: what the server has may be of another
+    /// history, and a log that is shorter tells so, too.
+    async fn sees(
+        &mut self,
+        lsn: Lsn,
+        has: Option<(&LogReader, (Lsn, Timestamp))>,
+        visible: &mut watch::Receiver<Option<Lsn>>,
+        cancel: &CancellationToken,
+    ) -> Result<bool, Error> {
+        loop {
+            let now = *visible.borrow_and_update();
+            if now >= Some(lsn) {
+                return Ok(true);
+            }
+            if let (Some(now), Some((reader, applied))) = (now, has) {
+                history::may_be_ours(reader, now, applied).await?;
+            }
+            tokio::select! {
+                () = cancel.cancelled() => return Ok(false),
+                changed = visible.changed() => {
+                    if changed.is_err() {
+                        return Ok(false);
+                    }
+                }
+                () = sleep(IDLE) => alone(&mut self.session).await?,
+            }
+        }
+    }
+}
+
+/// The server is there, and nobody has set up its own replication beside us. Also one that stands still: it begins by
+/// itself when the server is restarted.
+async fn alone(session: &mut Session) -> Result<(), Error> {
+    match server::native(session).await?.into_iter().next() {
+        Some(native) => Err(Error::Native { from: native.source }),
+        None => Ok(()),
+    }
+}
+
+/// No checkpoint: right for an empty server, from the log's beginning; anything else must be placed.
+async fn first_start(
+    session: &mut Session,
+    parts: &Parts,
+) -> Result<Option<(Lsn, Timestamp)>, Error> {
+    let example = session
+        .value(
+            "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES WHERE \
+             TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'plimsoll', \
+             'information_schema', 'performance_schema') LIMIT 1",
+        )
+        .await?;
+    if let Some(example) = example {
+        return Err(Error::Unplaced { example });
+    }
+    let cluster = parts.reader.cluster();
+    checkpoint::place(session, cluster, &parts.options.member, None).await?;
+    Ok(None)
+}
+
+impl Worker<'_> {
+    async fn run(
+        &mut self,
+        mut feed: Fed,
+        mut early: mpsc::Receiver<Vec<Item<Work>>>,
+        singly: Option<Lsn>,
+        cancel: &CancellationToken,
+    ) -> Result<(), Error> {
+        let mut scheduler = Scheduler::new(self.parts.options.limits);
+        let mut visible = self.parts.visible.clone();
+        let mut ended = None;
+        let mut heard = Instant::now();
+        // Committed before the feed has brought it.
+        let mut done = None;
+        loop {
+            scheduler.set_window(self.prefetch.window());
+            while ended.is_none() && scheduler.wants_more() {
+                match feed.try_recv() {
+                    Ok(portion) => ended = take(&mut scheduler, portion, done, singly),
+                    Err(_) => break,
+                }
+            }
+            if cancel.is_cancelled() {
+                return Ok(());
+            }
+            let now = *visible.borrow_and_update();
+            if let Some(step) = scheduler.next(now) {
+                self.prefetch.before(&step, &scheduler, now, &self.format);
+                let Some(step) = self.settle(step).await? else {
+                    heard = Instant::now();
+                    continue;
+                };
+                if let Some((items, time)) = self.step(step).await? {
+                    scheduler.took(items, time);
+                    heard = Instant::now();
+                }
+                continue;
+            }
+            if let Some(lsn) = self.commit_if_visible(now).await? {
+                (done, heard) = (Some(lsn), Instant::now());
+                continue;
+            }
+            if let Some(error) = ended {
+                return Err(error);
+            }
+            self.prefetch.idle();
+            tokio::select! {
+                () = cancel.cancelled() => return Ok(()),
+                portion = feed.recv(), if scheduler.wants_more() => match portion {
+                    Some(portion) => ended = take(&mut scheduler, portion, done, singly),
+                    None if cancel.is_cancelled() => return Ok(()),
+                    None => return Err(Error::ReaderGone),
+                },
+                changed = visible.changed() => {
+                    if changed.is_err() {
+                        return Ok(());
+                    }
+                }
+                Some(items) = early.recv(), if self.early.is_none() => {
+                    self.execute_early(items, now).await?;
+                }
+                () = sleep_until(self.early.as_ref().map_or(heard + IDLE, |early| early.until)) => {
+                    match self.early.is_some() {
+                        true => self.take_back().await?,
+                        false => alone(&mut self.session).await?,
+                    }
+                    heard = Instant::now();
+                }
+            }
+        }
+    }
+
+    /// One step. A batch's number of items, and how long it took.
+    async fn step(&mut self, step: Step<Work>) -> Result<Option<(usize, Duration)>, Error> {
+        if let Some(mark) = step.shows() {
+            self.parts.shown.may_show(mark.timestamp);
+        }
+        if !step.items().is_empty() {
+            self.restore_lock_waits().await?;
+        }
+        match step {
+            Step::Advance(mark) => self.reached(mark),
+            Step::Close(timestamp) => (self.reached)(None, timestamp),
+            Step::Batch(items) => {
+                let (count, start) = (items.len(), Instant::now());
+                self.batch(items).await?;
+                return Ok(Some((count, start.elapsed())));
+            }
+            Step::Barrier(item) => {
+                let mark = item.mark;
+                match item.work {
+                    Work::Format(format) => self.set_format(format).await?,
+                    Work::Apply(apply) => self.barrier(mark, &apply).await?,
+                    Work::Control => {}
+                }
+                self.reached(mark);
+            }
+            Step::Piece(Item { mark, kind, work: Work::Apply(apply), .. }) => {
+                let begins = kind == Kind::Piece { begins: true };
+                self.piece(mark, &apply, begins).await?;
+            }
+            Step::LastPiece(Item { mark, work: Work::Apply(apply), .. }) => {
+                self.last_piece(mark, &apply).await?;
+                self.reached(mark);
+            }
+            Step::Abandon => self.abandon().await?,
+            Step::Stray(item) | Step::Piece(item) | Step::LastPiece(item) => {
+                let what =
+                    format!("LSN {}: a transaction chunk without a first chunk", item.mark.lsn);
+                return Err(Error::NotApplicable { what });
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn take(
+    scheduler: &mut Scheduler<Work>,
+    portion: Result<Portion<Item<Work>>, Error>,
+    done: Option<Lsn>,
+    singly: Option<Lsn>,
+) -> Option<Error> {
+    match portion {
+        Ok(portion) => {
+            for mut item in portion.items.into_iter().filter(|item| Some(item.mark.lsn) > done) {
+                if item.kind == Kind::Share && Some(item.mark.lsn) <= singly {
+                    item.kind = Kind::Single;
+                }
+                scheduler.push(item);
+            }
+            None
+        }
+        Err(error) => Some(error),
+    }
+}
