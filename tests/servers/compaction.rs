@@ -13,11 +13,11 @@ use crate::support::{
 
 on_both_families!(a_compacted_backlog_gives_the_same_rows);
 
-const USE: &str = "USE `My-shop`";
-const VALUES: &str = "v INT, pad BLOB, doc JSON, bits BIT(3), \
+pub const USE: &str = "USE `My-shop`";
+pub const VALUES: &str = "v INT, pad BLOB, doc JSON, bits BIT(3), \
     at TIMESTAMP(6) NULL DEFAULT NOW(6) ON UPDATE NOW(6)";
 /// Each has `id`, `k` and [`VALUES`].
-const TABLES: [(&str, &str); 13] = [
+pub const TABLES: [(&str, &str); 13] = [
     ("plain", "id INT AUTO_INCREMENT PRIMARY KEY, k INT, KEY (k))"),
     ("counted", "id INT PRIMARY KEY, k INT AUTO_INCREMENT, KEY (k))"),
     ("uniq", "id CHAR(3) PRIMARY KEY, k INT UNIQUE)"),
@@ -121,9 +121,14 @@ async fn random_changes(play: &Playground, family: Family) -> Result<()> {
 
 fn change(choices: &mut Choices) -> Vec<String> {
     let table = TABLES[choices.pick(0..TABLES.len() as u64) as usize].0;
-    let (id, other, v) = (choices.pick(1..6), choices.pick(1..6), choices.pick(0..300));
+    change_of(table, 6, choices)
+}
+
+/// With keys below `keys`.
+pub fn change_of(table: &str, keys: u64, choices: &mut Choices) -> Vec<String> {
+    let (id, other, v) = (choices.pick(1..keys), choices.pick(1..keys), choices.pick(0..300));
     let values = format!(
-        "v = {v}, pad = NULLIF(REPEAT('x', {v} DIV 99), ''), doc = '[{v}]', bits = {other}"
+        "v = {v}, pad = NULLIF(REPEAT('x', {v} DIV 99), ''), doc = '[{v}]', bits = {other} % 8"
     );
     let insert = |k| format!("INSERT INTO {table} SET id = {id}, k = {k}, {values}");
     let delete = format!("DELETE FROM {table} WHERE id = {id}");
@@ -133,7 +138,7 @@ fn change(choices: &mut Choices) -> Vec<String> {
         2 => vec![format!("UPDATE {table} SET id = {other} WHERE id = {id}")],
         3 => vec![format!("UPDATE {table} SET k = {other} WHERE id = {id}")],
         4..=6 => vec![insert(other)],
-        _ => vec![format!("UPDATE {table} SET {values} WHERE id >= {id}")],
+        _ => vec![format!("UPDATE {table} SET {values} WHERE id BETWEEN {id} AND {id} + 5")],
     }
 }
 

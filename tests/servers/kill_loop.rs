@@ -11,7 +11,7 @@ use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, on_both_families,
 };
 
-on_both_families!(any_process_at_any_instant);
+on_both_families!(any_process_at_any_instant, the_same_with_several_apply_sessions);
 
 const CLIENTS: u32 = 8;
 /// Of one family.
@@ -24,7 +24,14 @@ const PROCESSES: [&str; 7] =
     ["s1", "s1-agent", "s2", "s2-agent", "s3", "s3-agent", "coordinator-1"];
 
 async fn any_process_at_any_instant(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    kill_at_random(Playground::start(family).await?).await
+}
+
+async fn the_same_with_several_apply_sessions(family: Family) -> Result<()> {
+    kill_at_random(Playground::start_parallel(family, &[]).await?).await
+}
+
+async fn kill_at_random(play: Playground) -> Result<()> {
     let mut random = Choices::new("any process at any instant");
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     ledger.grows(100, RECOVERY_MAX).await?;

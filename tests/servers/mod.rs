@@ -50,6 +50,7 @@ mod openapi;
 mod packages;
 mod path;
 mod placeholder;
+mod parallel_apply;
 mod playground;
 mod port_probes;
 mod postgres;

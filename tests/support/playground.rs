@@ -24,6 +24,8 @@ impl Deref for Playground {
     }
 }
 
+const SEVERAL_SESSIONS: (&str, &str) = ("PLIMSOLL_APPLY_SESSIONS", "8:200");
+
 impl Playground {
     /// A source and two replicas.
     pub async fn start(family: Family) -> Result<Playground> {
@@ -54,11 +56,19 @@ impl Playground {
         Playground::start_by(Command::new(PLIMSOLL), family, arguments).await
     }
 
-    /// In a mount namespace of its own: what is mounted there goes with it. Needs root.
+    /// With replicas that apply the smallest backlog on several sessions.
+    pub async fn start_parallel(family: Family, arguments: &[&str]) -> Result<Playground> {
+        let mut command = Command::new(PLIMSOLL);
+        command.envs([SEVERAL_SESSIONS]);
+        Playground::start_by(command, family, arguments).await
+    }
+
+    /// In a mount namespace of its own: what is mounted there goes with it. Needs root. Replicas apply as with
+    /// [`Playground::start_parallel`].
     pub async fn start_in_own_mounts(family: Family, arguments: &[&str]) -> Result<Playground> {
         super::privileges::require_mounts()?;
         let mut command = Command::new("unshare");
-        command.args(["--mount", "--propagation", "private", PLIMSOLL]);
+        command.args(["--mount", "--propagation", "private", PLIMSOLL]).envs([SEVERAL_SESSIONS]);
         Playground::start_by(command, family, arguments).await
     }
 

@@ -45,6 +45,12 @@ pub const TRANSACTIONS: &str = "plimsoll_transactions_total";
 pub const COMMIT_LSN: &str = "plimsoll_commit_lsn";
 /// In this member's server up to here.
 pub const APPLIED_LSN: &str = "plimsoll_applied_lsn";
+/// Runs of a backlog that further sessions were given, by `outcome`.
+#[doc(hidden)]
+pub const APPLY_RUNS: &str = "plimsoll_apply_runs_total";
+/// At a replica: the source's write rate as a fraction of what it can apply, once it is near that.
+#[doc(hidden)]
+pub const APPLY_LOAD: &str = "plimsoll_apply_load";
 /// At a replica: as `/v1/throttle` counts it.
 pub const LAG: &str = "plimsoll_lag_seconds";
 /// 1 while the server may serve reads.

@@ -39,7 +39,7 @@ pub struct Cluster {
 impl Cluster {
     pub async fn start(family: Family, catalog: &[&str]) -> Result<Cluster> {
         let options = SERVER_OPTIONS.map(|option| ["--server-option", option]);
-        let play = Playground::start_with(family, options.as_flattened()).await?;
+        let play = Playground::start_parallel(family, options.as_flattened()).await?;
         let (source, ours, native) = (play.source()?, play.server("s2")?, play.server("s3")?);
         let file = play.home().join("password");
         std::fs::write(&file, &source.password)?;

@@ -40,6 +40,8 @@ pub(crate) enum Topic {
     Eligibility,
     /// A lock blocks writes at the replica.
     Blocked,
+    /// The replica can barely keep up.
+    ApplyLoad,
     /// The source's executed GTID set may be incomplete.
     Gtids,
     /// A binlog reader or a client may have seen transactions that the cluster discarded.
@@ -56,7 +58,8 @@ pub(crate) enum Topic {
 
 impl Topic {
     /// Raised by the checks of a replica and of binlog readers.
-    pub const OF_CHECKS: [Topic; 7] = [
+    pub const OF_CHECKS: [Topic; 8] = [
+        Topic::ApplyLoad,
         Topic::SavedTail,
         Topic::Eligibility,
         Topic::Blocked,
@@ -120,6 +123,7 @@ impl Topic {
             Topic::Filters => "filters",
             Topic::Eligibility => "eligibility",
             Topic::Blocked => "blocked",
+            Topic::ApplyLoad => "apply_load",
             Topic::SavedTail => "saved_tail",
             Topic::Gtids => "gtids",
             Topic::Discarded => "discarded",

@@ -223,6 +223,7 @@ impl Shared {
         self.reign_over();
         *self.let_go() = LetGo::default();
         self.alarm(Topic::Blocked, None);
+        self.alarm(Topic::ApplyLoad, None);
         for topic in Topic::ALL.iter().filter(|topic| !Topic::OF_THE_LOG.contains(topic)) {
             self.alarm(*topic, None);
         }

@@ -1,5 +1,7 @@
 //! The applier as a service: sessions one after another, until stopped or stuck.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Session};
@@ -86,7 +88,7 @@ impl Applier {
         applied: watch::Sender<Applied>,
         shown: Shown,
     ) -> Applier {
-        let (applying, uninterrupted, power) = Default::default();
+        let (applying, busy_micros, uninterrupted, power) = Default::default();
         Applier {
             parts: Parts {
                 options,
@@ -95,6 +97,7 @@ impl Applier {
                 written,
                 shown,
                 applying,
+                busy_micros,
                 uninterrupted,
                 power,
             },
@@ -106,6 +109,13 @@ impl Applier {
     #[doc(hidden)]
     pub fn reporting_to(mut self, applying: watch::Sender<Applying>) -> Applier {
         self.parts.applying = applying;
+        self
+    }
+
+    /// Adds to `micros` the time that it works at its limit.
+    #[doc(hidden)]
+    pub fn counting_busy_time(mut self, micros: Arc<AtomicU64>) -> Applier {
+        self.parts.busy_micros = micros;
         self
     }
 

@@ -10,21 +10,21 @@ use wal::{LogReader, Lsn, Timestamp};
 
 use super::ddl::overrides;
 use super::execute::engines::Engines;
+use super::execute::parallel::{Parallel, Tuner};
 use super::execute::prefetch::Prefetch;
+use super::execute::worker::{Parts, Reached, Worker};
 use super::plan::packet::PacketLimit;
 use super::plan::schedule::{Item, Kind, Scheduler, Step};
 use super::plan::work::Work;
 use super::position::checkpoint;
 use super::position::history;
 use super::position::intent::{self, Intent};
+use super::position::lock;
 use super::read::ahead::Portion;
 use super::read::feed::{self, Fed, FeedOptions};
 use super::sql::context;
 use super::{Error, Format};
-use crate::power_loss::{self};
-
-use super::execute::worker::{Parts, Reached, Worker};
-use super::position::lock::LOCK;
+use crate::power_loss;
 
 /// For each statement except those that may rightly take long.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -32,6 +32,10 @@ const DEADLINE: Duration = Duration::from_secs(30);
 /// away without a word, and would be taken for one that serves reads. Nothing that is to be applied
 /// waits for the answer longer than for the server itself.
 const IDLE: Duration = Duration::from_secs(1);
+/// Further sessions are closed when they have had no run for so long.
+const SESSIONS_KEPT: Duration = Duration::from_secs(2);
+/// See [`Tuner::new`].
+const FIXED_SESSIONS: &str = "PLIMSOLL_APPLY_SESSIONS";
 
 /// A session that is set up, and where its server stands.
 pub(crate) struct Standing {
@@ -49,7 +53,7 @@ impl Standing {
         let (mut session, limit) =
             super::execute::large_packets::open(&options.server, DEADLINE, packet_bytes).await?;
         server::create_schema(&mut session).await?;
-        if session.value(LOCK).await?.as_deref() != Some("1") {
+        if !lock::take(&mut session, 0).await? {
             return Err(Error::Busy);
         }
         if let Some(power) = &parts.power
@@ -128,6 +132,8 @@ impl Standing {
             overriding: None,
             chunked: Default::default(),
             prefetch: Prefetch::start(&parts.options.server),
+            parallel: Parallel::new(Tuner::new(std::env::var(FIXED_SESSIONS).ok().as_deref())),
+            last_commit: Instant::now(),
             reached,
             at: self.applied.map(|(lsn, _)| lsn),
             early: None,
@@ -230,29 +236,31 @@ impl Worker<'_> {
                 return Ok(());
             }
             let now = *visible.borrow_and_update();
-            if let Some(step) = scheduler.next(now) {
-                self.prefetch.before(&step, &scheduler, now, &self.format);
-                let Some(step) = self.settle(step).await? else {
+            if self.start_run(&mut scheduler, now).await? {
+                continue;
+            }
+            // The main session waits for the runs under way.
+            let is_alone = self.parallel.is_empty();
+            if is_alone {
+                if self.next_step(&mut scheduler, now).await? {
                     heard = Instant::now();
                     continue;
-                };
-                if let Some((items, time)) = self.step(step).await? {
-                    scheduler.took(items, time);
-                    heard = Instant::now();
                 }
-                continue;
+                if let Some(lsn) = self.commit_if_visible(now).await? {
+                    (done, heard) = (Some(lsn), Instant::now());
+                    continue;
+                }
+                if let Some(error) = ended {
+                    return Err(error);
+                }
+                self.prefetch.idle();
             }
-            if let Some(lsn) = self.commit_if_visible(now).await? {
-                (done, heard) = (Some(lsn), Instant::now());
-                continue;
-            }
-            if let Some(error) = ended {
-                return Err(error);
-            }
-            self.prefetch.idle();
+            let until = self.early.as_ref().map(|early| early.until);
+            let until = until.or(self.parallel.next_stall_check()).unwrap_or(heard + IDLE);
+            let is_behind = !is_alone && self.parallel.free_slot().is_none();
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
-                portion = feed.recv(), if scheduler.wants_more() => match portion {
+                portion = feed.recv(), if ended.is_none() && scheduler.wants_more() => match portion {
                     Some(portion) => ended = take(&mut scheduler, portion, done, singly),
                     None if cancel.is_cancelled() => return Ok(()),
                     None => return Err(Error::ReaderGone),
@@ -262,18 +270,50 @@ impl Worker<'_> {
                         return Ok(());
                     }
                 }
-                Some(items) = early.recv(), if self.early.is_none() => {
+                run = self.parallel.oldest() => {
+                    self.run_ended(run?, is_behind).await?;
+                    heard = Instant::now();
+                }
+                Some(items) = early.recv(), if is_alone && self.early.is_none() => {
                     self.execute_early(items, now).await?;
                 }
-                () = sleep_until(self.early.as_ref().map_or(heard + IDLE, |early| early.until)) => {
-                    match self.early.is_some() {
-                        true => self.take_back().await?,
-                        false => alone(&mut self.session).await?,
-                    }
+                () = sleep_until(until) => {
+                    self.time_is_up().await?;
                     heard = Instant::now();
                 }
             }
         }
+    }
+
+    async fn time_is_up(&mut self) -> Result<(), Error> {
+        if self.early.is_some() {
+            return self.take_back().await;
+        }
+        if !self.parallel.is_empty() {
+            return self.check_stall().await;
+        }
+        alone(&mut self.session).await
+    }
+
+    /// Does the next step on the main session. `false` if there is none.
+    async fn next_step(
+        &mut self,
+        scheduler: &mut Scheduler<Work>,
+        visible: Option<Lsn>,
+    ) -> Result<bool, Error> {
+        if self.last_commit.elapsed() > SESSIONS_KEPT {
+            self.parallel.close_from(0).await;
+        }
+        let Some(step) = scheduler.next(visible) else { return Ok(false) };
+        self.prefetch.before(&step, scheduler, visible, &self.format);
+        let is_behind = step.items().last().is_some_and(|last| Some(last.mark.lsn) < visible);
+        let Some(step) = self.settle(step).await? else { return Ok(true) };
+        let bytes = step.items().iter().map(|item| item.bytes).sum();
+        if let Some((items, time)) = self.step(step).await? {
+            scheduler.took(items, time);
+            self.batch_ended(bytes, time, is_behind);
+        }
+        Ok(true)
     }
 
     /// One step. A batch's number of items, and how long it took.

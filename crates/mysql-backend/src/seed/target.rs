@@ -13,6 +13,7 @@ use super::objects::{self, run};
 use super::programs::create_programs;
 use super::{accounts, loaders, stand_in, views};
 use crate::apply::ddl::overrides::{self, Override};
+use crate::apply::position::lock;
 use crate::apply::{self, Role, UNFINISHED_SEED, prepared_xids};
 use crate::snapshot::{
     Catalog, Error, Later, ProgramKind, SYSTEM_DATABASES, Storage, Table, quoted,
@@ -90,7 +91,7 @@ impl Target {
     pub async fn connect(config: &ServerConfig) -> Result<Target, Error> {
         let mut session = loaders::session(config).await?;
         server::create_schema(&mut session).await?;
-        if session.value("SELECT GET_LOCK('plimsoll.applier', 20)").await?.as_deref() != Some("1") {
+        if !lock::take(&mut session, lock::SOON_SECONDS).await? {
             let why = "an applier or an earlier attempt still runs a statement on the server";
             return Err(Error::Unavailable(why.to_owned()));
         }

@@ -4,6 +4,7 @@
 //! being applied. The next role takes the running applier over: a replica reports its state again, and a promotion
 //! stops it at the EpochStart, before the server's own transactions reach the log.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use plimsoll_mysql_backend::apply::{Applied, Applier, ApplierState, Exit, Seen};
@@ -30,6 +31,8 @@ type Listener = Box<dyn FnMut(&Applied) + Send>;
 pub(crate) struct ApplierThread {
     current: Arc<Mutex<Option<Arc<Running>>>>,
     power: PowerWatch,
+    /// The time that appliers have worked at their limit.
+    pub busy_micros: Arc<AtomicU64>,
     runtime: Handle,
     agent_stop: CancellationToken,
 }
@@ -55,6 +58,7 @@ impl ApplierThread {
         ApplierThread {
             current: Arc::default(),
             power,
+            busy_micros: Arc::default(),
             runtime: Handle::current(),
             agent_stop: agent_stop.clone(),
         }
@@ -100,7 +104,8 @@ impl ApplierThread {
             applied_to,
             parts.freshness.shown.clone(),
         )
-        .checked_by(self.power.clone());
+        .checked_by(self.power.clone())
+        .counting_busy_time(self.busy_micros.clone());
         let (own, parts, ends) =
             (running.clone(), parts.clone(), running.ended.clone().drop_guard());
         let _outlives_role = self.runtime.enter();

@@ -7,7 +7,7 @@
 use wal::TransactionClass;
 
 use super::logged_packets::stop_logging;
-use super::worker::Worker;
+use super::worker::{Chunked, Worker};
 use crate::apply::Error;
 use crate::apply::plan::changes::Changes;
 use crate::apply::plan::schedule::{Item, Kind, Mark};
@@ -15,16 +15,6 @@ use crate::apply::plan::work::Apply;
 use crate::apply::plan::work::Work;
 use crate::apply::position::checkpoint;
 use crate::apply::read::outlook::Outlook;
-
-/// The chunked transaction in progress.
-#[derive(Debug, Default)]
-pub(crate) struct Chunked {
-    /// What its chunks so far amount to, without their rows.
-    changes: Changes,
-    /// Its chunks are being executed in an open server transaction.
-    executing: bool,
-    outlook: Option<Outlook>,
-}
 
 impl Worker<'_> {
     /// The next piece; `begins` if it is the first.

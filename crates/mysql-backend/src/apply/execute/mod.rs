@@ -2,7 +2,10 @@
 
 pub mod barrier;
 pub mod batch;
+pub mod connections;
 pub mod early;
+pub mod parallel;
+pub mod runs;
 pub mod engines;
 pub mod large;
 pub mod large_packets;

@@ -198,7 +198,7 @@ async fn prepare_with_overrides(
         needed.enable(admin).await?;
     }
     session.execute(context::ROWS).await?;
-    session.execute(packet::format_statement(&format.event)).await?;
+    session.execute(packet::binlog_statement(&format.event)).await?;
     if session.family() == Family::Mysql {
         session.execute("SET gtid_next='AUTOMATIC'").await?;
         // Compression would hide the mark below. The variable exists since 8.0.20.

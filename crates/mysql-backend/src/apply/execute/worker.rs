@@ -1,6 +1,11 @@
 //! The applier's session and its state. The other files of this folder add what it does.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
 use plimsoll_mysql::server::{Family, Session};
+use plimsoll_node::cluster::MemberName;
+use plimsoll_node::config::ServerConfig;
 use plimsoll_node::freshness::Shown;
 use plimsoll_replication::report::Applying;
 use tokio::sync::watch;
@@ -8,15 +13,15 @@ use tokio::time::Instant;
 use wal::{LogReader, Lsn, Timestamp};
 
 use super::engines::Engines;
+use super::parallel::Parallel;
 use super::prefetch::Prefetch;
+use crate::apply::plan::changes::Changes;
 use crate::apply::plan::packet::{self, PacketLimit};
-use crate::apply::plan::schedule::Limits;
-use crate::apply::plan::schedule::Mark;
+use crate::apply::plan::schedule::{Limits, Mark};
 use crate::apply::position::intent::Intent;
+use crate::apply::read::outlook::Outlook;
 use crate::apply::{Error, Format};
 use crate::power_loss::PowerWatch;
-use plimsoll_node::cluster::MemberName;
-use plimsoll_node::config::ServerConfig;
 
 /// What an applier is told.
 #[derive(Debug, Clone)]
@@ -39,6 +44,16 @@ pub(crate) struct Early {
     pub until: Instant,
 }
 
+/// The chunked transaction in progress.
+#[derive(Debug, Default)]
+pub(crate) struct Chunked {
+    /// What its chunks so far amount to, without their rows.
+    pub changes: Changes,
+    /// Its chunks are being executed in an open server transaction.
+    pub executing: bool,
+    pub outlook: Option<Outlook>,
+}
+
 /// What a worker is given; stays the same from session to session.
 pub(crate) struct Parts {
     pub options: ApplierOptions,
@@ -48,6 +63,8 @@ pub(crate) struct Parts {
     pub written: watch::Receiver<Option<Lsn>>,
     pub shown: Shown,
     pub applying: watch::Sender<Applying>,
+    /// The time that it has worked at its limit.
+    pub busy_micros: Arc<AtomicU64>,
     /// Held while non-transactional tables are changed or overrides are in force. A stop waits for it.
     pub uninterrupted: tokio::sync::Mutex<()>,
     /// At a member's own server.
@@ -66,8 +83,11 @@ pub(crate) struct Worker<'a> {
     pub programs: crate::apply::statements::StoredPrograms,
     /// Holds [`Parts::uninterrupted`] while accounts or tables are changed for statements.
     pub overriding: Option<tokio::sync::MutexGuard<'a, ()>>,
-    pub chunked: super::large::Chunked,
+    pub chunked: Chunked,
     pub prefetch: Prefetch,
+    pub parallel: Parallel,
+    /// When the last run committed, or the first of those under way began.
+    pub last_commit: Instant,
     /// Called with each mark that is reached, durable at the server; without a number where only time
     /// has gone on.
     pub reached: &'a Reached<'a>,
@@ -99,7 +119,7 @@ impl Worker<'_> {
 
     /// Tells the session the format of the row events to come.
     pub async fn set_format(&mut self, format: Format) -> Result<(), Error> {
-        let told = self.session.execute(packet::format_statement(&format.event)).await;
+        let told = self.session.execute(packet::binlog_statement(&format.event)).await;
         told.map_err(|error| {
             error.or_privilege(
                 "apply row events (BINLOG)",

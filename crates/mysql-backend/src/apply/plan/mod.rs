@@ -1,7 +1,10 @@
 //! From the log's transactions to the steps and packets for the server.
 
 pub mod changes;
+pub mod claims;
 pub mod compact;
+pub mod dependencies;
+pub mod run;
 pub mod join;
 pub mod packet;
 pub mod pieces;

@@ -240,8 +240,8 @@ impl Packets {
     }
 }
 
-/// The statement that gives the session a format description.
-pub fn format_statement(event: &[u8]) -> Vec<u8> {
+/// The statement that executes these raw events, or gives the session a format description.
+pub fn binlog_statement(event: &[u8]) -> Vec<u8> {
     [OPEN, STANDARD.encode(event).as_bytes(), b"'"].concat()
 }
 

@@ -236,6 +236,32 @@ impl<W> Scheduler<W> {
         }
     }
 
+    /// The visible items that fill a run of about `bytes`, without taking them. `None` unless `spare` such runs wait
+    /// behind it, and every item `fits`.
+    pub fn peek_run(
+        &self,
+        visible: Option<Lsn>,
+        (bytes, spare): (usize, usize),
+        fits: impl Fn(&Item<W>) -> bool,
+    ) -> Option<usize> {
+        let ready = |item: &&Item<W>| !self.open && Some(item.mark.lsn) <= visible && fits(item);
+        let (mut sum, mut run) = (0, None);
+        for (count, item) in (1..).zip(self.waiting.iter().take_while(ready)) {
+            sum += item.bytes;
+            let is_full = |runs: usize| sum >= runs * bytes || count >= self.pace.items && sum > 0;
+            run = run.or(is_full(1).then_some(count));
+            if is_full(1 + spare) {
+                return run;
+            }
+        }
+        None
+    }
+
+    /// Takes the run that [`Scheduler::peek_run`] has found.
+    pub fn take(&mut self, count: usize) -> Vec<Item<W>> {
+        (0..count).map_while(|_| self.pop()).collect()
+    }
+
     fn shared(&mut self, visible: Lsn) -> Step<W> {
         let mut batch = Vec::new();
         let (mut mark, mut bytes) = (None, 0);

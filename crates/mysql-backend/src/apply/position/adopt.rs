@@ -13,7 +13,7 @@ use wal::{BinlogPosition, LogReader, Lsn};
 use super::backup::{Backup, Owner};
 use super::checkpoint;
 use super::locate::Position;
-use super::lock::LOCK;
+use super::lock;
 use crate::apply::gtid_at;
 use crate::apply::remove_gtids;
 use crate::apply::{Error, read_log};
@@ -93,7 +93,7 @@ impl Adoption {
         visible: Option<Lsn>,
         backup: Backup,
     ) -> Result<Adoption, Error> {
-        if session.value(LOCK).await?.as_deref() != Some("1") {
+        if !lock::take(&mut session, 0).await? {
             return Err(follows(&mut session).await?);
         }
         server::create_schema(&mut session).await?;

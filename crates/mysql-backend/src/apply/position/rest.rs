@@ -6,7 +6,7 @@ use wal::{LogReader, Lsn};
 use super::checkpoint;
 use super::history;
 use super::intent;
-use super::lock::LOCK_SOON;
+use super::lock;
 use super::logged_batch;
 use super::parked;
 use crate::apply::Error;
@@ -29,7 +29,7 @@ pub enum Rest {
 /// [`Error::Busy`] while one applies; [`Error::FormerSource`], [`Error::OtherCluster`], [`Error::Unplaced`] where
 /// no applier has a place here; [`Error::GivenUp`]; [`Error::Server`].
 pub async fn at_rest(session: &mut Session, reader: &LogReader) -> Result<Rest, Error> {
-    if session.value(LOCK_SOON).await?.as_deref() != Some("1") {
+    if !lock::take(session, lock::SOON_SECONDS).await? {
         return Err(Error::Busy);
     }
     logged_batch::recover(session, reader).await?;

@@ -30,7 +30,7 @@ use super::Error;
 use super::plan::work::Origin;
 use super::position::checkpoint;
 use super::position::intent;
-use super::position::lock::LOCK_SOON;
+use super::position::lock;
 use super::position::logged_batch;
 use super::position::parked;
 use crate::gtids::server::log_empty;
@@ -191,9 +191,9 @@ async fn commit(
 async fn locked_session(server: &ServerConfig) -> Result<Session, Error> {
     let mut session = Session::open(server, DEADLINE).await?;
     session.without_binlog().await?;
-    match session.value(LOCK_SOON).await?.as_deref() {
-        Some("1") => Ok(session),
-        _ => Err(Error::Busy),
+    match lock::take(&mut session, lock::SOON_SECONDS).await? {
+        true => Ok(session),
+        false => Err(Error::Busy),
     }
 }
 

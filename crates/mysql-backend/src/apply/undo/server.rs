@@ -18,8 +18,8 @@ use crate::apply::table_name::TableName;
 
 /// For each statement but those that change rows.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// The applier's lock, once whoever had it has ended: a lost session goes on with its last statement.
-const LOCK: &str = "SELECT GET_LOCK('plimsoll.applier', 5)";
+/// For the applier's lock: a lost session goes on with its last statement.
+const LOCK_SECONDS: u32 = 5;
 const UNLOCK: &str = "SELECT RELEASE_LOCK('plimsoll.applier')";
 
 /// The positions, from 0, of the parent's columns that a foreign key refers to. `None` for one that is not found.
@@ -126,7 +126,7 @@ impl Undo {
             // MySQL's super_read_only refuses BINLOG.
             server::make_replica(&mut session).await?;
             session.execute(context::ROWS).await?;
-            session.execute(packet::format_statement(&self.format.event)).await?;
+            session.execute(packet::binlog_statement(&self.format.event)).await?;
             let calm = match session.family() {
                 Family::Mariadb => "SET max_statement_time=0",
                 // Left undetermined, the next BEGIN fails (1782).
@@ -185,8 +185,8 @@ pub async fn finish_undo(server: &ServerConfig) -> Result<(), Error> {
 async fn locked(server: &ServerConfig) -> Result<Session, Error> {
     let mut session = Session::open(server, DEADLINE).await?;
     session.without_binlog().await?;
-    match session.value(LOCK).await?.as_deref() {
-        Some("1") => Ok(session),
-        _ => Err(Error::Busy),
+    match crate::apply::position::lock::take(&mut session, LOCK_SECONDS).await? {
+        true => Ok(session),
+        false => Err(Error::Busy),
     }
 }

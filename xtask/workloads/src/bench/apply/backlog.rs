@@ -1,12 +1,14 @@
 //! A cluster whose replica lacks a backlog, and can be reset to that state for each side.
 
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
-use plimsoll_driver::{Signal, exists, wait};
+use plimsoll_driver::{Signal, end_with_this_thread, exists, wait};
 
 use super::super::delays::{Delays, Disk};
 use super::super::native::{self, Follow};
@@ -14,8 +16,9 @@ use super::super::ours::APPLIER_LOCK;
 use super::super::side::{self, CATCH_UP_MAX, Checksums};
 use super::super::sysbench::SCHEMA;
 use super::super::{Bench, ours};
+use super::projection::Proxy;
 use super::workload::Workload;
-use crate::cluster::{Cluster, Family, Server, get, processor_of};
+use crate::cluster::{Cluster, Family, Server, get, processor_of, program};
 
 const REPLICA: &str = "s2";
 const REPLICA_AGENT: &str = "s2-agent";
@@ -26,20 +29,26 @@ const POLL: Duration = Duration::from_millis(2);
 
 /// Who applies the backlog.
 #[derive(Debug, Clone, Copy)]
-pub enum Applier {
-    Ours,
+pub enum Applier<'a> {
+    /// An agent of this program, which chooses the number of sessions itself.
+    Agent(&'a Path),
+    /// Our agent with this value of `PLIMSOLL_APPLY_SESSIONS`, through a [`Proxy`].
+    Projected(&'a str),
     /// With this many parallel workers.
     Native(u32),
 }
 
 /// What applying the backlog took.
-#[derive(Debug)]
+#[derive(Default)]
 pub struct Cost {
     pub transactions: f64,
     pub time: Duration,
     pub server_cpu: Duration,
     pub agent_cpu: Duration,
+    pub busiest_thread: Duration,
+    pub agent_mebibytes: f64,
     pub page_reads: u64,
+    pub proxy: Option<Proxy>,
 }
 
 pub struct Backlog {
@@ -70,7 +79,7 @@ impl Backlog {
             arguments.extend(["--replicas", "1", "--witnesses", "1"]);
         }
         let cluster = Cluster::start_with(family, &arguments, &environment).await?;
-        if workload == Workload::ReplicaBinlog {
+        if workload.has_binlog() {
             // The last table is [agent.server].
             ours::edit(&cluster, "s2-agent.toml", |text| text + "replica_binlog = true\n")?;
             cluster.restart(REPLICA_AGENT).await?;
@@ -107,10 +116,30 @@ impl Backlog {
     }
 
     /// Resets the replica, has `applier` work off the backlog, and checks the result.
-    pub async fn apply(&self, applier: Applier) -> Result<Cost> {
+    pub async fn apply(&self, applier: Applier<'_>) -> Result<Cost> {
         let (source, replica) = (self.cluster.source()?, self.restore_replica().await?);
         let cost = match applier {
-            Applier::Ours => self.ours(&source, &replica).await?,
+            Applier::Agent(program) => {
+                let mut agent = Command::new(program);
+                agent.args(["agent", "--config"]).arg(self.cluster.dir().join("s2-agent.toml"));
+                self.ours(&source, &replica, agent).await?
+            }
+            Applier::Projected(sessions) => {
+                let [socket, usual, config] = ["proxy", "s2-agent.toml", "projected.toml"]
+                    .map(|name| self.cluster.dir().join(name));
+                let proxy = Proxy::start(&socket, (replica.port, replica.pid))?;
+                // The last table is [agent.server].
+                std::fs::write(
+                    &config,
+                    format!("{}socket = {socket:?}\n", std::fs::read_to_string(usual)?),
+                )?;
+                let mut agent = Command::new(program());
+                agent
+                    .args(["agent", "--config"])
+                    .arg(config)
+                    .env("PLIMSOLL_APPLY_SESSIONS", sessions);
+                Cost { proxy: Some(proxy), ..self.ours(&source, &replica, agent).await? }
+            }
             Applier::Native(workers) => self.native(&source, &replica, workers).await?,
         };
         let found = side::checksums(&replica, SCHEMA).await?;
@@ -141,7 +170,7 @@ impl Backlog {
 
     /// Timed from the moment that the applier gets its lock. A replica is relaxed only while its applier runs, so that one
     /// waits for the table of its first statement instead.
-    async fn ours(&self, source: &Server, replica: &Server) -> Result<Cost> {
+    async fn ours(&self, source: &Server, replica: &Server, mut agent: Command) -> Result<Cost> {
         let mut conn = Cluster::connect(replica).await?;
         let (lock, unlock) = match self.relaxed {
             true => ("LOCK TABLES plimsoll.intent READ".to_owned(), "UNLOCK TABLES".to_owned()),
@@ -151,7 +180,11 @@ impl Backlog {
             ),
         };
         conn.query_drop(lock).await?;
-        self.cluster.restart(REPLICA_AGENT).await?;
+        agent
+            .stdout(Stdio::null())
+            .stderr(File::create(self.cluster.dir().join("measured-agent.log"))?);
+        end_with_this_thread(&mut agent);
+        let mut agent = tokio::process::Command::from(agent).kill_on_drop(true).spawn()?;
         let status = async |server: &Server| get(&server.agent.http, "/v1/status").await;
         let end = status(source).await?["released"]["lsn"].as_u64().context("no commit point")?;
         wait::until("the replica's log has the backlog", CATCH_UP_MAX, async || {
@@ -167,12 +200,14 @@ impl Backlog {
             ensure!(Instant::now() < until, "the applier does not start");
             tokio::time::sleep(POLL).await;
         }
-        let agent = self.cluster.pid_of(REPLICA_AGENT)?;
-        let before = processor_of(agent)?;
+        let pid = agent.id().context("the agent has ended")?;
+        let (before, threads) = (processor_of(pid)?, thread_times(pid)?);
         let cost = self.measure(replica, side::ours_caught_up(source, replica)).await?;
-        let agent_cpu = processor_of(agent)? - before;
-        self.cluster.signal(REPLICA_AGENT, Signal::Kill).await?;
-        Ok(Cost { agent_cpu, ..cost })
+        let (agent_cpu, agent_mebibytes) = (processor_of(pid)? - before, ours::peak_memory(pid)?);
+        let used = |(thread, time)| time - threads.get(&thread).copied().unwrap_or_default();
+        let busiest_thread = thread_times(pid)?.into_iter().map(used).max().unwrap_or_default();
+        agent.kill().await?;
+        Ok(Cost { agent_cpu, busiest_thread, agent_mebibytes, ..cost })
     }
 
     /// Timed from the start of the SQL thread.
@@ -203,8 +238,19 @@ impl Backlog {
         let (time, server_cpu) = (began.elapsed(), processor_of(replica.pid)? - cpu_before);
         slow(Duration::ZERO)?;
         let (transactions, page_reads) = (self.transactions as f64, reads().await? - reads_before);
-        Ok(Cost { transactions, time, server_cpu, agent_cpu: Duration::ZERO, page_reads })
+        Ok(Cost { transactions, time, server_cpu, page_reads, ..Cost::default() })
     }
+}
+
+/// The processor time of each of the process's threads.
+fn thread_times(pid: u32) -> Result<BTreeMap<PathBuf, Duration>> {
+    let time = |thread: PathBuf| {
+        let text = std::fs::read_to_string(thread.join("schedstat")).ok()?;
+        Some((thread, Duration::from_nanos(text.split(' ').next()?.parse().ok()?)))
+    };
+    Ok(std::fs::read_dir(format!("/proc/{pid}/task"))?
+        .filter_map(|entry| time(entry.ok()?.path()))
+        .collect())
 }
 
 /// The replica's data directory, and its saved copy.

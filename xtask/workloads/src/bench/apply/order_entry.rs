@@ -8,14 +8,30 @@ use super::super::sysbench::SCHEMA;
 use crate::cluster::{Cluster, Server};
 
 const SCRIPT: &str = include_str!("order_entry.sql");
+const FOREIGN_KEYS: [(&str, &str, &str); 9] = [
+    ("district", "warehouse", "w"),
+    ("customer", "district", "w, d"),
+    ("history", "customer", "w, d, c"),
+    ("history", "district", "w, d"),
+    ("orders", "customer", "w, d, c"),
+    ("new_order", "orders", "w, d, o"),
+    ("order_line", "orders", "w, d, o"),
+    ("order_line", "stock", "w, item"),
+    ("stock", "warehouse", "w"),
+];
 
 /// Creates the tables, with `percent` of the full numbers of items and customers.
-pub async fn prepare(source: &Server, percent: u32) -> Result<()> {
+pub async fn prepare(source: &Server, percent: u32, foreign_keys: bool) -> Result<()> {
     let mut conn = Cluster::connect(source).await?;
     conn.query_drop(format!("USE {SCHEMA}")).await?;
     conn.query_drop(format!("SET @percent = {percent}")).await?;
     for statement in SCRIPT.split("\n//\n") {
         conn.query_drop(statement).await.with_context(|| statement.to_owned())?;
+    }
+    conn.query_drop("SET foreign_key_checks = 0").await?;
+    for (child, parent, columns) in FOREIGN_KEYS.into_iter().filter(|_| foreign_keys) {
+        let key = format!("FOREIGN KEY ({columns}) REFERENCES {parent} ({columns})");
+        conn.query_drop(format!("ALTER TABLE {child} ADD {key}")).await?;
     }
     Ok(conn.disconnect().await?)
 }

@@ -9,6 +9,13 @@ use crate::cluster::{Cluster, Family, Server};
 
 /// Sessions that write the backlog.
 const SESSIONS: u32 = 8;
+/// One session writes it, because several would deadlock.
+const UNIQUE_REUSE: [&str; 3] = [
+    "CREATE TABLE sbtest.latest (id INT AUTO_INCREMENT PRIMARY KEY, name INT UNIQUE, pad CHAR(64))",
+    "CREATE DATABASE generator",
+    "CREATE PROCEDURE generator.run(wanted INT) WHILE wanted > 0 DO SET wanted = wanted - 1; \
+     REPLACE INTO sbtest.latest (name, pad) VALUES (FLOOR(RAND() * 5000), SHA2(wanted, 256)); END WHILE",
+];
 
 /// What the backlog consists of, and how the replica is set up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -17,10 +24,16 @@ pub enum Workload {
     InMemory,
     /// The writing transactions of an order-entry system shaped like TPC-C, with 2 warehouses.
     OrderEntry,
+    /// The same with TPC-C's foreign keys.
+    ForeignKeys,
+    /// REPLACE of one row, by a secondary unique key.
+    UniqueReuse,
     /// sysbench write-only with uniform keys on 800,000 rows, a 32 MiB buffer pool and slow page reads.
     DiskBound,
     /// As in-memory, at a replica that writes its own binlog. Our side has quorum durability.
     ReplicaBinlog,
+    /// The same at a cluster's only replica, which flushes each commit.
+    OnlyReplicaBinlog,
 }
 
 impl Workload {
@@ -28,6 +41,9 @@ impl Workload {
         match self {
             Workload::InMemory => "in-memory",
             Workload::OrderEntry => "order-entry",
+            Workload::ForeignKeys => "foreign-keys",
+            Workload::UniqueReuse => "unique-reuse",
+            Workload::OnlyReplicaBinlog => "only-replica-binlog",
             Workload::DiskBound => "disk-bound",
             Workload::ReplicaBinlog => "replica-binlog",
         }
@@ -37,18 +53,18 @@ impl Workload {
     pub fn aim(self) -> f64 {
         match self {
             Workload::InMemory => 3.0,
-            Workload::OrderEntry => 2.0,
+            Workload::OrderEntry | Workload::ForeignKeys => 2.0,
             Workload::DiskBound => 1.5,
-            Workload::ReplicaBinlog => 1.0,
+            Workload::UniqueReuse | Workload::ReplicaBinlog | Workload::OnlyReplicaBinlog => 1.0,
         }
     }
 
     /// The default size of the backlog.
     pub fn transactions(self) -> u32 {
         match self {
-            Workload::InMemory => 40_000,
-            Workload::OrderEntry | Workload::ReplicaBinlog => 8_000,
-            Workload::DiskBound => 4_000,
+            Workload::InMemory | Workload::UniqueReuse => 40_000,
+            Workload::OrderEntry | Workload::ForeignKeys | Workload::ReplicaBinlog => 8_000,
+            Workload::DiskBound | Workload::OnlyReplicaBinlog => 4_000,
         }
     }
 
@@ -61,17 +77,34 @@ impl Workload {
                 "innodb_buffer_pool_size=32M\ninnodb_lru_scan_depth=100\ninnodb_use_native_aio=0\n\
                  innodb_flush_method=fsync\n"
             }
-            (Workload::ReplicaBinlog, Family::Mariadb) => "log_slave_updates=ON\n",
-            (Workload::ReplicaBinlog, Family::Mysql) => "log_replica_updates=ON\n",
-            (Workload::InMemory | Workload::OrderEntry, _) => "",
+            (_, Family::Mariadb) if self.has_binlog() => "log_slave_updates=ON\n",
+            (_, Family::Mysql) if self.has_binlog() => "log_replica_updates=ON\n",
+            _ => "",
         }
+    }
+
+    pub fn has_binlog(self) -> bool {
+        matches!(self, Workload::ReplicaBinlog | Workload::OnlyReplicaBinlog)
+    }
+
+    pub fn is_order_entry(self) -> bool {
+        matches!(self, Workload::OrderEntry | Workload::ForeignKeys)
     }
 
     /// Creates and fills the tables.
     pub async fn prepare(self, bench: Bench, source: &Server) -> Result<()> {
         Cluster::run(source, &format!("CREATE DATABASE {SCHEMA}")).await?;
         match self {
-            Workload::OrderEntry => order_entry::prepare(source, bench.size(100, 1)).await,
+            Workload::OrderEntry | Workload::ForeignKeys => {
+                order_entry::prepare(source, bench.size(100, 1), self == Workload::ForeignKeys)
+                    .await
+            }
+            Workload::UniqueReuse => {
+                for statement in UNIQUE_REUSE {
+                    Cluster::run(source, statement).await?;
+                }
+                Ok(())
+            }
             _ => self.sysbench(bench, source).prepare().await,
         }
     }
@@ -80,11 +113,14 @@ impl Workload {
     pub async fn write(self, bench: Bench, source: &Server, transactions: u32) -> Result<u64> {
         let (load, until) = (self.sysbench(bench, source), Until::Transactions(transactions));
         Ok(match self {
-            Workload::OrderEntry => order_entry::run(source, SESSIONS, transactions).await?,
+            Workload::UniqueReuse => order_entry::run(source, 1, transactions).await?,
+            Workload::OrderEntry | Workload::ForeignKeys => {
+                order_entry::run(source, SESSIONS, transactions).await?
+            }
             Workload::DiskBound => {
                 load.run_with(until, &["--rand-type=uniform"]).await?.transactions
             }
-            Workload::InMemory | Workload::ReplicaBinlog => load.run(until).await?.transactions,
+            _ => load.run(until).await?.transactions,
         })
     }
 

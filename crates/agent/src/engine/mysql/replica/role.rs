@@ -17,7 +17,7 @@ use plimsoll_replication::report::{Durability, MemberRole};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{blocked, promotion_check, repair};
+use super::{blocked, load, promotion_check, repair};
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
@@ -48,6 +48,7 @@ pub(crate) async fn run(
     // They end with this role's thread.
     tokio::spawn(stop_at_former_source(parts.clone(), server.connection.clone()));
     tokio::spawn(promotion_check::look(parts.clone(), server.clone()));
+    tokio::spawn(load::watch(parts.clone()));
     tokio::spawn(blocked::watch(parts.clone(), server.connection.clone()));
     while !stop.is_cancelled() {
         if parts.seed_requests.pending().is_some() {

@@ -14,11 +14,6 @@ const POOL_FRACTION: u64 = 8;
 /// Enough keys to keep every session busy for a whole batch (I14).
 const WINDOW_KEYS_MAX: u64 = 8192;
 const WINDOW_KEYS_MIN: u64 = 32;
-/// Concurrent page reads.
-const SESSIONS_MAX: u64 = 16;
-/// Prefetch takes at most this fraction of the server's free connections.
-const CONNECTIONS_FRACTION: u64 = 4;
-
 /// The server's global status counters at one moment.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Sample {
@@ -26,13 +21,6 @@ pub struct Sample {
     pub reads: u64,
     /// Rows inserted, updated and deleted.
     pub rows: u64,
-}
-
-/// A limit on connections, and how many count against it.
-#[derive(Debug, Clone, Copy)]
-pub struct Connections {
-    pub limit: u64,
-    pub open: u64,
 }
 
 /// Whether prefetch should be on after the interval between two samples, given whether it was `on`.
@@ -49,14 +37,6 @@ pub fn is_needed(before: Sample, now: Sample, on: bool) -> bool {
 pub fn window_keys(pool_pages: u64) -> usize {
     let keys = (pool_pages / POOL_FRACTION).clamp(WINDOW_KEYS_MIN, WINDOW_KEYS_MAX);
     usize::try_from(keys).unwrap_or(0)
-}
-
-/// How many sessions may read pages, under the server's limit and that of the agent's account. `own` of the open
-/// connections do so already.
-pub fn sessions(server: Connections, account: Option<Connections>, own: u64) -> usize {
-    let free = |of: Connections| of.limit.saturating_sub(of.open.saturating_sub(own));
-    let free = free(server).min(account.map_or(u64::MAX, free));
-    usize::try_from((free / CONNECTIONS_FRACTION).min(SESSIONS_MAX)).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -83,17 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn it_leaves_most_of_the_pool_and_of_the_connections_to_others() {
+    fn it_leaves_most_of_the_pool_to_others() {
         assert_eq!([160, 2_048, 8 << 20].map(window_keys), [32, 256, 8_192]);
-        let server = |open| Connections { limit: 151, open };
-        let alone = [5, 130, 148, 200].map(|open| sessions(server(open), None, 0));
-        assert_eq!(alone, [16, 5, 0, 0]);
-        assert_eq!(sessions(server(135), None, 5), 5, "its own sessions count as free");
-        for (limit, open, own, expected) in
-            [(20, 4, 0, 4), (20, 8, 4, 4), (6, 4, 0, 0), (999, 4, 0, 16)]
-        {
-            let account = Some(Connections { limit, open });
-            assert_eq!(sessions(server(open), account, own), expected, "{open} of {limit}");
-        }
     }
 }

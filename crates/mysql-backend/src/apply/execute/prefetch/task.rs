@@ -11,11 +11,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::catalog::Catalog;
-use super::demand::{self, Connections, Sample};
+use super::demand::{self, Sample};
 use super::keys::{self, Key};
 use super::sessions::{self, Sessions};
 use super::window::Window;
 use super::{Backlog, Upcoming};
+use crate::apply::execute::connections;
 
 /// A shorter backlog is not worth a login. Also the time between the first two samples.
 const DELAY: Duration = Duration::from_millis(50);
@@ -31,12 +32,8 @@ const CATALOG_AGE_MAX: Duration = Duration::from_secs(60);
 const ROWS_PER_TURN: usize = 256;
 
 const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Innodb_buffer_pool_reads', \
-    'Handler_write', 'Handler_update', 'Handler_delete', 'Threads_connected')";
-/// In a session, `max_user_connections` is the account's own limit if it has one, and otherwise the global one.
-const SIZES: &str = "SELECT @@innodb_buffer_pool_size DIV @@innodb_page_size, @@max_connections, \
-    @@max_user_connections";
-const ACCOUNT_CONNECTIONS: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
-    WHERE USER = (SELECT USER FROM information_schema.PROCESSLIST WHERE ID = CONNECTION_ID())";
+    'Handler_write', 'Handler_update', 'Handler_delete')";
+const POOL_PAGES: &str = "SELECT @@innodb_buffer_pool_size DIV @@innodb_page_size";
 
 /// Why prefetch pauses.
 #[derive(Debug, thiserror::Error)]
@@ -117,22 +114,15 @@ async fn while_behind(
 /// `own` sessions are open for lookups. If there is no room for any, this session is given up too.
 async fn observe(session: &mut Session, own: u64) -> Result<Observed, Pause> {
     let number = |row: &server::Row, at| text(row, at).parse::<u64>().unwrap_or(0);
-    let sizes = session.row(SIZES).await?;
-    let [pool_pages, limit, account_limit] = [0, 1, 2].map(|at| number(&sizes, at));
-    let (mut sample, mut open) = (Sample::default(), 0);
+    let pool_pages = number(&session.row(POOL_PAGES).await?, 0);
+    let mut sample = Sample::default();
     for row in session.rows(STATUS).await? {
         match text(&row, 0).as_str() {
             "Innodb_buffer_pool_reads" => sample.reads = number(&row, 1),
-            "Threads_connected" => open = number(&row, 1),
             _ => sample.rows = sample.rows.saturating_add(number(&row, 1)),
         }
     }
-    let mut account = None;
-    if account_limit > 0 {
-        let open = number(&session.row(ACCOUNT_CONNECTIONS).await?, 0);
-        account = Some(Connections { limit: account_limit, open });
-    }
-    match demand::sessions(Connections { limit, open }, account, own) {
+    match connections::allowed(session, own).await? {
         0 => Err(Pause::Connections),
         sessions => Ok(Observed { sample, pool_pages, sessions }),
     }

@@ -5,6 +5,7 @@
 
 mod catalog;
 mod events;
+mod foreign_keys;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -12,12 +13,15 @@ mod tests;
 use std::collections::BTreeMap;
 
 pub use catalog::Catalog;
-pub use events::{compact, fuzz};
+pub use events::{compact, fuzz, stages};
 
+use super::claims::{Key, Relations};
 use crate::apply::table_name::TableName;
 
-/// The tables whose rows may be compacted.
+/// The tables whose keys are known.
 pub type Tables = BTreeMap<TableName, Keys>;
+/// The place of each table among the foreign keys.
+pub type Related = BTreeMap<TableName, Relations>;
 
 /// What limits the compaction of a table's rows. Columns are numbered from 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,4 +32,8 @@ pub struct Keys {
     constrained: Vec<usize>,
     /// The table is the parent or the child of a foreign key.
     related: bool,
+    /// It has a primary key, and no cascade updates its rows.
+    compacts: bool,
+    /// The keys on which its changes can conflict with those of another session.
+    claimed: Vec<Key>,
 }

@@ -13,6 +13,8 @@ pub struct Row<'a> {
     pub primary: &'a [u8],
     /// The values of [`super::Keys::constrained`].
     pub constrained: &'a [u8],
+    /// The values of [`super::Keys::claimed`], if the statement is divided into stages.
+    pub claimed: &'a [u8],
 }
 
 /// The change of one row or, without images, an event that stays as it is.
@@ -23,6 +25,8 @@ pub struct Change<'a> {
     pub event: usize,
     /// Its order among the changes of other tables may matter.
     pub related: bool,
+    /// [`super::Keys::compacts`]. Otherwise it keeps its place, and its images serve only for claims.
+    pub compacts: bool,
     pub before: Option<Row<'a>>,
     pub after: Option<Row<'a>>,
 }
@@ -33,6 +37,7 @@ pub fn plan(mut changes: Vec<Change<'_>>) -> Option<Vec<Change<'_>>> {
     changes.sort_by_key(|change| (!change.related).then_some(change.table));
     changes.dedup_by(|insert, delete| {
         let replaces = !insert.related
+            && insert.compacts
             && insert.table == delete.table
             && (delete.after, insert.before) == (None, None)
             && same_keys(delete.before, insert.after);
@@ -44,6 +49,10 @@ pub fn plan(mut changes: Vec<Change<'_>>) -> Option<Vec<Change<'_>>> {
     let mut kept: Vec<Change<'_>> = Vec::with_capacity(changes.len());
     let mut latest: HashMap<(usize, &[u8]), usize> = HashMap::with_capacity(changes.len());
     for change in changes {
+        if !change.compacts {
+            kept.push(change);
+            continue;
+        }
         if let Some(before) = change.before
             && let Some(&at) = latest.get(&(change.table, before.primary))
         {
@@ -61,14 +70,15 @@ pub fn plan(mut changes: Vec<Change<'_>>) -> Option<Vec<Change<'_>>> {
         kept.push(change);
     }
     // Such an update is its row's first change, so the row exists from the start.
-    let (mut updates, ordered): (Vec<_>, Vec<_>) =
-        kept.into_iter().partition(|change| same_keys(change.before, change.after));
+    let (mut updates, ordered): (Vec<_>, Vec<_>) = kept
+        .into_iter()
+        .partition(|change| change.compacts && same_keys(change.before, change.after));
     updates.sort_unstable_by_key(|change| (change.table, change.before.map(|row| row.primary)));
     updates.extend(ordered);
     Some(updates)
 }
 
-fn same_keys(before: Option<Row<'_>>, after: Option<Row<'_>>) -> bool {
+pub fn same_keys(before: Option<Row<'_>>, after: Option<Row<'_>>) -> bool {
     before.zip(after).is_some_and(|(before, after)| {
         (before.primary, before.constrained) == (after.primary, after.constrained)
     })

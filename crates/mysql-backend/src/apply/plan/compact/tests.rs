@@ -1,8 +1,12 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use proptest::prelude::*;
 
+use super::Keys;
+use super::events::claims_of;
 use super::plan::{Change, Row, plan};
+use crate::apply::plan::claims::{Claims, Key, Relations, Role, claim};
+use crate::apply::plan::dependencies::Dependencies;
 
 /// The primary key, a constrained column and a free one.
 type Image = [u8; 3];
@@ -66,20 +70,71 @@ impl Server {
     }
 }
 
-fn planned(log: &[Logged]) -> Option<Vec<Logged>> {
-    fn row(bytes: &Image) -> Row<'_> {
-        Row { bytes, primary: &bytes[..1], constrained: &bytes[1..2] }
-    }
-    let changes = log.iter().enumerate().map(|(event, (table, before, after))| Change {
-        table: *table,
-        event,
-        related: *table <= CHILD,
-        before: before.as_ref().map(row),
-        after: after.as_ref().map(row),
-    });
+fn row<'a>(bytes: &'a Image, claimed: &'a [u8]) -> Row<'a> {
+    Row { bytes, primary: &bytes[..1], constrained: &bytes[1..2], claimed }
+}
+
+fn logged(change: &Change<'_>) -> Logged {
     let image = |row: Option<Row<'_>>| row.map(|row| row.bytes.try_into().unwrap());
-    let planned = plan(changes.collect())?.into_iter();
-    Some(planned.map(|it| (it.table, image(it.before), image(it.after))).collect())
+    (change.table, image(change.before), image(change.after))
+}
+
+fn changes<'a>(log: &'a [Logged], claimed: &'a [[Vec<u8>; 2]]) -> Vec<Change<'a>> {
+    let changes = log.iter().enumerate().map(|(event, (table, before, after))| {
+        let claimed = |image: usize| claimed.get(event).map_or(&[][..], |both| &both[image]);
+        Change {
+            table: *table,
+            event,
+            related: *table <= CHILD,
+            compacts: true,
+            before: before.as_ref().map(|bytes| row(bytes, claimed(0))),
+            after: after.as_ref().map(|bytes| row(bytes, claimed(1))),
+        }
+    });
+    changes.collect()
+}
+
+fn planned(log: &[Logged]) -> Option<Vec<Logged>> {
+    Some(plan(changes(log, &[]))?.iter().map(logged).collect())
+}
+
+/// What the catalog would say of a table.
+fn catalog(table: usize) -> (Relations, Keys) {
+    let key = |name, role, column| Key { name: claim(name), role, columns: vec![column] };
+    let mut claimed = vec![key((table, 0), Role::Primary, 0)];
+    let mut relations = Relations { table: claim(table), ..Relations::default() };
+    match table {
+        CHILD => {
+            claimed.push(key((9, 9), Role::Referencing, 1));
+            relations.parents.push(claim(PARENT));
+        }
+        _ => claimed.push(key((table, 1), Role::Unique, 1)),
+    }
+    if table == PARENT {
+        claimed.push(key((9, 9), Role::Referenced, 0));
+        relations.descendants.push(claim(CHILD));
+    }
+    let (primary, constrained, related) = (vec![0], vec![1], table <= CHILD);
+    (relations, Keys { columns: 3, primary, constrained, related, compacts: true, claimed })
+}
+
+/// The stages of a run, each with the run that it waits for.
+fn staged(log: &[Logged], dependencies: &mut Dependencies) -> VecDeque<(u64, Vec<Logged>)> {
+    let claimed = |table: usize, image: Option<Image>| {
+        let mut bytes = Vec::new();
+        for (key, image) in catalog(table).1.claimed.iter().zip(image.iter().cycle()) {
+            key.append(&mut bytes, |column| Some(&image[column..=column]));
+        }
+        bytes
+    };
+    let claimed: Vec<_> = log.iter().map(|it| [claimed(it.0, it.1), claimed(it.0, it.2)]).collect();
+    let (mut stages, mut claims) = (BTreeMap::<u64, Vec<Logged>>::new(), Claims::default());
+    for change in plan(changes(log, &claimed)).unwrap() {
+        let (relations, keys) = catalog(change.table);
+        claims_of(&change, &relations, Some(&keys), &mut claims);
+        stages.entry(dependencies.add(&claims)).or_default().push(logged(&change));
+    }
+    stages.into_iter().collect()
 }
 
 #[test]
@@ -113,4 +168,35 @@ proptest! {
         let applied = planned(&log).unwrap().into_iter().try_fold(replica, Server::apply);
         prop_assert_eq!(applied, Some(source));
     }
+
+    /// Without keys that only a collation finds equal, no order that the stages allow may fail or give other rows.
+    #[test]
+    fn runs_give_the_same_rows_in_every_order_that_their_stages_allow(
+        earlier in distinct_actions(60),
+        runs in prop::collection::vec(distinct_actions(10), 1..10),
+        order in prop::collection::vec(any::<prop::sample::Index>(), 64),
+    ) {
+        let mut source = Server::default();
+        source.run(&earlier);
+        let (mut replica, mut dependencies) = (source.clone(), Dependencies::default());
+        let mut open = Vec::new();
+        for (number, run) in (1..).zip(&runs) {
+            dependencies.begin(number, 0);
+            open.push(staged(&source.run(run), &mut dependencies));
+        }
+        let mut order = order.iter().cycle();
+        while let Some(oldest) = open.iter().position(|stages| !stages.is_empty()) {
+            let is_due = |at: &usize| open[*at].front().is_some_and(|stage| stage.0 <= oldest as u64);
+            let due: Vec<usize> = (0..open.len()).filter(is_due).collect();
+            let (_, stage) = open[*order.next().unwrap().get(&due)].pop_front().unwrap();
+            let applied = stage.into_iter().try_fold(replica, Server::apply);
+            prop_assert!(applied.is_some());
+            replica = applied.unwrap();
+        }
+        prop_assert_eq!(replica, source);
+    }
+}
+
+fn distinct_actions(most: usize) -> impl Strategy<Value = Vec<(u8, usize, Image)>> {
+    prop::collection::vec((0_u8..6, 0_usize..3, [1_u8..7, 1..7, 0..200]), 0..most)
 }

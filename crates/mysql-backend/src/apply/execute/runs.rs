@@ -1,0 +1,196 @@
+//! Hands runs of a backlog to the further sessions, and applies on the main session whatever fails there.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use plimsoll_mysql::server::text;
+use plimsoll_node::metrics::APPLY_RUNS;
+use tokio::time::Instant;
+use wal::Lsn;
+
+use super::connections;
+use super::parallel::{Ended, FurtherSession, Packets};
+use super::worker::Worker;
+use crate::apply::Error;
+use crate::apply::plan::packet::Part;
+use crate::apply::plan::run::{self, BYTES_MAX};
+use crate::apply::plan::schedule::{Item, Scheduler};
+use crate::apply::plan::work::{Apply, Work, is_plain};
+use crate::apply::position::{checkpoint, lock};
+use crate::apply::table_name::TableName;
+
+/// A batch of this length shows that one session is near its limit: it had to wait for one as long.
+const FULL_BATCH: Duration = Duration::from_millis(40);
+/// A longer step has waited for something.
+const STEP_MAX: Duration = Duration::from_secs(1);
+
+fn apply_of(item: &Item<Work>) -> Option<&Apply> {
+    match &item.work {
+        Work::Apply(apply) => Some(apply),
+        Work::Control | Work::Format(_) => None,
+    }
+}
+
+/// Whether it has nothing but row events.
+fn may_be_in_run(item: &Item<Work>) -> bool {
+    let has_only_rows = |Apply { changes, .. }: &Apply| {
+        changes.parts.iter().all(|part| matches!(part, Part::Rows(_)))
+            && changes.statements.is_none()
+            && changes.first_chunk.is_none()
+            && !changes.rolled_back
+    };
+    is_plain(item) && item.bytes <= BYTES_MAX / 2 && apply_of(item).is_none_or(has_only_rows)
+}
+
+impl Worker<'_> {
+    /// Starts the next run, if there is a backlog and a session for it.
+    pub async fn start_run(
+        &mut self,
+        scheduler: &mut Scheduler<Work>,
+        visible: Option<Lsn>,
+    ) -> Result<bool, Error> {
+        let is_bound = self.parts.options.replica_binlog
+            || self.early.is_some()
+            || self.intent.is_some()
+            || self.temporary.any_open();
+        let Some(slot) = self.parallel.free_slot().filter(|_| !is_bound) else { return Ok(false) };
+        // A single run gains nothing.
+        let size = (self.parallel.tuner.run_bytes(), usize::from(self.parallel.is_empty()));
+        let Some(count) = scheduler.peek_run(visible, size, may_be_in_run) else {
+            return Ok(false);
+        };
+        if self.parallel.allowed.is_none() {
+            self.parallel.allowed = Some(connections::allowed(&mut self.session, 0).await?);
+            return Ok(true);
+        }
+        let items: Vec<&Item<Work>> = scheduler.waiting().take(count).collect();
+        let Some(packets) = self.plan_run(&items).await? else { return Ok(false) };
+        let Some(session) = Box::pin(self.further_session(slot)).await else { return Ok(false) };
+        let items = scheduler.take(count);
+        items.last().into_iter().for_each(|last| self.parts.shown.may_show(last.mark.timestamp));
+        if self.parallel.is_empty() {
+            self.last_commit = Instant::now();
+        }
+        self.prefetch.idle();
+        self.parallel.start(slot, session, packets, items);
+        Ok(true)
+    }
+
+    async fn plan_run(&mut self, items: &[&Item<Work>]) -> Result<Option<Packets>, Error> {
+        let applies: Vec<&Apply> = items.iter().filter_map(|item| apply_of(item)).collect();
+        let (Some(last), Some(end)) = (applies.last(), items.last()) else { return Ok(None) };
+        let changed: Vec<&TableName> = applies.iter().flat_map(|it| &it.changes.tables).collect();
+        // Asking needs the usual lock timeouts.
+        self.restore_lock_waits().await?;
+        self.engines.trim();
+        self.engines.learn(&mut self.session, changed.iter().copied()).await?;
+        if !changed.iter().all(|table| self.engines.rolls_back(table)) {
+            return Ok(None);
+        }
+        let Some(known) = Box::pin(self.keys.for_run(&mut self.session, &changed)).await? else {
+            return Ok(None);
+        };
+        let groups = applies.iter().flat_map(|it| &it.changes.parts).flat_map(|part| match part {
+            Part::Rows(groups) => &groups[..],
+            Part::Statement(_) | Part::Logged(_) => &[],
+        });
+        let (run, previous) = self.parallel.next_run();
+        let encoding = (self.format.checksum, self.limit);
+        let stages = run::statements(groups, known, &mut self.parallel.dependencies, encoding);
+        let mut checkpoint = checkpoint::advance(&end.mark, self.format.lsn, Some(&last.origin));
+        checkpoint += &format!(" AND {}", lock::is_held_by(self.session.id()));
+        checkpoint.extend(previous.map(|lsn| format!(" AND lsn={lsn}")));
+        Ok(stages.map(|stages| Packets { run, stages: stages.into_iter().collect(), checkpoint }))
+    }
+
+    async fn further_session(&mut self, slot: usize) -> Option<FurtherSession> {
+        match self.parallel.take_session(slot) {
+            Some(session) if session.format.event == self.format.event => return Some(session),
+            Some(outdated) => outdated.close().await,
+            None => {}
+        }
+        let opened = FurtherSession::open(&self.parts.options.server, slot, &self.format).await;
+        if let Err(error) = &opened {
+            tracing::info!(%error, "the applier cannot open a further session");
+            self.parallel.allowed = Some(slot);
+        }
+        opened.ok()
+    }
+
+    /// The oldest run has ended. `is_behind`: more than the runs under way was waiting.
+    pub async fn run_ended(&mut self, ended: Ended, is_behind: bool) -> Result<(), Error> {
+        let (sessions, under_way) = (self.parallel.tuner.sessions(), self.parallel.len() + 1);
+        let mut bytes = ended.items.iter().map(|item| item.bytes).sum();
+        match ended.items.last() {
+            Some(last) if ended.is_committed => {
+                metrics::counter!(APPLY_RUNS, "outcome" => "committed").increment(1);
+                self.reached(last.mark);
+            }
+            _ => bytes = Box::pin(self.repeat_runs(ended.items)).await?,
+        }
+        if self.parallel.is_empty() && self.parallel.is_aborted() {
+            self.parallel.reset();
+        }
+        let time = std::mem::replace(&mut self.last_commit, Instant::now()).elapsed();
+        let share = time.min(STEP_MAX).mul_f64((under_way as f64 / sessions as f64).min(1.0));
+        self.count_busy(share);
+        if is_behind && sessions > 1 {
+            self.parallel.tuner.applied(bytes, time, false);
+        }
+        let sessions = self.parallel.tuner.sessions();
+        self.parallel.close_from(if sessions > 1 { sessions } else { 0 }).await;
+        Ok(())
+    }
+
+    /// The main session has applied a batch. `is_behind`: more was waiting.
+    pub fn batch_ended(&mut self, bytes: usize, time: Duration, is_behind: bool) {
+        if time >= FULL_BATCH {
+            self.count_busy(time.min(STEP_MAX));
+        }
+        if is_behind && self.parallel.tuner.sessions() == 1 {
+            self.parallel.tuner.applied(bytes, time, self.prefetch.window().is_some());
+        } else if is_behind && time >= FULL_BATCH {
+            // What cannot be in a run counts for the rate too.
+            self.parallel.tuner.applied(bytes, time, false);
+        }
+    }
+
+    fn count_busy(&self, time: Duration) {
+        let micros = u64::try_from(time.as_micros()).unwrap_or(0);
+        self.parts.busy_micros.fetch_add(micros, Ordering::Relaxed);
+    }
+
+    /// Applies what the checkpoint lacks of a failed run and of those behind it. Returns the size of all of them.
+    async fn repeat_runs(&mut self, first: Vec<Item<Work>>) -> Result<usize, Error> {
+        let mut runs = vec![first];
+        while !self.parallel.is_empty() {
+            runs.push(self.parallel.oldest().await?.items);
+        }
+        self.parallel.close_from(0).await;
+        if !lock::end_further_sessions(&mut self.session).await? {
+            return Err(Error::Busy);
+        }
+        self.parallel.tuner.failed();
+        metrics::counter!(APPLY_RUNS, "outcome" => "repeated").increment(runs.len() as u64);
+        let found = checkpoint::read(&mut self.session).await?.ok_or(Error::CheckpointLost)?;
+        let applied = found.replica_of(self.parts.reader.cluster())?.map(|(lsn, _)| lsn);
+        let bytes = runs.iter().flatten().map(|item| item.bytes).sum();
+        for items in runs {
+            match items.last() {
+                Some(last) if Some(last.mark.lsn) <= applied => self.reached(last.mark),
+                _ => self.batch(items).await?,
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Rolls the later runs back if they block the oldest.
+    pub async fn check_stall(&mut self) -> Result<(), Error> {
+        if self.parallel.stands_still() {
+            let waits =
+                self.session.row("SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'").await?;
+            self.parallel.check_stall(text(&waits, 1).parse().unwrap_or(0));
+        }
+        Ok(())
+    }
+}
