@@ -149,6 +149,7 @@ fn router_message(message: &Message) {
     let body = &message.body;
     match message.kind {
         kind::SERVER => json::<router::Announcement>(message),
+        kind::VOTE => json::<plimsoll_replication::quorum::read_index::Vote>(message),
         kind::STANDING => {
             if let Some(standing) = router::Standing::decode(body.clone()) {
                 assert_eq!(standing.encode(), body[..]);

@@ -48,6 +48,10 @@ pub enum Bug {
     IndexWithoutQuorum,
     /// The read index counts promises from before the read began.
     IndexWithOldPromises,
+    /// A router counts every member that answers, whatever it has promised.
+    PollIgnoresEpoch,
+    /// A router takes the index that the shipper had when its epoch began.
+    PollWithOldIndex,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -88,6 +92,8 @@ enum Way {
     Heartbeat(usize),
     /// With a bit for each member that has repeated its promise.
     Index { timestamp: u8, promises: u8 },
+    /// A router asks the shipper and the members at once, and they answer in any order. That changes no promise.
+    Poll { timestamp: Option<u8>, promises: u8 },
 }
 
 /// Everything. Epochs count from 0.
@@ -123,7 +129,11 @@ pub enum Step {
     Commit { epoch: usize },
     /// A strong read asks a shipper, which answers with a heartbeat or with the read index.
     Read { epoch: usize, index: bool },
-    /// A member repeats its promise for the read index.
+    /// A strong read polls the members, for this shipper's index.
+    Poll { epoch: usize },
+    /// The shipper answers that poll.
+    Index,
+    /// A member repeats or states its promise for the read index.
     Confirm { member: usize },
 }
 
@@ -211,6 +221,9 @@ impl Timestamps {
                 let needed = if self.has(Bug::IndexWithoutQuorum) { 1 } else { QUORUM };
                 (promises.count_ones() >= needed).then_some(timestamp)
             }
+            Way::Poll { timestamp, promises } => {
+                timestamp.filter(|_| promises.count_ones() >= QUORUM)
+            }
         }
     }
 }
@@ -253,10 +266,20 @@ impl Model for Timestamps {
             if state.read.is_none() && !state.returned.is_empty() && !self.force {
                 steps.push(Step::Read { epoch, index: false });
                 steps.extend((shipper.committed > 0).then_some(Step::Read { epoch, index: true }));
+                steps.push(Step::Poll { epoch });
             }
         }
         if let Some(Read { epoch, way: Way::Index { .. }, .. }) = state.read {
             steps.extend(serving(epoch).map(|member| Step::Confirm { member }));
+        }
+        if let Some(Read { epoch, way: Way::Poll { timestamp, .. }, .. }) = state.read {
+            let keeps = |&one: &usize| {
+                state.members[one].promised == epoch || self.has(Bug::PollIgnoresEpoch)
+            };
+            steps.extend((0..MEMBERS).filter(keeps).map(|member| Step::Confirm { member }));
+            steps.extend(
+                (timestamp.is_none() && state.shippers[epoch].committed > 0).then_some(Step::Index),
+            );
         }
     }
 
@@ -296,11 +319,26 @@ impl Model for Timestamps {
                 }
             }
             Step::Read { epoch, index } => state.read = Some(self.begin_read(&state, epoch, index)),
+            Step::Poll { epoch } => {
+                let way = Way::Poll { timestamp: None, promises: 0 };
+                state.read = Some(Read { epoch, needs: last(&state.returned), way });
+            }
+            Step::Index => {
+                let read = state.read.as_mut()?;
+                let Shipper { log, adopted, .. } = &state.shippers[read.epoch];
+                let shipped = if self.has(Bug::PollWithOldIndex) { &log[..*adopted] } else { log };
+                let Way::Poll { timestamp, .. } = &mut read.way else { return None };
+                *timestamp = Some(last(shipped));
+            }
             Step::Confirm { member } => {
                 let read = state.read.as_mut()?;
-                state.members[member].promised = read.epoch;
-                if let Way::Index { promises, .. } = &mut read.way {
-                    *promises |= 1 << member;
+                let (Way::Index { promises, .. } | Way::Poll { promises, .. }) = &mut read.way
+                else {
+                    return None;
+                };
+                *promises |= 1 << member;
+                if matches!(read.way, Way::Index { .. }) {
+                    state.members[member].promised = read.epoch;
                 }
             }
         }
@@ -356,6 +394,10 @@ impl Model for Timestamps {
                         )
                 },
             ));
+            all.push(Property::sometimes("a poll answers after a failover", |model, state| {
+                Timestamps::answer(model, state).is_some()
+                    && matches!(state.read, Some(Read { epoch: 1.., way: Way::Poll { .. }, .. }))
+            }));
         }
         all
     }
@@ -410,6 +452,8 @@ mod tests {
             (Bug::LeavesRange, ABOVE),
             (Bug::IndexWithoutQuorum, FRESH),
             (Bug::IndexWithOldPromises, FRESH),
+            (Bug::PollIgnoresEpoch, FRESH),
+            (Bug::PollWithOldIndex, FRESH),
         ] {
             let checker = Timestamps { bug: Some(bug), ..model(&[ReservedRange; 2]) }.checker();
             let checker = checker.finish_when(HasDiscoveries::AnyOf([property].into()));

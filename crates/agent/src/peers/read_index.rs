@@ -1,18 +1,14 @@
-//! Answers a router's request for a closed timestamp without a log record, as Raft's read index does.
+//! Gives this source's read index, and has the other members confirm it for whoever cannot ask them itself.
 //!
-//! The last transaction that this epoch has shipped covers everything committed, unless a newer epoch exists. That would
-//! need a fence, which intersects every commit quorum (I6). So it is enough that a commit quorum still keeps its
-//! promise to this shipper, asked after the request came. That takes one round trip, no timestamp, and no fsync of its own.
-//!
-//! `plimsoll promote --force` needs no fence. So a majority of the members must answer too.
+//! That takes one round trip, no timestamp, and no fsync of its own. `quorum::read_index` has the rule.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use plimsoll_node::cluster::{MemberAddress, QuorumConfig, Shipper, Voter};
+use plimsoll_node::cluster::{MemberAddress, Shipper, Voter};
 use plimsoll_node::wire::{self, Identity, PeerRole, Receiver, Sender};
-use plimsoll_replication::quorum::rule;
+use plimsoll_replication::quorum::read_index::{self, Vote};
 use plimsoll_replication::report::MemberView;
 use plimsoll_replication::ship::message::{Ask, Standing, kind};
 use tokio::sync::watch;
@@ -51,27 +47,22 @@ struct Poll {
 impl ReadIndex {
     /// A timestamp that covers everything committed before this call. `None` if only the shipper can give one.
     pub async fn take(&self, parts: &PeerParts) -> Option<Timestamp> {
-        let epoch = Some(parts.shared.let_go()).filter(|sent| sent.is_fresh())?.released?.epoch;
-        let timestamp = parts.freshness.names.last(Lsn::new(u64::MAX)?)?.timestamp;
-        let shipper = parts.log.progress().borrow().promised.filter(|own| own.epoch == epoch)?;
-        // The shipper takes changes of the policy from this view, so the view is never behind it.
-        let (configs, mut excluded, members) = {
+        let index = unconfirmed(parts)?;
+        let members = {
             let view = parts.view.borrow();
-            let view = view.as_ref().filter(|view| view.shipper == Some(shipper))?;
-            let others = view.members.iter().filter(|one| one.member != parts.config.name);
-            let shortened: Vec<_> = view.shortened.iter().map(|one| one.member.clone()).collect();
-            (view.config.clone(), shortened, others.map(MemberView::address).collect())
+            let others =
+                view.as_ref()?.members.iter().filter(|one| one.member != parts.config.name);
+            others.map(MemberView::address).collect()
         };
-        // Among them are members that have lost a part of their log, and perhaps a promise (I16).
-        excluded.extend(parts.shared.watch().borrow().peers.keys().cloned());
-        let own = Voter { member: parts.config.name.clone(), incarnation: parts.log.incarnation() };
-        let (round, mut answers) = self.begin_round(shipper, members, &parts.identity)?;
+        let (round, mut answers) = self.begin_round(index.shipper, members, &parts.identity)?;
+        let (own, mut confirmed) = (voter(parts), None);
         let quorum = answers.wait_for(|answers| {
-            let answered = |voter: &Voter| *voter == own || answers.get(voter) >= Some(&round);
-            is_quorum(&configs, |voter| answered(voter) && !excluded.contains(&voter.member))
+            confirmed =
+                index.confirmed_by(|voter| *voter == own || answers.get(voter) >= Some(&round));
+            confirmed.is_some()
         });
         if timeout(QUORUM_WITHIN, quorum).await.is_ok_and(|quorum| quorum.is_ok()) {
-            return Some(timestamp);
+            return confirmed;
         }
         self.poll().as_mut()?.paused_until = Instant::now() + PAUSE;
         None
@@ -98,12 +89,31 @@ impl ReadIndex {
     }
 }
 
-fn is_quorum(configs: &[QuorumConfig], answered: impl Fn(&Voter) -> bool) -> bool {
-    let majority = |config: &QuorumConfig| {
-        2 * config.voters.iter().filter(|voter| answered(voter)).count() > config.voters.len()
+fn voter(parts: &PeerParts) -> Voter {
+    Voter { member: parts.config.name.clone(), incarnation: parts.log.incarnation() }
+}
+
+/// `None` unless this member ships, and has shipped a transaction.
+fn unconfirmed(parts: &PeerParts) -> Option<read_index::ReadIndex> {
+    let epoch = Some(parts.shared.let_go()).filter(|sent| sent.is_fresh())?.released?.epoch;
+    let timestamp = parts.freshness.names.last(Lsn::new(u64::MAX)?)?.timestamp.bits();
+    let shipper = parts.log.progress().borrow().promised.filter(|own| own.epoch == epoch)?;
+    // The shipper takes changes of the policy from this view, so the view is never behind it.
+    let (configs, mut excluded) = {
+        let view = parts.view.borrow();
+        let view = view.as_ref().filter(|view| view.shipper == Some(shipper))?;
+        (view.config.clone(), Vec::from_iter(view.shortened.iter().map(|one| one.member.clone())))
     };
-    !configs.is_empty()
-        && configs.iter().all(|config| rule::commits(config, &answered) && majority(config))
+    excluded.extend(parts.shared.watch().borrow().peers.keys().cloned());
+    Some(read_index::ReadIndex { timestamp, shipper, configs, excluded })
+}
+
+/// The answer for a router that asks the members itself. A source's index covers COMMITs that did not wait for the log too.
+pub(super) async fn vote(parts: &PeerParts, number: u64, is_source: bool) -> Vote {
+    let caught_up = async || timeout(ANSWER_WITHIN, parts.catch_up.wait_for_clients()).await;
+    let has_index = is_source && matches!(caught_up().await, Ok(Ok(_)));
+    let index = has_index.then(|| unconfirmed(parts)).flatten();
+    Vote { number, voter: voter(parts), promised: parts.log.progress().borrow().promised, index }
 }
 
 impl Poll {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use wal::{Epoch, Find, Gtid, Timestamp};
 
 use super::PeerParts;
-use super::read_index::ReadIndex;
+use super::read_index::{self, ReadIndex};
 use super::throttle::Throttle;
 use super::visibility_requests::VisibilityRequests;
 use crate::state::{PausedRouter, Shared};
@@ -30,8 +30,12 @@ const ASKS_MAX: usize = 64;
 /// A question that waits for the quorum gives up its slot after this. The router asks again.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// The answer to a question: its kind, its number, and the timestamp.
-type Answer = (u8, u64, Option<Timestamp>);
+/// The answer to a question: its kind and its body.
+type Answer = (u8, Vec<u8>);
+
+fn answer(kind: u8, number: u64, timestamp: Option<Timestamp>) -> Answer {
+    (kind, encode_answer(number, timestamp).into())
+}
 
 /// Serves the router until its connection is over.
 pub(super) async fn serve(
@@ -93,9 +97,7 @@ pub(super) async fn serve(
                     Some(message) => telling.hear(&message, &parts, &mut answers).await?,
                     None => return Ok(()),
                 },
-                Some(Ok((kind, number, timestamp))) = answers.join_next() => {
-                    telling.to.send(kind, &[&encode_answer(number, timestamp)]).await?;
-                }
+                Some(Ok((kind, body))) = answers.join_next() => telling.to.send(kind, &[&body]).await?,
             }
         }
     }
@@ -147,7 +149,7 @@ impl Telling {
         let binlog = parts.shared.watch().borrow().binlog_port.clone();
         let description =
             Description { server: self.at.clone(), commits: Some(commit_mode(parts)), binlog };
-        let announcement = Announcement { description, pause: Some(pause) };
+        let announcement = Announcement { description, pause: Some(pause), votes: true };
         if self.announced.as_ref() != Some(&announcement) {
             self.to.send_json(kind::SERVER, &announcement).await?;
             (self.announced, self.said) = (Some(announcement), None);
@@ -175,14 +177,22 @@ impl Telling {
             }
             (kind::CLOSE, Some(number), _) if source => {
                 let (parts, read_index) = (parts.clone(), self.read_index.clone());
-                answers
-                    .spawn(async move { (kind::CLOSED, number, close(&parts, &read_index).await) });
+                answers.spawn(async move {
+                    answer(kind::CLOSED, number, close(&parts, &read_index).await)
+                });
+            }
+            (kind::POLL, Some(number), _) => {
+                let parts = parts.clone();
+                answers.spawn(async move {
+                    let vote = read_index::vote(&parts, number, source).await;
+                    (kind::VOTE, serde_json::to_vec(&vote).expect("plain data"))
+                });
             }
             (kind::CONFIRM, Some(number), _) => {
                 let server = parts.server.clone();
                 answers.spawn(async move {
                     let confirmed = timeout(ANSWER_WITHIN, server.confirm_commits()).await;
-                    (kind::FOUND, number, confirmed.ok().flatten())
+                    answer(kind::FOUND, number, confirmed.ok().flatten())
                 });
             }
             (kind::CLOSE, Some(number), _) => {
@@ -192,7 +202,7 @@ impl Telling {
                 let parts = parts.clone();
                 answers.spawn(async move {
                     let found = find(&parts.log, &parts.shared, gtid).await;
-                    (kind::FOUND, number, found.map(|(_, timestamp)| timestamp))
+                    answer(kind::FOUND, number, found.map(|(_, timestamp)| timestamp))
                 });
             }
             (kind::PAUSING | kind::PAUSED, Some(number), _) => {

@@ -46,6 +46,12 @@ pub mod kind {
     /// The number of a pause: the router has no write in progress.
     #[doc(hidden)]
     pub const PAUSED: u8 = 107;
+    /// A number: to whom is your log promised, and what is your read index?
+    #[doc(hidden)]
+    pub const POLL: u8 = 108;
+    /// JSON: the answer.
+    #[doc(hidden)]
+    pub const VOTE: u8 = 109;
 }
 
 /// The body of [`kind::SERVER`]. Sent again whenever it changes.
@@ -57,6 +63,9 @@ pub struct Announcement {
     /// The number of the switchover for which routers hold back writes, or 0. `None` from an older agent.
     #[serde(default)]
     pub pause: Option<u64>,
+    /// It answers [`kind::POLL`]. An older agent would close the connection.
+    #[serde(default)]
+    pub votes: bool,
 }
 
 /// A member's server, and how it commits.

@@ -10,6 +10,8 @@
 //! Does not send, wait or store anything.
 
 pub mod explain;
+#[doc(hidden)]
+pub mod read_index;
 pub mod rule;
 mod tracker;
 pub mod weights;

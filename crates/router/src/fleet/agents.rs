@@ -11,6 +11,7 @@ use plimsoll_node::freshness::message::{
     self, Announcement, Standing, decode_answer, decode_names, encode_find, kind,
 };
 use plimsoll_node::wire::{self, Identity, Message, PeerRole};
+use plimsoll_replication::quorum::read_index::Vote;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -35,6 +36,8 @@ pub(super) enum Ask {
     Standing(oneshot::Sender<Standing>),
     /// Close a timestamp; `None`: no shipper here.
     Close(oneshot::Sender<Option<Timestamp>>),
+    /// To whom is your log promised? An older agent is not asked.
+    Poll(oneshot::Sender<Vote>),
     /// When was it committed? `None`: not in this log.
     Find(Gtid, oneshot::Sender<Option<Timestamp>>),
     /// Does the quorum have all that the server has committed? `None`: not known.
@@ -51,11 +54,14 @@ pub(super) struct Link {
     pub identity: Identity,
     pub shared: Arc<Shared>,
     pub asks: mpsc::Receiver<Ask>,
+    /// The agent on the present connection has announced that it answers [`Ask::Poll`].
+    pub votes: bool,
 }
 
 enum Waiting {
     Standing(oneshot::Sender<Standing>),
     Timestamp(oneshot::Sender<Option<Timestamp>>),
+    Vote(oneshot::Sender<Vote>),
 }
 
 /// The agent's request to hold back writes, on one connection.
@@ -117,6 +123,7 @@ impl Link {
         let mut from = from.with_limit(message::LIMIT);
         let mut waiting = BTreeMap::new();
         let mut number = 0;
+        self.votes = false;
         let mut silent_at = Instant::now() + FRESH_FOR;
         let gate = self
             .shared
@@ -149,6 +156,9 @@ impl Link {
                     self.hear(message, &mut waiting, &mut writes)?;
                 }
                 Some(ask) = self.asks.recv() => {
+                    if !self.votes && matches!(ask, Ask::Poll(_)) {
+                        continue;
+                    }
                     number += 1;
                     let sent = send(&mut to, ask, number, &mut waiting).await;
                     sent.map_err(|error| error.to_string())?;
@@ -159,7 +169,7 @@ impl Link {
     }
 
     fn hear(
-        &self,
+        &mut self,
         message: Message,
         waiting: &mut BTreeMap<u64, Waiting>,
         writes: &mut Pause,
@@ -168,9 +178,10 @@ impl Link {
         let bad = || format!("invalid message of kind {which}");
         match *which {
             kind::SERVER => {
-                let Announcement { description, pause } =
+                let Announcement { description, pause, votes } =
                     message.json().map_err(|error| error.to_string())?;
                 writes.announced(pause);
+                self.votes = votes;
                 self.shared.change(|state, _| state.picture.described(&self.name, &description));
             }
             kind::STANDING => {
@@ -195,6 +206,12 @@ impl Link {
                     let _ = asker.send(timestamp);
                 }
             }
+            kind::VOTE => {
+                let vote: Vote = message.json().map_err(|error| error.to_string())?;
+                if let Some(Waiting::Vote(asker)) = waiting.remove(&vote.number) {
+                    let _ = asker.send(vote);
+                }
+            }
             _ => return Err(bad()),
         }
         Ok(())
@@ -210,6 +227,7 @@ async fn send(
     waiting.retain(|_, waiting| match waiting {
         Waiting::Standing(asker) => !asker.is_closed(),
         Waiting::Timestamp(asker) => !asker.is_closed(),
+        Waiting::Vote(asker) => !asker.is_closed(),
     });
     let plain = number.to_le_bytes();
     match ask {
@@ -220,6 +238,10 @@ async fn send(
         Ask::Close(asker) => {
             waiting.insert(number, Waiting::Timestamp(asker));
             to.send(kind::CLOSE, &[&plain]).await
+        }
+        Ask::Poll(asker) => {
+            waiting.insert(number, Waiting::Vote(asker));
+            to.send(kind::POLL, &[&plain]).await
         }
         Ask::Find(gtid, asker) => {
             waiting.insert(number, Waiting::Timestamp(asker));

@@ -1,13 +1,21 @@
-//! Asks the source's agent for closed timestamps: one question at a time for all who wait.
+//! Asks for closed timestamps: one question at a time for all who wait.
+//!
+//! It asks the source's agent for its read index, and at the same time the other agents whether that is still the source.
+//! If they are no quorum, as with witnesses, the source's agent asks the members itself, which takes a second round trip.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use plimsoll_replication::quorum::read_index::ReadIndex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use wal::Timestamp;
 
 use super::agents::Ask;
+use super::picture::Known;
 use super::server::Server;
 use super::{Shared, Wanted};
 
@@ -16,6 +24,10 @@ use super::{Shared, Wanted};
 const GATHER_FOR: Duration = Duration::from_millis(1);
 /// The agent may first have to commit a record, and in observe mode to let the log catch up with the server.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// The other agents may answer so much later than the source's.
+const VOTES_WITHIN: Duration = Duration::from_millis(20);
+/// After a poll without a result, only the source's agent is asked for so long.
+const POLL_PAUSE: Duration = Duration::from_secs(1);
 /// Between looks for a source.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -26,6 +38,7 @@ pub(super) async fn run(shared: Arc<Shared>, stop: CancellationToken) {
 
 async fn close(shared: Arc<Shared>) {
     let (mut wanted, mut before, mut expected) = (shared.wanted.subscribe(), 0, 0);
+    let mut polls_from = Instant::now();
     loop {
         let newest = shared.state().closed.newest();
         if wanted.wait_for(|wanted| wanted.from > newest).await.is_err() {
@@ -41,24 +54,64 @@ async fn close(shared: Arc<Shared>) {
             sleep(PAUSE).await;
             continue;
         };
-        let (answer, answered) = oneshot::channel();
-        let sent = source.asks.try_send(Ask::Close(answer)).is_ok();
         let answer = tokio::select! {
-            answer = timeout(ANSWER_WITHIN, answered) => answer.ok().and_then(Result::ok).flatten(),
+            answer = timeout(ANSWER_WITHIN, ask(&shared, &source, &mut polls_from)) => answer.ok().flatten(),
             () = is_replaced(&shared, &source) => None,
         };
         let late = wanted.borrow().reads;
         match answer {
-            Some(timestamp) if sent => {
+            Some(timestamp) => {
                 shared.change(|state, _| {
                     state.closed.note(asked, timestamp);
                     state.picture.acknowledged.closed(asked, timestamp);
                 });
             }
-            _ => sleep(PAUSE).await,
+            None => sleep(PAUSE).await,
         }
         expected = late.wrapping_sub(first);
     }
+}
+
+async fn ask(shared: &Shared, source: &Server, polls_from: &mut Instant) -> Option<Timestamp> {
+    if Instant::now() >= *polls_from {
+        if let Some(timestamp) = poll(shared, source).await {
+            return Some(timestamp);
+        }
+        *polls_from = Instant::now() + POLL_PAUSE;
+    }
+    let (answer, answered) = oneshot::channel();
+    source.asks.try_send(Ask::Close(answer)).ok()?;
+    answered.await.ok().flatten()
+}
+
+async fn poll(shared: &Shared, source: &Server) -> Option<Timestamp> {
+    let ask = |server: &Server| {
+        let (answer, answered) = oneshot::channel();
+        server.asks.try_send(Ask::Poll(answer)).ok().map(|()| answered)
+    };
+    let index = ask(source)?;
+    let mut others: FuturesUnordered<_> = {
+        let (state, now) = (shared.state(), Instant::now());
+        let is_other =
+            |known: &&Known| known.server.name != source.name && known.standing(now).is_some();
+        state
+            .picture
+            .servers
+            .values()
+            .filter(is_other)
+            .filter_map(|known| ask(&known.server))
+            .collect()
+    };
+    let mut votes = vec![index.await.ok().filter(|vote| vote.index.is_some())?];
+    let confirming = async {
+        loop {
+            if let Some(timestamp) = ReadIndex::confirmed_in(&votes) {
+                return Some(timestamp);
+            }
+            votes.extend(others.next().await?.ok());
+        }
+    };
+    timeout(VOTES_WITHIN, confirming).await.ok()?
 }
 
 /// Returns when another server is the source. A deposed one never answers.
@@ -76,23 +129,37 @@ mod tests {
     use std::sync::Mutex;
 
     use tokio::sync::{mpsc, watch};
-    use wal::{ClusterId, Epoch, Timestamp};
+    use wal::{ClusterId, Epoch};
 
     use super::*;
     use crate::fleet::closed::Closed;
     use crate::fleet::names::Names;
     use crate::fleet::picture::Picture;
     use crate::fleet::{Fleet, Need, Seen, State};
-    use plimsoll_node::cluster::MemberName;
+    use plimsoll_node::cluster::{GrantId, MemberName, QuorumConfig, Rule, Shipper, Voter};
     use plimsoll_node::freshness::message::{self, Standing};
+    use plimsoll_replication::quorum::read_index::Vote;
 
     fn standing(source: bool, epoch: u32) -> Standing {
         let (up_to, epoch) = (Timestamp::from_bits(u64::MAX), Epoch::new(epoch));
         Standing { answers: 0, source, serving: true, epoch, life: 1, up_to, ceiling: up_to }
     }
 
-    /// A source and a replica that show everything. Their agents are the other end of the channel.
+    /// With agents that are not polled, as older ones are not.
     fn fleet() -> (Fleet, mpsc::Receiver<Ask>) {
+        let ((fleet, mut all), (to, others)) = (polled_fleet(), mpsc::channel(9));
+        tokio::spawn(async move {
+            while let Some(ask) = all.recv().await {
+                if !matches!(ask, Ask::Poll(_)) {
+                    drop(to.send(ask).await);
+                }
+            }
+        });
+        (fleet, others)
+    }
+
+    /// A source and a replica that show everything. Their agents are the other end of the channel.
+    fn polled_fleet() -> (Fleet, mpsc::Receiver<Ask>) {
         let (now, (asks, asked)) = (Instant::now(), mpsc::channel(9));
         let mut picture = Picture::new(String::new(), now);
         picture.cluster = Some(ClusterId::from_bytes([1; 16]));
@@ -126,6 +193,44 @@ mod tests {
     async fn strong_read(fleet: Fleet) {
         let deadline = Instant::now() + Duration::from_millis(1500);
         drop(fleet.reader(Need::Strong, &Seen::default(), deadline).await.unwrap());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn all_agents_are_asked_at_once_and_the_source_again_if_they_do_not_confirm() {
+        let shipper = |epoch| Shipper { epoch: Epoch::new(epoch).unwrap(), grant: GrantId(1) };
+        let voters = ["s1", "s2"].map(|name| Voter {
+            member: MemberName::new(name).unwrap(),
+            incarnation: wal::Incarnation::from_bytes([1; 16]),
+        });
+        for promised in [1, 2] {
+            let (fleet, mut asked) = polled_fleet();
+            let read = tokio::spawn(strong_read(fleet));
+            let (Some(Ask::Poll(source)), Some(Ask::Poll(replica))) =
+                (asked.recv().await, asked.recv().await)
+            else {
+                panic!("both are asked before either answers")
+            };
+            let configs = vec![QuorumConfig {
+                generation: 1,
+                rule: Rule::Any { k: 2 },
+                voters: voters.to_vec(),
+            }];
+            let index =
+                ReadIndex { timestamp: 7, shipper: shipper(1), configs, excluded: Vec::new() };
+            let vote = |at: usize, epoch, index| Vote {
+                number: 1,
+                voter: voters[at].clone(),
+                promised: Some(shipper(epoch)),
+                index,
+            };
+            replica.send(vote(1, promised, None)).unwrap();
+            source.send(vote(0, 1, Some(index))).unwrap();
+            if promised == 2 {
+                let Some(Ask::Close(question)) = asked.recv().await else { panic!("no question") };
+                question.send(Timestamp::new(7, 0)).unwrap();
+            }
+            read.await.unwrap();
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -157,7 +157,7 @@ impl Following {
             let term = stop.child_token();
             self.links.insert(name.clone(), (address.clone(), term.clone().drop_guard()));
             let (identity, shared) = (self.identity.clone(), self.shared.clone());
-            tokio::spawn(Link { name, address, identity, shared, asks }.run(term));
+            tokio::spawn(Link { name, address, identity, shared, asks, votes: false }.run(term));
         }
     }
 }

@@ -22,7 +22,8 @@
 //! So the master's SQL has no part in it, and a cluster without a quorum answers no strong read.
 //!
 //! Usually the agent needs no record for H. It answers with the timestamp of the last transaction that it has shipped,
-//! once a commit quorum has confirmed after t that it has promised no newer epoch (`agent/peers/read_index.rs`).
+//! once a commit quorum has confirmed after t that it has promised no newer epoch (`quorum::read_index`). `closer`
+//! asks for both at once.
 //!
 //! *Session.* Before a client gets OK, its commit is noted in `acknowledged`. A read that begins later takes the
 //! highest timestamp there as its lower bound. Timestamps are ordered across epochs (I10), so this holds across
