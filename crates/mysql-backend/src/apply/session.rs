@@ -306,12 +306,9 @@ impl Worker<'_> {
         }
         let Some(step) = scheduler.next(visible) else { return Ok(false) };
         self.prefetch.before(&step, scheduler, visible, &self.format);
-        let is_behind = step.items().last().is_some_and(|last| Some(last.mark.lsn) < visible);
         let Some(step) = self.settle(step).await? else { return Ok(true) };
-        let bytes = step.items().iter().map(|item| item.bytes).sum();
         if let Some((items, time)) = self.step(step).await? {
             scheduler.took(items, time);
-            self.batch_ended(bytes, time, is_behind);
         }
         Ok(true)
     }
@@ -328,9 +325,7 @@ impl Worker<'_> {
             Step::Advance(mark) => self.reached(mark),
             Step::Close(timestamp) => (self.reached)(None, timestamp),
             Step::Batch(items) => {
-                let (count, start) = (items.len(), Instant::now());
-                self.batch(items).await?;
-                return Ok(Some((count, start.elapsed())));
+                return Ok(Some((items.len(), self.measured_batch(items).await?)));
             }
             Step::Barrier(item) => {
                 let mark = item.mark;

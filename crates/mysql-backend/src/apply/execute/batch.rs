@@ -315,10 +315,7 @@ fn can_retry(error: &Error) -> bool {
 }
 
 fn apply_of(item: &Item<Work>) -> Option<(Mark, &Apply)> {
-    match &item.work {
-        Work::Apply(apply) => Some((item.mark, apply)),
-        Work::Control | Work::Format(_) => None,
-    }
+    item.work.apply().map(|apply| (item.mark, apply))
 }
 
 /// What is executed for the item now. A prepared XA transaction waits for its commit.

@@ -1,5 +1,6 @@
 //! Hands runs of a backlog to the further sessions, and applies on the main session whatever fails there.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -9,11 +10,11 @@ use tokio::time::Instant;
 use wal::Lsn;
 
 use super::connections;
-use super::parallel::{Ended, FurtherSession, Packets};
+use super::parallel::{Backlog, Ended, FurtherSession};
 use super::worker::Worker;
 use crate::apply::Error;
 use crate::apply::plan::packet::Part;
-use crate::apply::plan::run::{self, BYTES_MAX};
+use crate::apply::plan::run::{BYTES_MAX, Known};
 use crate::apply::plan::schedule::{Item, Scheduler};
 use crate::apply::plan::work::{Apply, Work, is_plain};
 use crate::apply::position::{checkpoint, lock};
@@ -21,15 +22,10 @@ use crate::apply::table_name::TableName;
 
 /// A batch of this length shows that one session is near its limit: it had to wait for one as long.
 const FULL_BATCH: Duration = Duration::from_millis(40);
+/// A shorter backlog is not worth a trial of more sessions, which may be slower.
+const TRIAL_FROM: Duration = Duration::from_secs(1);
 /// A longer step has waited for something.
 const STEP_MAX: Duration = Duration::from_secs(1);
-
-fn apply_of(item: &Item<Work>) -> Option<&Apply> {
-    match &item.work {
-        Work::Apply(apply) => Some(apply),
-        Work::Control | Work::Format(_) => None,
-    }
-}
 
 /// Whether it has nothing but row events.
 fn may_be_in_run(item: &Item<Work>) -> bool {
@@ -39,7 +35,7 @@ fn may_be_in_run(item: &Item<Work>) -> bool {
             && changes.first_chunk.is_none()
             && !changes.rolled_back
     };
-    is_plain(item) && item.bytes <= BYTES_MAX / 2 && apply_of(item).is_none_or(has_only_rows)
+    is_plain(item) && item.bytes <= BYTES_MAX / 2 && item.work.apply().is_none_or(has_only_rows)
 }
 
 impl Worker<'_> {
@@ -64,7 +60,7 @@ impl Worker<'_> {
             return Ok(true);
         }
         let items: Vec<&Item<Work>> = scheduler.waiting().take(count).collect();
-        let Some(packets) = self.plan_run(&items).await? else { return Ok(false) };
+        let Some((known, checkpoint)) = self.prepare_run(&items).await? else { return Ok(false) };
         let Some(session) = Box::pin(self.further_session(slot)).await else { return Ok(false) };
         let items = scheduler.take(count);
         items.last().into_iter().for_each(|last| self.parts.shown.may_show(last.mark.timestamp));
@@ -72,12 +68,16 @@ impl Worker<'_> {
             self.last_commit = Instant::now();
         }
         self.prefetch.idle();
-        self.parallel.start(slot, session, packets, items);
+        self.parallel.start((slot, session), items, known, checkpoint);
         Ok(true)
     }
 
-    async fn plan_run(&mut self, items: &[&Item<Work>]) -> Result<Option<Packets>, Error> {
-        let applies: Vec<&Apply> = items.iter().filter_map(|item| apply_of(item)).collect();
+    /// What planning needs, and the statement that moves the checkpoint. `None` if the main session must apply the items.
+    async fn prepare_run(
+        &mut self,
+        items: &[&Item<Work>],
+    ) -> Result<Option<(Known, String)>, Error> {
+        let applies: Vec<&Apply> = items.iter().filter_map(|item| item.work.apply()).collect();
         let (Some(last), Some(end)) = (applies.last(), items.last()) else { return Ok(None) };
         let changed: Vec<&TableName> = applies.iter().flat_map(|it| &it.changes.tables).collect();
         // Asking needs the usual lock timeouts.
@@ -87,20 +87,18 @@ impl Worker<'_> {
         if !changed.iter().all(|table| self.engines.rolls_back(table)) {
             return Ok(None);
         }
-        let Some(known) = Box::pin(self.keys.for_run(&mut self.session, &changed)).await? else {
+        let Some((tables, related)) =
+            Box::pin(self.keys.for_run(&mut self.session, &changed)).await?
+        else {
             return Ok(None);
         };
-        let groups = applies.iter().flat_map(|it| &it.changes.parts).flat_map(|part| match part {
-            Part::Rows(groups) => &groups[..],
-            Part::Statement(_) | Part::Logged(_) => &[],
-        });
-        let (run, previous) = self.parallel.next_run();
-        let encoding = (self.format.checksum, self.limit);
-        let stages = run::statements(groups, known, &mut self.parallel.dependencies, encoding);
         let mut checkpoint = checkpoint::advance(&end.mark, self.format.lsn, Some(&last.origin));
         checkpoint += &format!(" AND {}", lock::is_held_by(self.session.id()));
-        checkpoint.extend(previous.map(|lsn| format!(" AND lsn={lsn}")));
-        Ok(stages.map(|stages| Packets { run, stages: stages.into_iter().collect(), checkpoint }))
+        checkpoint.extend(self.parallel.last_lsn().map(|lsn| format!(" AND lsn={lsn}")));
+        Ok(Some((
+            Known { tables, related, checksum: self.format.checksum, limit: self.limit },
+            checkpoint,
+        )))
     }
 
     async fn further_session(&mut self, slot: usize) -> Option<FurtherSession> {
@@ -135,24 +133,35 @@ impl Worker<'_> {
         let share = time.min(STEP_MAX).mul_f64((under_way as f64 / sessions as f64).min(1.0));
         self.count_busy(share);
         if is_behind && sessions > 1 {
-            self.parallel.tuner.applied(bytes, time, false);
+            self.parallel.tuner.applied(bytes, time, Backlog::Long);
         }
         let sessions = self.parallel.tuner.sessions();
         self.parallel.close_from(if sessions > 1 { sessions } else { 0 }).await;
         Ok(())
     }
 
-    /// The main session has applied a batch. `is_behind`: more was waiting.
-    pub fn batch_ended(&mut self, bytes: usize, time: Duration, is_behind: bool) {
+    /// Applies a batch on the main session, and measures it.
+    pub async fn measured_batch(&mut self, items: Vec<Item<Work>>) -> Result<Duration, Error> {
+        let (began, bytes) = (Instant::now(), items.iter().map(|item| item.bytes).sum());
+        let behind = self.parts.visible.borrow().zip(items.last());
+        let records =
+            behind.map_or(0, |(visible, last)| visible.get().saturating_sub(last.mark.lsn.get()));
+        let batches_left = records as f64 / items.len() as f64;
+        self.batch(items).await?;
+        let time = began.elapsed();
         if time >= FULL_BATCH {
             self.count_busy(time.min(STEP_MAX));
         }
-        if is_behind && self.parallel.tuner.sessions() == 1 {
-            self.parallel.tuner.applied(bytes, time, self.prefetch.window().is_some());
-        } else if is_behind && time >= FULL_BATCH {
-            // What cannot be in a run counts for the rate too.
-            self.parallel.tuner.applied(bytes, time, false);
+        let backlog = match self.prefetch.window() {
+            _ if time.min(STEP_MAX).mul_f64(batches_left) < TRIAL_FROM => Backlog::Short,
+            Some(_) => Backlog::OnDisk,
+            None => Backlog::Long,
+        };
+        // What cannot be in a run counts for the rate of several sessions too.
+        if records > 0 && (self.parallel.tuner.sessions() == 1 || time >= FULL_BATCH) {
+            self.parallel.tuner.applied(bytes, time, backlog);
         }
+        Ok(time)
     }
 
     fn count_busy(&self, time: Duration) {
@@ -161,7 +170,7 @@ impl Worker<'_> {
     }
 
     /// Applies what the checkpoint lacks of a failed run and of those behind it. Returns the size of all of them.
-    async fn repeat_runs(&mut self, first: Vec<Item<Work>>) -> Result<usize, Error> {
+    async fn repeat_runs(&mut self, first: Arc<Vec<Item<Work>>>) -> Result<usize, Error> {
         let mut runs = vec![first];
         while !self.parallel.is_empty() {
             runs.push(self.parallel.oldest().await?.items);
@@ -174,11 +183,11 @@ impl Worker<'_> {
         metrics::counter!(APPLY_RUNS, "outcome" => "repeated").increment(runs.len() as u64);
         let found = checkpoint::read(&mut self.session).await?.ok_or(Error::CheckpointLost)?;
         let applied = found.replica_of(self.parts.reader.cluster())?.map(|(lsn, _)| lsn);
-        let bytes = runs.iter().flatten().map(|item| item.bytes).sum();
+        let bytes = runs.iter().flat_map(|items| items.iter()).map(|item| item.bytes).sum();
         for items in runs {
             match items.last() {
                 Some(last) if Some(last.mark.lsn) <= applied => self.reached(last.mark),
-                _ => self.batch(items).await?,
+                _ => self.batch(Arc::unwrap_or_clone(items)).await?,
             }
         }
         Ok(bytes)

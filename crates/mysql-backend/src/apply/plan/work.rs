@@ -39,6 +39,15 @@ pub struct Origin {
     pub end: BinlogPosition,
 }
 
+impl Work {
+    pub fn apply(&self) -> Option<&Apply> {
+        match self {
+            Work::Apply(apply) => Some(apply),
+            Work::Control | Work::Format(_) => None,
+        }
+    }
+}
+
 impl Apply {
     /// Whether there is anything to execute now.
     pub fn executes(&self) -> bool {

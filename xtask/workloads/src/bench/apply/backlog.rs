@@ -121,12 +121,15 @@ impl Backlog {
         let cost = match applier {
             Applier::Agent(program) => {
                 let mut agent = Command::new(program);
-                agent.args(["agent", "--config"]).arg(self.cluster.dir().join("s2-agent.toml"));
+                agent
+                    .args(["agent", "--config"])
+                    .arg(self.cluster.dir().join("conf/s2-agent.toml"));
                 self.ours(&source, &replica, agent).await?
             }
             Applier::Projected(sessions) => {
-                let [socket, usual, config] = ["proxy", "s2-agent.toml", "projected.toml"]
-                    .map(|name| self.cluster.dir().join(name));
+                let [socket, usual, config] =
+                    ["proxy", "conf/s2-agent.toml", "conf/projected.toml"]
+                        .map(|name| self.cluster.dir().join(name));
                 let proxy = Proxy::start(&socket, (replica.port, replica.pid))?;
                 // The last table is [agent.server].
                 std::fs::write(

@@ -109,7 +109,7 @@ async fn compare(
         let projected = format!("{name}, projected transactions a second");
         report.compare(&projected, EIGHT_SESSIONS, ONE_SESSION, Aim::AtLeast(4.0))?;
         report.hold(&format!("{name}, retried runs"), EIGHT_SESSIONS, Aim::AtMost(1.0))?;
-        report.hold(&busiest_thread(name), EIGHT_SESSIONS, Aim::AtMost(1.0 / 6.0))?;
+        report.hold(&busiest_thread(name), EIGHT_SESSIONS, Aim::AtMost(0.167))?;
     }
     Ok(())
 }

@@ -7,18 +7,21 @@ mod session;
 mod tuner;
 
 use std::collections::VecDeque;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use wal::Lsn;
 
-use self::session::Turns;
-pub use self::session::{FurtherSession, Outcome, Packets};
-pub use self::tuner::Tuner;
+pub use self::session::FurtherSession;
+use self::session::{Outcome, Turns};
+pub use self::tuner::{Backlog, Tuner};
 use crate::apply::Error;
 use crate::apply::plan::dependencies::Dependencies;
+use crate::apply::plan::run::{Known, Turn, statements};
 use crate::apply::plan::schedule::Item;
 use crate::apply::plan::work::Work;
 use crate::apply::position::lock::SESSIONS_MAX;
@@ -28,21 +31,23 @@ const STALL_CHECK: Duration = Duration::from_millis(25);
 
 struct Run {
     /// For the main session, should the run fail.
-    items: Vec<Item<Work>>,
+    items: Arc<Vec<Item<Work>>>,
     slot: usize,
     task: AbortOnDropHandle<Outcome>,
 }
 
 /// A run that has ended.
 pub struct Ended {
-    pub items: Vec<Item<Work>>,
+    pub items: Arc<Vec<Item<Work>>>,
     /// Otherwise only the checkpoint tells.
     pub is_committed: bool,
 }
 
 pub struct Parallel {
     pub tuner: Tuner,
-    pub dependencies: Dependencies,
+    /// From the last run that was started.
+    dependencies: mpsc::Receiver<Dependencies>,
+    has_stalled: bool,
     /// How many sessions the server has room for, once that has been asked.
     pub allowed: Option<usize>,
     /// By the numbers of their locks. `None` while one is closed or busy.
@@ -59,7 +64,8 @@ impl Parallel {
     pub fn new(tuner: Tuner) -> Parallel {
         Parallel {
             tuner,
-            dependencies: Dependencies::default(),
+            dependencies: mpsc::channel().1,
+            has_stalled: false,
             allowed: None,
             idle: Default::default(),
             runs: VecDeque::new(),
@@ -89,24 +95,30 @@ impl Parallel {
         self.idle[slot].take()
     }
 
-    /// Begins to plan the next run. Returns its number, and the last record of the run before it, if that is under way.
-    pub fn next_run(&mut self) -> (u64, Option<Lsn>) {
-        let number = self.ended + self.runs.len() as u64 + 1;
-        self.dependencies.begin(number, self.ended);
-        (number, self.runs.back().and_then(|run| run.items.last()).map(|item| item.mark.lsn))
+    /// The last record of the newest run that is under way.
+    pub fn last_lsn(&self) -> Option<Lsn> {
+        Some(self.runs.back()?.items.last()?.mark.lsn)
     }
 
+    /// `checkpoint` changes one row only if the run before this one has committed.
     pub fn start(
         &mut self,
-        slot: usize,
-        session: FurtherSession,
-        packets: Packets,
+        (slot, session): (usize, FurtherSession),
         items: Vec<Item<Work>>,
+        known: Known,
+        checkpoint: String,
     ) {
         if self.is_empty() {
             self.stall.0 = Instant::now() + STALL_CHECK;
         }
-        let task = tokio::spawn(session.execute(packets, self.turns.clone()));
+        let (run, items) = (self.ended + self.runs.len() as u64 + 1, Arc::new(items));
+        let (after, next) = mpsc::channel();
+        let before = std::mem::replace(&mut self.dependencies, next);
+        let follows_stall = std::mem::take(&mut self.has_stalled);
+        let (turn, own) =
+            (Turn { run, committed: self.ended, follows_stall, before, after }, items.clone());
+        let planned = spawn_blocking(move || statements(&own, &known, &turn));
+        let task = tokio::spawn(session.execute(run, planned, checkpoint, self.turns.clone()));
         self.runs.push_back(Run { items, slot, task: AbortOnDropHandle::new(task) });
     }
 
@@ -159,7 +171,7 @@ impl Parallel {
             turns.statements == self.stall.1 && (1..=row_lock_waits).contains(&turns.executing);
         if std::mem::replace(&mut self.stall.2, all_wait) && all_wait && !turns.is_aborted() {
             tracing::debug!("the applier's sessions wait for row locks");
-            self.dependencies.stalled();
+            self.has_stalled = true;
             self.turns.send_modify(|turns| turns.abort_from(self.ended + 2));
         }
     }

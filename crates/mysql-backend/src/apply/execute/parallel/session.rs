@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_mysql::server::{self, Family, Session};
 use plimsoll_node::config::ServerConfig;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use crate::apply::plan::{packet, single_byte};
 use crate::apply::position::lock;
@@ -42,14 +43,8 @@ impl Turns {
     }
 }
 
-/// What a session sends for a run.
-pub struct Packets {
-    pub run: u64,
-    /// Each `BINLOG` statement, in order, with the run that it waits for.
-    pub stages: Vec<(u64, Vec<u8>)>,
-    /// Changes one row only if the run before this one has committed.
-    pub checkpoint: String,
-}
+/// Each `BINLOG` statement of a run, in order, with the run that it waits for.
+type Stages = Vec<(u64, Vec<u8>)>;
 
 pub enum Outcome {
     Committed(FurtherSession),
@@ -90,9 +85,18 @@ impl FurtherSession {
         self.session.close().await;
     }
 
-    pub async fn execute(mut self, packets: Packets, turns: watch::Sender<Turns>) -> Outcome {
-        let run = packets.run;
-        match self.commit(packets, &turns).await {
+    pub async fn execute(
+        mut self,
+        run: u64,
+        planned: JoinHandle<Option<Stages>>,
+        checkpoint: String,
+        turns: watch::Sender<Turns>,
+    ) -> Outcome {
+        let committed = match planned.await {
+            Ok(Some(stages)) => self.commit(run, stages, &checkpoint, &turns).await,
+            Ok(None) | Err(_) => Ok(false),
+        };
+        match committed {
             Ok(true) => return Outcome::Committed(self),
             Ok(false) => {}
             Err(error) => tracing::debug!(%error, run, "a run has failed"),
@@ -106,10 +110,11 @@ impl FurtherSession {
     /// `false` if it was aborted.
     async fn commit(
         &mut self,
-        packets: Packets,
+        run: u64,
+        mut stages: Stages,
+        checkpoint: &str,
         turns: &watch::Sender<Turns>,
     ) -> Result<bool, Error> {
-        let Packets { run, mut stages, checkpoint } = packets;
         if stages.last().is_none_or(|(waits_for, _)| *waits_for < run - 1) {
             stages.push((run - 1, Vec::new()));
         }
@@ -122,7 +127,7 @@ impl FurtherSession {
                 return Ok(false);
             }
             let is_last = waits_for == run - 1;
-            own.extend(is_last.then_some(checkpoint.as_str()));
+            own.extend(is_last.then_some(checkpoint));
             let parts = own.iter().map(|sql| sql.as_bytes()).chain([&binlog[..]]);
             let sql = parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(&b';');
             let packet = [format!("/* run {run} after {waits_for} */ ").as_bytes(), &sql].concat();

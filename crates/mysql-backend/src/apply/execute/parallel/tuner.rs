@@ -24,6 +24,16 @@ const PAUSE_MAX: Duration = Duration::from_secs(64);
 /// With so many failures in one measurement, it goes back to one session.
 const FAILURES_MAX: u32 = 2;
 
+/// What is left to apply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Backlog {
+    /// It would be over before a trial could pay.
+    Short,
+    Long,
+    /// Long, and the server waits for page reads.
+    OnDisk,
+}
+
 #[derive(Debug, Clone, Copy, Default)]
 struct Window {
     bytes: usize,
@@ -83,9 +93,8 @@ impl Tuner {
         self.fixed.and_then(|(_, bytes)| bytes).unwrap_or(self.run_bytes).clamp(1, BYTES_MAX / 2)
     }
 
-    /// A batch or a run has committed under a backlog, `time` after the one before it. `reads_pages`: the server waits for
-    /// its disk.
-    pub fn applied(&mut self, bytes: usize, time: Duration, reads_pages: bool) {
+    /// A batch or a run has committed under a backlog, `time` after the one before it.
+    pub fn applied(&mut self, bytes: usize, time: Duration, backlog: Backlog) {
         if self.settling > 0 {
             self.settling -= 1;
             return;
@@ -97,7 +106,7 @@ impl Tuner {
         // Sessions tend to commit in waves.
         if window.time >= WINDOW && window.steps.is_multiple_of(sessions) {
             let Window { bytes, time, .. } = std::mem::take(window);
-            self.measured(bytes, time, reads_pages);
+            self.measured(bytes, time, backlog);
         }
     }
 
@@ -111,7 +120,7 @@ impl Tuner {
         }
     }
 
-    fn measured(&mut self, bytes: usize, time: Duration, reads_pages: bool) {
+    fn measured(&mut self, bytes: usize, time: Duration, backlog: Backlog) {
         let (rate, before) = (bytes as f64 / time.as_secs_f64(), self.sessions());
         if before == 1 {
             let bytes = bytes as u128 * RUN_TIME.as_micros() / time.as_micros();
@@ -124,20 +133,14 @@ impl Tuner {
                     (self.until_trial, self.tries_more) = (Duration::ZERO, false);
                 }
                 (self.rate, self.until_trial) = (rate, self.until_trial.saturating_sub(time));
-                if self.until_trial.is_zero() && self.fixed.is_none() {
-                    self.tries_more = self.next_level(reads_pages).is_some() == self.tries_more;
-                    self.trial = self.next_level(reads_pages);
+                if self.until_trial.is_zero() && self.fixed.is_none() && backlog != Backlog::Short {
+                    self.tries_more = self.next_level(backlog).is_some() == self.tries_more;
+                    self.trial = self.next_level(backlog);
                 }
             }
-            Some(tried)
-                if if self.tries_more {
-                    rate > self.rate * GAIN
-                } else {
-                    rate * GAIN > self.rate
-                } =>
-            {
+            Some(tried) if self.is_better(rate) => {
                 (self.level, self.rate, self.pause) = (tried, rate, PAUSE);
-                match self.next_level(reads_pages) {
+                match self.next_level(backlog) {
                     Some(next) => self.trial = Some(next),
                     None => self.end_trial(),
                 }
@@ -155,10 +158,14 @@ impl Tuner {
         }
     }
 
+    fn is_better(&self, rate: f64) -> bool {
+        if self.tries_more { rate > self.rate * GAIN } else { rate * GAIN > self.rate }
+    }
+
     /// One session with page prefetch already has many reads under way, so a few sessions would not beat it.
-    fn next_level(&self, reads_pages: bool) -> Option<usize> {
+    fn next_level(&self, backlog: Backlog) -> Option<usize> {
         match self.tries_more {
-            true if reads_pages && self.level == 0 => Some(LEVELS.len() - 1),
+            true if backlog == Backlog::OnDisk && self.level == 0 => Some(LEVELS.len() - 1),
             true => Some(self.level + 1).filter(|next| *next < LEVELS.len()),
             false => self.level.checked_sub(1),
         }
@@ -185,7 +192,7 @@ mod tests {
             let step =
                 if tuner.sessions() == 1 { 3 * tuner.run_bytes() } else { tuner.run_bytes() };
             let took = Duration::from_secs_f64(step as f64 / f64::from(rate) / 1000.0);
-            tuner.applied(step, took, false);
+            tuner.applied(step, took, Backlog::Long);
             (time, bytes) = (time + took, bytes + step);
         }
         bytes as f64 / time.as_secs_f64() / 1000.0

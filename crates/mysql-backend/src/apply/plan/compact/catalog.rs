@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Row, Session, quote, text};
@@ -25,8 +26,8 @@ const RETRY: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct Catalog {
-    tables: Tables,
-    related: Related,
+    tables: Arc<Tables>,
+    related: Arc<Related>,
     asked: BTreeSet<TableName>,
     /// When they were read. `None` in it means that nothing may be compacted.
     foreign_keys: Option<(Instant, Option<ForeignKeys>)>,
@@ -55,7 +56,7 @@ impl Catalog {
         &mut self,
         session: &mut Session,
         changed: &[&TableName],
-    ) -> Result<Option<(&Tables, &Related)>, server::Error> {
+    ) -> Result<Option<(Arc<Tables>, Arc<Related>)>, server::Error> {
         self.learn(session, changed, 1).await?;
         let Some((_, Some(foreign_keys))) = &self.foreign_keys else { return Ok(None) };
         for &table in changed {
@@ -63,10 +64,11 @@ impl Catalog {
                 let Some(name) = foreign_keys.name(session.family(), table) else {
                     return Ok(None);
                 };
-                self.related.insert(table.clone(), foreign_keys.relations(&name));
+                Arc::make_mut(&mut self.related)
+                    .insert(table.clone(), foreign_keys.relations(&name));
             }
         }
-        Ok(Some((&self.tables, &self.related)))
+        Ok(Some((self.tables.clone(), self.related.clone())))
     }
 
     /// Reads the keys of the tables that are in `changed` at least so often, the busiest first.
@@ -97,7 +99,9 @@ impl Catalog {
                 {
                     tracing::debug!(%error, table = table.display(), "rows are not compacted");
                 }
-                keys => self.tables.extend(keys?.map(|keys| (table.clone(), keys))),
+                keys => {
+                    Arc::make_mut(&mut self.tables).extend(keys?.map(|keys| (table.clone(), keys)))
+                }
             }
             self.paid_at = Some(paid_at + began.elapsed() * TIME_PARTS);
         }

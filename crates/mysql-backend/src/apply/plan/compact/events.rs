@@ -48,11 +48,13 @@ pub fn compact(group: &Group, known: &Tables, checksum: Checksum) -> Option<Grou
 }
 
 /// Compacts the statement, and divides it by the run that each change waits for. `None` if `related` lacks a table.
+///
+/// `in_turn` lends the dependencies once, and only for the part that must be done in log order.
 pub fn stages(
     group: &Group,
     (known, related): (&Tables, &Related),
     checksum: Checksum,
-    dependencies: &mut Dependencies,
+    mut in_turn: impl FnMut(&mut dyn FnMut(&mut Dependencies)),
 ) -> Option<Vec<(u64, Group)>> {
     let maps = group.iter().filter(|event| row_event::is_map(event));
     let relations = maps.map(|raw| related.get(&name_of(&decode_map(raw, checksum)?)));
@@ -60,19 +62,32 @@ pub fn stages(
     let mut claims = Claims::default();
     let divided = Statement::new(group, checksum, |name| known.get(name)).and_then(|statement| {
         statement.with_plan(true, |planned| {
+            let mut waits = Vec::with_capacity(planned.len());
+            in_turn(&mut |dependencies| {
+                for change in &planned {
+                    let keys = statement.tables[change.table].keys;
+                    claims_of(change, relations[change.table], keys, &mut claims);
+                    waits.push(dependencies.add(&claims));
+                }
+            });
             let mut stages = BTreeMap::<u64, Vec<Change<'_>>>::new();
-            for change in planned {
-                let keys = statement.tables[change.table].keys;
-                claims_of(&change, relations[change.table], keys, &mut claims);
-                stages.entry(dependencies.add(&claims)).or_default().push(change);
-            }
-            stages.iter().map(|(run, changes)| Some((*run, statement.build(changes)?))).collect()
+            waits
+                .into_iter()
+                .zip(planned)
+                .for_each(|(run, change)| stages.entry(run).or_default().push(change));
+            Some(
+                stages
+                    .iter()
+                    .map(|(run, changes)| Some((*run, statement.build(changes)?)))
+                    .collect(),
+            )
         })
     });
-    divided.or_else(|| {
-        claims.clear();
+    divided.unwrap_or_else(|| {
+        let mut waits_for = 0;
         relations.iter().for_each(|table| claims.of_table(table));
-        Some(vec![(dependencies.add(&claims), group.clone())])
+        in_turn(&mut |dependencies| waits_for = dependencies.add(&claims));
+        Some(vec![(waits_for, group.clone())])
     })
 }
 
@@ -278,7 +293,8 @@ pub fn fuzz(bytes: &[u8]) {
     let mut dependencies = Dependencies::default();
     for run in 1..=2 {
         dependencies.begin(run, 0);
-        let stages = stages(&group, (&known, &related), Checksum::None, &mut dependencies);
+        let stages =
+            stages(&group, (&known, &related), Checksum::None, |add| add(&mut dependencies));
         for (waits_for, stage) in stages.into_iter().flatten() {
             assert!(waits_for < run && join::plain(&stage) == join::plain(&group));
         }
