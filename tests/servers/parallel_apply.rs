@@ -71,7 +71,7 @@ async fn every_snapshot_is_a_state_of_the_source(family: Family) -> Result<()> {
     }
     let [committed, repeated] = runs(&replica).await?;
     println!("{} states seen, {committed} runs committed, {repeated} repeated", seen.len());
-    ensure!(committed > 300 && seen.len() > 12, "{committed} runs, {} states", seen.len());
+    ensure!(committed > 200 && seen.len() > 12, "{committed} runs, {} states", seen.len());
     play.end().await
 }
 

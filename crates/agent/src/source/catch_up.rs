@@ -41,8 +41,6 @@ where
             }
         };
         session = Some(used);
-        let _watching = progress.reached.subscribe();
-        requests.position_wanted.notify_one();
         progress.released(&end).await?;
         requests.done.send_replace(number);
     }

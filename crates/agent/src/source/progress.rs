@@ -1,6 +1,8 @@
 //! Lets a task wait until the log has the server's changes up to a position.
 
-use tokio::sync::{mpsc, watch};
+use std::sync::Arc;
+
+use tokio::sync::{Notify, mpsc, watch};
 use wal::{BinlogPosition, Lsn};
 
 use super::acknowledge::{FromStamper, reaches};
@@ -12,15 +14,23 @@ pub(crate) type Reached = Option<(BinlogPosition, Lsn)>;
 /// One epoch's progress. Each wait fails with [`Error::RoleTask`] if the epoch ends first.
 #[derive(Clone)]
 pub(crate) struct Progress {
-    /// Kept up to date only while it has a receiver.
-    pub reached: watch::Sender<Reached>,
+    pub(super) reached: watch::Sender<Reached>,
+    /// Tells the shipper of a new receiver.
+    pub(super) watched: Arc<Notify>,
     pub counter: mpsc::Sender<FromStamper>,
 }
 
 impl Progress {
+    /// The value is kept up to date only while it has a receiver, which costs the shipper a timer. So drop it soon.
+    pub fn watch(&self) -> watch::Receiver<Reached> {
+        let receiver = self.reached.subscribe();
+        self.watched.notify_one();
+        receiver
+    }
+
     /// Waits until the stream has been read up to `end`. Returns the last record that was shipped by then.
     pub async fn shipped(&self, end: &BinlogPosition) -> Result<Lsn, Error> {
-        let mut reached = self.reached.subscribe();
+        let mut reached = self.watch();
         let found = reached.wait_for(|now| now.as_ref().is_some_and(|(at, _)| at >= end)).await;
         found.ok().and_then(|found| Some(found.as_ref()?.1)).ok_or(Error::RoleTask)
     }

@@ -9,8 +9,9 @@
 //! transactions in log order, joined but never split or overtaken (I12). What cannot share a
 //! transaction with the checkpoint (DDL, CREATE … SELECT, tables without transactions) is a barrier
 //! with an intent row, by which a crash in the middle is recognised. Rows that no quorum may have yet are only
-//! ever in an open transaction (`early`). One session applies: it holds a
-//! lock that ends with it, so that a lost session's last statement has ended before the next begins.
+//! ever in an open transaction (`early`). One applier works at a time (`position::lock`).
+//!
+//! The stages are `read`, `plan` and `execute`, and `position` records how far they are. `session` drives them.
 //!
 //! Does not: decide what is committed (quorum), receive the log (ship), open a server as source
 //! (agent).

@@ -13,7 +13,7 @@ use wal::Timestamp;
 use super::rule;
 
 /// What a shipper says, before anybody has confirmed it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadIndex {
     /// The bits of the last shipped transaction's timestamp.
     pub timestamp: u64,
@@ -24,7 +24,7 @@ pub struct ReadIndex {
 }
 
 /// An agent's answer to a router: `schemas/wire.md`, kind 109.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
     /// That of the question.
     pub number: u64,

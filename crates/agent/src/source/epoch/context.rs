@@ -62,7 +62,11 @@ pub(super) struct Reign<'a, S: Source> {
 
 impl<S: Source> Reign<'_, S> {
     pub(super) fn progress(&self) -> Progress {
-        Progress { reached: self.reached.clone(), counter: self.to_counter.clone() }
+        Progress {
+            reached: self.reached.clone(),
+            watched: self.parts.catch_up.position_wanted.clone(),
+            counter: self.to_counter.clone(),
+        }
     }
 
     pub(super) async fn tell(&self, told: FromStamper) -> Result<(), Error> {

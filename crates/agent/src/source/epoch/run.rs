@@ -39,7 +39,7 @@ const REPORT_QUEUE: usize = 256;
 /// An idle source writes a heartbeat as often: it shows that a commit still finds its quorum.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// While the server waits to be opened, how often is looked how far the tail has been read.
+/// How often the stream's position is published while a task waits for it.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// What a reign begins with.

@@ -54,11 +54,12 @@ pub(crate) async fn open(
             }
         }
     }
+    drop(reached);
     parts.shared.change(|state| (state.serving, state.cannot_start) = (true, false));
     parts.shared.phase(MemberRole::Source, "shipping");
     tokio::join!(
         event_scheduler::enable_pending(&server, &parts.config.data_dir),
-        super::own_rows::watch(&parts, &server, &from.1, reached)
+        super::own_rows::watch(&parts, &server, &from.1)
     );
     Ok(())
 }

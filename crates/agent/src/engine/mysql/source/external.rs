@@ -93,7 +93,7 @@ pub(super) async fn watch_dump(
     let mut behind: Option<(BinlogPosition, Instant)> = None;
     loop {
         sleep(DUMP_CHECK).await;
-        let mut reached = progress.reached.subscribe();
+        let mut reached = progress.watch();
         reached.changed().await.map_err(|_| Error::RoleTask)?;
         let Some((at, _)) = reached.borrow().clone() else { continue };
         drop(reached);

@@ -11,8 +11,7 @@ use plimsoll_mysql_backend::power_loss::{self, Mark};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_replication::report::Durability;
-use tokio::sync::watch;
-use wal::{BinlogPosition, Lsn};
+use wal::BinlogPosition;
 
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::source_marker::Tenure;
@@ -25,16 +24,11 @@ const PATIENCE: u32 = 10;
 const MISSING: [u16; 2] = [1049, 1146];
 
 /// Checks the rows whenever the source has logged something, until the epoch ends. `start` is where it began.
-pub(crate) async fn watch(
-    parts: &MysqlParts,
-    server: &ServerConfig,
-    start: &BinlogPosition,
-    mut reached: watch::Receiver<Option<(BinlogPosition, Lsn)>>,
-) {
+pub(crate) async fn watch(parts: &MysqlParts, server: &ServerConfig, start: &BinlogPosition) {
     let (mut missing, mut checked) = (0, None);
     loop {
         tokio::time::sleep(EVERY).await;
-        let position = reached.borrow_and_update().as_ref().map(|(at, _)| at.clone());
+        let position = parts.shared.let_go().received.map(|(_, lsn)| lsn);
         // Twice for each position: a transaction becomes visible some time after it is logged.
         let again = match &checked {
             Some((at, true)) if *at == position => continue,

@@ -52,7 +52,7 @@ impl Writes for ReadOnly {
     async fn close(&self) -> Result<(), Failure> {
         let ReadOnly { parts, server, .. } = self;
         // Keeps the position current from now on.
-        let _watching = self.progress.reached.subscribe();
+        let _watching = self.progress.watch();
         let mut session = Session::open(server, CLOSE_WITHIN).await?;
         own_read_only::before_switchover(parts, &mut session).await?;
         let id = session.id();

@@ -6,7 +6,6 @@ use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::gtids::record::ExecutedSet;
 use plimsoll_node::cluster::causes;
-use tokio::sync::{mpsc, watch};
 use wal::{Disk, Epoch, Gtid, Lsn};
 
 use super::executed::Executed;
@@ -18,7 +17,7 @@ use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::session::open_for_binlog_status;
 use crate::error::Error;
 use crate::source::acknowledge::{FromStamper, reaches};
-use crate::source::progress::Reached;
+use crate::source::progress::{Progress, Reached};
 
 /// The log covers the time since the last save, so this only has to be shorter than its retention.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -28,8 +27,7 @@ pub(crate) struct Saver {
     pub parts: MysqlParts,
     pub reader: Reader,
     pub epoch: Epoch,
-    pub reached: watch::Sender<Reached>,
-    pub counter: mpsc::Sender<FromStamper>,
+    pub progress: Progress,
     pub executed: Executed,
 }
 
@@ -45,7 +43,7 @@ impl Saver {
     }
 
     async fn save(&self) -> Result<(), Error> {
-        let mut reached = self.reached.subscribe();
+        let mut reached = self.progress.watch();
         // Without a quorum, MariaDB's SHOW MASTER STATUS would hang behind waiting COMMITs.
         reached.changed().await.map_err(|_| Error::RoleTask)?;
         let now = reached.borrow().clone();
@@ -101,7 +99,7 @@ impl Saver {
 
     async fn committed(&self, reached: Reached) -> Result<Lsn, Error> {
         let lsn = reached.map_or(Lsn::FIRST, |(_, last)| last);
-        reaches(&self.counter, FromStamper::WhenCommitted, lsn).await?;
+        reaches(&self.progress.counter, FromStamper::WhenCommitted, lsn).await?;
         Ok(lsn)
     }
 }

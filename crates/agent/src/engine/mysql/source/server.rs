@@ -126,7 +126,7 @@ impl Mysql {
             canary_due: Some(tokio::time::Instant::now()),
             epoch: epoch.get(),
         };
-        let (reached, counter) = (progress.reached.subscribe(), progress.counter.clone());
+        let (reached, counter) = (progress.watch(), progress.counter.clone());
         vec![
             Box::pin(commits::watch(parts.shared.clone(), probe)),
             task(self.rotation.clone().run(parts.clone(), server.clone(), progress.clone())),
@@ -320,8 +320,8 @@ impl Source for Mysql {
         let end = BinlogEnd { parts: parts.clone(), server, uuid: reader.uuid.clone() };
         let read_end = move |kept| end.clone().read(kept);
         duties.push(Box::pin(catch_up::serve(parts.catch_up.clone(), progress.clone(), read_end)));
-        let (Progress { reached, counter }, executed) = (progress, self.executed.clone());
-        let saver = Saver { parts, reader: reader.clone(), epoch, reached, counter, executed };
+        let executed = self.executed.clone();
+        let saver = Saver { parts, reader: reader.clone(), epoch, progress, executed };
         duties.push(task(saver.run()));
         duties
     }

@@ -71,7 +71,7 @@ impl Shutdown<'_> {
 
 impl Writes for Shutdown<'_> {
     async fn close(&self) -> Result<(), Failure> {
-        let (server, _watching) = (&self.server, self.progress.reached.subscribe());
+        let (server, _watching) = (&self.server, self.progress.watch());
         // Before anything is stopped: it proves that the programs can be run.
         server.directory.control().await?;
         // While clients still write, so that the shutdown has little left to flush.

@@ -61,11 +61,8 @@ impl Catalog {
         let Some((_, Some(foreign_keys))) = &self.foreign_keys else { return Ok(None) };
         for &table in changed {
             if !self.related.contains_key(table) {
-                let Some(name) = foreign_keys.name(session.family(), table) else {
-                    return Ok(None);
-                };
-                Arc::make_mut(&mut self.related)
-                    .insert(table.clone(), foreign_keys.relations(&name));
+                let relations = foreign_keys.relations(session.family(), table);
+                Arc::make_mut(&mut self.related).insert(table.clone(), relations);
             }
         }
         Ok(Some((self.tables.clone(), self.related.clone())))

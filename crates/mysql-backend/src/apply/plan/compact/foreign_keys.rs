@@ -68,7 +68,13 @@ impl ForeignKeys {
 
     /// The table's name for the other methods. `None` if it may be part of a foreign key under a name that we cannot tell.
     pub fn name(&self, family: Family, table: &TableName) -> Option<String> {
-        innodb_name(family, table).or_else(|| self.0.is_empty().then(|| table.display()))
+        let is_plain =
+            |name: &str| name.is_ascii() && !name.contains('@') && name.len() < NAME_BYTES_MAX / 2;
+        innodb_name(family, table).or_else(|| self.tables().all(is_plain).then(|| table.display()))
+    }
+
+    fn tables(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().flat_map(|key| [&*key.child, &*key.parent])
     }
 
     /// Whether a cascade can update the table's rows.
@@ -88,7 +94,17 @@ impl ForeignKeys {
         sides
     }
 
-    pub fn relations(&self, table: &str) -> Relations {
+    /// A table without a [name](ForeignKeys::name) may be related to any other.
+    pub fn relations(&self, family: Family, table: &TableName) -> Relations {
+        let Some(table) = &self.name(family, table) else {
+            let all: BTreeSet<Claim> = self.tables().map(claim).collect();
+            return Relations {
+                table: claim(table.display()),
+                parents: Vec::from_iter(all),
+                descendants: Vec::new(),
+            };
+        };
+        let table = table.as_str();
         let (mut descendants, mut open) = (BTreeSet::new(), vec![table]);
         while let Some(parent) = open.pop() {
             let children = self.0.iter().filter(|key| key.parent == parent).map(|key| &*key.child);
