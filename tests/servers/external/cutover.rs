@@ -90,19 +90,7 @@ async fn move_out(kind: Kind, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result
     let write = "INSERT INTO shop.t (name) VALUES ('busy')";
     beside(managed, write, app, " --wait 1").await?.failed_with("still takes writes")?;
     ensure!(db2.value("SELECT @@read_only").await? == "1", "the replica is writable");
-    let heartbeat =
-        "INSERT INTO mysql.rds_heartbeat2 VALUES (1, 0) ON DUPLICATE KEY UPDATE value = value + 1";
-    let password = app.home.join("etc/password");
-    let before = [(app.config(), fs::read(app.config())?), (password.clone(), fs::read(password)?)];
-    beside(managed, heartbeat, app, "").await?.succeeded()?;
-    // As after an interruption between the promotion and the last step.
-    let after = fs::read(app.config())?;
-    for (file, content) in before {
-        fs::write(&file, content)?;
-        fs::set_permissions(file, fs::Permissions::from_mode(0o600))?;
-    }
-    app.run(CUTOVER).await?.succeeded()?;
-    ensure!(fs::read(app.config())? == after, "a repeated cutover writes another configuration");
+    Box::pin(cut_over_twice(managed, app)).await?;
     let (expected, found) = (managed.value(ROWS).await?, db2.value(ROWS).await?);
     ensure!(expected == found, "{expected}\n{found}");
 
@@ -125,6 +113,23 @@ async fn move_out(kind: Kind, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result
     })
     .await?;
     only_read(&general_log)
+}
+
+async fn cut_over_twice(managed: &Host<'_>, app: &Host<'_>) -> Result<()> {
+    let heartbeat =
+        "INSERT INTO mysql.rds_heartbeat2 VALUES (1, 0) ON DUPLICATE KEY UPDATE value = value + 1";
+    let password = app.home.join("etc/password");
+    let before = [(app.config(), fs::read(app.config())?), (password.clone(), fs::read(password)?)];
+    beside(managed, heartbeat, app, "").await?.succeeded()?;
+    // As after an interruption between the promotion and the last step.
+    let after = fs::read(app.config())?;
+    for (file, content) in before {
+        fs::write(&file, content)?;
+        fs::set_permissions(file, fs::Permissions::from_mode(0o600))?;
+    }
+    app.run(CUTOVER).await?.succeeded()?;
+    ensure!(fs::read(app.config())? == after, "a repeated cutover writes another configuration");
+    Ok(())
 }
 
 async fn a_read_replica_is_refused(kind: Kind, managed: &Host<'_>, app: &Host<'_>) -> Result<()> {

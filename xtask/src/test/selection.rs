@@ -68,7 +68,7 @@ const LONG: [&str; 18] = [
 ];
 
 /// The MySQL runs that take about 10 s of processor time or more. The default run has their MariaDB runs.
-const LONG_ON_MYSQL: [&str; 32] = [
+const LONG_ON_MYSQL: [&str; 33] = [
     "compatibility::cluster::mysql::a_cluster_of_c0fcdae",
     "servers::adopt::mysql::",
     "servers::backlog::mysql::",
@@ -88,6 +88,7 @@ const LONG_ON_MYSQL: [&str; 32] = [
     "servers::levels::every_level_keeps_its_promise_on_mysql",
     "servers::native::mysql::",
     "servers::native_oracle::replicas_agree_on_mysql",
+    "servers::parallel_apply::mysql::",
     "servers::postgres::(random::mysql|(copies|ranges|stops|values|verify)::mysql::)",
     "servers::postgres_ddl::mysql::",
     "servers::protection::mysql::observe",

@@ -11,8 +11,7 @@ use super::worker::{Chunked, Worker};
 use crate::apply::Error;
 use crate::apply::plan::changes::Changes;
 use crate::apply::plan::schedule::{Item, Kind, Mark};
-use crate::apply::plan::work::Apply;
-use crate::apply::plan::work::Work;
+use crate::apply::plan::work::{Apply, Work};
 use crate::apply::position::checkpoint;
 use crate::apply::read::outlook::Outlook;
 

@@ -43,7 +43,7 @@ impl Key {
         let whole =
             self.columns.iter().all(|&at| value(at).map(|it| it.hash(&mut hasher)).is_some());
         let claim = if whole { hasher.finish().max(NULL + 1) } else { NULL };
-        to.extend_from_slice(&claim.to_ne_bytes());
+        to.extend_from_slice(&claim.to_le_bytes());
     }
 }
 
@@ -93,7 +93,7 @@ impl Claims {
         for (at, key) in keys.iter().enumerate() {
             let value = |image: Option<&[u8]>| {
                 let bytes = image?.get(at * size_of::<Claim>()..)?.first_chunk()?;
-                Some(Claim::from_ne_bytes(*bytes)).filter(|claim| *claim != NULL)
+                Some(Claim::from_le_bytes(*bytes)).filter(|claim| *claim != NULL)
             };
             let (old, new) = (value(before), value(after));
             let both = old.into_iter().chain(new.filter(|_| new != old));
