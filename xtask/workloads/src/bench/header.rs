@@ -16,6 +16,7 @@ const HEADER: &str = "with the header";
 const SESSION: &str = "session";
 const STRONG: &str = "strong";
 const ZONES_ROUND_TRIP: Duration = Duration::from_millis(2);
+const ROUND_TRIPS: &str = "one read, zones, round trips beyond a session read";
 /// The sides take turns after so many reads.
 const TURN: u32 = 50;
 
@@ -35,6 +36,10 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
         cluster.restart(name).await?;
     }
     measure(bench, &cluster, &token, "one read, zones", report).await?;
+    let p50 = |side| report.median(side, "one read, zones, p50");
+    let trips = (p50(STRONG)? - p50(SESSION)?) / (ZONES_ROUND_TRIP.as_secs_f64() * 1e6);
+    report.add(STRONG, ROUND_TRIPS, "", trips);
+    report.hold(ROUND_TRIPS, STRONG, Aim::AtMost(1.3))?;
     cluster.end().await
 }
 

@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 
 use super::native::{self, Follow};
 use super::{Bench, sysbench};
-use crate::cluster::{Cluster, Server};
+use crate::cluster::{Cluster, Server, program};
 
 /// A replica that is not there by then is stuck.
 pub const CATCH_UP_MAX: Duration = Duration::from_secs(600);
@@ -23,6 +23,8 @@ pub enum Side {
     Ours,
     /// The same, with TLS between the members.
     Encrypted,
+    /// Release c0fcdae, with TLS.
+    Released,
     /// With TLS and quorum durability.
     QuorumDurability,
     /// Native semi-sync: COMMIT returns when a replica has *received* it.
@@ -42,6 +44,7 @@ impl Side {
         match self {
             Side::Ours => "ours",
             Side::Encrypted => "ours, with TLS",
+            Side::Released => "c0fcdae",
             Side::QuorumDurability => "ours, quorum durability",
             Side::SemiSync => "native semi-sync",
             Side::SemiSyncFlushed => "native semi-sync, relay log flushed",
@@ -53,7 +56,12 @@ impl Side {
 
     fn follow(self, workers: Option<u32>) -> Option<Follow> {
         let (semi_sync, flush_relay_log) = match self {
-            Side::Ours | Side::Encrypted | Side::QuorumDurability | Side::Alone | Side::Floor => {
+            Side::Ours
+            | Side::Encrypted
+            | Side::Released
+            | Side::QuorumDurability
+            | Side::Alone
+            | Side::Floor => {
                 return None;
             }
             Side::SemiSync => (true, false),
@@ -81,12 +89,16 @@ impl Side {
         let mut arguments = bench.server_options();
         match self {
             Side::Ours => {}
-            Side::Encrypted => arguments.push("--encrypt"),
+            Side::Encrypted | Side::Released => arguments.push("--encrypt"),
             Side::QuorumDurability => arguments.extend(["--encrypt", "--durability", "quorum"]),
             Side::Alone | Side::Floor => arguments.extend(["--bare", "--replicas", "0"]),
             _ => arguments.push("--bare"),
         }
-        let cluster = Cluster::start_with(bench.family, &arguments, environment).await?;
+        let program = match self {
+            Side::Released => xtask::released::build_optimized(self.name())?,
+            _ => program(),
+        };
+        let cluster = Cluster::start_of(&program, bench.family, &arguments, environment).await?;
         let running = Running { side: self, bench, cluster };
         if let Some(how) = self.follow(workers) {
             native::follow(bench.family, &running.source()?, &running.replicas()?, how).await?;
@@ -134,7 +146,7 @@ impl Running {
         let source = self.source()?;
         for replica in self.replicas()? {
             match self.side {
-                Side::Ours | Side::Encrypted | Side::QuorumDurability => {
+                Side::Ours | Side::Encrypted | Side::Released | Side::QuorumDurability => {
                     ours_caught_up(&source, &replica).await?
                 }
                 _ => native::caught_up(self.bench.family, &source, &replica, CATCH_UP_MAX).await?,

@@ -1,5 +1,7 @@
 //! Commits as if each server had its own host: with network and disk delays, and without the replicas' apply work.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -18,6 +20,8 @@ use crate::cluster::{Cluster, processor_of};
 const OURS: Side = Side::Encrypted;
 const NATIVE: Side = Side::SemiSync;
 const UNIFORM: &[&str] = &["--rand-type=uniform"];
+const CPU: &str = "three agents' CPU per commit";
+const WAKE_UPS: &str = "idle wake-ups a second, three agents and a coordinator";
 
 pub struct Hosts {
     pub name: &'static str,
@@ -34,6 +38,7 @@ impl Hosts {
         let aimed = if self.flush.is_zero() { OURS } else { Side::QuorumDurability };
         let mut sides = vec![aimed, OURS, NATIVE, Side::Floor];
         sides.dedup();
+        sides.extend(self.measures_cost().then_some(Side::Released));
         for run in 1..=bench.runs {
             for &side in &sides {
                 println!("{}, run {run} of {}: {}", self.name, bench.runs, side.name());
@@ -45,8 +50,31 @@ impl Hosts {
                 let aim = if side == aimed { Aim::AtLeast(aim) } else { Aim::None };
                 report.compare(&self.figure(threads), side.name(), NATIVE.name(), aim)?;
             }
+            report.compare(
+                &self.figure(threads),
+                aimed.name(),
+                Side::Floor.name(),
+                Aim::AtLeast(0.9),
+            )?;
+            if self.measures_cost() {
+                let aim = if threads <= 16 { Aim::AtMost(0.65) } else { Aim::None };
+                report.compare(
+                    &format!("{}, {CPU}", self.figure(threads)),
+                    OURS.name(),
+                    Side::Released.name(),
+                    aim,
+                )?;
+            }
+        }
+        if self.measures_cost() {
+            report.hold(WAKE_UPS, OURS.name(), Aim::AtMost(300.0))?;
         }
         Ok(())
+    }
+
+    /// Delays would add their own processor time.
+    fn measures_cost(&self) -> bool {
+        self.round_trip.is_zero()
     }
 
     fn figure(&self, threads: u32) -> String {
@@ -62,6 +90,9 @@ impl Hosts {
         running.create_schema().await?;
         load(bench, &source, 1).prepare().await?;
         running.caught_up().await?;
+        if self.measures_cost() && !matches!(side, NATIVE | Side::Floor) {
+            report.add(side.name(), WAKE_UPS, "", idle_wake_ups(cluster, bench.size(5, 1)).await?);
+        }
 
         match side {
             Side::Floor => {}
@@ -133,10 +164,30 @@ impl Hosts {
         report.add(name, &format!("{what}, p99"), "ms", outcome.p99_ms);
         if has_agents {
             let each = cpu.as_secs_f64() * 1e6 / outcome.transactions as f64;
-            report.add(name, &format!("{what}, three agents' CPU per commit"), "us", each);
+            report.add(name, &format!("{what}, {CPU}"), "us", each);
         }
         Ok(())
     }
+}
+
+/// Counts how often their threads go to sleep. A thread that ends meanwhile is missed.
+async fn idle_wake_ups(cluster: &Cluster, seconds: u32) -> Result<f64> {
+    let agents = cluster.servers()?.into_iter().map(|server| server.agent.pid);
+    let pids: Vec<u32> = agents.chain([cluster.pid_of("coordinator-1")?]).collect();
+    let count = |thread: PathBuf| {
+        let status = std::fs::read_to_string(thread.join("status")).ok()?;
+        let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+        Some((thread, line.trim().parse::<u32>().ok()?))
+    };
+    let counts = || -> BTreeMap<PathBuf, u32> {
+        let threads = pids.iter().flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")));
+        threads.flatten().filter_map(|thread| count(thread.ok()?.path())).collect()
+    };
+    tokio::time::sleep(Duration::from_secs(seconds.min(3).into())).await;
+    let before = counts();
+    tokio::time::sleep(Duration::from_secs(seconds.into())).await;
+    let new = counts().into_iter().map(|(thread, now)| now - before.get(&thread).unwrap_or(&0));
+    Ok(f64::from(new.sum::<u32>()) / f64::from(seconds))
 }
 
 /// The restart renews their connections. The replicas stay promotable, and apply when the returned sessions end.

@@ -90,6 +90,7 @@ pub async fn run(setup: &Setup, scale: u32, network: &Network, report: &mut Repo
         }
         if floor.is_some() {
             report.compare(&network.figure(number), FLOOR, NATIVE, Aim::None)?;
+            report.compare(&network.figure(number), THREE, FLOOR, Aim::AtLeast(0.9))?;
         }
     }
     three.end().await?;
