@@ -63,10 +63,13 @@ impl ManagedServer {
                 return Ok(());
             }
             let mut ports = status.members.iter().filter_map(|member| member.binlog.as_ref());
-            let has_readers = self.server.replica_binlog
+            let has_readers = status.members.iter().any(|member| member.replica_binlog)
                 || facts.readers.iter().any(|reader| !reader.ours)
                 || ports.any(|port| !port.readers.is_empty());
-            let obstacle = if has_readers {
+            let absent = status.members.iter().find(|one| one.server.is_some() && !one.live);
+            let obstacle = if let Some(member) = absent {
+                Some(format!("{} is not connected, and may have native replicas", member.name))
+            } else if has_readers {
                 Some("a change would stop native replicas".to_owned())
             } else if facts.variables.is_on("enforce_gtid_consistency") {
                 None

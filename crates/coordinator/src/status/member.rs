@@ -72,6 +72,7 @@ pub(super) fn status(
         differences: differences(reports, &member.name, &snapshot.state.source),
         pending_restart: report.drift.pending_restart,
         blocked: report.locked,
+        replica_binlog: flushing.replica_binlog,
         flushes_relaxed: flushing.relaxed || flushing.marked && flushing.obstacle.is_none(),
         not_relaxed: not_relaxed(member, observed, flushing),
         seeding: report.seeding,

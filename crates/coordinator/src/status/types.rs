@@ -214,6 +214,9 @@ pub struct MemberStatus {
     /// Its server does not flush at COMMIT, or has not put its earlier writes on disk yet.
     #[serde(default)]
     pub flushes_relaxed: bool,
+    /// As a replica, its server writes what it applies to its own binlog.
+    #[serde(default)]
+    pub replica_binlog: bool,
     /// With quorum durability: why its server flushes at COMMIT all the same.
     #[serde(default)]
     pub not_relaxed: Option<String>,

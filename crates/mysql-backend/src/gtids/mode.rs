@@ -1,7 +1,7 @@
 //! Switches MySQL's `gtid_mode` on without a restart.
 
 use plimsoll_mysql::server::{Error, Family, Session, text};
-use plimsoll_node::config::AgentServer;
+use plimsoll_node::config::ServerConfig;
 
 use super::server::NO_OP;
 
@@ -25,8 +25,8 @@ pub async fn announce(session: &mut Session) -> Result<(), Error> {
 }
 
 /// With `manage_settings`, enables GTIDs at a replica whose last applied transaction had one.
-pub async fn follow_source(session: &mut Session, server: &AgentServer) -> Result<(), Error> {
-    if !server.connection.manage_settings || session.family() != Family::Mysql {
+pub async fn follow_source(session: &mut Session, server: &ServerConfig) -> Result<(), Error> {
+    if !server.manage_settings || session.family() != Family::Mysql {
         return Ok(());
     }
     let row = session.row("SELECT @@GLOBAL.gtid_mode").await?;
@@ -43,9 +43,6 @@ pub async fn follow_source(session: &mut Session, server: &AgentServer) -> Resul
     if has_gtid {
         tracing::info!("enabling GTIDs, because the source has them now");
         session.execute(steps(&now).join(";")).await?;
-    } else if server.replica_binlog && now == "OFF" {
-        // Changes nothing for its readers, and lets it log the source's first GTID.
-        session.execute("SET GLOBAL gtid_mode=OFF_PERMISSIVE").await?;
     }
     Ok(())
 }

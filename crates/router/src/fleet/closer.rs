@@ -54,10 +54,23 @@ async fn close(shared: Arc<Shared>) {
             sleep(PAUSE).await;
             continue;
         };
+        let mut has_failed = false;
+        let asking = async {
+            let polled =
+                if asked >= polls_from { Some(poll(&shared, &source).await) } else { None };
+            has_failed = polled == Some(None);
+            match polled.flatten() {
+                None => ask(&source).await,
+                confirmed => confirmed,
+            }
+        };
         let answer = tokio::select! {
-            answer = timeout(ANSWER_WITHIN, ask(&shared, &source, &mut polls_from)) => answer.ok().flatten(),
+            answer = timeout(ANSWER_WITHIN, asking) => answer.ok().flatten(),
             () = is_replaced(&shared, &source) => None,
         };
+        if has_failed {
+            polls_from = Instant::now() + POLL_PAUSE;
+        }
         let late = wanted.borrow().reads;
         match answer {
             Some(timestamp) => {
@@ -72,13 +85,7 @@ async fn close(shared: Arc<Shared>) {
     }
 }
 
-async fn ask(shared: &Shared, source: &Server, polls_from: &mut Instant) -> Option<Timestamp> {
-    if Instant::now() >= *polls_from {
-        if let Some(timestamp) = poll(shared, source).await {
-            return Some(timestamp);
-        }
-        *polls_from = Instant::now() + POLL_PAUSE;
-    }
+async fn ask(source: &Server) -> Option<Timestamp> {
     let (answer, answered) = oneshot::channel();
     source.asks.try_send(Ask::Close(answer)).ok()?;
     answered.await.ok().flatten()

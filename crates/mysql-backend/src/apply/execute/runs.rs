@@ -111,6 +111,7 @@ impl Worker<'_> {
         if let Err(error) = &opened {
             tracing::info!(%error, "the applier cannot open a further session");
             self.parallel.allowed = Some(slot);
+            self.parallel.tuner.gave_up();
         }
         opened.ok()
     }

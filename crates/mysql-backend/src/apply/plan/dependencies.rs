@@ -49,6 +49,7 @@ impl Dependencies {
         (self.run, self.committed) = (run, committed);
         if self.claims.len() > CLAIMS_KEPT {
             self.claims.retain(|_, uses| uses.exclusive.run.max(uses.shared.run) > committed);
+            self.claims.shrink_to(2 * CLAIMS_KEPT);
             self.reused.retain(|_, until| *until > run);
         }
     }

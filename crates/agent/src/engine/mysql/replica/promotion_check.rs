@@ -7,7 +7,7 @@ use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::doctor::{self, Finding, Role};
 use plimsoll_mysql_backend::gtids;
 use plimsoll_node::cluster::causes;
-use plimsoll_node::config::{AgentServer, ServerConfig};
+use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +21,7 @@ const PING_EVERY: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Looks again and again. A server that does not answer is told of by the applier.
-pub(crate) async fn look(parts: MysqlParts, server: AgentServer) {
+pub(crate) async fn look(parts: MysqlParts, server: ServerConfig) {
     loop {
         let Err(error) = poll(&parts, &server).await;
         tracing::debug!(
@@ -32,12 +32,11 @@ pub(crate) async fn look(parts: MysqlParts, server: AgentServer) {
     }
 }
 
-async fn poll(parts: &MysqlParts, own: &AgentServer) -> Result<Infallible, server::Error> {
-    let server = &own.connection;
+async fn poll(parts: &MysqlParts, server: &ServerConfig) -> Result<Infallible, server::Error> {
     loop {
         let mut session = parts.monitor.quick.lock(server).await?;
         let (unfit, login) = (unfit(&mut session, server).await?, session.login());
-        if let Err(error) = gtids::mode::follow_source(&mut session, own).await {
+        if let Err(error) = gtids::mode::follow_source(&mut session, server).await {
             tracing::warn!(error = causes(&error), "cannot enable GTIDs, which the source has");
         }
         drop(session);

@@ -47,7 +47,7 @@ pub(crate) async fn run(
     parts.shared.phase(MemberRole::Replica, "following");
     // They end with this role's thread.
     tokio::spawn(stop_at_former_source(parts.clone(), server.connection.clone()));
-    tokio::spawn(promotion_check::look(parts.clone(), server.clone()));
+    tokio::spawn(promotion_check::look(parts.clone(), server.connection.clone()));
     tokio::spawn(load::watch(parts.clone()));
     tokio::spawn(blocked::watch(parts.clone(), server.connection.clone()));
     while !stop.is_cancelled() {

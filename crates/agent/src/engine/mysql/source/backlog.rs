@@ -66,7 +66,7 @@ async fn busy_session(
     // A session that was closed rolls back as `Killed`. An XA transaction is prepared in a session of its own.
     let sql = format!(
         "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND <> 'Sleep' AND (ID = {} \
-         OR USER = {} AND INFO LIKE 'BINLOG%' AND IFNULL(STATE, '') NOT LIKE 'Waiting%') \
+         OR USER = {} AND (INFO LIKE 'BINLOG%' OR INFO LIKE '/* run %') AND IFNULL(STATE, '') NOT LIKE 'Waiting%') \
          AND IFNULL(STATE, '') NOT LIKE '%semi-sync%' AND IFNULL(STATE, '') NOT LIKE 'Waiting% space%'",
         locks::APPLIER,
         server::quote(&server.user)

@@ -61,7 +61,7 @@ pub(crate) async fn drain(
     locks::wait_for_global_read_lock(&mut session).await?;
     // It is a replica's still: nobody's COMMIT waits there, and none of ours may.
     server::disable_semi_sync(&mut session).await?;
-    gtids::mode::follow_source(&mut session, &server).await?;
+    gtids::mode::follow_source(&mut session, &server.connection).await?;
     Box::pin(apply::prepare_for_promotion(&mut session, parts.log.reader(), &server.connection))
         .await?;
     apply::name_applied(&mut session, parts.log.reader()).await?;

@@ -110,14 +110,19 @@ impl Tuner {
         }
     }
 
-    /// Runs were rolled back, or none could start.
+    /// Runs were rolled back.
     pub fn failed(&mut self) {
         self.window.failures += 1;
         if self.window.failures >= FAILURES_MAX {
-            self.level = 0;
-            self.end_trial();
-            self.tries_more = true;
+            self.gave_up();
         }
+    }
+
+    /// Goes back to one session until the next trial.
+    pub fn gave_up(&mut self) {
+        self.level = 0;
+        self.end_trial();
+        self.tries_more = true;
     }
 
     fn measured(&mut self, bytes: usize, time: Duration, backlog: Backlog) {

@@ -53,14 +53,15 @@ impl ForeignKeys {
             let pair = [1, 2].map(|at| text(row, at).to_lowercase());
             columns.entry(text(row, 0)).or_default().push(pair);
         }
-        columns.values_mut().for_each(|pairs| pairs.sort());
+        columns.values_mut().for_each(|pairs| pairs.sort_by(|one, other| one[1].cmp(&other[1])));
         let sql = format!("SELECT ID, FOR_NAME, REF_NAME, TYPE & {UPDATES_CHILD} FROM {view}");
         let keys = session.rows(sql).await?.into_iter().map(|row| {
             // MariaDB appends this to the names of Windows devices.
             let [child, parent] =
                 [1, 2].map(|at| text(&row, at).replace("@@@", "").to_ascii_lowercase());
             let columns = columns.get(&text(&row, 0))?.clone();
-            let name = claim((&child, &parent, &columns));
+            // All children of the same columns share one claim on a parent's row.
+            let name = claim((&parent, Vec::from_iter(columns.iter().map(|pair| &pair[1]))));
             Some(ForeignKey { name, child, parent, columns, updates_child: text(&row, 3) != "0" })
         });
         Ok(keys.collect::<Option<_>>().map(ForeignKeys))
@@ -88,7 +89,10 @@ impl ForeignKeys {
         for key in &self.0 {
             let ends = [(&key.child, Role::Referencing), (&key.parent, Role::Referenced)];
             for (at, (_, role)) in ends.into_iter().enumerate().filter(|(_, end)| end.0 == table) {
-                sides.push((key.name, role, key.columns.iter().map(|pair| &*pair[at]).collect()));
+                let side = (key.name, role, key.columns.iter().map(|pair| &*pair[at]).collect());
+                if !sides.contains(&side) {
+                    sides.push(side);
+                }
             }
         }
         sides
