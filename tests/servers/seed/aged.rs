@@ -97,6 +97,7 @@ fn a_default_may_name_a_dropped_sequence() {
             "INSERT INTO t VALUES (7, 1), (8, 2); DROP SEQUENCE `s``1`; DROP DATABASE gone",
         ];
         sql::run(&s1, &aging).await?;
+        compare::caught_up(&play).await?;
         rebuild(&play, "s2", &[]).await?;
         operator::promotable(&play, "s2").await?;
         for query in

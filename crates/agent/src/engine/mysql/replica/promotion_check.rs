@@ -37,7 +37,7 @@ async fn poll(parts: &MysqlParts, server: &ServerConfig) -> Result<Infallible, s
         let mut session = parts.monitor.quick.lock(server).await?;
         let (unfit, login) = (unfit(&mut session, server).await?, session.login());
         if let Err(error) = gtids::mode::follow_source(&mut session, server).await {
-            tracing::warn!(error = causes(&error), "cannot enable GTIDs, which the source has");
+            tracing::warn!(code = %Code::VERIFY_NO_GTIDS, error = causes(&error), "cannot enable GTIDs, which the source has");
         }
         drop(session);
         parts.shared.change(|state| state.unfit = unfit);
