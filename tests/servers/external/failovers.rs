@@ -13,6 +13,7 @@ use crate::support::{Context, Result, Signal, ensure, wait};
 
 super::on_each_kind!(
     three_failovers,
+    ddl_at_the_first_start_stops_nothing,
     twenty_failovers,
     a_rolling_schema_change_is_followed,
     unlogged_transactions_are_not_skipped,
@@ -106,6 +107,20 @@ async fn lost_transactions_need_a_resync(kind: Kind) -> Result<()> {
     has(&postgres, ids, &["1", "3"]).await.with_context(|| mirror.said())?;
     standby.run("INSERT INTO shop.t (id) VALUES (4)").await?;
     has(&postgres, ids, &["1", "3", "4"]).await.with_context(|| mirror.said())
+}
+
+async fn ddl_at_the_first_start_stops_nothing(kind: Kind) -> Result<()> {
+    let source = Server::start(kind, 1, "").await?;
+    source.run(SHOP).await?;
+    let tail = Job::tail("reader", source.port, "")?;
+    let (began, mut id) = (std::time::Instant::now(), 0);
+    while !tail.said().contains("following") && began.elapsed().as_secs() < 2 {
+        id += 1;
+        source.run(&format!("INSERT INTO shop.t (id) VALUES ({id}); ALTER TABLE shop.t MODIFY n INT DEFAULT {id}")).await?;
+    }
+    tail.says("following").await?;
+    source.run("INSERT INTO shop.t (id) VALUES (0); ALTER TABLE shop.t DROP old").await?;
+    tail.prints(0).await
 }
 
 async fn three_failovers(kind: Kind) -> Result<()> {

@@ -1,9 +1,14 @@
 //! `plimsoll tail --source`: the feed of an embedded cluster.
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use plimsoll_mysql_backend::schema;
+use plimsoll_node::token::Token;
+use wal::{LogReader, Lsn};
 
 use super::script::Script;
 use super::{Args, WITHIN, follower};
@@ -21,10 +26,32 @@ use crate::cluster::ConsumerName;
 use crate::doctor::Verdict;
 use crate::http::Credentials;
 
+/// After this, the feed starts at the beginning of the log.
+const DEFINITIONS_WAIT: Duration = Duration::from_secs(30);
+
 #[derive(serde::Deserialize)]
 struct AgentStatus {
     /// The last record that a feed gets.
     visible: Option<u64>,
+}
+
+/// The `--from` of a first run, once the log has the table definitions. Rows from before them could not be named if DDL
+/// came in between, and would stop the feed for good.
+fn first_known_position(log: &Path) -> Result<Option<String>, wal::Error> {
+    let log = LogReader::open(log)?;
+    let Some(end) = log.written().filter(|_| log.first_lsn() == Some(Lsn::FIRST)) else {
+        return Ok(Some("earliest".to_owned()));
+    };
+    let mut cursor = log.cursor(Lsn::FIRST)?;
+    while let Some(frame) = cursor.next_frame(end.lsn)? {
+        let records = frame.records_without_chunks()?;
+        let mut exports = records.iter().filter_map(|record| schema::from_record(&record.body));
+        if let Some(export) = exports.find(|it| it.tables.iter().all(|table| !table.changing)) {
+            let (cluster, epoch) = (log.cluster(), frame.header().epoch);
+            return Ok(Some(Token { cluster, epoch, timestamp: export.timestamp }.to_string()));
+        }
+    }
+    Ok(None)
 }
 
 pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::Result<ExitCode> {
@@ -33,7 +60,8 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     if script.is_none() && args.consumer.is_none() {
         args.consumer = Some(ConsumerName::new("tail")?);
     }
-    if args.from.is_none() && !args.snapshot {
+    let starts_now = args.from.is_none() && !args.snapshot;
+    if starts_now {
         if script.is_some() {
             return Err(Usage("--format sql needs --from or --snapshot".to_owned()).into());
         }
@@ -52,12 +80,23 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     args.agent = discovery.own_agent();
     let flushed = args.flushed.clone();
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
+    let wait =
+        if starts_now && !source.logs_column_names { DEFINITIONS_WAIT } else { Duration::ZERO };
+    let (log, waits_until) = (state.log_dir(), Instant::now() + wait);
     let mut feed = Some((discovery.client(WITHIN)?, args, script));
     Embedded::start(state, configs, past_gap)?.watch(|cluster, status| {
         let Some(member) = status.members.first().filter(|member| member.live) else {
             return Ok(());
         };
-        if let Some((client, args, script)) = feed.take_if(|_| status.commit_lsn.is_some()) {
+        let mut is_ready = status.commit_lsn.is_some();
+        if let Some((_, args, _)) =
+            feed.as_mut().filter(|_| is_ready && Instant::now() < waits_until)
+        {
+            let start = first_known_position(&log).unwrap_or_default();
+            is_ready = start.is_some();
+            args.from = start.or(args.from.take());
+        }
+        if let Some((client, args, script)) = feed.take_if(|_| is_ready) {
             note(format!(
                 "{verb} {}; the state is in {}",
                 source.description,

@@ -7,6 +7,7 @@ pub(crate) mod url;
 use std::path::Path;
 
 use anyhow::Context;
+use plimsoll_mysql_backend::feed::snapshot::export::logs_column_names;
 use plimsoll_node::config::{Config, Secret, ServerConfig, TlsMode};
 
 use self::url::ExternalUrl;
@@ -35,6 +36,8 @@ pub(in crate::cli) struct Source {
     pub description: String,
     /// What would keep a PostgreSQL replica from working.
     pub missing_settings: Vec<String>,
+    /// It has `binlog_row_metadata=FULL`.
+    pub logs_column_names: bool,
     /// Warnings and notes.
     pub findings: Vec<Finding>,
     /// The content of `ssl-ca`.
@@ -71,6 +74,7 @@ impl Source {
         }
         let missing_settings =
             missing_settings(session.family(), &Variables::global(&mut session).await?, true);
+        let logs_column_names = logs_column_names(&mut session).await?;
         let address = match config.socket() {
             Some(socket) => socket.display().to_string(),
             None => super::address::with_port(&config.host, config.port),
@@ -78,7 +82,15 @@ impl Source {
         let description =
             clean(&format!("{} {} at {address}", session.family(), session.version()));
         session.close().await;
-        Ok(Source { connection: config, address, description, missing_settings, findings, ca })
+        Ok(Source {
+            connection: config,
+            address,
+            description,
+            missing_settings,
+            logs_column_names,
+            findings,
+            ca,
+        })
     }
 
     /// Prints the findings that are at least this serious.

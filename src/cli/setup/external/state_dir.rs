@@ -82,6 +82,10 @@ impl StateDir {
         !self.layout.coordinator_dir().exists()
     }
 
+    pub fn log_dir(&self) -> PathBuf {
+        self.layout.agent_dir().join("log")
+    }
+
     /// The source's configuration file, which the other subcommands take as `--config`.
     pub fn config_file(&self) -> &Path {
         &self.layout.config
