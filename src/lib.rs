@@ -24,6 +24,9 @@ mod compat;
 pub use compat::{agent, apply, config, coordinator, doctor, router, server, tail};
 
 mod backup;
+mod client;
+mod setup;
+mod terminal;
 
 pub mod playground;
 

@@ -7,7 +7,6 @@
 //!
 //! Does not: decide anything. What a verb does stands in its part.
 
-mod client;
 pub(crate) mod daemon;
 mod inspect;
 mod manual;
@@ -17,14 +16,12 @@ mod recovery;
 mod secrets;
 pub(crate) mod setup;
 mod source;
-pub(crate) mod terminal;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use plimsoll_node::config::Config;
 
-use self::client::api;
 use self::daemon::{coordinator, role, up};
 use self::inspect::{config, doctor, events, log, reader, status, tail, verify};
 use self::manual::{completions, explain, help, man, reference};
@@ -32,10 +29,11 @@ use self::membership::{member, quorum, timestamp, upgrade};
 use self::migration::{attach, detach, mirror};
 use self::recovery::{accept, adopt, hold, rejoin, replica, restore, resync, rewind};
 use self::source::{durability, promote, protect, release, restart, switchover};
-use self::terminal::failure::{Usage, coded, printed};
-use self::terminal::{escape, output};
+use crate::client::api;
 use crate::explain::{Code, Coded};
 use crate::playground;
+use crate::terminal::failure::{Usage, coded, printed};
+use crate::terminal::{escape, output};
 
 /// Quorum-durable commits, automatic failover and read-your-writes for unmodified MySQL,
 /// MariaDB and PostgreSQL.
@@ -82,7 +80,7 @@ enum Command {
     Verify(verify::Args),
     Accept(accept::Args),
     Switchover(switchover::Args),
-    Cutover(setup::external::cutover::Args),
+    Cutover(setup::cutover::Args),
     Restart(restart::Args),
     Promote(promote::Args),
     Protect(protect::Args),
@@ -167,7 +165,7 @@ fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
         Command::Attach(args) => printed(attach::run(args)),
         Command::Detach(args) => printed(detach::run(args)),
         Command::Switchover(args) => printed(switchover::run(args)),
-        Command::Cutover(args) => setup::external::cutover::run(args),
+        Command::Cutover(args) => setup::cutover::run(args),
         Command::Restart(args) => printed(restart::run(args)),
         Command::Promote(args) => printed(promote::run(args)),
         Command::Protect(args) => printed(protect::run(args)),

@@ -7,10 +7,10 @@ pub use plimsoll_coordinator::compat::{MemberStatus, Status};
 pub use plimsoll_coordinator::*;
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::setup::service::JoinableCoordinator;
 use crate::cluster::MemberName;
 use crate::config::CoordinatorConfig;
 use crate::renewal::Renewals;
+use crate::setup::invitations::service::JoinableCoordinator;
 
 /// Runs a coordinator until `stop`: [`Coordinator::bind`], then [`Coordinator::run`].
 pub async fn run(

@@ -9,11 +9,6 @@ use plimsoll_node::cut::Cut;
 use plimsoll_node::token_list;
 use wal::ClusterId;
 
-use crate::cli::setup::external::url::ExternalUrl;
-use crate::cli::setup::invitation::Invitation;
-use crate::cli::setup::postgres_source::url::AdminUrl;
-use crate::cli::setup::postgres_url::PostgresUrl;
-use crate::cli::setup::url::ServerUrl;
 use crate::cluster::Shipper;
 use crate::feed::snapshot::Cursor;
 use crate::feed::{ExcludedColumns, Tables};
@@ -21,6 +16,11 @@ use crate::log::promise::{decode, encode};
 use crate::router::mysql::builtin::parse::{self, Request};
 use crate::router::statement::{Charset, Facts, Place, Setting, SqlMode, classify, read_only};
 use crate::server::Family;
+use crate::setup::external::url::ExternalUrl;
+use crate::setup::invitations::invitation::Invitation;
+use crate::setup::mysql::url::ServerUrl;
+use crate::setup::postgres_replica::url::PostgresUrl;
+use crate::setup::postgres_source::url::AdminUrl;
 use crate::token::Token;
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);

@@ -67,7 +67,7 @@ pub fn run(args: Args) -> Result<ExitCode> {
         }
         None => {
             if let Err(refusal) = args.start.check() {
-                crate::cli::terminal::output::note(format!("plimsoll: {refusal}"));
+                crate::terminal::output::note(format!("plimsoll: {refusal}"));
                 return Ok(ExitCode::from(2));
             }
             let ended = match args.start.cluster_count() {

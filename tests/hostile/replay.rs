@@ -68,12 +68,14 @@ fn mutated_seeds_of_the_postgres_parsers_pass() {
 #[test]
 fn every_target_has_a_program_and_seeds() {
     let targets: BTreeSet<String> = TARGETS.iter().map(|(name, _)| (*name).to_owned()).collect();
-    assert_eq!(names("targets"), targets);
+    let groups = names("targets");
+    let programs = groups.iter().flat_map(|group| names(&format!("targets/{group}")));
+    assert_eq!(programs.collect::<BTreeSet<_>>(), targets);
     assert_eq!(names("corpus"), targets);
     assert!(names("regressions").is_subset(&targets));
     let manifest = std::fs::read_to_string(fuzz("Cargo.toml")).expect("can be read");
     for name in targets {
         assert!(!entries(&fuzz("corpus").join(&name)).is_empty(), "{name} has no seed");
-        assert!(manifest.contains(&format!("path = \"targets/{name}.rs\"")), "{name}: Cargo.toml");
+        assert!(manifest.contains(&format!("/{name}.rs\"")), "{name}: Cargo.toml");
     }
 }

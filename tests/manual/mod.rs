@@ -6,8 +6,18 @@ use std::path::{Path, PathBuf};
 use crate::packaging::files_in;
 
 /// The folders that documents cite files in.
-const CITED: [&str; 9] =
-    ["src/", "crates/", "wal/", "tests/", "xtask/", "ops/", "docs/", "schemas/", "examples/"];
+const CITED: [&str; 10] = [
+    "src/",
+    "crates/",
+    "wal/",
+    "tests/",
+    "xtask/",
+    "ops/",
+    "docs/",
+    "schemas/",
+    "examples/",
+    "clients/",
+];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

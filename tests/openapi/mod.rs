@@ -1,5 +1,5 @@
 //! `schemas/openapi.json` and `docs/reference/http-api.md` are generated from each role's `openapi.rs`, and list
-//! exactly the routes that are served. `servers::openapi` validates real responses.
+//! exactly the routes that are served. `servers::operations::openapi` validates real responses.
 
 mod merge;
 mod page;

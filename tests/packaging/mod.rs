@@ -1,5 +1,5 @@
 //! The crates' packages and the Docker build context. The `.deb`, the tarball and Compose need a
-//! database server, so their tests are `servers::packages` and `servers::compose`.
+//! database server, so their tests are `servers::operations::packages` and `servers::compose`.
 
 mod crates;
 mod docker;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::coverage::run::written;
-use super::doctor::ran;
 use super::failover::{follows, succeeded, verb};
-use super::router::tls::clients_connect_with_their_defaults;
+use super::operations::doctor::ran;
+use super::router::login::tls::clients_connect_with_their_defaults;
 use crate::coverage::types;
 use crate::support::ledger::Ledger;
 use crate::support::{

@@ -1,4 +1,4 @@
-//! Checks of `plimsoll::tail` against one running server; `tests/servers/tail.rs` calls them.
+//! Checks of `plimsoll::tail` against one running server; `tests/servers/source/tail.rs` calls them.
 //!
 //! Each takes a [`Target`] with an account that has all privileges over TCP, makes what it needs in
 //! the schema `tail_check`, and leaves semi-sync off. `server_id`s from 4200 on are used. The server

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use plimsoll_node::config::Config;
 
 use super::role;
-use crate::cli::setup::replacement;
-use crate::cli::terminal::default_config;
-use crate::cli::terminal::owner::KeepOwner;
+use crate::setup::host::replacement;
+use crate::terminal::default_config;
+use crate::terminal::owner::KeepOwner;
 
 pub(crate) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
     let file = default_config::or(args.config.clone())?;

@@ -7,18 +7,19 @@ use plimsoll_node::config::{self, Config, CoordinatorConfig};
 use tokio_util::sync::CancellationToken;
 
 use super::{recovery_lock, role};
-use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::membership::move_coordinator;
 use crate::cli::secrets::coordinators::enable_all;
-use crate::cli::setup::service::JoinableCoordinator;
-use crate::cli::setup::{enable_coordinator, first_port};
-use crate::cli::terminal::default_config;
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::say_lines;
-use crate::cli::terminal::owner::KeepOwner;
+use crate::cli::setup::enable_coordinator;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
 use crate::renewal::Renewals;
+use crate::setup::first_port;
+use crate::setup::invitations::service::JoinableCoordinator;
+use crate::terminal::default_config;
+use crate::terminal::failure::Usage;
+use crate::terminal::output::say_lines;
+use crate::terminal::owner::KeepOwner;
 
 /// Run the coordinator, move it, add one to this host, or rebuild its store.
 #[derive(Debug, clap::Args)]

@@ -12,13 +12,13 @@ use plimsoll_coordinator::{MemberStatus, Status};
 use plimsoll_node::config::Config;
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::inspect::status::clean;
-use crate::cli::setup::external::state_dir::StateDir;
-use crate::cli::setup::service::JoinableCoordinator;
-use crate::cli::terminal::output::{PROGRESS_EVERY, note};
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
 use crate::renewal::Renewals;
+use crate::setup::external::state_dir::StateDir;
+use crate::setup::invitations::service::JoinableCoordinator;
+use crate::terminal::escape::clean;
+use crate::terminal::output::{PROGRESS_EVERY, note};
 
 /// Until capture has started.
 const STARTING_POLL: Duration = Duration::from_millis(20);

@@ -142,6 +142,8 @@ const MOVED: &[(&str, &str, &str)] = &[
 
 /// A module of c0fcdae that wrote log lines, and where they are written now.
 const RENAMED: &[(&str, &str)] = &[
+    ("plimsoll::cli::setup::replacement", "plimsoll::setup::host::replacement"),
+    ("plimsoll::cli::setup::service", "plimsoll::setup::invitations::service"),
     ("plimsoll_agent::engine::mysql::health::stuck", "plimsoll_agent::health::commits"),
     ("plimsoll_coordinator::agents", "plimsoll_coordinator::api::agents"),
     ("plimsoll_coordinator::core", "plimsoll_coordinator::leader::task"),
@@ -292,12 +294,12 @@ mod tests {
 
     #[test]
     fn every_new_target_is_a_module() {
-        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
+        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         let renamed = MODULES
             .iter()
             .chain(AGENT)
             .map(|(_, new)| moved_targets(new).pop().unwrap_or_else(|| (*new).to_owned()));
-        let moved = MOVED[1..]
+        let moved = MOVED
             .iter()
             .flat_map(|(_, to, names)| names.split(' ').map(move |name| format!("{to}::{name}")));
         for new in &renamed
@@ -306,8 +308,9 @@ mod tests {
             .collect::<Vec<_>>()
         {
             let (name, module) = new.split_once("::").unwrap_or((new, "lib"));
-            let folder = name.strip_prefix("plimsoll_").unwrap().replace('_', "-");
-            let path = crates.join(folder).join("src").join(module.replace("::", "/"));
+            let folder =
+                name.replace("plimsoll_", "crates/").replace("plimsoll", ".").replace('_', "-");
+            let path = root.join(folder).join("src").join(module.replace("::", "/"));
             let exists = path.with_extension("rs").is_file() || path.join("mod.rs").is_file();
             assert!(exists, "{new} has moved: update this table");
         }

@@ -16,10 +16,10 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
-use crate::cli::terminal::escape;
 use crate::cluster::causes;
 use crate::explain::{Code, Coded};
 use crate::renewal::{Renewals, Renewer};
+use crate::terminal::escape;
 
 /// Where a role's options come from.
 #[derive(Debug, clap::Args)]
@@ -47,7 +47,7 @@ where
     R: FnOnce(C, Renewals, CancellationToken) -> F,
     F: Future<Output = anyhow::Result<()>>,
 {
-    let file = crate::cli::terminal::default_config::or(args.config)?;
+    let file = crate::terminal::default_config::or(args.config)?;
     let config = load(&file)?;
     start_log(args.log_json)?;
     for problem in Config::load(&file).iter().flat_map(Config::warnings) {

@@ -19,12 +19,12 @@ use tracing::{error, info, warn};
 
 use super::role;
 use crate::agent::SeedOptions;
-use crate::cli::client::api::CoordinatorAddress;
-use crate::cli::client::discovery::of_member;
 use crate::cli::inspect::seed_progress;
-use crate::cli::terminal::default_config;
-use crate::cli::terminal::output::{note, say};
+use crate::client::api::CoordinatorAddress;
+use crate::client::discovery::of_member;
 use crate::explain::{Code, Coded};
+use crate::terminal::default_config;
+use crate::terminal::output::{note, say};
 
 /// As `RestartSec` in the systemd units.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use plimsoll_node::cluster_ca::{CaSeeds, ClusterCa};
 use plimsoll_node::config::{Backend, Config, ConfigFile, EXAMPLE, schema};
 
-use crate::cli::terminal::default_config;
+use crate::terminal::default_config;
 
 /// Check a configuration file, or print an example, the schema or the cluster's CA.
 #[derive(Debug, clap::Args)]

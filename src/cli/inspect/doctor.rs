@@ -15,15 +15,14 @@ use plimsoll_node::config::{AgentPart, Config, ConfigFile, ServerConfig};
 use serde::Serialize;
 
 use self::postgres_source::Subject;
-use super::status::clean;
 use crate::apply;
-use crate::cli::terminal::default_config;
-use crate::cli::terminal::output::with_progress;
 use crate::doctor::{self, Examined, Facts, Finding, Mend, Role, Verdict};
 use crate::explain::{Code, Coded};
 use crate::server::{self, Session};
-
-pub(crate) const CHECKING: &str = "checking the server's settings and each of its tables";
+use crate::setup::mysql::prepare::CHECKING;
+use crate::terminal::default_config;
+use crate::terminal::escape::clean;
+use crate::terminal::output::with_progress;
 
 /// A server that does not answer a login or a question. Listing the tables of a large one takes time.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use plimsoll_coordinator::HistoryEvent;
 
-use super::status::clean;
-use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::client::api::{Api, CoordinatorAddress};
+use crate::terminal::escape::clean;
 
 /// List failovers and operator actions, oldest first.
 ///

@@ -26,8 +26,8 @@ use wal::postgres::{self, holds_wal};
 use wal::{BinlogPosition, Find, Gtid, LogReader, Lsn, Timestamp};
 
 use self::rows::{Look, Printer};
-use crate::cli::terminal::output::note;
 use crate::explain::{Code, Coded};
+use crate::terminal::output::note;
 use crate::wall_clock::Time;
 
 /// Inspect, repair or archive an agent's log.

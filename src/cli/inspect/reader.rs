@@ -10,11 +10,11 @@ use plimsoll_node::explain::MysqlOnly;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use crate::cli::client::agents::Agents;
-use crate::cli::client::api::CoordinatorAddress;
-use crate::cli::client::discovery::of_member;
-use crate::cli::terminal::output::say;
+use crate::client::agents::Agents;
+use crate::client::api::CoordinatorAddress;
+use crate::client::discovery::of_member;
 use crate::explain::{Code, Coded};
+use crate::terminal::output::say;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 

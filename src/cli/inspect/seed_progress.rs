@@ -7,12 +7,12 @@ use indicatif::{HumanBytes, HumanDuration, ProgressBar, ProgressFinish, Progress
 use plimsoll_replication::report::phase::{SEED_COPYING, SEED_STOPPED};
 use serde::Deserialize;
 
-use super::status::clean;
-use crate::cli::client::agents::Agents;
-use crate::cli::client::api::CoordinatorAddress;
-use crate::cli::terminal::output::note;
+use crate::client::agents::Agents;
+use crate::client::api::CoordinatorAddress;
 use crate::explain::{Code, Coded};
 use crate::report::Seeding;
+use crate::terminal::escape::clean;
+use crate::terminal::output::note;
 
 const POLL: Duration = Duration::from_millis(200);
 const WITHIN: Duration = Duration::from_secs(5);

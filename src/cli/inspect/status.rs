@@ -15,13 +15,14 @@ use plimsoll_replication::report::Durability;
 use plimsoll_replication::report::MemberRole;
 use plimsoll_replication::report::phase::GONE;
 
-use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::source::durability;
-use crate::cli::terminal::failure::coded;
-use crate::cli::terminal::output::note;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::cluster::AckWhen;
 use crate::explain::{Code, Coded};
 use crate::report::{PostgresServer, Protection};
+use crate::terminal::escape::clean;
+use crate::terminal::failure::coded;
+use crate::terminal::output::note;
 
 /// Exits with 1 if nobody could follow.
 fn successors(api: &Api) -> anyhow::Result<ExitCode> {
@@ -207,7 +208,7 @@ fn failover(status: &Status) -> Vec<(&'static str, String)> {
     }
     lines.extend((!status.coordinators.is_empty()).then(|| ("coordinators", coordinators(status))));
     let routers = status.routers.iter().map(|one| match &one.listen {
-        Some(listen) => crate::cli::client::discovery::of_member(listen, &one.peer),
+        Some(listen) => crate::client::discovery::of_member(listen, &one.peer),
         None => format!("one that connects from {}", one.peer),
     });
     let routers = routers.collect::<Vec<_>>().join(", ");
@@ -388,11 +389,6 @@ fn state(state: &str) -> &str {
 
 fn number(value: Option<u64>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
-}
-
-/// Texts come over the network: nothing in them may steer the terminal or break the columns.
-pub(crate) fn clean(text: &str) -> String {
-    text.chars().map(|c| if c.is_ascii() && !c.is_ascii_control() { c } else { '?' }).collect()
 }
 
 #[cfg(test)]

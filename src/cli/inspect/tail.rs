@@ -24,10 +24,10 @@ use std::time::Duration;
 
 use plimsoll_coordinator::Status;
 
-use crate::cli::client::agents::http_address;
-use crate::cli::client::api::Api;
-use crate::cli::client::discovery::{Discovery, is_foreign_loopback};
 use crate::cli::daemon::embedded;
+use crate::client::agents::http_address;
+use crate::client::api::Api;
+use crate::client::discovery::{Discovery, is_foreign_loopback};
 use crate::cluster::ConsumerName;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;

@@ -29,11 +29,11 @@ use self::progress::Progress;
 use self::report::{Outcome, Report};
 use self::session::Opened;
 use self::table::Pace;
-use crate::cli::client::agents::http_address;
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::terminal::output::note;
+use crate::client::agents::http_address;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
 use crate::http::Client;
+use crate::terminal::output::note;
 use crate::verify::TableName;
 use plimsoll_coordinator::{MemberStatus, Status};
 
@@ -67,11 +67,11 @@ pub struct Args {
     chunk: u64,
     /// How long to sleep after each chunk to reduce the load, in milliseconds or as a duration
     /// such as 1s.
-    #[arg(long, value_name = "MS", default_value_t = 0, value_parser = crate::cli::terminal::durations::milliseconds)]
+    #[arg(long, value_name = "MS", default_value_t = 0, value_parser = crate::terminal::durations::milliseconds)]
     pause: u64,
     /// How long a replica may take to catch up with the snapshot, in seconds or as a duration such
     /// as 5m.
-    #[arg(long, value_name = "SECONDS", default_value_t = WAIT_SECONDS, value_parser = crate::cli::terminal::durations::seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = WAIT_SECONDS, value_parser = crate::terminal::durations::seconds)]
     wait: u64,
     /// Print one JSON object at the end.
     #[arg(long)]
@@ -110,7 +110,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(args.coordinator.clone())?;
     let client = Arc::new(api.discovery.client(member::WITHIN)?);
     let status = api.status()?;
-    crate::cli::client::agents::require_mysql(MysqlOnly::Verify, &status)?;
+    crate::client::agents::require_mysql(MysqlOnly::Verify, &status)?;
     let (source, replicas) = members(&status, &args.replicas, &client)?;
     let is_postgres = |replica: &Member| {
         status.members.iter().any(|one| one.name == replica.name && one.is_postgres_replica())

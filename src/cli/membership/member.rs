@@ -6,11 +6,11 @@ use plimsoll_coordinator::MemberStatus;
 use plimsoll_node::config::check_address;
 use plimsoll_replication::report::MemberRole;
 
-use crate::cli::client::api::Api;
-use crate::cli::client::quorum_change::{Patience, change};
-use crate::cli::terminal::output::note;
+use crate::client::api::Api;
+use crate::client::quorum_change::{Patience, change};
 use crate::cluster::{DomainName, MemberName};
 use crate::explain::{Code, Coded};
+use crate::terminal::output::note;
 
 /// Add, remove, replace or rebuild cluster members.
 ///

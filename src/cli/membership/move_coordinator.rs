@@ -8,10 +8,10 @@ use plimsoll_coordinator::{CoordinatorState, Status};
 use plimsoll_replication::report::MemberRole;
 use serde::de::IgnoredAny;
 
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::terminal::output::say;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
+use crate::terminal::output::say;
 
 const LEADS_WITHIN: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);

@@ -3,11 +3,11 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::client::quorum_change::{Patience, change};
-use crate::cli::client::takeover::ensure_leader;
-use crate::cli::inspect::status::clean;
+use crate::client::api::{Api, CoordinatorAddress};
+use crate::client::quorum_change::{Patience, change};
+use crate::client::takeover::ensure_leader;
 use crate::quorum::explain::Explanation;
+use crate::terminal::escape::clean;
 
 /// Explain or change the quorum policy.
 #[derive(Debug, clap::Args)]

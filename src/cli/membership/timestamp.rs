@@ -8,10 +8,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::timestamp_rate;
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::terminal::output::say;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
+use crate::terminal::output::say;
 
 /// How often the change is looked at.
 const EVERY: Duration = Duration::from_millis(100);
@@ -71,7 +71,7 @@ struct Replace {
     coordinator: CoordinatorAddress,
     /// How long to wait, in seconds or as a duration such as 5m. The change continues after a
     /// timeout.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::terminal::durations::seconds)]
     wait: u64,
 }
 

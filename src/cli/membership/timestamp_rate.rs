@@ -13,7 +13,7 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::cli::client::api::{Api, CoordinatorAddress};
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
 use crate::timestamp::{Roster, RunOfTimestamps, TimestampClient};
 use crate::wire::{Identity, PeerRole};

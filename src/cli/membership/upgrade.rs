@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 use serde::Deserialize;
 
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::output::say;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::cluster::LogFormat;
+use crate::terminal::confirm::confirmed;
+use crate::terminal::output::say;
 
 /// Finish a rolling upgrade.
 #[derive(Debug, clap::Args)]

@@ -7,11 +7,11 @@ use anyhow::Context;
 use plimsoll_coordinator::{MemberStatus, Mode};
 
 use crate::agent::{NativeAsk as Ask, NativeDone as Done};
-use crate::cli::client::agents::{Agents, has_server};
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::setup::startup;
-use crate::cli::terminal::output::say;
+use crate::client::agents::{Agents, has_server};
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
+use crate::setup::mysql::startup;
+use crate::terminal::output::say;
 
 /// A replica may have to wait for the log's first record, and each search reads the log.
 const WITHIN: Duration = Duration::from_secs(600);

@@ -10,13 +10,13 @@ use anyhow::Context;
 use plimsoll_coordinator::{MemberStatus, Status};
 
 use crate::agent::{NativeAsk as Ask, NativeDone as Done, NativePlace as Place};
-use crate::cli::client::agents::{Agents, has_server};
-use crate::cli::client::api::CoordinatorAddress;
-use crate::cli::setup::startup;
-use crate::cli::terminal::output::{note, say};
+use crate::client::agents::{Agents, has_server};
+use crate::client::api::CoordinatorAddress;
 use crate::cluster::reachable;
 use crate::explain::{Code, Coded};
 use crate::server::Upstream;
+use crate::setup::mysql::startup;
+use crate::terminal::output::{note, say};
 
 /// A replica ends what it applies, and the source is searched for its place.
 const WITHIN: Duration = Duration::from_secs(180);

@@ -7,23 +7,23 @@ use std::time::Duration;
 use plimsoll_coordinator::Status;
 use plimsoll_replication::report::phase::SEED_STOPPED;
 
-use crate::cli::client::agents::Agents;
-use crate::cli::client::api::CoordinatorAddress;
 use crate::cli::daemon::embedded::{self, Embedded, final_alarm, without_advice};
 use crate::cli::inspect::seed_progress::describe;
-use crate::cli::inspect::status::clean;
 use crate::cli::recovery::resync;
-use crate::cli::setup::external::Source;
-use crate::cli::setup::external::state_dir::{SOURCE, StateDir, TARGET};
-use crate::cli::setup::external::url::ExternalUrl;
-use crate::cli::setup::login::GivenPassword;
-use crate::cli::setup::postgres::{Database, Tables};
-use crate::cli::setup::postgres_url::PostgresUrl;
-use crate::cli::setup::{block_on, server_refused};
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::note;
+use crate::client::agents::Agents;
+use crate::client::api::CoordinatorAddress;
 use crate::doctor::Verdict;
 use crate::explain::Code;
+use crate::setup::external::Source;
+use crate::setup::external::state_dir::{SOURCE, StateDir, TARGET};
+use crate::setup::external::url::ExternalUrl;
+use crate::setup::mysql::login::GivenPassword;
+use crate::setup::postgres_replica::database::{Database, Tables};
+use crate::setup::postgres_replica::url::PostgresUrl;
+use crate::setup::{block_on, server_refused};
+use crate::terminal::escape::clean;
+use crate::terminal::failure::Usage;
+use crate::terminal::output::note;
 
 const WITHIN: Duration = Duration::from_secs(30);
 

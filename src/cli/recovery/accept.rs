@@ -7,10 +7,10 @@ use std::time::Duration;
 use plimsoll_node::explain::MysqlOnly;
 use serde::Deserialize;
 
-use crate::cli::client::agents::Agents;
-use crate::cli::client::api::CoordinatorAddress;
-use crate::cli::inspect::status::clean;
+use crate::client::agents::Agents;
+use crate::client::api::CoordinatorAddress;
 use crate::explain::Coded;
+use crate::terminal::escape::clean;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

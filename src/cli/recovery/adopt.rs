@@ -14,12 +14,12 @@ use wal::Lsn;
 use super::backup_position::BackupPosition;
 use super::restore::record_bar;
 use crate::apply::skip::ApplierStatus;
-use crate::cli::client::agents::Agents;
-use crate::cli::client::api::CoordinatorAddress;
 use crate::cli::inspect::verify;
-use crate::cli::terminal::failure::coded;
-use crate::cli::terminal::output::{note, say};
+use crate::client::agents::Agents;
+use crate::client::api::CoordinatorAddress;
 use crate::explain::{Code, Coded};
+use crate::terminal::failure::coded;
+use crate::terminal::output::{note, say};
 
 /// The agent walks its whole log to find the place.
 const WITHIN: Duration = Duration::from_secs(600);

@@ -6,7 +6,7 @@ use plimsoll_mysql_backend::restore::Origin;
 
 use crate::apply::At;
 use crate::apply::backup::Backup;
-use crate::cli::terminal::output::note;
+use crate::terminal::output::note;
 
 #[derive(Debug, clap::Args)]
 #[group(id = "position", multiple = false)]

@@ -14,13 +14,13 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_p
 use tokio_util::sync::CancellationToken;
 
 use self::replicas::Replicas;
-use crate::cli::client::clusters;
 use crate::cli::daemon::role::cancel_on_signal;
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::{note, say};
+use crate::client::clusters;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
 use crate::playground::die_with_parent;
+use crate::terminal::failure::Usage;
+use crate::terminal::output::{note, say};
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// The replicas stop this long before a time that was asked for.
@@ -58,7 +58,7 @@ pub struct Args {
     #[arg(long)]
     one_phase: bool,
     /// How long the replicas may take to get there, in seconds or as a duration such as 5m.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::terminal::durations::seconds)]
     wait: u64,
     #[command(flatten)]
     credentials: Credentials,

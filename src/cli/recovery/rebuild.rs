@@ -9,17 +9,17 @@ use plimsoll_coordinator::MemberStatus;
 use serde_json::Value;
 
 use crate::agent::SeedOptions;
-use crate::cli::client::agents::Agents;
-use crate::cli::client::api::CoordinatorAddress;
 use crate::cli::inspect::seed_progress;
-use crate::cli::inspect::status::clean;
-use crate::cli::setup::lost_server;
-use crate::cli::setup::url::ServerUrl;
-use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::note;
+use crate::client::agents::Agents;
+use crate::client::api::CoordinatorAddress;
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
+use crate::setup::mysql::lost_server;
+use crate::setup::mysql::url::ServerUrl;
+use crate::terminal::confirm::confirmed;
+use crate::terminal::escape::clean;
+use crate::terminal::failure::Usage;
+use crate::terminal::output::note;
 
 const WITHIN: Duration = Duration::from_secs(30);
 

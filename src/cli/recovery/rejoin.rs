@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use crate::agent::held_tail::{Request, Summary};
 use crate::agent::replay::Step;
-use crate::cli::client::agents::Agents;
-use crate::cli::client::api::CoordinatorAddress;
-use crate::cli::inspect::status::clean;
-use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::escape;
-use crate::cli::terminal::output::{say, say_lines};
+use crate::client::agents::Agents;
+use crate::client::api::CoordinatorAddress;
 use crate::explain::{Code, Coded};
+use crate::terminal::confirm::confirmed;
+use crate::terminal::escape;
+use crate::terminal::escape::clean;
+use crate::terminal::output::{say, say_lines};
 
 const PATH: &str = "/v1/rejoin";
 /// For a request, and for the agent to undo the transactions.

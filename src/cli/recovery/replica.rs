@@ -10,11 +10,11 @@ use wal::Lsn;
 
 use crate::apply::skip::history::SkippedTransaction;
 use crate::apply::skip::{ApplierStatus, FailedTransaction, SkipRequest};
-use crate::cli::client::agents::Agents;
-use crate::cli::client::api::CoordinatorAddress;
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::say;
+use crate::client::agents::Agents;
+use crate::client::api::CoordinatorAddress;
 use crate::explain::{Code, Coded};
+use crate::terminal::failure::Usage;
+use crate::terminal::output::say;
 
 /// The agent may wait for a rollback, and reads a large transaction to its end.
 const TIMEOUT: Duration = Duration::from_secs(600);

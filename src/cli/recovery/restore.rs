@@ -18,9 +18,9 @@ use super::backup_position::BackupPosition;
 use crate::cli::daemon::role;
 use crate::cli::inspect::log;
 use crate::cli::inspect::log::archive::runtime;
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::say;
 use crate::explain::{Code, Coded};
+use crate::terminal::failure::Usage;
+use crate::terminal::output::say;
 
 /// Replay the log or the archive onto a restored backup, up to a point in time.
 ///

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use plimsoll_coordinator::MemberStatus;
 
 use crate::agent::SeedOptions;
-use crate::cli::client::agents::{Agents, has_server};
-use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::inspect::seed_progress;
-use crate::cli::inspect::status::clean;
-use crate::cli::setup::confirm;
-use crate::cli::terminal::output::{note, say};
+use crate::client::agents::{Agents, has_server};
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
+use crate::setup::confirm;
+use crate::terminal::escape::clean;
+use crate::terminal::output::{note, say};
 
 pub(in crate::cli) const PATH: &str = "/v1/resync";
 const WITHIN: Duration = Duration::from_secs(60);

@@ -20,10 +20,10 @@ use crate::agent::evidence::{Evidence, Findings};
 use crate::agent::held_tail::Request;
 use crate::binlog::commit::{Commit, commits};
 use crate::binlog::{self, FormatDescription};
-use crate::cli::client::discovery::Discovery;
-use crate::cli::terminal::failure::Usage;
+use crate::client::discovery::Discovery;
 use crate::explain::{Code, Coded};
 use crate::http::{Answer, Credentials};
+use crate::terminal::failure::Usage;
 
 /// One request, connecting included.
 const WITHIN: Duration = Duration::from_secs(5);
@@ -63,7 +63,7 @@ pub struct Args {
     yes: bool,
     /// How long to wait for the cluster to decide on its source, in seconds or as a duration such
     /// as 5m.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::terminal::durations::seconds)]
     wait: u64,
     #[command(flatten)]
     credentials: Credentials,

@@ -10,9 +10,9 @@ use plimsoll_node::rotation::{Step, Subject};
 
 use super::processes::Processes;
 use super::refused;
-use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::setup::enable_coordinator;
-use crate::cli::terminal::output::say;
+use crate::client::api::{Api, CoordinatorAddress};
+use crate::terminal::output::say;
 
 const STARTS_WITHIN: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);

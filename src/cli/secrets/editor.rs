@@ -12,10 +12,11 @@ use tokio::runtime::Handle;
 
 use super::refused;
 use super::secret_file::SecretFile;
-use crate::cli::setup::{enable_coordinator, invite, set_agent_password};
-use crate::cli::terminal::failure::coded;
+use crate::cli::setup::{enable_coordinator, invite};
 use crate::explain::{Code, Coded};
 use crate::server::Session;
+use crate::setup::set_agent_password;
+use crate::terminal::failure::coded;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// For a PostgreSQL standby to replay the new password.

@@ -17,11 +17,11 @@ use plimsoll_node::rotation::{Step, Subject};
 use self::processes::Processes;
 pub(super) use self::processes::remote_invitation;
 use self::secret_file::SecretFile;
-use super::setup::{confirm, new_password, random_secret};
-use super::terminal::default_config;
-use super::terminal::failure::Usage;
-use super::terminal::output::{say, say_lines};
 use crate::explain::{Code, Coded};
+use crate::setup::{confirm, new_password, random_secret};
+use crate::terminal::default_config;
+use crate::terminal::failure::Usage;
+use crate::terminal::output::{say, say_lines};
 
 /// Replace the cluster secret, the HTTP token or the agents' password on every host.
 ///

@@ -10,13 +10,13 @@ use plimsoll_node::config::{ConfigFile, Encryption, HttpAccess, OwnHttps, Secret
 use plimsoll_node::rotation::{Reply, Request, Step, Subject};
 
 use super::refused;
-use crate::cli::client::agents::{has_server, http_address};
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::client::discovery::of_member;
-use crate::cli::inspect::status::clean;
-use crate::cli::terminal::output::note;
+use crate::client::agents::{has_server, http_address};
+use crate::client::api::{Api, CoordinatorAddress};
+use crate::client::discovery::of_member;
 use crate::explain::{Code, Coded};
 use crate::http::{Answer, Client, Credentials};
+use crate::terminal::escape::clean;
+use crate::terminal::output::note;
 
 /// A step can wait for a server.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);

@@ -10,15 +10,15 @@ use plimsoll_coordinator::{SHARED_KEYS, etcd_is_installed};
 use plimsoll_node::config::{AgentConfig, Config, ConfigFile, StoreConfig, role_dir};
 use plimsoll_node::rotation::{Reply, Step};
 
-use super::address::Address;
-use super::config_text::{Host, string};
-pub(crate) use super::coordinator_table::DEFAULT_PORT;
-use super::coordinator_table::{NO_ETCD, Ports};
-use super::files;
-use super::host_refused;
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::terminal::output::{note, say};
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::Coded;
+use crate::setup::host::address::Address;
+use crate::setup::host::config_text::{Host, string};
+pub(crate) use crate::setup::host::coordinator_table::DEFAULT_PORT;
+use crate::setup::host::coordinator_table::{NO_ETCD, Ports};
+use crate::setup::host::files;
+use crate::setup::host_refused;
+use crate::terminal::output::{note, say};
 
 /// From a coordinator's first port to that of its etcd node.
 const ETCD_OFFSET: u16 = 3;

@@ -4,29 +4,29 @@ use std::process::ExitCode;
 
 use plimsoll_node::config::Config;
 
-use super::address::Address;
-use super::config_text::{self, Host, Keys};
-use super::coordinator_table::{DEFAULT_PORT, Ports};
-use super::external::url::ExternalUrl;
-use super::external::{self, REPLICA_PASSWORD};
-use super::files::{Layout, PASSWORD, SECRET, TOKEN};
-use super::inherited::READ_TOKEN;
-use super::login::{Admin, is_same_server};
-use super::postgres_source::local_server::LocalServer;
-use super::postgres_source::source::{self, NewSource};
-use super::postgres_source::{self, url::AdminUrl};
-use super::postgres_url::PostgresUrl;
-use super::prepare::{Member, Preparation};
-use super::url::ServerUrl;
-use super::{
-    HostArgs, accounts, binlog_port, confirm, first_port, host_refused, random_secret,
-    server_refused,
-};
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::{say, say_lines};
 use crate::cluster::MemberName;
 use crate::doctor::Verdict;
 use crate::server;
+use crate::setup::external::url::ExternalUrl;
+use crate::setup::external::{self, REPLICA_PASSWORD};
+use crate::setup::host::address::Address;
+use crate::setup::host::binlog_port;
+use crate::setup::host::config_text::{self, Host, Keys};
+use crate::setup::host::coordinator_table::{DEFAULT_PORT, Ports};
+use crate::setup::host::files::{Layout, PASSWORD, SECRET, TOKEN};
+use crate::setup::host::inherited::READ_TOKEN;
+use crate::setup::mysql::accounts;
+use crate::setup::mysql::login::{Admin, is_same_server};
+use crate::setup::mysql::prepare::{Member, Preparation};
+use crate::setup::mysql::url::ServerUrl;
+use crate::setup::postgres_replica::url::PostgresUrl;
+use crate::setup::postgres_source;
+use crate::setup::postgres_source::local_server::LocalServer;
+use crate::setup::postgres_source::source::{self, NewSource};
+use crate::setup::postgres_source::url::AdminUrl;
+use crate::setup::{HostArgs, confirm, first_port, host_refused, random_secret, server_refused};
+use crate::terminal::failure::Usage;
+use crate::terminal::output::{say, say_lines};
 
 /// Create a cluster, with the server on this host or an external one as its source.
 ///
@@ -84,10 +84,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let layout = Layout::of(&args.host)?;
     if layout.is_configured()? {
-        super::block_on(check_repeated(&url, &layout))?;
+        crate::setup::block_on(check_repeated(&url, &layout))?;
         say(format!("{} is already set up; nothing was changed.", layout.config.display()))?;
     } else {
-        super::block_on(init(&args, &url, &layout))?;
+        crate::setup::block_on(init(&args, &url, &layout))?;
         say_lines(format!("\nWrote {}. The cluster is in observe mode.", layout.config.display()))?;
     }
     let start = layout.start_command();

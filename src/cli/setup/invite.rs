@@ -8,14 +8,14 @@ use std::time::Duration;
 use plimsoll_node::config::{self, Config, ConfigFile, JoinConfig};
 use plimsoll_node::explain::MysqlOnly;
 
-use super::invitation::Invitation;
-use super::invitation_refused;
-use super::invitation_store::{InvitationStore, Record};
-use super::service::check_joinable;
 use crate::cli::secrets::remote_invitation;
-use crate::cli::terminal::default_config;
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::note;
+use crate::setup::invitation_refused;
+use crate::setup::invitations::invitation::Invitation;
+use crate::setup::invitations::service::check_joinable;
+use crate::setup::invitations::store::{InvitationStore, Record};
+use crate::terminal::default_config;
+use crate::terminal::failure::Usage;
+use crate::terminal::output::note;
 use crate::wall_clock::Time;
 
 /// The coordinator reads all of them for each connection.

@@ -10,32 +10,32 @@ use anyhow::Context;
 use plimsoll_node::config::{Config, ConfigFile, Secret, TlsMode};
 
 use self::role::Role;
-use super::address::Address;
-use super::certificates::CertificateArgs;
-use super::channel::{self, Channel, Offer, Request};
-use super::config_text::Host;
-use super::coordinator_table::{DEFAULT_PORT, Ports};
-use super::files::{JOIN_KEY, Layout, SECRET, TOKEN, cannot};
-use super::inherited::Inherited;
-use super::invitation::Invitation;
-use super::login::{Admin, GivenPassword, is_same_server};
-use super::lost_server;
-use super::postgres::{self, Database, Tables};
-use super::postgres_source;
-use super::postgres_source::standby::Standby;
-use super::postgres_source::target::Candidate;
-use super::prepare::Member;
-use super::replica::{self, Replica};
-use super::{
+use crate::agent::SeedOptions;
+use crate::cluster::DomainName;
+use crate::explain::Coded;
+use crate::setup::host::address::Address;
+use crate::setup::host::certificates::CertificateArgs;
+use crate::setup::host::config_text::Host;
+use crate::setup::host::coordinator_table::{DEFAULT_PORT, Ports};
+use crate::setup::host::files::{JOIN_KEY, Layout, SECRET, TOKEN, cannot};
+use crate::setup::host::inherited::Inherited;
+use crate::setup::invitations::channel::{self, Channel, Offer, Request};
+use crate::setup::invitations::invitation::Invitation;
+use crate::setup::mysql::login::{Admin, GivenPassword, is_same_server};
+use crate::setup::mysql::lost_server;
+use crate::setup::mysql::prepare::Member;
+use crate::setup::mysql::replica::{self, Replica};
+use crate::setup::postgres_replica::database::{self, Database, Tables};
+use crate::setup::postgres_source;
+use crate::setup::postgres_source::standby::Standby;
+use crate::setup::postgres_source::target::Candidate;
+use crate::setup::{
     DEFAULT_AGENT_PORT, HostArgs, first_port, host_refused, invitation_refused, random_secret,
     sha256,
 };
-use crate::agent::SeedOptions;
-use crate::cli::inspect::status::clean;
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::{note, say, say_lines};
-use crate::cluster::DomainName;
-use crate::explain::Coded;
+use crate::terminal::escape::clean;
+use crate::terminal::failure::Usage;
+use crate::terminal::output::{note, say, say_lines};
 
 /// Add this host to a cluster, as a replica, a witness or a router.
 ///
@@ -128,10 +128,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
                 return Ok(ExitCode::SUCCESS);
             }
         }
-        super::block_on(join.check_repeated())?;
+        crate::setup::block_on(join.check_repeated())?;
         say(format!("{file} is already set up; nothing was changed."))?;
     } else {
-        super::block_on(join.join())?;
+        crate::setup::block_on(join.join())?;
         say_lines(format!("\nWrote {file}."))?;
     }
     let seeds = match join.role {
@@ -231,7 +231,7 @@ impl Join {
                 is_same_server(url, &server.connection).await?
             }
             (Role::Postgres(url), _, Some(own))
-                if !postgres::is_configured_as(own, url, &self.args.tables) =>
+                if !database::is_configured_as(own, url, &self.args.tables) =>
             {
                 return Err(host_refused(format!(
                     "this host is already a PostgreSQL replica with other settings; to change them, edit \
@@ -412,7 +412,7 @@ async fn finish(
         Confirmed::Witness => String::new(),
     };
     if offer.replaces {
-        super::replacement::request(&layout.agent_dir())?;
+        crate::setup::host::replacement::request(&layout.agent_dir())?;
     }
     let (mut coordinators, mut own) = (offer.coordinators, String::new());
     if let Some((ports, shared)) = coordinator.zip(offer.coordinator_keys) {

@@ -7,9 +7,9 @@ use plimsoll_coordinator::{MemberStatus, Status};
 use plimsoll_replication::report::Durability;
 use serde::de::IgnoredAny;
 
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::terminal::output::say_lines;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
+use crate::terminal::output::say_lines;
 
 const POLL: Duration = Duration::from_millis(50);
 /// For the servers to relax. One that may not do so keeps flushing, which is safe.
@@ -26,7 +26,7 @@ pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
     /// With `local`: how long to wait until every server flushes again, in seconds or as a duration such as 5m.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::terminal::durations::seconds)]
     wait: u64,
 }
 

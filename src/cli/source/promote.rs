@@ -7,11 +7,11 @@ use plimsoll_coordinator::{Outlook, Status};
 use serde::Deserialize;
 
 use super::switchover::opens;
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::client::takeover::ensure_leader;
-use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::output::say;
+use crate::client::api::{Api, CoordinatorAddress};
+use crate::client::takeover::ensure_leader;
 use crate::cluster::MemberName;
+use crate::terminal::confirm::confirmed;
+use crate::terminal::output::say;
 
 /// A new leader gives running agents 10 s to connect before it allows a forced promotion.
 const AGENTS_CONNECT: Duration = Duration::from_secs(11);
@@ -36,7 +36,7 @@ pub struct Args {
     coordinator: CoordinatorAddress,
     /// How long to wait, in seconds or as a duration such as 5m. The change continues after a
     /// timeout.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::terminal::durations::seconds)]
     wait: u64,
 }
 

@@ -10,13 +10,13 @@ use plimsoll_coordinator::Status;
 use plimsoll_replication::report::phase::GONE;
 use serde::de::IgnoredAny;
 
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::setup::protection::ManagedServer;
-use crate::cli::setup::startup;
-use crate::cli::terminal::output::note;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
 use crate::quorum::explain::Explanation;
 use crate::report::Protection;
+use crate::setup::mysql::protection::ManagedServer;
+use crate::setup::mysql::startup;
+use crate::terminal::output::note;
 
 const POLL: Duration = Duration::from_millis(50);
 /// How long members that have just joined get to become voters, before the cluster's limits are listed.
@@ -40,7 +40,7 @@ pub struct Args {
     coordinator: CoordinatorAddress,
     /// How long to wait for the source to confirm, in seconds or as a duration such as 5m. The
     /// change stays in effect after a timeout.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::terminal::durations::seconds)]
     wait: u64,
 }
 

@@ -14,11 +14,11 @@ use plimsoll_node::config::{AgentPart, ConfigFile, ServerConfig};
 
 use self::check::claim_source;
 use crate::apply::Role;
-use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::default_config;
-use crate::cli::terminal::output::{note, say, say_lines};
 use crate::explain::{Code, Coded};
 use crate::server::{self, CommitGate, Session, scheduled_events};
+use crate::terminal::confirm::confirmed;
+use crate::terminal::default_config;
+use crate::terminal::output::{note, say, say_lines};
 
 /// For each statement.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -98,7 +98,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         runtime.block_on(claim_source(&file, &agent, is_replica))?;
     }
     runtime.block_on(release(server, session, crate::agent::scheduler_ran(&agent.data_dir)))?;
-    crate::cli::setup::startup::set_on_this_host(&file, false);
+    crate::setup::mysql::startup::set_on_this_host(&file, false);
     say_lines(format!(
         "{name} is writable, and its COMMITs do not wait. When the cluster is back, it keeps this source and \
          catches up in observe mode; keep the binlogs until then.\n\

@@ -8,10 +8,10 @@ use plimsoll_agent::{Limit, RestartOutlook};
 use plimsoll_coordinator::MemberStatus;
 use serde::de::IgnoredAny;
 
-use crate::cli::client::agents::{Agents, has_server};
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::terminal::output::say;
+use crate::client::agents::{Agents, has_server};
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
+use crate::terminal::output::say;
 
 const POLL: Duration = Duration::from_millis(200);
 /// Alarms that waiting does not end. One from before the restart may be reported for [`SETTLES`].
@@ -37,7 +37,7 @@ pub struct Args {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
     /// How long to wait for each server, in seconds or as a duration such as 5m.
-    #[arg(long, default_value_t = 600, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
+    #[arg(long, default_value_t = 600, value_name = "SECONDS", value_parser = crate::terminal::durations::seconds)]
     wait: u64,
 }
 

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use plimsoll_coordinator::{Mode, Status};
 use serde::Deserialize;
 
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::terminal::output::say;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
+use crate::terminal::output::say;
 
 /// How often it is looked at.
 const EVERY: Duration = Duration::from_millis(50);
@@ -30,7 +30,7 @@ pub struct Args {
     coordinator: CoordinatorAddress,
     /// How long to wait, in seconds or as a duration such as 5m. The change continues after a
     /// timeout.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::cli::terminal::durations::seconds)]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = crate::terminal::durations::seconds)]
     wait: u64,
 }
 
@@ -58,7 +58,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         && status.mode == Mode::Observe
         && !status.log_format.is_postgres()
     {
-        crate::cli::setup::startup::follow(api.discovery.file(), &status, false);
+        crate::setup::mysql::startup::follow(api.discovery.file(), &status, false);
         say(format!(
             "the cluster is in observe mode: run `plimsoll protect off` on the hosts of {from} and \
              {to}, so that only {to} starts writable, if they were set up with init or join"
@@ -93,7 +93,7 @@ pub(in crate::cli) fn opens(
                 return Err(Coded::new(Code::SWITCHOVER, text).into());
             }
             if status.source != from && status.source != to {
-                let other = crate::cli::inspect::status::clean(&status.source);
+                let other = crate::terminal::escape::clean(&status.source);
                 let text = format!("a failover has promoted {other} instead of {to}");
                 return Err(Coded::new(Code::SWITCHOVER, text).into());
             }
@@ -114,13 +114,13 @@ pub(in crate::cli) fn opens(
 fn refusal(api: &Api, status: &Status) -> String {
     let codes = [Code::NO_SUCCESSOR, Code::SOURCE_MAY_COMMIT];
     if let Some(failed) = status.alarms.iter().find(|alarm| codes.contains(&alarm.code)) {
-        return crate::cli::inspect::status::clean(&failed.text);
+        return crate::terminal::escape::clean(&failed.text);
     }
     let reason = (0..10).find_map(|_| {
         std::thread::sleep(EVERY * 5);
         api.status().ok()?.switchover_refused
     });
-    crate::cli::inspect::status::clean(
+    crate::terminal::escape::clean(
         reason.as_deref().unwrap_or(
             "it could not be made read-only, or the target failed; see `plimsoll events`",
         ),

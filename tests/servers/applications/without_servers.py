@@ -45,8 +45,8 @@ REQUESTS = {
     ("GET", "", "ts=none"): [UNKNOWN, ""],
 }
 NODE = """
-const { mayWrite, suitsStandby, leavesSessionState } = require('./examples/node/plimsoll/statements');
-const plimsoll = require('./examples/node/plimsoll');
+const { mayWrite, suitsStandby, leavesSessionState } = require('./clients/node/statements');
+const plimsoll = require('./clients/node');
 const handle = plimsoll.middleware({ cookieName: 'ts', cookieDomain: 'example.com', cookieAttributes: 'Path=/; Secure' });
 function respond([method, header, cookie]) {
   const request = { method, headers: { 'plimsoll-timestamp': header, cookie } };
@@ -105,7 +105,7 @@ assert asyncio.run(respond("GET", TOKEN, "", "websocket"))[0] == UNKNOWN
 
 
 NODE_LISTS = """
-const { Tokens } = require('./examples/node/plimsoll/tokens');
+const { Tokens } = require('./clients/node/tokens');
 const run = (steps, tokens = new Tokens()) => {
   for (const step of steps) step.includes('>') ? tokens.replace(...step.split('>')) : tokens.add(step);
   return String(tokens);

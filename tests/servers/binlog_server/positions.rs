@@ -8,8 +8,8 @@ use tokio::time::timeout;
 
 use super::dump::{self, Dump, Event, XID};
 use super::{FIRST_FILE, ORDERS, create_shop, insert, listed, refused};
-use crate::servers::members::{coordinator_knows_the_last_commit, replicas_are_gone};
-use crate::servers::retention::{self, begins_behind};
+use crate::servers::commits::members::{coordinator_knows_the_last_commit, replicas_are_gone};
+use crate::servers::storage::retention::{self, begins_behind};
 use crate::support::native_replica::{NativeReplica, change_source};
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 
 use super::plan::{Fault, Kind};
-use crate::servers::full;
+use crate::servers::storage::full;
 use crate::support::network::{Cable, Network, Way};
 use crate::support::playground::exists;
 use crate::support::{Context, Playground, Result, Signal, ensure, http, sql, wait};

@@ -10,7 +10,7 @@ use tokio::process::Command;
 use tokio_postgres::error::SqlState;
 
 use super::{refused, router};
-use crate::servers::placeholder;
+use crate::servers::commits::placeholder;
 use crate::servers::router::clients::{cache, run};
 use crate::servers::router::header::forged;
 use crate::support::operator::{order, plimsoll};

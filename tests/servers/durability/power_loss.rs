@@ -11,7 +11,7 @@ use mysql_async::prelude::Queryable;
 use tokio::sync::watch;
 
 use super::{RELAXED, SEEDING, reach, write_binlog};
-use crate::servers::full::shell;
+use crate::servers::storage::full::shell;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, order, protected, start, stop};
 use crate::support::playground::Server;

@@ -3,7 +3,7 @@
 use mysql_async::prelude::Queryable;
 
 use super::{IDS, cluster, insert, promote};
-use crate::servers::former::is_source;
+use crate::servers::failover::former::is_source;
 use crate::support::operator::{SOON, alarm, order};
 use crate::support::playground::Server;
 use crate::support::{Family, Result, Signal, compare, ensure, http, on_both_families, sql, wait};

@@ -4,7 +4,7 @@ mod executed;
 mod local_writes;
 mod readers;
 
-use super::former::is_source;
+use super::failover::former::is_source;
 use crate::support::native_replica::NativeReplica;
 use crate::support::operator::{self, SOON, order};
 use crate::support::playground::Server;

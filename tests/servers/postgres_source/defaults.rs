@@ -1,6 +1,6 @@
 //! Settings of the server, a database, a role or a session that Plimsoll must neither break nor depend on.
 
-use crate::servers::placeholder;
+use crate::servers::commits::placeholder;
 use crate::support::operator::{self, order};
 use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, on_postgres};

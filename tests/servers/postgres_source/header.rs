@@ -1,4 +1,4 @@
-//! The `Plimsoll-Timestamp` header with `examples/python/plimsoll/postgres.py`, at a standby whose replay is delayed.
+//! The `Plimsoll-Timestamp` header with `clients/python/plimsoll/postgres.py`, at a standby whose replay is delayed.
 
 use tokio::process::Command;
 

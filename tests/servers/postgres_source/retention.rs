@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::servers::retention::{begins_behind, log};
+use crate::servers::storage::retention::{begins_behind, log};
 use crate::support::operator::{self, order};
 use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, on_postgres};

@@ -7,7 +7,7 @@ use mysql_async::{Conn, Error};
 use tokio::task::JoinHandle;
 
 use super::clients::{python, run, script};
-use super::tokens::status;
+use super::reads::tokens::status;
 use super::{connect, options};
 use crate::support::operator::order;
 use crate::support::playground::{Router, Server};

@@ -6,7 +6,7 @@ use mysql_async::Error;
 use mysql_async::prelude::Queryable;
 
 use super::clients::{python, run, script};
-use super::read_only::begin_on_replica;
+use super::reads::read_only::begin_on_replica;
 use super::{connect, options, start};
 use crate::servers::failover::verb;
 use crate::support::operator::promotable;

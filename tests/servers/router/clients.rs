@@ -99,9 +99,9 @@ pub fn python() -> Result<Command> {
     Ok(Command::new(cache()?.join("python/bin/python")))
 }
 
-/// One of those beside this file.
+/// A file or folder in `scripts/`.
 pub fn script(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/servers/router").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/servers/router/scripts").join(name)
 }
 
 /// Where `cargo xtask servers` puts what is no package of this machine.

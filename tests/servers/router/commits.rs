@@ -9,7 +9,8 @@ use mysql_async::{Conn, Error};
 use serde_json::json;
 
 use super::clients::{python, run, script};
-use super::{connect, pools};
+use super::connect;
+use super::reads::pools;
 use crate::servers::failover::verb;
 use crate::support::playground::{PLIMSOLL, Router};
 use crate::support::{

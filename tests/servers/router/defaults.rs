@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use super::tokens::status;
+use super::reads::tokens::status;
 use super::{connect, options};
 use crate::support::{Context, Family, Playground, Result, ensure, http, sql, wait};
 

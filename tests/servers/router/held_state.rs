@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row, Value};
 
 use super::connect;
-use super::tokens::status;
+use super::reads::tokens::status;
 use crate::support::playground::{Router, Server};
 use crate::support::{Context, Family, Playground, Result, bail, compare, ensure, sql, wait};
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 
-use super::read_only::begin_on_replica;
-use super::tokens::status;
+use super::reads::read_only::begin_on_replica;
+use super::reads::tokens::status;
 use super::{connect, options};
 use crate::support::{Playground, Result, compare, ensure, sql, wait};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use super::clients::{At, cache, run_within, same_lines, script};
+use super::clients::{At, cache, run_within, same_lines};
 use super::{start, start_reference};
 use crate::support::playground::Server;
 use crate::support::{Context, Family, Result, compare, ensure, on_both_families, sql};
@@ -45,7 +45,10 @@ async fn tests(family: Family, source: &Server, at: &At<'_>, options: &str) -> R
     command.args(["-m", "pytest", "-p", "no:cacheprovider", "--quiet", "--tb=no", "-rpfEsxX"]);
     command.args(["--dburi", &format!("{family}+pymysql://{login}"), "test_suite.py"]);
     // Lines are not cut off, and nothing is written beside the sources.
-    command.current_dir(script("orm")).env("CI", "1").env("PYTHONDONTWRITEBYTECODE", "1");
+    command
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/servers/router/orm"))
+        .env("CI", "1")
+        .env("PYTHONDONTWRITEBYTECODE", "1");
     let said = run_within(TESTS_MAX, command, b"").await.context("SQLAlchemy's tests")?;
     let drop = DATABASES.map(|name| format!("DROP DATABASE {name}"));
     sql::run(source, &drop.each_ref().map(String::as_str)).await?;

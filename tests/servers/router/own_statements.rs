@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Value};
 
 use super::connect;
-use super::tokens::status;
+use super::reads::tokens::status;
 use crate::support::playground::Router;
 use crate::support::{Context, Result, ensure, http};
 

@@ -107,7 +107,7 @@ async fn doctor_leaves_the_table_cache_alone(family: Family) -> Result<()> {
     let tables = Vec::from_iter(tables).join(";");
     let others = ["CREATE TABLE d.keyless (id INT)", "FLUSH LOCAL TABLES"];
     sql::run(&source, &[&["CREATE DATABASE d", &tables], &others[..]].concat()).await?;
-    let (_, report, _) = crate::servers::doctor::ran(&play, &["s1"], &[]).await?;
+    let (_, report, _) = crate::servers::operations::doctor::ran(&play, &["s1"], &[]).await?;
     ensure!(report.contains("d.keyless") && !report.contains("d.t1"), "{report}");
     let open = counter(&source, "Open_tables").await?;
     ensure!(open < 100, "{open} tables are in the cache");

@@ -1,7 +1,7 @@
 //! A former source whose binlogs are larger than the free space on the disk that they share with the agent.
 
 use super::repair::replace_source;
-use crate::servers::full::shell;
+use crate::servers::storage::full::shell;
 use crate::support::{Family, Playground, Result, compare, on_both_families, operator, sql};
 
 on_both_families!(binlogs_without_room_for_a_copy_are_moved);

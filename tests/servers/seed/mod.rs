@@ -324,7 +324,7 @@ async fn logs_are_kept(play: &Playground) -> Result<()> {
     .await?;
     for server in [s1, play.server("s2")?] {
         wait::until("s2 holds the log", SOON, async || {
-            let log = super::retention::log(&server).await?;
+            let log = super::storage::retention::log(&server).await?;
             ensure!(
                 log["held_by"][0]["name"] == "s2" && log["held_bytes"].as_u64() > Some(0),
                 "{log}"

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use super::{rebuild, seeding};
-use crate::servers::former::is_source;
+use crate::servers::failover::former::is_source;
 use crate::support::operator::{self, SOON, order};
 use crate::support::random::Choices;
 use crate::support::{

@@ -27,7 +27,7 @@ pub fn build(out: &Path) -> Result<[PathBuf; 3]> {
     fs::create_dir_all(&staging)?;
 
     let mut pip = cargo::in_workspace(python_bin.join("pip"));
-    pip.args(["wheel", "--no-index", "--no-build-isolation", "./examples/python", "--wheel-dir"]);
+    pip.args(["wheel", "--no-index", "--no-build-isolation", "./clients/python", "--wheel-dir"]);
     capture(pip.arg(out))?;
 
     npm(&staging, &node_modules, out)?;
@@ -44,7 +44,7 @@ pub fn build(out: &Path) -> Result<[PathBuf; 3]> {
     let paths = names.map(|name| out.join(name));
     ensure!(
         paths.iter().all(|path| path.exists()),
-        "set the version {VERSION} in examples/python/pyproject.toml and examples/node/plimsoll/package.json"
+        "set the version {VERSION} in clients/python/pyproject.toml and clients/node/package.json"
     );
     Ok(paths)
 }
@@ -52,8 +52,8 @@ pub fn build(out: &Path) -> Result<[PathBuf; 3]> {
 /// The type declarations are generated from the JSDoc comments.
 fn npm(staging: &Path, node_modules: &Path, out: &Path) -> Result<()> {
     let mut copy = cargo::in_workspace("cp");
-    capture(copy.args(["-r", "examples/node/plimsoll"]).arg(staging))?;
     let package = staging.join("plimsoll");
+    capture(copy.args(["-r", "clients/node"]).arg(&package))?;
     for license in ["LICENSE-MIT", "LICENSE-APACHE"] {
         files::copy(license, &package.join(license))?;
     }

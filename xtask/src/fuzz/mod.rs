@@ -36,7 +36,7 @@ pub struct Args {
     /// Minutes for each target.
     #[arg(long, default_value_t = 1)]
     minutes: u64,
-    /// Only these: names of files in fuzz/targets.
+    /// Only these: the names in fuzz/README.md.
     targets: Vec<String>,
 }
 
@@ -70,11 +70,10 @@ pub fn run(args: &Args) -> Result<()> {
     )
 }
 
-/// The names of all targets.
+/// The names of all targets. Each has a folder of seeds.
 fn known(folder: &Path) -> Result<BTreeSet<String>> {
-    let stems = files(&folder.join("targets"))?;
-    let stem = |path: PathBuf| Some(path.file_stem()?.to_str()?.to_owned());
-    Ok(stems.into_iter().filter_map(stem).collect())
+    let seeds = std::fs::read_dir(folder.join("corpus")).context("cannot list fuzz/corpus")?;
+    Ok(seeds.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
 }
 
 fn wanted(asked: &[String], known: &BTreeSet<String>) -> Result<Vec<String>> {

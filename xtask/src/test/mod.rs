@@ -22,7 +22,7 @@ use crate::{cargo, released, shell};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Run only these areas' tests, without the lints. An area is a crate (router, agent, wal) or a
-    /// module or test name (failover, simulation, servers::verify).
+    /// module or test name (failover, simulation, servers::operations::verify).
     #[arg(value_name = "AREA")]
     areas: Vec<String>,
     /// Leave out the tests on real servers.
@@ -49,7 +49,7 @@ pub struct Args {
 }
 
 /// The tests that depend most on the server's version.
-const ON_ALL_VERSIONS: &str = "coverage|failover|native";
+const ON_ALL_VERSIONS: &str = "coverage|failover|operations::native";
 
 /// Runs every stage, and prints how long each took.
 ///

@@ -1,4 +1,4 @@
-//! Type checks of the Python and JavaScript in `examples/` and of the dashboard, and lints of all JavaScript.
+//! Type checks of the Python and JavaScript in `clients/`, in `examples/` and of the dashboard, and lints of all JavaScript.
 
 use std::path::{Path, PathBuf};
 
@@ -23,11 +23,15 @@ pub fn run() -> Result<()> {
     };
     let python = [
         "--strict",
-        "--config-file=examples/python/pyproject.toml",
-        "examples/python",
+        "--config-file=clients/python/pyproject.toml",
+        "clients/python/plimsoll",
+        "examples/python/orders.py",
+        "examples/python/reports.py",
+        "examples/python/shop.py",
         "examples/services.py",
     ];
-    let lint = ["--config=.config/eslint.config.js", ".config", "crates", "examples", "tests"];
+    let lint =
+        ["--config=.config/eslint.config.js", ".config", "clients", "crates", "examples", "tests"];
     in_parallel(
         || {
             check(python_bin.join("mypy"), &python)?;

@@ -25,7 +25,7 @@ const PRIVILEGES: [(&str, &[&str], &str); 4] = [
     (
         "mount a file system",
         &["--mount", "mount", "-t", "tmpfs", "none", "/mnt"],
-        "servers::(full::|seed::binlog_room::|all_disks_full::|durability::power_loss::|chaos::dns::|chaos::nothing_is_lost)",
+        "servers::(storage::(all_disks_)?full::|seed::binlog_room::|durability::power_loss::|chaos::dns::|chaos::nothing_is_lost)",
     ),
     (
         "make network namespaces",

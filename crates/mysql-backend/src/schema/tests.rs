@@ -1,4 +1,4 @@
-//! What a server cannot easily be made to log. `tests/servers/postgres_ddl.rs` compares the rest with real servers.
+//! What a server cannot easily be made to log. `tests/servers/postgres_ddl/mod.rs` compares the rest with real servers.
 
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
 use plimsoll_mysql::changes::Value;

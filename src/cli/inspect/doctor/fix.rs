@@ -8,11 +8,11 @@ use anyhow::Context;
 use plimsoll_node::config::Config;
 
 use super::{Args, PATIENCE, Report, examine_one, has_mend, server_of};
-use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::escape;
 use crate::doctor::{self, Facts, Finding, FormatChange, Role};
 use crate::explain::{Code, Coded};
 use crate::server::Session;
+use crate::terminal::confirm::confirmed;
+use crate::terminal::escape;
 
 /// Fixes one server. Writes to standard error: with `--json`, standard output is for a program.
 pub(super) async fn fix(args: &Args, report: &Report, config: &Config) -> anyhow::Result<()> {

@@ -5,10 +5,10 @@ use plimsoll_coordinator::Status;
 use plimsoll_mysql_to_postgres::doctor::{Source, examine};
 use plimsoll_node::config::{AgentConfig, Config, PostgresConfig};
 
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::terminal::output::note;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::cluster::MemberName;
 use crate::doctor::Finding;
+use crate::terminal::output::note;
 use crate::wire::{Identity, PeerRole};
 
 /// Returns the server's version and the findings.

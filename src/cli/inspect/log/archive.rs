@@ -13,12 +13,12 @@ use tokio::runtime::Runtime;
 use wal::{ClusterId, Incarnation, Log, LogOptions, LogReader, Lsn};
 
 use crate::archive::{self, Archive, Catalog, LEVEL, PARCEL_RAW, due, proven, reached};
-use crate::cli::client::discovery::Discovery;
-use crate::cli::terminal::default_config;
-use crate::cli::terminal::output::note;
+use crate::client::discovery::Discovery;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
 use crate::log::PromiseFile;
+use crate::terminal::default_config;
+use crate::terminal::output::note;
 
 /// An agent answers at once, or does not run.
 const STATUS: Duration = Duration::from_secs(5);
@@ -155,7 +155,7 @@ pub(super) fn fetch(args: &Fetch) -> anyhow::Result<()> {
     };
     let config = place(args.archive.as_deref(), configured.as_ref())?;
     let runtime = runtime()?;
-    let _owner = crate::cli::terminal::owner::KeepOwner::of(&args.dir);
+    let _owner = crate::terminal::owner::KeepOwner::of(&args.dir);
     let made = std::fs::read_dir(&args.dir).is_ok_and(|mut entries| entries.next().is_some());
     let mut log = if made {
         if PromiseFile::new(&wal::Disk::system(), &args.dir).load()?.is_some() {

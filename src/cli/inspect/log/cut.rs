@@ -13,8 +13,8 @@ use plimsoll_node::cut::Cut;
 use wal::postgres::holds_wal;
 use wal::{ClusterId, Timestamp};
 
-use crate::cli::terminal::output::note;
 use crate::explain::{Code, Coded};
+use crate::terminal::output::note;
 
 /// A cut that is earlier by more microseconds is named, but not returned.
 const EARLIER_MAX: u64 = 10_000_000;

@@ -9,11 +9,11 @@ use plimsoll_node::config::{AgentPart, ConfigFile};
 use wal::{Damage, Lsn, Mended, Mender};
 
 use crate::archive::Archive;
-use crate::cli::terminal::default_config;
-use crate::cli::terminal::owner::KeepOwner;
 use crate::cluster::{MemberName, causes};
 use crate::explain::{Code, Coded};
 use crate::ship;
+use crate::terminal::default_config;
+use crate::terminal::owner::KeepOwner;
 use crate::wire::{self, Identity, PeerRole};
 
 /// Reaching a member.

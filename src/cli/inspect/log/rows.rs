@@ -11,8 +11,8 @@ use crate::changes::statement::is_dml;
 use crate::changes::{
     Change, Changes, Dialect, Envelope, Error, Line, Operation, RowChange, numbered_where,
 };
-use crate::cli::terminal::escape;
 use crate::feed::{self, Definitions};
+use crate::terminal::escape;
 use crate::token::Token;
 
 /// How records are printed.

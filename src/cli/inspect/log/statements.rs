@@ -8,8 +8,8 @@ use serde_json::json;
 use wal::LogReader;
 
 use super::line;
-use crate::cli::terminal::escape;
 use crate::explain::{Code, Coded};
+use crate::terminal::escape;
 
 /// In lower case, without name quotes, and with single spaces: the server rewrites DROP TABLE before it logs it.
 fn normalized(text: &str) -> String {

@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use super::clean;
-use crate::cli::client::clusters::{Cluster, Offset, clock_alarms, in_parallel, open_each};
-use crate::cli::terminal::failure::coded;
+use crate::client::clusters::{Cluster, Offset, clock_alarms, in_parallel, open_each};
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
+use crate::terminal::escape::clean;
+use crate::terminal::failure::coded;
 
 const HEADINGS: [&str; 8] =
     ["CLUSTER", "STATE", "SOURCE", "MEMBERS", "DELAY", "MAX_CLOCK_SKEW", "CLOCK", "ALARMS"];

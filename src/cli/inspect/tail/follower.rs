@@ -16,9 +16,9 @@ use super::script::Script;
 use super::silence::{SILENCE_MAX, Watched};
 use super::snapshot::{self, Snapshot};
 use super::{Args, WITHIN, pipe};
-use crate::cli::terminal::output::note;
 use crate::explain::{Code, Coded};
 use crate::http::{Answer, Client};
+use crate::terminal::output::note;
 
 /// While lines come without a pause, they are acknowledged so often.
 const ACK_EVERY: Duration = Duration::from_millis(100);

@@ -11,10 +11,10 @@ use wal::Timestamp;
 
 use super::merge::{Content, Item};
 use super::{Args, WITHIN, follower};
-use crate::cli::client::agents::http_address;
-use crate::cli::client::clusters::{Cluster, Heartbeats};
-use crate::cli::terminal::output::note;
+use crate::client::agents::http_address;
+use crate::client::clusters::{Cluster, Heartbeats};
 use crate::http::Client;
+use crate::terminal::output::note;
 
 /// Read ahead of the merge. Each has the lines of one read, so that no line costs a wake-up.
 const BATCHES_AHEAD: usize = 2;

@@ -14,11 +14,11 @@ use serde_json::json;
 use super::inlet::{self, Batch, Shared};
 use super::merge::{Item, Merge, Next};
 use super::{Args, pipe};
-use crate::cli::client::agents::require_mysql;
-use crate::cli::client::clusters::{self, Cluster, in_parallel};
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::note;
+use crate::client::agents::require_mysql;
+use crate::client::clusters::{self, Cluster, in_parallel};
 use crate::explain::{Code, Coded};
+use crate::terminal::failure::Usage;
+use crate::terminal::output::note;
 
 /// While lines come without a pause.
 const RESOLVE_EVERY: Duration = Duration::from_millis(100);

@@ -13,10 +13,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 
 use crate::changes::statement::excerpt;
-use crate::cli::terminal::output::note;
 use crate::cluster::ConsumerName;
 use crate::feed::sql::SESSION;
 use crate::server::session_state;
+use crate::terminal::output::note;
 use crate::verify::TableName;
 
 /// What is looked at in a line of a feed in SQL.

@@ -12,19 +12,19 @@ use wal::{LogReader, Lsn};
 
 use super::script::Script;
 use super::{Args, WITHIN, follower};
-use crate::cli::client::agents::Agents;
-use crate::cli::client::api::CoordinatorAddress;
-use crate::cli::client::discovery::Discovery;
 use crate::cli::daemon::embedded::{Embedded, final_alarm};
-use crate::cli::setup::block_on;
-use crate::cli::setup::external::Source;
-use crate::cli::setup::external::state_dir::StateDir;
-use crate::cli::setup::external::url::ExternalUrl;
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::note;
+use crate::client::agents::Agents;
+use crate::client::api::CoordinatorAddress;
+use crate::client::discovery::Discovery;
 use crate::cluster::ConsumerName;
 use crate::doctor::Verdict;
 use crate::http::Credentials;
+use crate::setup::block_on;
+use crate::setup::external::Source;
+use crate::setup::external::state_dir::StateDir;
+use crate::setup::external::url::ExternalUrl;
+use crate::terminal::failure::Usage;
+use crate::terminal::output::note;
 
 /// After this, the feed starts at the beginning of the log.
 const DEFINITIONS_WAIT: Duration = Duration::from_secs(30);

@@ -9,9 +9,9 @@ use super::ledger::{Found, Verdict};
 use super::member::Member;
 use super::report::{DefinitionReport, Report, TableReport};
 use super::session::{Keeper, RENEW};
-use crate::cli::inspect::status::clean;
-use crate::cli::terminal::output::note;
 use crate::explain::{Code, Coded};
+use crate::terminal::escape::clean;
+use crate::terminal::output::note;
 use crate::verify::{ObjectDifference, ObjectKind, Presence};
 
 /// Adds what is found at `replica` to `report`.

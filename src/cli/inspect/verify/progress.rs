@@ -6,8 +6,8 @@ use std::time::Instant;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::ledger::Verdict;
-use crate::cli::terminal::escape;
-use crate::cli::terminal::output::{PROGRESS_EVERY, note};
+use crate::terminal::escape;
+use crate::terminal::output::{PROGRESS_EVERY, note};
 
 /// Counts the rows compared. The bar is cleared when this is dropped.
 pub(super) struct Progress {

@@ -7,8 +7,8 @@ use serde::Serialize;
 use wal::Lsn;
 
 use super::ledger::Verdict;
-use crate::cli::terminal::escape;
 use crate::explain::Code;
+use crate::terminal::escape;
 use crate::verify::{ObjectDifference, Presence};
 
 /// What all of it comes to.

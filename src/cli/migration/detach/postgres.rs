@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::Context;
 use plimsoll_mysql_to_postgres::detach::{Coverage, Report, Request};
 
-use crate::cli::client::agents::Agents;
-use crate::cli::client::api::CoordinatorAddress;
-use crate::cli::inspect::status::clean;
-use crate::cli::terminal::confirm::confirmed;
+use crate::client::agents::Agents;
+use crate::client::api::CoordinatorAddress;
 use crate::explain::{Code, Coded};
+use crate::terminal::confirm::confirmed;
+use crate::terminal::escape::clean;
 
 /// The agent builds indexes, which takes as long as the tables need.
 const WITHIN: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -25,7 +25,7 @@ pub(super) struct Options {
     /// With NAME: how long the replica may take to catch up, in seconds or as a duration such as 5m.
     /// Default: 60.
     #[arg(long, value_name = "SECONDS", requires = "name", conflicts_with = "user",
-          value_parser = crate::cli::terminal::durations::seconds)]
+          value_parser = crate::terminal::durations::seconds)]
     wait: Option<u64>,
     /// With NAME: detach even if the replica has not caught up, or the source does not answer.
     #[arg(long, requires = "name", conflicts_with = "user")]

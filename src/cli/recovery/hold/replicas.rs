@@ -11,10 +11,10 @@ use plimsoll_node::cut::Cut;
 use plimsoll_replication::report::MemberRole;
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::client::agents::Agents;
-use crate::cli::client::clusters::{Cluster, Heartbeats, in_parallel};
-use crate::cli::terminal::output::note;
+use crate::client::agents::Agents;
+use crate::client::clusters::{Cluster, Heartbeats, in_parallel};
 use crate::explain::{Code, Coded};
+use crate::terminal::output::note;
 
 /// Less than the lease, so that one agent's silence does not end the others' leases unnoticed.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);

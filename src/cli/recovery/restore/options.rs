@@ -11,11 +11,11 @@ use wal::ClusterId;
 use crate::archive::Archive;
 use crate::cli::inspect::log;
 use crate::cli::inspect::log::archive::{only_one, place};
-use crate::cli::setup::login::{self, Admin};
-use crate::cli::setup::url::ServerUrl;
-use crate::cli::terminal::default_config;
-use crate::cli::terminal::failure::Usage;
 use crate::explain::{Code, Coded};
+use crate::setup::mysql::login::{self, Admin};
+use crate::setup::mysql::url::ServerUrl;
+use crate::terminal::default_config;
+use crate::terminal::failure::Usage;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Login {

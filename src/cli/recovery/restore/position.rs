@@ -8,10 +8,10 @@ use wal::Lsn;
 use super::options::{Login, Records};
 use crate::apply::backup::Owner;
 use crate::cli::inspect::log::archive::runtime;
-use crate::cli::setup::login::TIMEOUT;
-use crate::cli::terminal::output::say;
 use crate::explain::{Code, Coded};
 use crate::server::Session;
+use crate::setup::mysql::login::TIMEOUT;
+use crate::terminal::output::say;
 
 const RECORDED_IS_RIGHT: &str = "the GTIDs that the backup tool recorded are right, except for mariadb-backup \
      of a replica: there, run SELECT BINLOG_GTID_POS('FILE', POS) with the recorded position";

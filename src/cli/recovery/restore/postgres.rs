@@ -6,8 +6,8 @@ use plimsoll_mysql_backend::restore::{LogDirectory, Point, Target};
 use wal::postgres::{Piece, lsn_text};
 use wal::{LogReader, Lsn};
 
-use crate::cli::terminal::output::{note, say};
 use crate::explain::{Code, Coded};
+use crate::terminal::output::{note, say};
 
 /// Prints lines for postgresql.conf.
 pub(super) fn print_target(log: &LogDirectory, target: &Target) -> anyhow::Result<ExitCode> {

@@ -9,11 +9,11 @@ use plimsoll_replication::report::phase::NOT_REPLICATING;
 use serde::Deserialize;
 
 use super::{EVERY, answer_of};
-use crate::cli::inspect::status::clean;
-use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::output::{note, say};
 use crate::explain::{Code, Coded};
 use crate::http::Client;
+use crate::terminal::confirm::confirmed;
+use crate::terminal::escape::clean;
+use crate::terminal::output::{note, say};
 
 /// The agent notices the consent within this time, and then withdraws the alarm that asked for it.
 const NOTICED: Duration = Duration::from_secs(10);

@@ -1,14 +1,14 @@
 //! The kind of member that the command line of `plimsoll join` asks for.
 
 use super::Args;
-use crate::cli::setup::postgres::Tables;
-use crate::cli::setup::postgres_source::standby;
-use crate::cli::setup::postgres_source::target::Target;
-use crate::cli::setup::postgres_source::url::AdminUrl;
-use crate::cli::setup::postgres_url::PostgresUrl;
-use crate::cli::setup::url::ServerUrl;
-use crate::cli::terminal::failure::Usage;
 use crate::explain::{Code, Coded};
+use crate::setup::mysql::url::ServerUrl;
+use crate::setup::postgres_replica::database::Tables;
+use crate::setup::postgres_replica::url::PostgresUrl;
+use crate::setup::postgres_source::standby;
+use crate::setup::postgres_source::target::Target;
+use crate::setup::postgres_source::url::AdminUrl;
+use crate::terminal::failure::Usage;
 
 pub(super) enum Role {
     Replica(ServerUrl),

@@ -8,12 +8,13 @@ use plimsoll_node::config::{Config, ConfigFile};
 use plimsoll_node::explain::MysqlOnly;
 
 use super::{Args, Join, Role, check_coordinators, own_address};
-use crate::cli::setup::address::Address;
-use crate::cli::setup::channel::{Channel, Offer, Request};
-use crate::cli::setup::files::{JOIN_KEY, Layout, SECRET, TOKEN, create_role_dir, edit_config};
-use crate::cli::setup::inherited::Inherited;
-use crate::cli::setup::{block_on, config_text, host_refused, invitation_refused};
-use crate::cli::terminal::output::say_lines;
+use crate::setup::host::address::Address;
+use crate::setup::host::config_text;
+use crate::setup::host::files::{JOIN_KEY, Layout, SECRET, TOKEN, create_role_dir, edit_config};
+use crate::setup::host::inherited::Inherited;
+use crate::setup::invitations::channel::{Channel, Offer, Request};
+use crate::setup::{block_on, host_refused, invitation_refused};
+use crate::terminal::output::say_lines;
 
 /// As MySQL Router's.
 const DEFAULT_PORT: u16 = 6446;
@@ -63,7 +64,7 @@ fn add_to_member(layout: &Layout, config: Config, port: u16) -> anyhow::Result<(
     anyhow::ensure!(!is_postgres, MysqlOnly::Router.refusal());
     let (listen, http) = listeners(&Address::of_listener(&agent.listen), port)?;
     let tls = agent.server().map(|server| server.connection.tls.clone()).unwrap_or_default();
-    let coordinators = crate::cli::client::discovery::wire_addresses(&file)?;
+    let coordinators = crate::client::discovery::wire_addresses(&file)?;
     let directory = create_role_dir(&agent.data_dir, "router")?;
     let table = config_text::router((&listen, &http), &coordinators, &directory, &tls);
     edit_config(&layout.config, &format!("{}\n{table}", file.text().trim_end()))

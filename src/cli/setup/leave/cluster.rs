@@ -9,12 +9,12 @@ use plimsoll_replication::report::BinlogReader;
 use serde::de::IgnoredAny;
 
 use super::{list, refused};
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::client::quorum_change::{Patience, change};
-use crate::cli::inspect::status::clean;
-use crate::cli::terminal::output::{note, say};
+use crate::client::api::{Api, CoordinatorAddress};
+use crate::client::quorum_change::{Patience, change};
 use crate::explain::Code;
 use crate::report::Protection;
+use crate::terminal::escape::clean;
+use crate::terminal::output::{note, say};
 
 /// For the source to report observe mode.
 const SWITCHES_WITHIN: Duration = Duration::from_secs(10);

@@ -11,12 +11,13 @@ use plimsoll_node::config::{Config, StoreConfig};
 use rustix::fs::{Access, access};
 
 use super::refused;
-use crate::cli::setup::external::REPLICA_PASSWORD;
-use crate::cli::setup::files::{JOIN_KEY, PASSWORD, SECRET, TOKEN, cannot};
-use crate::cli::setup::postgres_source::systemd::{self, systemctl};
-use crate::cli::setup::{inherited, socket_unit};
-use crate::cli::terminal::default_config;
-use crate::cli::terminal::output::note;
+use crate::setup::external::REPLICA_PASSWORD;
+use crate::setup::host::files::{JOIN_KEY, PASSWORD, SECRET, TOKEN, cannot};
+use crate::setup::host::inherited;
+use crate::setup::mysql::socket_unit;
+use crate::setup::postgres_source::systemd::{self, systemctl};
+use crate::terminal::default_config;
+use crate::terminal::output::note;
 
 const UNITS: [&str; 4] = ["plimsoll", "plimsoll-router", "plimsoll-agent", "plimsoll-coordinator"];
 /// As `TimeoutStopSec` of the units.

@@ -16,10 +16,11 @@ use plimsoll_node::config::{Config, ConfigFile};
 
 use self::cluster::{Log, Membership};
 use self::host::HostFiles;
-use super::{block_on, config_text, confirm, list};
-use crate::cli::terminal::default_config;
-use crate::cli::terminal::output::{note, say};
 use crate::explain::{Code, Coded};
+use crate::setup::host::config_text;
+use crate::setup::{block_on, confirm, list};
+use crate::terminal::default_config;
+use crate::terminal::output::{note, say};
 
 /// Take this host out of the cluster, and undo `init` or `join`.
 ///

@@ -7,12 +7,12 @@ use plimsoll_mysql_backend::gtids;
 use plimsoll_node::config::{AgentConfig, ConfigFile, ServerConfig};
 
 use crate::apply::Role;
-use crate::cli::inspect::status::clean;
-use crate::cli::setup::login::TIMEOUT;
-use crate::cli::setup::{accounts, left_settings, option_file, startup};
 use crate::cli::source::release;
-use crate::cli::terminal::output::note;
 use crate::server::{self, Family, Session, Variables, binlog_readers};
+use crate::setup::mysql::login::TIMEOUT;
+use crate::setup::mysql::{accounts, left_settings, option_file, startup};
+use crate::terminal::escape::clean;
+use crate::terminal::output::note;
 
 /// No operator's semi-sync timeout is longer than a day. The agent's is.
 const OWN_TIMEOUT_MILLIS: u64 = 86_400_000;

@@ -8,8 +8,8 @@ use plimsoll_postgres::facts::State;
 use plimsoll_postgres::session::Session;
 
 use super::refused;
-use crate::cli::setup::postgres_source::hba;
-use crate::cli::terminal::output::note;
+use crate::setup::postgres_source::hba;
+use crate::terminal::output::note;
 
 pub(super) struct Cleanup<'a> {
     agent: &'a AgentConfig,

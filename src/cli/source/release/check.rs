@@ -5,12 +5,12 @@ use std::time::Duration;
 use plimsoll_node::config::{AgentConfig, ConfigFile};
 use serde::de::IgnoredAny;
 
-use crate::cli::client::api::Api;
-use crate::cli::client::discovery::{Discovery, Leader, wire_addresses};
-use crate::cli::terminal::output::note;
+use crate::client::api::Api;
+use crate::client::discovery::{Discovery, Leader, wire_addresses};
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
+use crate::terminal::output::note;
 
 /// A silent host costs this much, and so does a standby that knows no leader.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);

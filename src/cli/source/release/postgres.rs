@@ -12,9 +12,9 @@ use plimsoll_postgres::{Kind, REWIND_SLOT, SLOT};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Args, claim_source};
-use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::output::{note, say, say_lines};
 use crate::explain::{Code, Coded};
+use crate::terminal::confirm::confirmed;
+use crate::terminal::output::{note, say, say_lines};
 use crate::wall_clock::Time;
 
 /// The checkpointer wakes the waiting sessions, and may be busy with an fsync.

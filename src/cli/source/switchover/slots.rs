@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use plimsoll_agent::MissingSlot;
 use plimsoll_coordinator::{Candidate, MemberStatus};
 
-use crate::cli::client::agents::Agents;
-use crate::cli::client::api::{Api, CoordinatorAddress};
 use crate::cli::source::restart::Restarter;
-use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::output::{note, say};
+use crate::client::agents::Agents;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
+use crate::terminal::confirm::confirmed;
+use crate::terminal::output::{note, say};
 
 /// For each answer of the target's agent, and for a copy that is under way.
 const WITHIN: Duration = Duration::from_secs(5);

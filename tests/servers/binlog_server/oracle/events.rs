@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::servers::failover::follows;
-use crate::servers::retention;
+use crate::servers::storage::retention;
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
 use crate::support::{Playground, Result, Signal, ensure, http, sql, wait};

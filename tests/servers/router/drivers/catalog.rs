@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::process::Command;
 
-use crate::servers::router::clients::{cache, script};
+use crate::servers::router::clients::cache;
 use crate::support::{Context, Family, Result, ensure};
 
 /// Names the jar of MySQL's Connector/J, which no distribution packages.
@@ -33,7 +33,7 @@ pub struct Driver {
 }
 
 fn source(file: &str) -> String {
-    script("drivers").join(file).display().to_string()
+    format!("{}/tests/servers/router/drivers/{file}", env!("CARGO_MANIFEST_DIR"))
 }
 
 /// Node's `mariadb`.

@@ -1,4 +1,4 @@
-//! The middleware in `examples/`, in services that write through one router and read through another.
+//! The middleware in `clients/`, in services that write through one router and read through another.
 //!
 //! A table lock keeps the only replica behind, so a read without the token is stale.
 

@@ -3,7 +3,7 @@
 
 const express = require('express');
 const mysql = require('mysql2/promise');
-const plimsoll = require('../../../../examples/node/plimsoll');
+const plimsoll = require('../../../../clients/node');
 
 const pools = new Map();
 

@@ -46,7 +46,7 @@ pub async fn show(screen: &mut Screen, cluster: &Cluster) -> Result<()> {
     screen.say(&format!("without the header, {stale_without} of {ORDERS} reads were stale"));
     let claim = format!("with the header, {stale_with} of {ORDERS} reads were stale");
     screen.check(stale_with == 0, &claim);
-    screen.say("examples/ has middleware that passes the header for Python, Node and Rust");
+    screen.say("clients/ has middleware that passes the header for Python, Node and Rust");
 
     for lock in locks {
         lock.disconnect().await?;

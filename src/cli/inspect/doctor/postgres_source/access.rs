@@ -10,11 +10,11 @@ use plimsoll_postgres::facts::Facts;
 use plimsoll_postgres::session::Session;
 use plimsoll_postgres::{Error, Kind};
 
-use crate::cli::client::api::{Api, CoordinatorAddress};
-use crate::cli::setup::postgres_source::hba;
-use crate::cli::setup::postgres_source::primary::MemberServer;
+use crate::client::api::{Api, CoordinatorAddress};
 use crate::doctor::{Finding, Verdict};
 use crate::explain::Code;
+use crate::setup::postgres_source::hba;
+use crate::setup::postgres_source::primary::MemberServer;
 
 pub(super) async fn directory(directory: &DataDirectory, facts: &Facts) -> Finding {
     let check = async {

@@ -12,12 +12,12 @@ use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::facts::{Facts, State};
 
 use super::{Args, Report, fix};
-use crate::cli::setup::postgres_source::Options;
-use crate::cli::setup::postgres_source::local_server::{LocalServer, Login};
-use crate::cli::setup::postgres_source::url::AdminUrl;
-use crate::cli::terminal::failure::Usage;
-use crate::cli::terminal::output::note;
 use crate::doctor::{self, Role};
+use crate::setup::postgres_source::Options;
+use crate::setup::postgres_source::local_server::{LocalServer, Login};
+use crate::setup::postgres_source::url::AdminUrl;
+use crate::terminal::failure::Usage;
+use crate::terminal::output::note;
 
 /// A server to check.
 pub(super) struct Subject<'a> {

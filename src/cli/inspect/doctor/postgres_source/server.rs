@@ -4,10 +4,10 @@ use plimsoll_postgres::facts::{Facts, State};
 use plimsoll_postgres::session::{Session, text};
 use plimsoll_postgres::{Error, NAME, REWIND_SLOT, SLOT, checks};
 
-use crate::cli::setup::postgres_source::local_server::{Login, MAJORS};
-use crate::cli::setup::postgres_source::settings::Change;
 use crate::doctor::{Finding, Verdict};
 use crate::explain::Code;
+use crate::setup::postgres_source::local_server::{Login, MAJORS};
+use crate::setup::postgres_source::settings::Change;
 
 /// The tables that a finding names, per database.
 const TABLES_NAMED: usize = 5;

@@ -1,0 +1,180 @@
+//! The directory in which `plimsoll tail --source` and `plimsoll mirror` keep their cluster. It holds no server's password.
+
+use std::fs::{DirBuilder, File};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use plimsoll_node::config::{Config, Secret};
+
+use super::Source;
+use crate::setup::host::address::Address;
+use crate::setup::host::config_text::{self, Keys, path, string};
+use crate::setup::host::files::{self, Layout, SECRET, TOKEN, cannot};
+use crate::setup::postgres_replica::database::Database;
+use crate::setup::{host_refused, random_secret, sha256};
+use crate::terminal::failure::Usage;
+
+/// The members' names.
+pub(crate) const SOURCE: &str = "source";
+pub(crate) const TARGET: &str = "target";
+
+/// Holds the first port. It is written first, and so marks a directory as ours.
+const ADDRESS: &str = "address";
+/// Two for each of the source's agent, the coordinator and the target's agent.
+const PORTS: u16 = 6;
+const PASSWORD_KEY: &str = "password_env = \"PLIMSOLL_PASSWORD\"\n";
+
+pub(crate) struct StateDir {
+    pub path: PathBuf,
+    layout: Layout,
+    first: SocketAddr,
+    secret: String,
+    _lock: File,
+}
+
+impl StateDir {
+    /// The default for `command`, which differs for each `job`.
+    pub fn default_path(command: &str, job: &str) -> anyhow::Result<PathBuf> {
+        let variable =
+            |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let base =
+            variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
+        let base = base.ok_or_else(|| Usage("HOME is not set: pass --state-dir".to_owned()))?;
+        Ok(base
+            .join("plimsoll")
+            .join(format!("{command}-{}", hex::encode(&sha256(job.as_bytes())[..6]))))
+    }
+
+    /// Creates it if necessary. No other process opens it until the result is dropped.
+    pub fn open(path: &Path) -> anyhow::Result<StateDir> {
+        let path = std::path::absolute(path)?;
+        anyhow::ensure!(path.to_str().is_some(), Usage("--state-dir must be UTF-8".to_owned()));
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&path);
+        let lock =
+            created.and_then(|()| File::open(&path)).with_context(|| cannot("create", &path))?;
+        let refused =
+            |why: &str| host_refused(format!("{} {why}; pass another --state-dir", path.display()));
+        anyhow::ensure!(
+            lock.try_lock().is_ok(),
+            refused("is in use by another `plimsoll tail` or `mirror`")
+        );
+        let layout = Layout::in_directory(&path);
+        let first = match layout.secret(ADDRESS)? {
+            Some(text) => text.parse().with_context(|| refused("is damaged"))?,
+            None => {
+                let mut names = path.read_dir()?.flatten().map(|entry| entry.file_name());
+                let is_empty = names.all(|name| name == ".address.tmp" || name == "lost+found");
+                anyhow::ensure!(is_empty, refused("has other files"));
+                let first = free_address()?;
+                layout.write_secret(ADDRESS, &first.to_string())?;
+                first
+            }
+        };
+        layout.keep_secret(TOKEN, random_secret)?;
+        let secret = layout.keep_secret(SECRET, random_secret)?;
+        Ok(StateDir { path, layout, first, secret, _lock: lock })
+    }
+
+    /// Whether no cluster has run here.
+    pub fn is_new(&self) -> bool {
+        !self.layout.coordinator_dir().exists()
+    }
+
+    pub fn log_dir(&self) -> PathBuf {
+        self.layout.agent_dir().join("log")
+    }
+
+    /// The source's configuration file, which the other subcommands take as `--config`.
+    pub fn config_file(&self) -> &Path {
+        &self.layout.config
+    }
+
+    /// Writes the configuration of the source's agent and the coordinator, and that of the target's agent.
+    pub fn configure(
+        &self,
+        source: &Source,
+        target: Option<&Database>,
+    ) -> anyhow::Result<Vec<Config>> {
+        let target_layout = Layout::in_directory(&self.path.join(TARGET));
+        if !self.is_new() && target_layout.config.exists() != target.is_some() {
+            let other = if target.is_some() { "tail" } else { "mirror" };
+            let text = format!(
+                "{} belongs to `plimsoll {other}`; pass another --state-dir",
+                self.path.display()
+            );
+            return Err(host_refused(text).into());
+        }
+        let mut members = format!("{{ name = \"{SOURCE}\", listen = {} }}", self.port(0));
+        let mut configs = Vec::new();
+        if let Some(target) = target {
+            members +=
+                &format!(", {{ name = \"{TARGET}\", listen = {}, witness = true }}", self.port(4));
+            files::create_dir(&self.path.join(TARGET), None)?;
+            for name in [SECRET, TOKEN] {
+                target_layout.write_secret(name, &self.layout.secret(name)?.unwrap_or_default())?;
+            }
+            target.write_ca(&target_layout)?;
+            let text = self.agent(TARGET, &target_layout, 4)
+                + &config_text::postgres(&target.config, PASSWORD_KEY);
+            configs.push(write(&target_layout, &text, &target.config.connection.password)?);
+        }
+        source.write_ca(&self.layout)?;
+        let text = format!(
+            "{}{}\n[coordinator]\ndata_dir = {}\nlisten = {}\nhttp = {}\nsource = \"{SOURCE}\"\n\
+             initial_mode = \"observe\"\ntolerate = 0\nmembers = [{members}]\n",
+            self.agent(SOURCE, &self.layout, 0),
+            config_text::external(&source.connection, PASSWORD_KEY, super::server_id(&self.secret)),
+            path(&self.layout.coordinator_dir()),
+            self.port(2),
+            self.port(3),
+        );
+        configs.push(write(&self.layout, &text, &source.connection.password)?);
+        Ok(configs)
+    }
+
+    /// `offset` is that of its first port.
+    fn agent(&self, name: &str, layout: &Layout, offset: u16) -> String {
+        format!(
+            "# Written at each start of plimsoll tail --source or plimsoll mirror.\n\n{}\n\
+             [agent]\nname = \"{name}\"\ndata_dir = {}\nlisten = {}\nhttp = {}\ncoordinators = [{}]\n\
+             auto_repair = true\nkeep_age = \"1h\"\nkeep_bytes = \"1GiB\"\n",
+            config_text::cluster_tables("plimsoll", &Keys::default()),
+            path(&layout.agent_dir()),
+            self.port(offset),
+            self.port(offset + 1),
+            self.port(2),
+        )
+    }
+
+    fn port(&self, offset: u16) -> String {
+        string(
+            &SocketAddr::new(self.first.ip(), self.first.port().saturating_add(offset)).to_string(),
+        )
+    }
+}
+
+fn write(layout: &Layout, text: &str, password: &Secret) -> anyhow::Result<Config> {
+    let config = Config::parse(text, &layout.config, &|_| Some(password.reveal().to_owned()))?;
+    files::replace(&layout.config, text, 0o600, None)?;
+    Ok(config)
+}
+
+/// The members' addresses cannot change, so they must stay free between runs. A random loopback address
+/// has no other user, and these ports are below the ephemeral range.
+fn free_address() -> anyhow::Result<SocketAddr> {
+    let candidate = || {
+        let part = || rand::random_range(1..255);
+        SocketAddr::from((
+            Ipv4Addr::new(127, part(), part(), part()),
+            rand::random_range(20_000..30_000),
+        ))
+    };
+    let is_free =
+        |first: &SocketAddr| Address::of(first.ip()).check_ports(first.port(), PORTS, "").is_ok();
+    let found = std::iter::repeat_with(candidate).take(20).find(is_free);
+    Ok(found.ok_or_else(|| {
+        host_refused("cannot listen on a loopback address; check that the interface lo is up")
+    })?)
+}

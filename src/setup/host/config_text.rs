@@ -1,0 +1,224 @@
+//! The text of the configuration file that `init` and `join` write. [pure]
+
+use std::path::Path;
+
+use plimsoll_node::config::{
+    Encryption, PostgresConfig, PostgresServerConfig, ServerConfig, TlsMode,
+};
+
+use super::address::Address;
+use super::files::{PASSWORD, SECRET, TOKEN};
+use super::inherited::SERVER_CA;
+use crate::cluster::MemberName;
+
+/// How each such file begins.
+pub(crate) const HEADER: &str = "# Written by plimsoll init or join";
+
+/// A member's host.
+pub(crate) struct Host<'a> {
+    pub cluster: &'a str,
+    pub name: &'a MemberName,
+    pub address: &'a Address,
+    pub agent_port: u16,
+}
+
+/// Further lines for three tables.
+#[derive(Default)]
+pub(crate) struct Keys {
+    pub cluster: String,
+    pub http: String,
+    pub agent: String,
+}
+
+impl Keys {
+    pub fn new(encryption: Encryption) -> Keys {
+        let cluster = match encryption {
+            Encryption::Off => "",
+            Encryption::On => "encryption = \"on\"\n",
+            Encryption::Required => "encryption = \"required\"\n",
+        };
+        Keys { cluster: cluster.to_owned(), ..Keys::default() }
+    }
+}
+
+impl Host<'_> {
+    pub fn listen(&self) -> String {
+        self.address.with_port(self.agent_port)
+    }
+
+    /// `[cluster]`, `[http]` and `[agent]`.
+    pub fn agent(&self, data_dir: &Path, coordinators: &[String], more: &Keys) -> String {
+        format!(
+            "{cluster}\n[agent]\nname = {name}\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\n\
+             coordinators = [{coordinators}]\n\
+             auto_repair = true\nkeep_age = \"7d\"\nkeep_bytes = \"100GiB\"\nkeep_free = \"1GiB\"\n{more_agent}",
+            cluster = cluster(self.cluster, more),
+            more_agent = more.agent,
+            name = string(self.name.as_str()),
+            data_dir = path(data_dir),
+            listen = string(&self.listen()),
+            http = string(&self.address.with_port(self.agent_port + 1)),
+            coordinators = strings(coordinators),
+        )
+    }
+}
+
+/// The header, `[cluster]` and `[http]`.
+pub(crate) fn cluster(name: &str, keys: &Keys) -> String {
+    format!(
+        "{HEADER}. `plimsoll config example` shows more keys.\n\n{}",
+        cluster_tables(name, keys)
+    )
+}
+
+pub(crate) fn cluster_tables(name: &str, Keys { cluster, http, .. }: &Keys) -> String {
+    format!(
+        "[cluster]\nname = {name}\nsecret_file = \"{SECRET}\"\n{cluster}\n\
+         [http]\ntoken_file = \"{TOKEN}\"\n{http}",
+        name = string(name),
+    )
+}
+
+/// `[router]`.
+pub(crate) fn router(
+    (listen, http): (&str, &str),
+    coordinators: &[String],
+    data_dir: &Path,
+    tls: &TlsMode,
+) -> String {
+    format!(
+        "\n[router]\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\ncoordinators = [{coordinators}]\n\
+         consistency = \"strong\"\nserver_accounts = true\nmatch_client_address = true\nself_signed_tls = true\n{tls}",
+        listen = string(listen),
+        http = string(http),
+        data_dir = path(data_dir),
+        coordinators = strings(coordinators),
+        tls = tls_keys("server_tls", tls),
+    )
+}
+
+fn tls_keys(key: &str, tls: &TlsMode) -> String {
+    match tls {
+        TlsMode::Disabled => String::new(),
+        TlsMode::VerifyCa { ca } => format!("{key} = \"verify-ca\"\n{key}_ca = {}\n", path(ca)),
+        TlsMode::VerifyFull { ca } => format!("{key} = \"verify-full\"\n{key}_ca = {}\n", path(ca)),
+    }
+}
+
+fn strings(all: &[String]) -> String {
+    all.iter().map(|one| string(one)).collect::<Vec<_>>().join(", ")
+}
+
+/// `[agent.server]`.
+pub(crate) fn server(
+    connection: &ServerConfig,
+    user: &str,
+    option_file: &Path,
+    replica_binlog: bool,
+) -> String {
+    let socket = connection.socket().map(|socket| format!("socket = {}\n", path(socket)));
+    let fallback = connection.fallback_port.map(|port| format!("fallback_port = {port}\n"));
+    let tls = tls_keys("tls", &connection.tls);
+    format!(
+        "\n[agent.server]\nhost = {host}\nport = {port}\n{socket}{fallback}{tls}user = {user}\n\
+         password_file = \"{PASSWORD}\"\noption_file = {option_file}\nmanage_settings = true\n\
+         replica_binlog = {replica_binlog}\n",
+        host = string(&connection.host),
+        port = connection.port,
+        socket = socket.unwrap_or_default(),
+        fallback = fallback.unwrap_or_default(),
+        user = string(user),
+        option_file = path(option_file),
+    )
+}
+
+/// The line for a password in the file beside the configuration.
+pub(crate) fn password_file() -> String {
+    format!("password_file = \"{PASSWORD}\"\n")
+}
+
+/// `[agent.server]` for an external source. The CA is the copy beside the configuration.
+pub(crate) fn external(connection: &ServerConfig, password: &str, server_id: u32) -> String {
+    let socket = connection.socket().map(|socket| format!("socket = {}\n", path(socket)));
+    format!(
+        "\n[agent.server]\nexternal = true\nhost = {host}\nport = {port}\n{socket}{tls}user = {user}\n\
+         {password}server_id = {server_id}\n",
+        host = string(&connection.host),
+        port = connection.port,
+        socket = socket.unwrap_or_default(),
+        tls = copied_ca(&connection.tls),
+        user = string(&connection.user),
+    )
+}
+
+/// `[agent.binlog]`, or nothing.
+pub(crate) fn binlog(listen: Option<&str>) -> String {
+    listen
+        .map(|listen| format!("\n[agent.binlog]\nlisten = {}\n", string(listen)))
+        .unwrap_or_default()
+}
+
+/// `[agent.postgres]`. The CA is the copy beside the configuration.
+pub(crate) fn postgres(config: &PostgresConfig, password: &str) -> String {
+    let PostgresConfig { connection, database, include, exclude, .. } = config;
+    let tables = [("include", include), ("exclude", exclude)].map(|(key, patterns)| match patterns
+        .is_empty()
+    {
+        true => String::new(),
+        false => format!("{key} = {}\n", toml::Value::from(patterns.clone())),
+    });
+    let prefix = match &*config.schema_prefix {
+        "" => String::new(),
+        prefix => format!("schema_prefix = {}\n", string(prefix)),
+    };
+    format!(
+        "\n[agent.postgres]\nhost = {host}\nport = {port}\ndatabase = {database}\n{tls}user = {user}\n\
+         {password}{prefix}{tables}",
+        host = string(&connection.host),
+        port = connection.port,
+        database = string(database),
+        tls = copied_ca(&connection.tls),
+        user = string(&connection.user),
+        tables = tables.concat(),
+    )
+}
+
+/// `[agent.postgres_server]`. The CA is the copy beside the configuration.
+pub(crate) fn postgres_server(config: &PostgresServerConfig) -> String {
+    let optional = [
+        ("bin_directory", config.bin_directory.as_deref().map(path)),
+        ("start_command", config.start_command.as_deref().map(string)),
+        ("stop_command", config.stop_command.as_deref().map(string)),
+        ("start_after_crash", Some(config.start_after_crash.to_string())),
+        ("failover_slots", Some(config.failover_slots.to_string())),
+    ];
+    let optional = optional.map(|(key, value)| value.map(|value| format!("{key} = {value}\n")));
+    format!(
+        "\n[agent.postgres_server]\nhost = {host}\nport = {port}\ndatabase = {database}\n{tls}user = {user}\n\
+         password_file = \"{PASSWORD}\"\ndata_directory = {directory}\n{optional}",
+        host = string(&config.connection.host),
+        port = config.connection.port,
+        database = string(&config.database),
+        tls = copied_ca(&config.connection.tls),
+        user = string(&config.connection.user),
+        directory = path(&config.data_directory),
+        optional = optional.into_iter().flatten().collect::<String>(),
+    )
+}
+
+fn copied_ca(tls: &TlsMode) -> String {
+    let mode = match tls {
+        TlsMode::Disabled => return String::new(),
+        TlsMode::VerifyCa { .. } => "verify-ca",
+        TlsMode::VerifyFull { .. } => "verify-full",
+    };
+    format!("tls = \"{mode}\"\ntls_ca = \"{SERVER_CA}\"\n")
+}
+
+pub(crate) fn string(text: &str) -> String {
+    toml::Value::from(text).to_string()
+}
+
+pub(crate) fn path(path: &Path) -> String {
+    string(&path.to_string_lossy())
+}

@@ -1,0 +1,10 @@
+//! A host's configuration file, secrets, directories and ports.
+
+pub(crate) mod address;
+pub(crate) mod binlog_port;
+pub(crate) mod certificates;
+pub(crate) mod config_text;
+pub(crate) mod coordinator_table;
+pub(crate) mod files;
+pub(crate) mod inherited;
+pub(crate) mod replacement;

@@ -1,0 +1,46 @@
+//! Turns MariaDB's socket activation off, which Debian's package enables.
+//!
+//! With it, the agent's next connection starts a server that the operator has stopped, the port of a dead server still
+//! accepts connections, and the server does not open the agent's spare port.
+
+use std::path::{Path, PathBuf};
+
+use super::option_file;
+use crate::server::Variables;
+use crate::setup::host::files;
+use crate::setup::host_refused;
+use crate::setup::postgres_source::systemd::{self, systemctl};
+
+const UNIT: &str = "mariadb.socket";
+/// Beside the configuration, for `plimsoll leave`.
+pub(crate) const MARKER: &str = "disabled-mariadb.socket";
+pub(crate) const COMMAND: &str = "systemctl disable --now mariadb.socket";
+
+/// Whether that unit would start the server with these variables.
+pub(crate) fn is_enabled(variables: &Variables) -> bool {
+    let unit =
+        option_file::server_pid(variables).ok().and_then(|pid| systemd::unit_of(&pid.to_string()));
+    unit.as_deref() == Some("mariadb.service")
+        && (systemctl(&["is-enabled", UNIT]) || systemctl(&["is-active", UNIT]))
+}
+
+/// A running server keeps the sockets that it has.
+pub(crate) fn disable(config: &Path) -> anyhow::Result<()> {
+    files::replace(&marker(config), "", 0o640, None)?;
+    let failed = host_refused(format!(
+        "`{COMMAND}` has failed; run it as root, and then this command again"
+    ));
+    anyhow::ensure!(systemctl(&["disable", "--now", UNIT]), failed);
+    Ok(())
+}
+
+/// From the next boot on, if set-up has disabled it.
+pub(crate) fn restore(config: &Path) {
+    if marker(config).exists() {
+        systemctl(&["enable", UNIT]);
+    }
+}
+
+fn marker(config: &Path) -> PathBuf {
+    config.with_file_name(MARKER)
+}

@@ -1,0 +1,4 @@
+//! A PostgreSQL database that is to follow a MySQL or MariaDB source.
+
+pub(crate) mod database;
+pub(crate) mod url;

@@ -1,0 +1,145 @@
+//! The administrator's login at the PostgreSQL server that a URL names.
+
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+
+use plimsoll_node::config::{PostgresServerConfig, ServerConfig};
+use plimsoll_postgres::session::Session;
+use plimsoll_postgres::{Error, Kind};
+
+use super::url::{AdminUrl, Endpoint};
+use crate::setup::host::address::local_ip;
+use crate::setup::mysql::login::{GivenPassword, PROMPTS, ask_password};
+use crate::setup::server_refused;
+use crate::terminal::escape::clean;
+use crate::terminal::output::note;
+
+/// Where the packages put the socket. PostgreSQL's own default, /tmp, is open to every user, so it must be named.
+const SOCKET_DIRECTORY: &str = "/var/run/postgresql";
+
+/// A login that the server has accepted.
+pub(crate) struct Login {
+    server: ServerConfig,
+    /// In place of the host and port.
+    socket: Option<PathBuf>,
+}
+
+impl Login {
+    /// Tries the socket, if there is one, and then TCP. Asks for the password if necessary.
+    pub async fn find(
+        url: &AdminUrl,
+        password_file: Option<&Path>,
+    ) -> anyhow::Result<(Login, Session)> {
+        let host = match &url.endpoint {
+            Endpoint::Tcp(host) if local_ip(host).is_none() => {
+                return Err(server_refused(format!(
+                    "{host:?} is not an address of this host: the agent runs beside its server, so run the command on \
+                     the server's host. Managed services such as RDS, Cloud SQL and Azure Database are not supported"
+                ))
+                .into());
+            }
+            Endpoint::Tcp(host) => host.clone(),
+            Endpoint::Local | Endpoint::Socket(_) => "localhost".to_owned(),
+        };
+        let given = GivenPassword::of(password_file);
+        let (password, prompts) = given.read()?;
+        let (user, tls) = (url.user.clone(), url.tls.clone());
+        let mut server =
+            ServerConfig { host, port: port(url), user, password, tls, ..Default::default() };
+        let mut sockets: Vec<Option<PathBuf>> = socket(url).map(Some).into_iter().collect();
+        sockets.extend((!matches!(url.endpoint, Endpoint::Socket(_))).then_some(None));
+        let mut asked = 0;
+        loop {
+            let mut errors = Vec::new();
+            for socket in &sockets {
+                let login = Login { server: server.clone(), socket: socket.clone() };
+                match login.open(&url.database).await {
+                    Ok(session) => return Ok((login, session)),
+                    Err(error) => errors.push(error),
+                }
+            }
+            let texts: Vec<&str> = errors.iter().map(|error| &*error.text).collect();
+            let text = clean(&texts.join("; "));
+            if errors.iter().all(|error| error.kind != Kind::Login) {
+                return Err(server_refused(text).into());
+            }
+            if !prompts || asked == PROMPTS {
+                return Err(server_refused(format!(
+                    "{text}. {}. Peer authentication needs sudo, and a URL with localhost or the socket's directory",
+                    given.hint(prompts)
+                ))
+                .into());
+            }
+            if asked > 0 {
+                note(text);
+            }
+            server.password = ask_password(&url.user)?;
+            asked += 1;
+        }
+    }
+
+    /// The agent's own.
+    pub fn of_agent(server: &ServerConfig) -> Login {
+        Login { server: server.clone(), socket: None }
+    }
+
+    /// Opens a session in `database`.
+    pub async fn open(&self, database: &str) -> Result<Session, Error> {
+        let Some(path) = &self.socket else {
+            return Box::pin(Session::connect_exactly(&self.server, database)).await;
+        };
+        let session = async {
+            let socket = connect(path, &self.server.user)?;
+            socket.set_nonblocking(true)?;
+            Session::connect_over(tokio::net::UnixStream::from_std(socket)?, &self.server, database)
+                .await
+        };
+        let action = format!("connect to PostgreSQL at {}", path.display());
+        Box::pin(session).await.map_err(|error| error.during(action))
+    }
+}
+
+fn port(url: &AdminUrl) -> u16 {
+    url.port.or_else(|| std::env::var("PGPORT").ok()?.parse().ok()).unwrap_or(5432)
+}
+
+fn socket(url: &AdminUrl) -> Option<PathBuf> {
+    let name = format!(".s.PGSQL.{}", port(url));
+    match &url.endpoint {
+        Endpoint::Tcp(_) => None,
+        Endpoint::Socket(directory) => Some(directory.join(name)),
+        Endpoint::Local => {
+            let named =
+                std::env::var_os("PGHOST").map(PathBuf::from).filter(|path| path.is_absolute());
+            Some(named.unwrap_or_else(|| SOCKET_DIRECTORY.into()).join(name))
+                .filter(|path| path.exists())
+        }
+    }
+}
+
+/// Root connects as the server's system user, as `sudo -u postgres psql` does, which peer authentication accepts.
+#[allow(unsafe_code)]
+fn connect(path: &Path, role: &str) -> std::io::Result<UnixStream> {
+    if !rustix::process::geteuid().is_root() || role == "root" {
+        return UnixStream::connect(path);
+    }
+    let switch = |user: u32| {
+        // SAFETY: takes a plain number. The real user ID stays root's, so the way back is open.
+        if unsafe { libc::seteuid(user) } == 0 {
+            Ok(())
+        } else {
+            Err(std::io::Error::last_os_error())
+        }
+    };
+    switch(path.metadata()?.uid())?;
+    let socket = UnixStream::connect(path);
+    switch(0)?;
+    socket.or_else(|_| UnixStream::connect(path))
+}
+
+/// Whether `url` names the server of an existing configuration. One host has one server at a port.
+pub(crate) fn is_same_server(url: &AdminUrl, own: &PostgresServerConfig) -> bool {
+    let is_remote = matches!(&url.endpoint, Endpoint::Tcp(host) if local_ip(host).is_none());
+    !is_remote && port(url) == own.connection.port
+}
