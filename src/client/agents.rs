@@ -8,11 +8,12 @@ use plimsoll_node::config::ConfigFile;
 use plimsoll_node::explain::MysqlOnly;
 use plimsoll_replication::report::MemberRole;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::api::{Api, CoordinatorAddress};
 use super::discovery::{Discovery, of_member};
 use crate::explain::{Code, Coded};
+use crate::http::Refusal;
 use crate::http::{Answer, Client};
 
 /// Who they are, as the coordinator says.
@@ -21,12 +22,6 @@ pub(crate) struct Agents {
     pub status: Status,
     /// The configuration file that applies to this command.
     pub file: Option<ConfigFile>,
-}
-
-#[derive(Deserialize)]
-struct Refusal {
-    error: String,
-    code: Code,
 }
 
 impl Agents {
@@ -139,7 +134,7 @@ impl Agents {
             return serde_json::from_str(&text).with_context(strange);
         }
         Err(match serde_json::from_str(&text) {
-            Ok(Refusal { error, code }) => Coded::new(code, error).into(),
+            Ok(Refusal { error, code, .. }) => Coded::new(code, error).into(),
             Err(_) => strange().into(),
         })
     }

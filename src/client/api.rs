@@ -4,11 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::discovery::Discovery;
 use crate::explain::{Code, Coded};
+use crate::http::Refusal;
 use crate::http::{Answer, Client, Credentials};
 use crate::terminal::output::note;
 
@@ -56,14 +56,6 @@ pub(crate) struct Api {
     unannounced: Cell<bool>,
     pub discovery: Discovery,
     client: Client,
-}
-
-#[derive(Deserialize)]
-struct Refusal {
-    error: String,
-    code: Code,
-    /// Another coordinator, which leads: nothing was done here.
-    leader: Option<String>,
 }
 
 impl Api {

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use plimsoll_agent::bodies::{NewToken, WallClock};
 use plimsoll_coordinator::{MemberStatus, Status};
 use plimsoll_node::config::{ConfigFile, duration};
 use plimsoll_node::wall_clock::Time;
-use serde::Deserialize;
 use wal::Timestamp;
 
 use super::agents::{Agents, http_address};
@@ -122,14 +122,10 @@ impl Cluster {
 
     /// `None` if the source's agent does not answer.
     pub fn clock(&self) -> Option<Offset> {
-        #[derive(Deserialize)]
-        struct Clock {
-            micros: i64,
-        }
         let (agents, source) = (self.agents(CLOCK_WITHIN).ok()?, *self.members().first()?);
         let read = |_| {
             let (before, began) = (Time::now().micros(), Instant::now());
-            let Clock { micros } = agents.get(source, "/v1/clock").ok()?;
+            let WallClock { micros } = agents.get(source, "/v1/clock").ok()?;
             let uncertainty = i64::try_from(began.elapsed().as_micros() / 2).ok()?;
             Some(Offset { ahead: micros.saturating_sub(before + uncertainty), uncertainty })
         };
@@ -172,14 +168,10 @@ pub(crate) struct Heartbeats {
 impl Heartbeats {
     /// The record's timestamp. `None` if no agent is the source now.
     pub fn ask(&mut self) -> Option<Timestamp> {
-        #[derive(Deserialize)]
-        struct Answer {
-            token: String,
-        }
         for _ in 0..self.agents.len() {
             let answer = self.client.get(&self.agents[0], "/v1/token?closed=true").ok();
             let answer =
-                answer.and_then(|answer| serde_json::from_str::<Answer>(&answer.text).ok());
+                answer.and_then(|answer| serde_json::from_str::<NewToken>(&answer.text).ok());
             if let Some(Ok(token)) = answer.map(|answer| Token::parse(&answer.token, self.cluster))
             {
                 return Some(token.timestamp);

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use plimsoll_coordinator::Status;
-use serde::Deserialize;
+use plimsoll_coordinator::bodies::Change;
 
 use super::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
@@ -36,17 +36,6 @@ impl Patience {
     }
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(tag = "state", rename_all = "snake_case")]
-enum Answer {
-    /// Nothing has begun.
-    Expected { why: String },
-    /// The change has.
-    Joining { generation: u64 },
-    /// There is nothing to change.
-    Counts { generation: u64 },
-}
-
 /// Asks for the change at `path`, and waits until it is committed under the old rule and the new. `what`
 /// names it.
 ///
@@ -58,13 +47,13 @@ pub(crate) fn change(what: &str, path: &str, patience: Patience) -> anyhow::Resu
     let mut waiting = Waiting { until, told: String::new() };
     let generation = loop {
         match api.post_json(path)? {
-            Answer::Joining { generation } => break generation,
-            Answer::Counts { generation } => {
+            Change::Joining { generation } => break generation,
+            Change::Counts { generation } => {
                 say(format!("{what}: nothing to change, generation {generation} is active"))?;
                 return Ok(ExitCode::SUCCESS);
             }
-            Answer::Expected { why } if waiting.goes_on(&why)? => {}
-            Answer::Expected { why } => {
+            Change::Expected { why } if waiting.goes_on(&why)? => {}
+            Change::Expected { why } => {
                 let text = format!(
                     "{what}: nothing has changed after {} s: {why}; then run the command again",
                     patience.wait

@@ -1,13 +1,12 @@
-//! `schemas/openapi.json` and `docs/reference/http-api.md` are generated from each role's `openapi.rs`, and list
-//! exactly the routes that are served. `servers::operations::openapi` validates real responses.
+//! `schemas/openapi.json` and `docs/reference/http-api.md` are generated from the routes that each
+//! role serves. `servers::operations::openapi` validates real responses.
 
 mod merge;
 mod page;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use crate::packaging::{ROOT, product_code};
@@ -57,51 +56,13 @@ fn generated_page_is_current() -> Result<()> {
     is_current("docs/reference/http-api.md", &page::render(&roles, &merge::all(&roles)?))
 }
 
-/// The routes in a crate's `.route(...)` calls. Axum cannot list a router's routes.
-fn served(role: &str) -> Result<BTreeSet<String>> {
-    let mut routes = BTreeSet::new();
-    for (file, code) in product_code(&Path::new(ROOT).join("crates").join(role).join("src"))? {
-        if !code.contains("Router::new()") && !code.contains("axum::routing") {
-            continue;
-        }
-        for other in [".nest(", ".nest_service(", ".route_service("] {
-            ensure!(!code.contains(other), "{}: teach this test {other}", file.display());
-        }
-        for call in code.split(".route(").skip(1) {
-            let literal = call.trim_start().strip_prefix('"').and_then(|rest| rest.split_once('"'));
-            let (path, handlers) = literal.context("a route's path must be a string literal")?;
-            routes.extend(methods(handlers).iter().map(|method| format!("{method} {path}")));
-        }
-    }
-    Ok(routes)
-}
-
-/// The names of the calls in `, get(a).post(b))...`, up to the unmatched parenthesis.
-fn methods(handlers: &str) -> Vec<&str> {
-    let (mut depth, mut names) = (0, Vec::new());
-    for (at, letter) in handlers.char_indices() {
-        match (letter, depth) {
-            ('(', 0) => names.extend(handlers[..at].rsplit(|c: char| !c.is_alphabetic()).next()),
-            (')', 0) => break,
-            _ => {}
-        }
-        depth += i32::from(letter == '(') - i32::from(letter == ')');
-    }
-    names
-}
-
 #[test]
-fn the_described_routes_are_the_served_ones() -> Result<()> {
-    for (role, document) in roles() {
-        let served = served(role)?;
-        let described: BTreeSet<String> =
-            operations(&document).map(|(method, path, _)| format!("{method} {path}")).collect();
-        ensure!(
-            served == described,
-            "the {role}'s openapi.rs lacks {:?}, and has routes that are not served: {:?}",
-            Vec::from_iter(served.difference(&described)),
-            Vec::from_iter(described.difference(&served)),
-        );
+fn no_route_is_served_without_a_description() -> Result<()> {
+    for (role, _) in roles() {
+        for (file, code) in product_code(&Path::new(ROOT).join("crates").join(role).join("src"))? {
+            let adds_routes = code.contains("Router::new()") || code.contains("axum::routing");
+            ensure!(!adds_routes, "{}: add routes with openapi::Routes", file.display());
+        }
     }
     Ok(())
 }

@@ -82,13 +82,15 @@ pub use replica::seed_request::{SeedOptions, request_seed};
 use coordinator::link;
 use coordinator::timestamp_roster::{self, Timekeeping};
 use engine::Engine;
+#[doc(hidden)]
+pub use http::bodies;
 use parts::Parts;
 use storage::replacement;
 
 /// The agent's OpenAPI document.
 #[doc(hidden)]
 pub fn describe() -> serde_json::Value {
-    http::openapi::describe(engine::http::openapi::describe)
+    engine::http::describe().1
 }
 
 /// Runs a member until `stop`. Ends by itself only where going on would risk data.
@@ -148,8 +150,8 @@ async fn run_member(
         Parts::new(config, (identity, doors, exporter), (log, archived), (link, view), timekeeping);
     let engine = Engine::open(&parts, &stop)?;
     engine.start_tasks(&tasks, &stop).await?;
-    let routes = engine::http::routes(&engine, http::server::routes(parts.clone()));
-    tasks.spawn(http::server::serve(http, door, routes, describe(), stop.clone()));
+    let (routes, document) = engine::http::routes(&engine);
+    tasks.spawn(http::server::serve(http, door, routes, document, stop.clone()));
     tasks.spawn(peers::listener::serve(
         listener,
         parts.peers(Arc::new(engine.clone())),

@@ -29,7 +29,7 @@ pub mod store;
 mod tests;
 
 #[doc(hidden)]
-pub use api::http::openapi::describe;
+pub use api::http::{bodies, describe};
 #[doc(hidden)]
 pub use database_engine::DatabaseEngine;
 pub use failover::choose::{Candidate, lines as successor_lines};

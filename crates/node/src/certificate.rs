@@ -42,16 +42,16 @@ pub struct Expiry {
     pub not_after: u64,
 }
 
-/// When a certificate expires, as shown in `/v1/status`.
+/// A TLS certificate file and when it expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateStatus {
-    /// The configuration key that names the file, such as `cluster.tls.cert`.
+    /// Its configuration key, such as `cluster.tls.cert`.
     pub key: String,
     /// The file.
     pub file: String,
-    /// Unix time at which the first certificate in the file expires.
+    /// When its first certificate expires, as Unix time.
     pub not_after: u64,
-    /// Seconds until it expires; negative once it has expired.
+    /// Seconds until then; negative after expiry.
     pub seconds_left: i64,
     /// Whole days until it expires.
     pub days_left: i64,

@@ -45,9 +45,9 @@ macro_rules! names {
 }
 
 names! {
-    /// Name of a member, from its configuration: `s1`, `witness-1`. 1 to 63 of `[A-Za-z0-9_.-]`.
+    /// A member's name: 1 to 63 of `[A-Za-z0-9_.-]`.
     MemberName,
-    /// Name of a consumer of the change feed; letters as in a [`MemberName`].
+    /// A consumer's name: 1 to 63 of `[A-Za-z0-9_.-]`.
     ConsumerName,
     /// Name of a failure domain, whose members may be lost together: `rack-1`; letters as in a
     /// [`MemberName`].
@@ -81,12 +81,12 @@ pub struct Voter {
 #[serde(transparent)]
 pub struct GrantId(pub u64);
 
-/// Who ships: the epoch and the grant under which it was given. What a promise is made to.
+/// An epoch and its grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Shipper {
-    /// The reign.
+    /// The epoch.
     pub epoch: Epoch,
-    /// Its granting.
+    /// The ID of the coordinator's grant.
     pub grant: GrantId,
 }
 

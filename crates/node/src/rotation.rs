@@ -11,7 +11,6 @@ use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::ClusterConfig;
@@ -120,7 +119,7 @@ pub async fn serve(Extension(door): Extension<Door>, body: Bytes) -> Response {
             (StatusCode::BAD_REQUEST, Coded::new(Code::HTTP_REQUEST, text))
         }
     };
-    (status, Json(json!({ "error": text, "code": code }))).into_response()
+    crate::http::refuse(status, code, text)
 }
 
 async fn run(door: &Door, request: Request) -> Result<Reply, Coded> {

@@ -6,12 +6,12 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use axum::{Json, Router};
 use metrics::{counter, gauge};
 use plimsoll_node::certificate::CertificateStatus;
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::{BoundedListener, Door};
+use plimsoll_node::openapi::{Document, Routes};
 use plimsoll_node::renewal::Doors;
 use plimsoll_node::{metrics as names, wire};
 use schemars::JsonSchema;
@@ -31,12 +31,13 @@ pub struct Watched {
     pub exporter: names::Exporter,
 }
 
-/// As `schemas/openapi.json` has it.
+/// The router's status.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Status {
     version: &'static str,
-    /// The member whose server takes writes.
+    /// The member whose server takes writes, or `null`.
     source: Option<String>,
+    /// Open MySQL protocol sessions.
     sessions: usize,
     servers: Vec<ServerStatus>,
     certificates: Vec<CertificateStatus>,
@@ -45,10 +46,17 @@ pub(crate) struct Status {
 impl Watched {
     /// Those that both ports have.
     pub fn routes(self) -> Router {
-        let routes = Router::new().route("/v1/status", get(status)).route("/metrics", get(metrics));
-        let routes = routes.route("/v1/secrets", post(plimsoll_node::rotation::serve));
-        routes.route("/readyz", get(ready)).with_state(Arc::new(self))
+        Routes::collect(&mut Document::new("router"), routes).with_state(Arc::new(self))
     }
+}
+
+pub(crate) fn routes(api: &mut Routes<Arc<Watched>>) {
+    api.metrics_and_secrets(metrics);
+    api.open("/readyz", ready, "ready", "Check that the router can serve a new client")
+        .text(200, "text/plain", "`ok`")
+        .text(503, "text/plain", "No server is usable, this router cannot reach a working source, or `router.connections` is reached.");
+    api.get("/v1/status", status, "status", "Get the cluster as this router sees it")
+        .json::<Status>(200, "The router's status.");
 }
 
 /// The port at `router.http`.
@@ -71,7 +79,8 @@ impl Port {
     pub async fn serve(self, routes: Router, stop: CancellationToken) {
         /// How long requests in progress may take when the router stops.
         const GRACE: Duration = Duration::from_secs(2);
-        let routes = routes.route("/healthz", get(async || "ok\n"));
+        let routes =
+            routes.merge(Routes::collect(&mut Document::new("router"), |api| api.health()));
         let routes = plimsoll_node::http::refuse_unknown_input(routes, &crate::query::describe());
         let served = plimsoll_node::http::serve(self.listener, self.door, routes, GRACE, stop);
         if let Err(error) = served.await {

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use plimsoll_coordinator::bodies::Change;
 use plimsoll_node::config::{duration, duration_text};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::timestamp_rate;
@@ -75,12 +75,6 @@ struct Replace {
     wait: u64,
 }
 
-#[derive(Debug, Deserialize)]
-struct Answer {
-    generation: u64,
-    state: String,
-}
-
 /// Runs the verb.
 ///
 /// # Errors
@@ -99,11 +93,14 @@ fn replace(args: Replace) -> anyhow::Result<ExitCode> {
     let with = args.with.map(MemberName::new).transpose()?.unwrap_or_else(|| member.clone());
     let api = Api::new(args.coordinator)?;
     let path = format!("/v1/timestamps/{member}/replace?with={with}");
-    let Answer { generation, state } = api.post_json(&path)?;
-    if state == "counts" {
-        say(format!("the timestamp server of {with} is already active; nothing to change"))?;
-        return Ok(ExitCode::SUCCESS);
-    }
+    let generation = match api.post_json(&path)? {
+        Change::Joining { generation } => generation,
+        Change::Expected { why } => return Err(Coded::new(Code::CHANGE_REFUSED, why).into()),
+        Change::Counts { .. } => {
+            say(format!("the timestamp server of {with} is already active; nothing to change"))?;
+            return Ok(ExitCode::SUCCESS);
+        }
+    };
     say(format!("the change to configuration {generation} of the timestamp servers has begun"))?;
     let until = Instant::now() + Duration::from_secs(args.wait);
     let mut told = String::new();

@@ -2,10 +2,9 @@
 
 use std::process::ExitCode;
 
-use serde::Deserialize;
+use plimsoll_coordinator::bodies::Finalized;
 
 use crate::client::api::{Api, CoordinatorAddress};
-use crate::cluster::LogFormat;
 use crate::terminal::confirm::confirmed;
 use crate::terminal::output::say;
 
@@ -31,11 +30,6 @@ enum What {
     },
 }
 
-#[derive(Debug, Deserialize)]
-struct Answer {
-    log_format: LogFormat,
-}
-
 /// Runs the verb. Asked again, it changes nothing.
 ///
 /// # Errors
@@ -57,7 +51,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         say("nothing was changed")?;
         return Ok(ExitCode::FAILURE);
     }
-    let Answer { log_format } = api.post_json("/v1/upgrade/finalize")?;
+    let Finalized { log_format, .. } = api.post_json("/v1/upgrade/finalize")?;
     say(format!("log format {log_format} is active"))?;
     Ok(ExitCode::SUCCESS)
 }

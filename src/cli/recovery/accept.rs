@@ -4,8 +4,8 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use plimsoll_agent::bodies::FindingsChange;
 use plimsoll_node::explain::MysqlOnly;
-use serde::Deserialize;
 
 use crate::client::agents::Agents;
 use crate::client::api::CoordinatorAddress;
@@ -27,11 +27,6 @@ pub struct Args {
     replica: String,
 }
 
-#[derive(Deserialize)]
-struct Answer {
-    before: Vec<Coded>,
-}
-
 /// Runs the subcommand.
 ///
 /// # Errors
@@ -39,7 +34,7 @@ struct Answer {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let agents = Agents::of_mysql(MysqlOnly::Accept, args.coordinator, TIMEOUT)?;
     let member = agents.with_server(&args.replica)?;
-    let Answer { before } = agents.post(member, "/v1/eligibility/accept", &())?;
+    let FindingsChange { before, .. } = agents.post(member, "/v1/eligibility/accept", &())?;
     let mut out = std::io::stdout().lock();
     for Coded { code, text } in &before {
         writeln!(out, "accepted {code}: {}", clean(text))?;

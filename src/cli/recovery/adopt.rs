@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use plimsoll_agent::bodies::Adopted;
 use plimsoll_coordinator::MemberStatus;
 use plimsoll_mysql_backend::restore::Origin;
 use plimsoll_node::explain::MysqlOnly;
@@ -47,13 +48,6 @@ pub struct Args {
     no_verify: bool,
 }
 
-#[derive(Deserialize)]
-struct Adopted {
-    lsn: u64,
-    #[serde(default)]
-    from_checkpoint: bool,
-}
-
 /// Runs the subcommand.
 ///
 /// # Errors
@@ -81,7 +75,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         say(later)?;
         return Ok(ExitCode::SUCCESS);
     }
-    catch_up(&agents, member, lsn)?;
+    catch_up(&agents, member, lsn.get())?;
     match verify::run(verify::Args::of_replica(args.coordinator, name.clone())) {
         Ok(ExitCode::SUCCESS) => say(format!("{name} is verified"))?,
         Ok(failure) => {

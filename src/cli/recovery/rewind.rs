@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use plimsoll_node::config::{AgentPart, ConfigFile};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use wal::{BinlogPosition, Gtid};
 
@@ -22,6 +21,7 @@ use crate::binlog::commit::{Commit, commits};
 use crate::binlog::{self, FormatDescription};
 use crate::client::discovery::Discovery;
 use crate::explain::{Code, Coded};
+use crate::http::Refusal;
 use crate::http::{Answer, Credentials};
 use crate::terminal::failure::Usage;
 
@@ -67,12 +67,6 @@ pub struct Args {
     wait: u64,
     #[command(flatten)]
     credentials: Credentials,
-}
-
-#[derive(Deserialize)]
-struct Refusal {
-    error: String,
-    code: Code,
 }
 
 /// Runs the verb.
@@ -136,7 +130,7 @@ fn answer_of<T: DeserializeOwned>(
         return serde_json::from_str(&text).context("unexpected response from the agent");
     }
     Err(match serde_json::from_str(&text) {
-        Ok(Refusal { error, code }) => Coded::new(code, error),
+        Ok(Refusal { error, code, .. }) => Coded::new(code, error),
         Err(_) => Coded::new(Code::REWIND, format!("{status}: {text}")),
     }
     .into())

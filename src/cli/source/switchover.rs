@@ -5,8 +5,8 @@ mod slots;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use plimsoll_coordinator::bodies::Switchover;
 use plimsoll_coordinator::{Mode, Status};
-use serde::Deserialize;
 
 use crate::client::api::{Api, CoordinatorAddress};
 use crate::cluster::MemberName;
@@ -34,12 +34,6 @@ pub struct Args {
     wait: u64,
 }
 
-#[derive(Debug, Deserialize)]
-struct Answer {
-    from: String,
-    to: String,
-}
-
 /// Runs the verb.
 ///
 /// # Errors
@@ -51,9 +45,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let to = slots::prepare((&api, args.coordinator), to, args.wait)?;
     let path = to.map_or("/v1/switchover".to_owned(), |to| format!("/v1/switchover?to={to}"));
     let began = Instant::now();
-    let Answer { from, to } = api.post_json(&path)?;
+    let Switchover { from, to } = api.post_json(&path)?;
     say(format!("{from} hands over to {to}"))?;
-    let opened = opens(&api, &from, &to, began, args.wait)?;
+    let opened = opens(&api, from.as_str(), to.as_str(), began, args.wait)?;
     if let Ok(status) = api.status()
         && status.mode == Mode::Observe
         && !status.log_format.is_postgres()

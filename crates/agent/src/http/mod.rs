@@ -1,8 +1,9 @@
 //! The agent's HTTP server, with the routes for status and tokens. `engine` adds the others.
 
+#[doc(hidden)]
+pub mod bodies;
 mod metrics;
-pub(crate) mod openapi;
-pub(crate) mod response;
+pub(crate) mod routes;
 pub(crate) mod server;
 mod status;
 mod throttle;

@@ -1,19 +1,15 @@
-//! Binds the HTTP port, and lists its routes.
+//! Binds the HTTP port, and serves it.
 
 use std::time::Duration;
 
 use anyhow::Context;
 use axum::Router;
 use axum::http::StatusCode;
-use axum::routing::{get, post};
 use plimsoll_node::explain::Code;
+use plimsoll_node::http::refuse;
 use plimsoll_node::http::{BoundedListener, Door};
 use plimsoll_node::wire;
 use tokio_util::sync::CancellationToken;
-
-use super::response::refuse;
-use super::{metrics, status, throttle, token};
-use crate::parts::Parts;
 
 /// No wait is finished at the stop: whoever waits asks again.
 const LAST_ANSWERS: Duration = Duration::ZERO;
@@ -24,21 +20,6 @@ pub(crate) async fn bind(address: &str, door: Door) -> anyhow::Result<BoundedLis
         .await
         .map_err(|source| wire::Error::Bind { address: address.to_owned(), source })
         .context("agent.http")
-}
-
-/// The routes that need no engine.
-pub(crate) fn routes(parts: Parts) -> Router {
-    Router::new()
-        .route("/healthz", get(async || "ok\n"))
-        .route("/metrics", get(metrics::metrics))
-        .route("/v1/status", get(status::status))
-        .route("/v1/token", get(token::token))
-        .route("/v1/clock", get(token::clock))
-        .route("/v1/wait", get(token::wait))
-        .route("/v1/throttle", get(throttle::throttle))
-        .route("/v1/role", get(status::role))
-        .route("/v1/secrets", post(plimsoll_node::rotation::serve))
-        .with_state(parts)
 }
 
 /// Serves until `stop`. `description` is the OpenAPI document of `routes`.

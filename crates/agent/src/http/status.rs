@@ -8,18 +8,18 @@ use axum::response::{IntoResponse, Response};
 use plimsoll_node::certificate::CertificateStatus;
 use plimsoll_node::config::duration;
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::http::refuse;
 use plimsoll_replication::report::{MemberRole, Protection};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use wal::{LogPoint, Lsn, Timestamp};
 
-use super::response::refuse;
 use crate::parts::Parts;
 use crate::state::{AgentState, LetGo};
 use crate::storage::archived::Archived;
 use crate::storage::held::Held;
 
+/// An agent's status.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "AgentStatus")]
 pub(super) struct Status {
@@ -27,20 +27,27 @@ pub(super) struct Status {
     state: AgentState,
     #[serde(flatten)]
     let_go: LetGo,
-    /// `None` unless this is the source.
+    /// Source only: whether COMMITs wait for the quorum.
     protection: Option<Protection>,
+    /// Why COMMITs are not protected.
     reasons: Vec<Coded>,
     cluster: wal::ClusterId,
     incarnation: wal::Incarnation,
+    /// The newest epoch that this member has accepted.
     promised: Option<plimsoll_node::cluster::Shipper>,
+    /// The last record written to the log.
     written: Option<LogPoint>,
+    /// The last record on disk.
     flushed: Option<LogPoint>,
+    /// The last record known to be committed.
     visible: Option<Lsn>,
+    /// The last record that the server has applied.
     applied: Option<Lsn>,
+    /// That record's timestamp.
     applied_timestamp: Option<Timestamp>,
+    /// The log's disk is full.
     no_room: bool,
-    /// The lowest record that a named consumer of the change feed still needs, as the coordinator last
-    /// said.
+    /// The lowest LSN that a change feed consumer still needs.
     consumers_need: Option<Lsn>,
     log: LogStatus,
     certificates: Vec<CertificateStatus>,
@@ -49,12 +56,14 @@ pub(super) struct Status {
     quiet_ms: Option<u64>,
 }
 
-/// How much of the log there is, and why not less.
+/// The log's size and retention.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct LogStatus {
+    /// The oldest record on this member's disk.
     first: Option<Lsn>,
+    /// The size on disk.
     bytes: u64,
-    /// Up to here it is in the archive too; what is older than `first` may be there only.
+    /// The last record in the archive.
     archived: Option<Lsn>,
     #[serde(flatten)]
     held: Held,
@@ -141,14 +150,22 @@ pub(super) async fn role(
         && !state.shuts_down
         && state.drains_until.is_none_or(|until| until < tokio::time::Instant::now());
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let mut body = json!({ "role": state.role, "state": state.phase });
-    if is_stale {
-        let why = if state.delayed {
-            "it has recovery_min_apply_delay"
-        } else {
-            "it lags by more than max_lag"
-        };
-        body["stale"] = why.into();
-    }
+    let why = if state.delayed {
+        "it has recovery_min_apply_delay"
+    } else {
+        "it lags by more than max_lag"
+    };
+    let body = RoleCheck { role: state.role, state: state.phase, stale: is_stale.then_some(why) };
     (status, Json(body)).into_response()
+}
+
+/// A member's role and activity.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct RoleCheck {
+    role: MemberRole,
+    /// What the agent is doing.
+    state: String,
+    /// Why a replica is too far behind, if it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stale: Option<&'static str>,
 }

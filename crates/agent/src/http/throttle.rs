@@ -6,10 +6,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::MaxLag;
+use plimsoll_node::http::refuse;
 use plimsoll_replication::report::MemberRole;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
-use super::response::refuse;
 use crate::parts::Parts;
 
 /// 200: go on. 429: wait, with the reason. Whatever cannot be said is a reason to wait.
@@ -37,11 +38,23 @@ pub(super) async fn throttle(State(parts): State<Parts>, Query(asked): Query<Max
         Some(_) => None,
     };
     let status = if why.is_some() { StatusCode::TOO_MANY_REQUESTS } else { StatusCode::OK };
-    let body = json!({
-        "error": why,
-        "code": why.as_ref().map(|_| Code::REPLICA_LATE),
-        "lag_seconds": seconds,
-        "max_lag_seconds": max_lag.as_secs_f64(),
-    });
+    let body = ReplicaThrottle {
+        code: why.as_ref().map(|_| Code::REPLICA_LATE),
+        error: why,
+        lag_seconds: seconds,
+        max_lag_seconds: max_lag.as_secs_f64(),
+    };
     (status, Json(body)).into_response()
+}
+
+/// The result of a lag check of one replica.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ReplicaThrottle {
+    /// The reason to wait, or `null`.
+    error: Option<String>,
+    code: Option<Code>,
+    /// `null` before the replica has heard from the source.
+    lag_seconds: Option<f64>,
+    /// The limit that was applied.
+    max_lag_seconds: f64,
 }

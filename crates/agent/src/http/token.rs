@@ -1,5 +1,6 @@
 //! `GET /v1/token` and `GET /v1/wait`: read-your-writes for clients without a router.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
@@ -9,21 +10,21 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_node::config::duration;
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::http::refuse;
 use plimsoll_node::token::Token;
 use plimsoll_node::token_list;
 use plimsoll_replication::report::MemberRole;
 use plimsoll_replication::ship::latest::{UNANSWERED, source_address};
 use plimsoll_replication::ship::serve::AppliedPoint;
 use schemars::JsonSchema;
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use wal::{Gtid, Lsn, Timestamp};
 
-use super::response::refuse;
+use super::bodies::{NewToken, WallClock};
 use crate::parts::Parts;
 use crate::peers::routers;
-use crate::state::AppliedTables;
+use crate::state::{AppliedTables, Topic};
 
 /// A wait is bounded: a client that went away holds its place no longer.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -75,7 +76,7 @@ pub(super) async fn token(
                 epoch: released.epoch,
                 timestamp: closed.unwrap_or(released.timestamp).max(released.timestamp),
             };
-            Json(json!({ "token": token.to_string() })).into_response()
+            Json(NewToken { token: token.to_string() }).into_response()
         }
         None => {
             let state = parts.shared.now();
@@ -97,7 +98,7 @@ async fn append_record(parts: &Parts) -> Option<Timestamp> {
 
 /// The wall clock that this host's timestamps follow.
 pub(super) async fn clock(State(parts): State<Parts>) -> Response {
-    Json(json!({ "micros": parts.timekeeping.server.wall_clock() })).into_response()
+    Json(WallClock { micros: parts.timekeeping.server.wall_clock() }).into_response()
 }
 
 /// Any PostgreSQL session can switch `synchronous_commit` off unnoticed, so that source is always asked.
@@ -115,7 +116,7 @@ async fn token_of(parts: &Parts, gtid: Gtid) -> Response {
     match routers::find(&parts.log, &parts.shared, gtid).await {
         Some((epoch, timestamp)) => {
             let token = Token { cluster: parts.log.cluster(), epoch, timestamp };
-            Json(json!({ "token": token.to_string() })).into_response()
+            Json(NewToken { token: token.to_string() }).into_response()
         }
         None => {
             let why = format!("{name} is not committed in this member's log");
@@ -183,12 +184,9 @@ pub(super) async fn wait(
         let why = format!("{} serves no reads: {text}", parts.config.name);
         return refuse(StatusCode::SERVICE_UNAVAILABLE, *code, why);
     }
-    let place = json!({
-        "applied": found.map(|(lsn, _)| lsn),
-        "applied_timestamp": found.map(|(_, timestamp)| timestamp),
-    });
     if is_reached {
-        return Json(place).into_response();
+        let (applied, applied_timestamp) = found.unzip();
+        return Json(Applied { applied, applied_timestamp }).into_response();
     }
     late(&parts, Some(wanted), found.map(|(lsn, _)| lsn))
 }
@@ -246,13 +244,36 @@ fn late(parts: &Parts, wanted: Option<Timestamp>, applied: Option<Lsn>) -> Respo
     let error = wanted.map_or(UNANSWERED.to_owned(), |wanted| {
         format!("{} has not applied timestamp {wanted} yet (state: {})", state.name, state.phase)
     });
-    let body = json!({
-        "error": error,
-        "code": Code::REPLICA_LATE,
-        "lag_records": number(visible).saturating_sub(number(applied)),
-        "applied": applied,
-        "commit": visible,
-        "alarms": state.alarms,
-    });
+    let body = WaitTimeout {
+        error,
+        code: Code::REPLICA_LATE,
+        lag_records: number(visible).saturating_sub(number(applied)),
+        applied,
+        commit: visible,
+        alarms: state.alarms,
+    };
     (StatusCode::GATEWAY_TIMEOUT, Json(body)).into_response()
+}
+
+/// The last record that the server has applied.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Applied {
+    applied: Option<Lsn>,
+    applied_timestamp: Option<Timestamp>,
+}
+
+/// The server did not apply the token in time.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct WaitTimeout {
+    error: String,
+    code: Code,
+    /// Committed records that it has not applied.
+    lag_records: u64,
+    /// The last record that it has applied.
+    applied: Option<Lsn>,
+    /// The last record known to be committed.
+    commit: Option<Lsn>,
+    /// Active alarms, by topic.
+    #[schemars(with = "BTreeMap<String, Coded>")]
+    alarms: BTreeMap<Topic, Coded>,
 }

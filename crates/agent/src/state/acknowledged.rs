@@ -13,9 +13,9 @@ use super::binlog_file::CurrentFile;
 /// What the source has let go. Changes with every ACK: looked at, never waited for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct LetGo {
-    /// While the epoch is not fenced: the newest released record. What a token covers.
+    /// Source only: the last acknowledged record, which a token covers.
     pub released: Option<Released>,
-    /// The last binlog position that was acknowledged.
+    /// Source only: the last acknowledged binlog position.
     #[serde(serialize_with = "as_text")]
     #[schemars(with = "Option<String>")]
     pub acknowledged: Option<BinlogPosition>,
@@ -49,7 +49,7 @@ impl LetGo {
     }
 }
 
-/// A released record of the present reign.
+/// An acknowledged record of the current epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Released {
     pub epoch: Epoch,

@@ -18,23 +18,25 @@ use super::eligibility::Decision;
 /// The state of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct AgentState {
+    /// The member's name.
     pub name: MemberName,
     pub role: MemberRole,
-    /// One short phrase.
+    /// What the agent is doing.
     pub phase: String,
+    /// Active alarms, by topic.
     pub alarms: BTreeMap<Topic, Coded>,
     /// The last epoch that the coordinator granted to this process.
     #[serde(skip)]
     pub granted: Option<wal::Epoch>,
-    /// Members that the quorum waits for, while a commit waits.
+    /// The members that a blocked COMMIT waits for.
     pub waiting_for: Vec<MemberName>,
-    /// Members whose connection is not in order.
+    /// Members with a connection problem, and the problem.
     pub peers: BTreeMap<MemberName, String>,
-    /// The server is writable as the source, or applies as a replica. See [`AgentState::serves_reads`].
+    /// The server is writable as the source, or serves reads as a replica.
     pub serving: bool,
-    /// At the source: the server takes no connections.
+    /// Source only: the server accepts no connections.
     pub gone: bool,
-    /// At the source: the server answers, and commits nothing although its quorum is there.
+    /// Source only: the server answers but commits nothing, despite a quorum.
     pub stuck: bool,
     /// At the source: overload may explain the fault in `health`.
     pub overloaded: bool,
@@ -56,7 +58,7 @@ pub(crate) struct AgentState {
     /// A PostgreSQL standby has a `recovery_min_apply_delay` of a second or more.
     #[serde(skip)]
     pub delayed: bool,
-    /// At a replica: why its server could not be the source.
+    /// Replica only: why its server cannot be promoted.
     pub unfit: Option<Coded>,
     /// Present while the server is being seeded.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -85,7 +87,7 @@ pub(crate) struct AgentState {
     /// At the source: what is known of its COMMITs' protection.
     #[serde(skip)]
     pub shield: Shield,
-    /// At the source: its COMMITs deliberately do not wait for the quorum, or not yet.
+    /// Source only: COMMITs do not wait for the quorum, by design or not yet.
     pub observing: bool,
     /// At the source: whether the event scheduler ran when the server was last seen writable.
     #[serde(skip)]

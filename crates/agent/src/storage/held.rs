@@ -10,11 +10,11 @@ use super::retention::Holder;
 /// What keeps the log from becoming shorter, for status and metrics.
 #[derive(Debug, Clone, Default, Serialize, JsonSchema)]
 pub(crate) struct Held {
-    /// Who, the one that needs most first.
+    /// What prevents the deletion of old segments, the lowest LSN first.
     pub held_by: Vec<Holder>,
-    /// Bytes that would have gone without them.
+    /// Bytes that retention would otherwise have deleted.
     pub held_bytes: u64,
-    /// Age of the oldest of those.
+    /// The age of the oldest of those.
     pub held_seconds: u64,
 }
 

@@ -29,35 +29,36 @@ pub struct Sealed {
     pub open_file: Option<Lsn>,
 }
 
-/// Why somebody needs records. In the order in which they are given up; from `Visible` on, never.
+/// Why records are kept.
+// In the order in which they are given up; from `Visible` on, never.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "RetentionReason")]
 pub enum Kind {
-    /// A named consumer has not acknowledged them. Given up first: it can begin anew.
+    /// A consumer has not acknowledged them.
     Consumer,
-    /// They are not in the archive yet. Given up next: it has a gap then.
+    /// They are not archived yet.
     Archive,
-    /// Another member's log or server lacks them. Given up next: it can be replaced.
+    /// Another member's log or server lacks them.
     Member,
-    /// They are not committed here.
+    /// They are not known to be committed.
     Visible,
-    /// This member's own server lacks them.
+    /// This member's server has not applied them.
     Applier,
-    /// An XA transaction of this member's server is prepared in them.
+    /// They hold a prepared XA transaction.
     Prepared,
-    /// The source's last transaction: where a new reign goes on.
+    /// They hold the source's last transaction, where capture resumes.
     Resume,
 }
 
-/// Somebody needs the log from a record on.
+/// Something that still needs old records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "RetentionHold")]
 pub struct Holder {
     pub kind: Kind,
     /// The member's or consumer's name.
     pub name: String,
-    /// The first record needed; `None`: not known, so all of them.
+    /// The first record that it needs; `null` means all.
     pub lsn: Option<Lsn>,
 }
 

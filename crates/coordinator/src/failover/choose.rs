@@ -40,23 +40,23 @@ const STEP: f64 = 1.5;
 /// About so many a successor's agent asks its server, one after the other, until that is open.
 const QUESTIONS: f64 = 40.0;
 
-/// One member as a successor.
+/// A failover candidate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Candidate {
-    /// Whose server.
+    /// Its name.
     pub member: MemberName,
-    /// Why it cannot be the source now.
+    /// Why it cannot be promoted now.
     pub why_not: Option<String>,
-    /// Committed records that its server has still to apply.
+    /// Committed records that its server has not applied.
     pub backlog: u64,
-    /// How long it will take until it is writable.
+    /// The estimated time until it is writable.
     pub seconds: f64,
-    /// Why it may well take longer.
+    /// Why that may take longer.
     #[serde(default)]
     pub doubt: Option<String>,
-    /// How often it died as source, each time worth less as hours pass.
+    /// How often it failed as the source. Older failures count less.
     pub falls: f64,
-    /// Microseconds that a COMMIT would take there; `None` where too little was measured.
+    /// The estimated COMMIT latency with this source, in microseconds.
     #[serde(default)]
     pub commit_us: Option<u64>,
 }

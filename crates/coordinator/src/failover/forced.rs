@@ -13,17 +13,17 @@ use crate::engine::Step;
 use crate::observed::reports::Reports;
 use crate::observed::snapshot::Snapshot;
 
-/// How it would be afterwards.
+/// The outcome that a forced promotion would have.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "PromotionPlan")]
 pub struct Outlook {
-    /// Whose server is the source then.
+    /// The new source.
     pub to: MemberName,
-    /// It has everything up to here, for certain.
+    /// Everything up to this timestamp is kept.
     pub kept: Option<Timestamp>,
-    /// What is lost, or may be: sentences.
+    /// What is or may be lost.
     pub lost: Vec<String>,
-    /// Whose logs that rests on.
+    /// The members whose logs this plan is based on.
     #[serde(default)]
     pub here: Vec<MemberName>,
 }

@@ -16,11 +16,11 @@ use crate::observed::snapshot::Snapshot;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "Replica")]
 pub struct Route {
-    /// Its name.
+    /// Its member.
     pub name: String,
-    /// Its server.
+    /// Its server's host.
     pub host: String,
-    /// TCP port.
+    /// Its server's port.
     pub port: u16,
     /// `postgresql`. Left out for MySQL and MariaDB.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,29 +50,29 @@ impl Route {
     }
 }
 
-/// Nobody can.
+/// No replica can serve the read.
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 #[schemars(rename = "NoReplica")]
 pub struct NoRoute {
-    /// One sentence.
+    /// The reason.
     pub error: String,
-    /// Its page.
+    /// The reason's error code.
     pub code: Code,
-    /// The replica that is nearest to it, if any is there.
+    /// The replica with the least lag, if there is one.
     pub nearest: Option<Nearest>,
 }
 
-/// How far the nearest replica is.
+/// The replica with the least lag.
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 #[schemars(rename = "NearestReplica")]
 pub struct Nearest {
-    /// Its name.
+    /// Its member.
     pub name: String,
-    /// The timestamp of what it has applied.
+    /// The timestamp of the last record that it applied.
     pub applied_timestamp: Option<u64>,
     /// Committed records that it has not applied.
     pub lag_records: u64,
-    /// Since when.
+    /// Its lag in seconds.
     pub lag_seconds: f64,
 }
 

@@ -9,16 +9,16 @@ use serde::Serialize;
 
 use crate::status::MemberStatus;
 
-/// The answer; `error` is the reason to wait.
+/// The result of a lag check of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct Throttle {
-    /// One sentence about the replica that is furthest behind; `null`: go on.
+    /// The reason to wait, or `null`.
     pub error: Option<String>,
-    /// Its code.
+    /// The reason's error code.
     pub code: Option<Code>,
-    /// The greatest lag of a replica that serves reads.
+    /// The highest lag of a replica that serves reads.
     pub lag_seconds: f64,
-    /// As asked for.
+    /// The limit that was applied.
     pub max_lag_seconds: f64,
 }
 

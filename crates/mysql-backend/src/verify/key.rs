@@ -35,13 +35,13 @@ pub enum KeyKind {
     Binary,
 }
 
-/// Rows with `after < key <= through`.
+/// The rows with `after < key <= through`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "KeyRange")]
 pub struct Range {
-    /// `None`: from the first on.
+    /// `null`: from the first row.
     pub after: Option<Key>,
-    /// `None`: to the last.
+    /// `null`: to the last row.
     pub through: Option<Key>,
 }
 

@@ -9,11 +9,11 @@ use wal::Lsn;
 
 use super::key::{Key, KeyColumn, Range};
 
-/// One request of a verification. Each one renews its lease at the agent.
+/// A step of `plimsoll verify`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "VerifyRequest")]
 pub struct Request {
-    /// The verification: random, made by who runs it.
+    /// A random ID that the client chooses for the run.
     pub id: String,
     /// What is asked.
     #[serde(flatten)]
@@ -24,24 +24,23 @@ pub struct Request {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "do", rename_all = "snake_case")]
 pub enum Ask {
-    /// A replica: apply nothing more for now. Begins a verification. Answer: [`Held`].
+    /// Replica: pause applying, and begin a run. Returns `ApplierPaused`.
     Hold,
-    /// The source: a snapshot whose place in the log is known, at or after `behind`. Begins a
-    /// verification. Answer: [`Snapshot`].
+    /// Source: open a snapshot at or after `behind`, and begin a run.
     SourceSnapshot {
         /// The last record that any replica may have applied already.
         behind: Option<Lsn>,
     },
-    /// A replica: apply up to `at`, open a snapshot there, go on applying. Answer: [`Snapshot`].
+    /// Replica: apply up to `at`, open a snapshot, and resume.
     ReplicaSnapshot {
         /// The record that the source's snapshot shows.
         at: Lsn,
         /// How long the replica may take to come there.
         wait_seconds: u64,
     },
-    /// What exists. Answer: [`Catalog`].
+    /// Returns the `Catalog`.
     Catalog,
-    /// The digest of a key range, or of its first `rows` rows. Answer: [`Chunk`].
+    /// Returns the checksum of a key range, or of its first `rows` rows.
     Chunk {
         /// Of the catalog.
         table: TableName,
@@ -57,41 +56,41 @@ pub enum Ask {
         /// Which rows.
         range: Range,
     },
-    /// Keeps the lease. Answer: [`Nothing`].
+    /// Only renews the lease.
     Renew,
-    /// Gives everything back. Answer: [`Nothing`].
+    /// Closes the snapshot and resumes applying.
     End,
 }
 
-/// An answer without content.
+/// An empty object.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Empty")]
 pub struct Nothing {}
 
-/// An applier is held.
+/// The applier is paused.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ApplierPaused")]
 pub struct Held {
-    /// It applies nothing behind this record; it may not have come there yet.
+    /// It applies nothing after this record, which it may not have reached yet.
     pub at: Option<Lsn>,
 }
 
-/// A snapshot is open.
+/// An open snapshot.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 pub struct Snapshot {
-    /// It shows every transaction up to this record, and none behind it.
+    /// It contains exactly the transactions up to this record.
     pub at: Lsn,
 }
 
-/// Why an agent did not do what was asked.
+/// A failed step of `plimsoll verify`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "VerifyError")]
 pub struct Refusal {
-    /// For a person.
+    /// What failed.
     pub error: String,
-    /// What `plimsoll explain` knows it under.
+    /// Its error code.
     pub code: Code,
-    /// A new snapshot may succeed: what was read changed behind this one.
+    /// The table changed after the snapshot. A new snapshot may succeed.
     #[serde(default)]
     pub again: bool,
 }
@@ -100,10 +99,11 @@ pub struct Refusal {
 #[derive(
     Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
+/// A table's full name.
 pub struct TableName {
     /// Its database.
     pub schema: String,
-    /// Its name there.
+    /// The table.
     pub name: String,
 }
 
@@ -113,7 +113,7 @@ impl fmt::Display for TableName {
     }
 }
 
-/// What exists at a server, system schemas and `plimsoll` left out.
+/// A server's objects, without system schemas and `plimsoll`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Catalog {
     /// Everything that has a definition, tables too.
@@ -122,7 +122,7 @@ pub struct Catalog {
     pub tables: Vec<Table>,
 }
 
-/// Something with a definition.
+/// A schema object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "SchemaObject")]
 pub struct Object {
@@ -130,7 +130,7 @@ pub struct Object {
     pub kind: ObjectKind,
     /// Its full name.
     pub name: String,
-    /// Its definition, without what may differ (counters of AUTO_INCREMENT, whether an event runs).
+    /// Its DDL, without AUTO_INCREMENT counters and event status.
     pub definition: String,
 }
 
@@ -138,13 +138,14 @@ pub struct Object {
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
+/// A schema object's type.
 #[serde(rename_all = "snake_case")]
 pub enum ObjectKind {
     /// A schema.
     Database,
     /// A table.
     Table,
-    /// MariaDB's.
+    /// A sequence.
     Sequence,
     /// A view.
     View,
@@ -170,22 +171,22 @@ impl fmt::Display for ObjectKind {
     }
 }
 
-/// A table whose rows can be digested.
+/// A table to compare.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Table {
     /// Its name.
     pub name: TableName,
     /// The server's estimate of its rows.
     pub estimate: u64,
-    /// The columns of a unique key that gives chunks; empty where there is none, or none that does.
+    /// The unique key that splits it into chunks; empty if none is suitable.
     pub key: Vec<KeyColumn>,
     /// The key is the primary one.
     pub primary: bool,
-    /// The columns that are digested, also invisible ones.
+    /// The compared columns, including invisible ones.
     pub columns: Vec<Column>,
     /// Its engine reads from the snapshot.
     pub transactional: bool,
-    /// Former rows are kept (system versioning), and digested too.
+    /// It is system-versioned; its history is compared too.
     pub versioned: bool,
 }
 
@@ -194,16 +195,16 @@ pub struct Table {
 pub struct Column {
     /// Its name.
     pub name: String,
-    /// Its type's name, in small letters.
+    /// Its type, in lower case.
     pub data_type: String,
-    /// Most bytes of a character or binary string.
+    /// A string's maximum bytes.
     pub octets: Option<u64>,
 }
 
-/// A digested range.
+/// The checksum of a key range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Chunk {
-    /// Its rows.
+    /// The row count.
     pub rows: u64,
     /// Equal for equal rows.
     pub digest: String,
@@ -211,7 +212,7 @@ pub struct Chunk {
     pub through: Option<Key>,
 }
 
-/// The rows of a range, as far as they were asked for.
+/// The checksums of single rows.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "RowDigests")]
 pub struct Rows {
@@ -219,7 +220,7 @@ pub struct Rows {
     pub rows: Vec<RowPrint>,
 }
 
-/// A row: its key in the clear, its columns digested, in the catalog's order.
+/// A row's key, and a checksum of each column.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "RowDigest")]
 pub struct RowPrint {

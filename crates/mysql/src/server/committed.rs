@@ -11,13 +11,14 @@ use crate::binlog::commit::Commit;
 /// SHOW BINLOG EVENTS met an event that was written only in part.
 const UNREADABLE_EVENT: u16 = 1220;
 
-/// An upper bound of what a server has committed. A client hears OK only after the engine's commit, so
-/// no client has heard OK for a transaction outside it.
+/// An upper bound of what a server has committed.
+// A client gets OK only after the engine's commit, so none has got it for a transaction outside this.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[doc(hidden)]
 #[schemars(rename = "CommittedTransactions")]
 pub enum Committed {
+    /// A binlog position.
     UpTo(BinlogPosition),
     /// MySQL's `gtid_executed`.
     Gtids(String),

@@ -28,7 +28,7 @@ pub struct Native {
     pub filters: Vec<String>,
 }
 
-/// A source, and an account there that may replicate. It has a password: nothing prints it.
+/// A source, and a replication account on it.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Upstream {

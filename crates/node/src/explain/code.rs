@@ -116,7 +116,7 @@ impl JsonSchema for Code {
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         json_schema!({
-            "description": "A PLM code, which `plimsoll explain` describes.",
+            "description": "An error code. `plimsoll explain CODE` prints its page.",
             "type": "string",
             "pattern": "^PLM[0-9]{3}$",
         })

@@ -23,7 +23,7 @@ pub use disk::of_log;
 #[doc(hidden)]
 pub use mysql_only::MysqlOnly;
 
-/// A message with its PLM code: an alarm, a rejected request or a command-line error.
+/// A message with its error code.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[error("{text}")]
 pub struct Coded {

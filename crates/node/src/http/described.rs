@@ -4,14 +4,15 @@
 
 use std::sync::Arc;
 
+use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::{Query, Request, State};
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{Next, from_fn_with_state};
-use axum::response::{IntoResponse, Response};
-use axum::{Json, Router};
+use axum::response::Response;
 use serde_json::{Value, json};
 
+use super::refusal::refuse;
 use crate::explain::Code;
 
 /// A longer body is not one of the empty ones.
@@ -88,7 +89,6 @@ impl Operation {
             names => format!("only these query parameters: {}", names.join(", ")),
         };
         let error = format!("{problem}: {} {} takes {takes}", self.method, self.path);
-        let body = json!({ "error": error, "code": Code::HTTP_REQUEST });
-        (StatusCode::BAD_REQUEST, Json(body)).into_response()
+        refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, error)
     }
 }

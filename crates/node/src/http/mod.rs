@@ -17,6 +17,7 @@ mod error;
 mod listener;
 mod own_certificate;
 mod read_only;
+mod refusal;
 mod serve;
 mod throttle;
 
@@ -32,5 +33,7 @@ pub use client::{Answer, Client, Credentials, Stream, client_tls};
 pub use described::refuse_unknown_input;
 pub use error::Error;
 pub use listener::BoundedListener;
+#[doc(hidden)]
+pub use refusal::{Refusal, refuse};
 pub use serve::{Busy, serve};
 pub use throttle::MaxLag;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, Request, State};
@@ -14,11 +15,10 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::serve::IncomingStream;
-use axum::{Json, Router};
-use serde_json::json;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::refusal::refuse;
 use super::{Access, BoundedListener, Door, cross_site, read_only};
 use crate::explain::{Code, Coded};
 
@@ -154,8 +154,8 @@ async fn shed_excess(
         let (head, body) = request.into_parts();
         discard(body, &head.headers);
         let text = "this port has too many HTTP connections: retry, and make the clients' connection pools smaller";
-        let body = Json(json!({ "error": text, "code": Code::HTTP_CONNECTIONS }));
-        (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], body).into_response()
+        let body = refuse(StatusCode::SERVICE_UNAVAILABLE, Code::HTTP_CONNECTIONS, text);
+        ([(header::RETRY_AFTER, "1")], body).into_response()
     } else {
         next.run(request).await
     };
@@ -178,13 +178,12 @@ async fn admit(
     let access = match authorize(&door, &request) {
         Ok(access) => access,
         Err(Coded { code, text }) => {
-            let body = Json(json!({ "error": text, "code": code }));
             if code != Code::HTTP_CREDENTIAL {
-                return (StatusCode::FORBIDDEN, body).into_response();
+                return refuse(StatusCode::FORBIDDEN, code, text);
             }
             // Never Basic: a browser would prompt for it, and then send it with other sites' requests.
             let challenge = [(header::WWW_AUTHENTICATE, "Bearer realm=\"plimsoll\"")];
-            return (StatusCode::UNAUTHORIZED, challenge, body).into_response();
+            return (challenge, refuse(StatusCode::UNAUTHORIZED, code, text)).into_response();
         }
     };
     request.extensions_mut().insert(access);
@@ -217,7 +216,7 @@ async fn admit(
         }
         Err(_) => (StatusCode::REQUEST_TIMEOUT, late()),
     };
-    (status, Json(json!({ "error": error, "code": Code::HTTP_REQUEST }))).into_response()
+    refuse(status, Code::HTTP_REQUEST, error)
 }
 
 /// Most clients read a refusal only after they have sent the body, and closing the connection would hide it from them.
@@ -239,8 +238,7 @@ fn demand_https(request: &Request) -> Response {
     }
     let text = "this port requires HTTPS from other hosts: use https:// and the CA that `plimsoll config ca` \
                 prints; `plimsoll` subcommands take --ca FILE";
-    let body = Json(json!({ "error": text, "code": Code::HTTPS_REQUIRED }));
-    (StatusCode::FORBIDDEN, body).into_response()
+    refuse(StatusCode::FORBIDDEN, Code::HTTPS_REQUIRED, text)
 }
 
 fn authorize(door: &Door, request: &Request) -> Result<Access, Coded> {

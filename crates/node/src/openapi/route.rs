@@ -4,13 +4,14 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
-use super::{Api, Error, Texts};
+use super::Document;
+use crate::http::Refusal;
 
 const JSON: &str = "application/json";
 
 /// One method of one path.
 pub struct Route<'a> {
-    pub(super) api: &'a mut Api,
+    pub(super) api: &'a mut Document,
     pub(super) method: &'static str,
     pub(super) path: &'static str,
 }
@@ -80,7 +81,7 @@ impl Route<'_> {
     ///
     /// # Panics
     /// `texts` does not name exactly the fields of `T`.
-    pub fn query<T: JsonSchema>(mut self, texts: Texts) -> Self {
+    pub fn query<T: JsonSchema>(mut self, texts: &[(&str, &str)]) -> Self {
         let settings = SchemaSettings::draft2020_12().with(|all| all.inline_subschemas = true);
         let mut whole = settings.into_generator().into_root_schema_for::<T>().to_value();
         let count = whole["properties"].as_object().map_or(0, serde_json::Map::len);
@@ -118,7 +119,7 @@ impl Route<'_> {
 
     /// Adds responses with the usual error body.
     pub fn errors(self, errors: &[(u16, &str)]) -> Self {
-        errors.iter().fold(self, |route, (status, text)| route.json::<Error>(*status, text))
+        errors.iter().fold(self, |route, (status, text)| route.json::<Refusal>(*status, text))
     }
 
     /// Adds a response that is not JSON.

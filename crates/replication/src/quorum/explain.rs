@@ -37,50 +37,50 @@ pub struct Setting {
     pub automatic: bool,
 }
 
-/// The rule in force: what may fail, and what happens then.
+/// The active quorum policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "QuorumExplanation")]
 pub struct Explanation {
-    /// As in `plimsoll status`; during a joint change both.
+    /// The policy as `plimsoll status` shows it; both policies during a change.
     pub rule: String,
-    /// For whom a COMMIT waits, one sentence.
+    /// Which members a COMMIT waits for.
     pub waits_for: String,
-    /// So many members, whichever they are, may lose their logs for good without an acknowledged write.
+    /// Any this many logs can be lost without losing an acknowledged write.
     pub may_be_lost: usize,
-    /// So many members but the source, whichever they are, may be away while writes go on.
+    /// Writes continue with any this many members down, except the source.
     pub may_be_away: usize,
-    /// So many members may be away while writes go on, the source among them.
+    /// Writes continue with any this many members down, including the source.
     pub may_fail: usize,
-    /// Each member and each failure domain, lost alone.
+    /// The effect of losing each member, and each failure domain.
     pub losses: Vec<Loss>,
-    /// What somebody who chose this rule should know.
+    /// Weaknesses of this policy.
     pub warnings: Vec<String>,
 }
 
-/// What happens when these are lost, and nobody else.
+/// The effect of losing one member or failure domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Loss {
-    /// A member's name, or that of a failure domain with its members.
+    /// The member, or the failure domain with its members.
     pub lost: String,
-    /// What writes do while they are away.
+    /// The effect on writes.
     pub writes: Writes,
-    /// For whom, where writes wait.
+    /// The members that blocked writes wait for.
     pub waits_for: Option<String>,
-    /// Every acknowledged write is on a log that is left, and is found by whoever is the source next.
+    /// The next source will have every acknowledged write.
     pub keeps_acknowledged: bool,
-    /// A server is left. Else a new one needs a backup and the logs since.
+    /// A database server remains. Otherwise, restore one from a backup.
     pub keeps_server: bool,
 }
 
-/// What writes do.
+/// The effect of a failure on writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Writes {
-    /// Go on.
+    /// Writes continue.
     GoOn,
-    /// Go on at another server.
+    /// Writes continue after a failover.
     GoOnElsewhere,
-    /// Wait until they are back.
+    /// Writes block until the members return.
     Wait,
 }
 

@@ -5,16 +5,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::Lsn;
 
-/// A named consumer: how far it has acknowledged the feed.
+/// A consumer of the change feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Consumer {
     /// Its name.
     pub name: ConsumerName,
-    /// It has everything up to this record, and needs everything behind; `None`: it needs all.
+    /// Its offset: the last LSN that it has processed, or `null` for none.
     pub acknowledged: Option<Lsn>,
-    /// The token that it acknowledged; `None` before the first.
+    /// The token that it last acknowledged.
     pub token: Option<String>,
-    /// When, by the coordinator's clock: microseconds since 1970 UTC. At first: when it was made.
+    /// When it last acknowledged or was created, in Unix microseconds.
     pub since: i64,
 }
 

@@ -122,7 +122,7 @@ pub struct PostgresServer {
 #[serde(default)]
 #[doc(hidden)]
 pub struct Seeding {
-    /// `waiting`, `preparing`, `copying`, `indexing`, `finishing`, or `stopped` until an operator acts.
+    /// The step, such as `waiting`, `checking`, `comparing`, `copying`, `indexing` or `finishing`; `stopped` until an operator acts.
     pub phase: String,
     /// The member whose server is copied. Empty until it is chosen.
     pub from: String,

@@ -303,15 +303,15 @@ pub enum Standing {
     },
 }
 
-/// What a member does in the epoch that it follows.
+/// A member's role.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberRole {
-    /// Tails its server and ships.
+    /// Captures its server's binlog and ships it.
     Source,
-    /// Receives and applies.
+    /// Stores the log and applies it to its server.
     Replica,
-    /// Receives only.
+    /// Only stores the log.
     #[default]
     Witness,
 }

@@ -39,27 +39,27 @@ pub struct Seat {
     pub instance: Incarnation,
 }
 
-/// A configuration with the addresses of now: what a client needs.
+/// The timestamp service's configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "TimestampServers")]
 pub struct Roster {
-    /// The configuration's number.
+    /// Increases with each change.
     pub number: u64,
-    /// Its servers, in its order.
+    /// Its servers.
     pub servers: Vec<Place>,
 }
 
-/// Where a server of a [`Roster`] is, and which one it must be.
+/// A timestamp server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "TimestampServer")]
 pub struct Place {
-    /// The member that hosts it.
+    /// The member whose agent runs it.
     pub member: MemberName,
-    /// `host:port` of that member.
+    /// `host:port` of that agent.
     pub address: String,
-    /// Its id.
+    /// The low byte of the timestamps that it issues.
     pub id: u8,
-    /// The life of its state.
+    /// The ID of its stored state.
     pub instance: Incarnation,
 }
 

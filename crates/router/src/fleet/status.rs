@@ -4,36 +4,35 @@ use plimsoll_node::cluster::MemberName;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// What a server is.
+/// A server's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "ServerRole")]
 pub enum Role {
-    /// It takes writes, or is about to.
+    /// Takes writes, or is about to.
     Source,
-    /// It serves reads.
+    /// Serves reads.
     Replica,
 }
 
-/// One server.
+/// A database server, as the router sees it.
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 #[schemars(rename = "Server")]
 pub struct ServerStatus {
-    /// The member beside it.
+    /// Its member.
     pub name: MemberName,
-    /// `host:port`, once its agent has said so.
+    /// `host:port`, once its agent has reported it.
     pub address: Option<String>,
-    /// `None` while its agent is silent.
+    /// `null` while its agent is unreachable.
     pub role: Option<Role>,
-    /// Statements may go there.
+    /// The router can send statements to it.
     pub usable: bool,
-    /// If not.
+    /// Why it is not usable.
     pub why_not: Option<String>,
-    /// For so long it has lacked something that another server shows, as this router was told; `None` while its
-    /// agent is silent.
+    /// Its replication lag; `null` while its agent is unreachable.
     pub lag_seconds: Option<f64>,
-    /// Of this router, there now.
+    /// Reads that this router is running on it now.
     pub reads: u32,
-    /// What one took lately, with its rows.
+    /// The recent duration of a read, including its rows.
     pub read_seconds: f64,
 }

@@ -33,13 +33,15 @@ const KEY_MAX: usize = 128;
 /// The servers' limit for a prepared statement.
 const PARAMS_MAX: usize = 65_535;
 
-/// The body of `POST /v1/query`.
+/// A statement.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Query {
+    /// One statement, with a `?` for each parameter.
     sql: String,
+    /// The parameters' values.
     #[serde(default, deserialize_with = "read_params")]
-    #[schemars(with = "Vec<super::openapi::Parameter>")]
+    #[schemars(with = "Vec<super::schema::Parameter>")]
     params: Vec<Box<RawValue>>,
 }
 

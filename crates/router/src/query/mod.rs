@@ -19,10 +19,11 @@ mod durable;
 mod error;
 mod limits;
 mod once;
-mod openapi;
 mod plain_http;
 mod pools;
+mod routes;
 mod run;
+mod schema;
 mod source;
 mod transactions;
 mod value;
@@ -36,10 +37,9 @@ use axum::extract::{Extension, Path, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use axum::{Json, body::Bytes};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::{OnceCell, oneshot};
 use tokio::time::{Instant, interval};
@@ -49,15 +49,15 @@ use tokio_util::sync::CancellationToken;
 use self::answer::{Begun, Body, Page};
 use self::ask::{Ask, SERVED_BY, TIMESTAMP, key, read_body, wish};
 pub use self::error::Error;
-#[doc(hidden)]
-pub use self::openapi::describe;
 use self::pools::Pools;
+#[doc(hidden)]
+pub use self::routes::describe;
 use self::transactions::Transactions;
 use crate::fleet::{Fleet, Target};
 use plimsoll_mysql::server::Family;
 use plimsoll_node::config::QueryConfig;
 use plimsoll_node::explain::Code;
-use plimsoll_node::http::{BoundedListener, Busy, Door};
+use plimsoll_node::http::{BoundedListener, Busy, Door, refuse};
 use plimsoll_node::token::Token;
 use plimsoll_node::wire;
 
@@ -118,18 +118,15 @@ impl Api {
     }
 
     fn routes(&self, more: Router) -> Router {
-        Router::new()
-            .route("/v1/query", post(query))
-            .route("/v1/transactions", post(begin))
-            .route("/v1/transactions/{name}/commit", post(commit))
-            .route("/v1/transactions/{name}/rollback", post(rollback))
+        let (sql, others, document) = routes::all();
+        let all = sql
             .route_layer(from_fn_with_state(self.clone(), plain_http::check))
-            .route("/healthz", get(async || "ok\n"))
-            .route("/v1/openapi.json", get(openapi))
+            .merge(others)
             .with_state(self.clone())
             .merge(more)
             .fallback(async || Error::NoPath)
-            .method_not_allowed_fallback(async || Error::NoMethod)
+            .method_not_allowed_fallback(async || Error::NoMethod);
+        plimsoll_node::http::refuse_unknown_input(all, &document)
     }
 
     /// Ends idle transactions, and removes stored answers that are old, until `stop`.
@@ -167,17 +164,13 @@ impl Http {
     /// Answers until `stop`.
     pub async fn serve(self, stop: CancellationToken) {
         let Http { api, more, listener, door } = self;
-        let routes = plimsoll_node::http::refuse_unknown_input(api.routes(more), &describe());
+        let routes = api.routes(more);
         let served = plimsoll_node::http::serve(listener, door, routes, LAST_ANSWERS, stop.clone());
         let (served, ()) = tokio::join!(served, api.tend(stop));
         if let Err(error) = served {
             tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "the HTTP server has stopped");
         }
     }
-}
-
-async fn openapi() -> Response {
-    Json(describe()).into_response()
 }
 
 async fn query(
@@ -213,11 +206,12 @@ async fn query(
     }
 }
 
-/// The body of `POST /v1/transactions`.
+/// Options of a transaction.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Begin")]
 struct Beginning {
+    /// The transaction only reads, and may run on a replica.
     #[serde(default)]
     read_only: bool,
 }
@@ -227,7 +221,7 @@ async fn begin(State(api): State<Api>, headers: HeaderMap, body: Bytes) -> Respo
         let Beginning { read_only } = read_body(if body.is_empty() { b"{}" } else { &body })?;
         let (name, target) = api.begin(read_only, &wish(&headers)?).await?;
         let idle = plimsoll_node::config::duration_text(api.config.transaction_idle);
-        let told = json!({ "transaction": name, "idle": idle });
+        let told = json!(Opened { transaction: name, idle });
         Ok(answered(StatusCode::CREATED, target.name.as_str(), None, told.to_string().into()))
     };
     beginning.await.unwrap_or_else(Error::into_response)
@@ -240,7 +234,7 @@ async fn commit(State(api): State<Api>, Path(name): Path<String>, headers: Heade
         let done = tokio::spawn(async move { api.commit(&name, key.as_ref()).await }).await;
         let Ok(done) = done else { return Ok(broken_off()) };
         let (target, token): (Target, Option<Token>) = done?;
-        let told = json!({ "timestamp": token.map(|token| token.to_string()) });
+        let told = json!(Committed { timestamp: token.map(|token| token.to_string()) });
         Ok(answered(
             StatusCode::OK,
             target.name.as_str(),
@@ -255,7 +249,7 @@ async fn rollback(State(api): State<Api>, Path(name): Path<String>) -> Response 
     match api.transactions.turn(&name) {
         Ok(mut turn) => {
             drop(api.transactions.remove(&name, &mut turn));
-            Json(json!({})).into_response()
+            Json(RolledBack {}).into_response()
         }
         Err(error) => error.into_response(),
     }
@@ -279,6 +273,30 @@ fn answered(status: StatusCode, server: &str, token: Option<String>, body: HttpB
 }
 
 fn broken_off() -> Response {
-    let body = json!({ "error": "the request was interrupted", "code": Code::DEFECT });
-    (StatusCode::INTERNAL_SERVER_ERROR, Json(body)).into_response()
+    refuse(StatusCode::INTERNAL_SERVER_ERROR, Code::DEFECT, "the request was interrupted")
 }
+
+/// An open transaction.
+#[derive(Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "Begun")]
+struct Opened {
+    /// Its ID.
+    #[schemars(pattern("^[0-9a-f]{32}$"))]
+    transaction: String,
+    /// It is rolled back after this long without a request.
+    idle: String,
+}
+
+/// A committed transaction.
+#[derive(Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Committed {
+    /// The token, as in the `Plimsoll-Timestamp` header.
+    timestamp: Option<String>,
+}
+
+/// An empty object.
+#[derive(Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct RolledBack {}

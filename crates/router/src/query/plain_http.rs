@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::{Extension, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
@@ -12,7 +11,7 @@ use mysql_async::prelude::Queryable;
 use plimsoll_node::config::TlsMode;
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::Busy;
-use serde_json::json;
+use plimsoll_node::http::refuse;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -47,9 +46,7 @@ pub async fn check(
         Ok(Ok(())) => next.run(request).await,
         Ok(Err(why)) => {
             count(Code::HTTPS_REQUIRED);
-            let body =
-                json!({ "error": format!("{why}: use https://"), "code": Code::HTTPS_REQUIRED });
-            (StatusCode::FORBIDDEN, Json(body)).into_response()
+            refuse(StatusCode::FORBIDDEN, Code::HTTPS_REQUIRED, format!("{why}: use https://"))
         }
         Err(error) => error.into_response(),
     }

@@ -5,9 +5,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_node::explain::Code;
+use plimsoll_node::http::refuse;
 
 use crate::engine::{Backend, Engine};
-use crate::http::response::refuse;
 
 pub(super) async fn consent(State(Engine { parts, backend, .. }): State<Engine>) -> Response {
     let is_source =

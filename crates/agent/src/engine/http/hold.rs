@@ -15,6 +15,7 @@ use plimsoll_mysql_to_postgres::store::Checkpoint;
 use plimsoll_node::cluster::{AckWhen, causes};
 use plimsoll_node::cut::Cut;
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::http::refuse;
 use plimsoll_postgres::session as postgres;
 use plimsoll_replication::report::MemberRole;
 use schemars::JsonSchema;
@@ -22,7 +23,6 @@ use serde::{Deserialize, Serialize};
 use wal::{Find, LogReader, Lsn};
 
 use crate::engine::Engine;
-use crate::http::response::refuse;
 
 /// How long `until` waits for the applier before it answers.
 const APPLY_WITHIN: Duration = Duration::from_millis(200);

@@ -4,35 +4,46 @@ mod allow_rewind;
 pub(crate) mod hold;
 pub(crate) mod mysql_only;
 pub(crate) mod native;
-pub(crate) mod openapi;
 mod postgres;
+mod routes;
 pub(crate) mod seed;
 
 use axum::Router;
+use axum::extract::FromRef;
 use axum::middleware::from_fn_with_state;
-use axum::routing::{get, post};
+use plimsoll_node::openapi::{Document, Routes};
+use serde_json::Value;
 
-use super::{Engine, mysql, postgres_replica};
+use super::Engine;
+use super::mysql::parts::MysqlParts;
 use crate::parts::Parts;
 
-/// Adds them to the `common` routes.
-pub(crate) fn routes(engine: &Engine, common: Router) -> Router {
-    let parts = Parts::clone(&engine.parts);
-    mysql::http::routes()
-        .route("/v1/postgres/verify", post(postgres_replica::http::verify))
-        .route("/v1/postgres/detach", post(postgres_replica::http::detach))
-        .with_state(engine.parts.clone())
-        .route("/v1/rewind", post(allow_rewind::consent))
-        .route("/v1/restart", get(postgres::outlook).post(postgres::restart))
-        .route("/v1/slots", get(postgres::missing_slots))
-        .route("/v1/seed/databases", get(seed::databases))
-        .route("/v1/hold", post(hold::hold))
-        .route("/v1/native", post(native::native))
-        .route("/v1/native/check", post(native::check))
-        .with_state(engine.clone())
-        .route("/v1/seed", post(seed::start))
-        .route("/v1/seed/cancel", post(seed::cancel))
-        .with_state(parts.clone())
-        .merge(common)
-        .route_layer(from_fn_with_state(parts, mysql_only::guard))
+/// All of the agent's routes, and their OpenAPI document.
+pub(crate) fn describe() -> (Router<Engine>, Value) {
+    let mut document = Document::new("agent");
+    let router = Routes::collect(&mut document, |api| {
+        crate::http::routes::common(api);
+        routes::all(api);
+    });
+    let summary = "One member's status, tokens, change feed and maintenance, at `agent.http`.";
+    (router, document.finish(summary))
+}
+
+/// As [`describe`], ready to be served.
+pub(crate) fn routes(engine: &Engine) -> (Router, Value) {
+    let (router, document) = describe();
+    let guard = from_fn_with_state(Parts::from_ref(engine), mysql_only::guard);
+    (router.with_state(engine.clone()).route_layer(guard), document)
+}
+
+impl FromRef<Engine> for MysqlParts {
+    fn from_ref(engine: &Engine) -> MysqlParts {
+        engine.parts.clone()
+    }
+}
+
+impl FromRef<Engine> for Parts {
+    fn from_ref(engine: &Engine) -> Parts {
+        Parts::clone(&engine.parts)
+    }
 }

@@ -5,8 +5,8 @@ use axum::http::{StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::Response;
 use plimsoll_node::explain::{Coded, MysqlOnly};
+use plimsoll_node::http::refuse;
 
-use crate::http::response::refuse;
 use crate::parts::Parts;
 
 /// A layer over all routes.

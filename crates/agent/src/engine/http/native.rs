@@ -9,6 +9,7 @@ use plimsoll_mysql::server::Upstream;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
+use plimsoll_node::http::refuse;
 
 use crate::engine::mysql::native::account_check::can_replicate;
 use crate::engine::mysql::native::{attach, replica, source};
@@ -18,7 +19,6 @@ use crate::engine::postgres::native::{primary, standby};
 use crate::engine::postgres::server::Server;
 use crate::engine::{Backend, Engine};
 use crate::error::{Error, Failure};
-use crate::http::response::refuse;
 
 /// `POST /v1/native`.
 pub(super) async fn native(

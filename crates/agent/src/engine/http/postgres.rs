@@ -5,6 +5,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_node::explain::Code;
+use plimsoll_node::http::refuse;
 use plimsoll_postgres::Error;
 use serde::Serialize;
 
@@ -12,7 +13,6 @@ use crate::engine::postgres::replica::slots;
 use crate::engine::postgres::restart;
 use crate::engine::postgres::server::Server;
 use crate::engine::{Backend, Engine};
-use crate::http::response::refuse;
 use crate::replica::ReplicaParts;
 
 pub(super) async fn outlook(State(engine): State<Engine>) -> Response {

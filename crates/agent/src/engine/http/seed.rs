@@ -11,10 +11,10 @@ use plimsoll_mysql::server::Session;
 use plimsoll_mysql_backend::seed::{SESSIONS_MAX, user_data};
 use plimsoll_node::cluster::{AckWhen, causes};
 use plimsoll_node::explain::Code;
+use plimsoll_node::http::refuse;
 use plimsoll_replication::report::MemberRole;
 
 use crate::engine::{Backend, Engine, postgres};
-use crate::http::response::refuse;
 use crate::parts::Parts;
 use crate::replica::seed_request::SeedOptions;
 

@@ -8,52 +8,51 @@ use wal::{BinlogPosition, Lsn};
 
 use crate::error::Error;
 
-/// Body of `POST /v1/native`.
+/// A step of `plimsoll detach` or `plimsoll attach`.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "ask", rename_all = "snake_case", deny_unknown_fields)]
 #[schemars(rename = "NativeRequest")]
 pub enum Ask {
-    /// The source: no COMMIT waits from now on, and it is shipped as before.
+    /// Source: stop making COMMITs wait, and keep shipping.
     Release,
-    /// The source: what it has executed, and which record of the log that is; nothing where it was handed back.
+    /// Source: return its `SourcePosition`, or `null` once it is detached.
     Place,
-    /// A replica: replicate natively from now on.
+    /// Replica: start native replication.
     Follow {
-        /// From whom.
+        /// The source to replicate from.
         upstream: Upstream,
-        /// What that had at some record; the replica finds its own place from there.
+        /// The source's position, from which the replica derives its own.
         from: Place,
     },
-    /// The source: leave it alone.
+    /// Source: stop managing the server.
     Leave,
-    /// Whoever was handed back, or never was ours: take it. No COMMIT waits for that.
+    /// Start managing the server. COMMITs do not wait yet.
     Take,
-    /// The source: COMMITs wait for the quorum from now on.
+    /// Source: make COMMITs wait for the quorum.
     Hold,
 }
 
-/// The source at one moment.
+/// The source's position at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "SourcePosition")]
 pub struct Place {
     /// The source.
     pub member: MemberName,
-    /// With `ack = "applied"`: so many servers have to apply a transaction before its COMMIT returns, the source among
-    /// them.
+    /// With `ack = "applied"`: how many servers a COMMIT waits for.
     pub appliers: usize,
-    /// Every transaction up to this record, and no other, is meant.
+    /// The last record that the position includes.
     pub lsn: Lsn,
-    /// Their names; empty where they have none.
+    /// The executed GTID set; empty without GTIDs.
     pub gtids: String,
-    /// The end of the last one in the source's binlog.
+    /// The end of the last transaction in the source's binlog.
     pub position: BinlogPosition,
 }
 
-/// What became of it.
+/// A completed step.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "NativeDone")]
 pub struct Done {
-    /// For a person.
+    /// What was done.
     pub done: String,
 }
 

@@ -13,9 +13,9 @@ use plimsoll_mysql_to_postgres::verify::{Limit, Outcome};
 use plimsoll_mysql_to_postgres::{detach, verify};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::http::refuse;
 
 use crate::engine::mysql::parts::MysqlParts;
-use crate::http::response::refuse;
 
 const NOTICE: Duration = Duration::from_secs(2);
 

@@ -14,28 +14,28 @@ use plimsoll_mysql_backend::power_loss;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::http::refuse;
 use plimsoll_replication::report::MemberRole;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::json;
 use tokio::time::timeout;
 use wal::Lsn;
 
 use super::applier::{outcome, restart};
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::parts::MysqlParts;
-use crate::http::response::refuse;
+use crate::http::bodies::Adopted;
 
 /// How long an adoption waits to hear from the epoch's shipper what is committed.
 const KNOWN_SOON: Duration = Duration::from_secs(10);
 /// For each statement.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Exactly one of the fields gives the position.
+/// The backup's position.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Adopt {
-    /// GTID set, or `FILE:POS`.
+    /// A GTID set, or `FILE:POS`.
     at: Option<String>,
     /// What the backup's metadata records.
     backup: Option<Backup>,
@@ -45,7 +45,7 @@ pub(crate) struct Adopt {
 }
 
 /// Declares where a restored replica stands (`plimsoll adopt`).
-pub(super) async fn adopt(
+pub(crate) async fn adopt(
     State(parts): State<MysqlParts>,
     asked: Result<Json<Adopt>, JsonRejection>,
 ) -> Response {
@@ -90,7 +90,7 @@ pub(super) async fn adopt(
                     outcome(&parts).await;
                 }
             }
-            Json(json!({ "lsn": lsn, "from_checkpoint": from_checkpoint })).into_response()
+            Json(Adopted { lsn, from_checkpoint }).into_response()
         }
         Err(Coded { code, text }) => refuse(StatusCode::CONFLICT, code, text),
     }

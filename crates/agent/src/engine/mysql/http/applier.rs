@@ -12,28 +12,28 @@ use plimsoll_mysql::server::Session;
 use plimsoll_mysql_backend::apply::skip::{ApplierStatus, Replica, SkipRequest, Stop, history};
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::http::refuse;
 use plimsoll_replication::report::MemberRole;
 use tokio::time::{Instant, sleep};
 
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::session::CONNECT;
-use crate::http::response::refuse;
 use crate::state::Topic;
 
 /// How long a command waits for the restarted applier to catch up or to stop again.
 const OUTCOME_WAIT: Duration = Duration::from_secs(10);
 const OUTCOME_POLL: Duration = Duration::from_millis(20);
 
-pub(super) async fn show(State(parts): State<MysqlParts>) -> Response {
+pub(crate) async fn show(State(parts): State<MysqlParts>) -> Response {
     respond(Box::pin(status(&parts)).await)
 }
 
-pub(super) async fn retry(State(parts): State<MysqlParts>) -> Response {
+pub(crate) async fn retry(State(parts): State<MysqlParts>) -> Response {
     respond(Box::pin(retry_stopped(&parts)).await)
 }
 
-pub(super) async fn skip(
+pub(crate) async fn skip(
     State(parts): State<MysqlParts>,
     request: Result<Json<SkipRequest>, JsonRejection>,
 ) -> Response {

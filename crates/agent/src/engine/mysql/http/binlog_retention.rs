@@ -8,9 +8,9 @@ use plimsoll_binlog_server::consumer_name;
 use plimsoll_replication::report::ConsumerAsk;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::json;
 use wal::Lsn;
 
+use super::feed::Consumers;
 use super::feed_request::{Refused, bad, no_answer};
 use crate::engine::mysql::parts::MysqlParts;
 
@@ -24,7 +24,7 @@ pub(crate) struct ReaderRetention {
     keep: bool,
 }
 
-pub(super) async fn set(
+pub(crate) async fn set(
     State(parts): State<MysqlParts>,
     body: Result<Json<ReaderRetention>, JsonRejection>,
 ) -> Response {
@@ -39,6 +39,6 @@ pub(super) async fn set(
         parts.link.consumer(ask).await.map_err(no_answer)
     };
     done.await.map_or_else(Refused::into_response, |consumers| {
-        Json(json!({ "consumers": consumers })).into_response()
+        Json(Consumers { consumers }).into_response()
     })
 }

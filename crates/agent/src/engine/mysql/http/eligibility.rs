@@ -6,15 +6,15 @@ use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_node::explain::Code;
+use plimsoll_node::http::refuse;
 use plimsoll_replication::report::MemberRole;
-use serde_json::json;
 
 use crate::engine::mysql::eligibility::findings::Verified;
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::parts::MysqlParts;
-use crate::http::response::refuse;
+use crate::http::bodies::FindingsChange;
 
-pub(super) async fn verified(
+pub(crate) async fn verified(
     State(parts): State<MysqlParts>,
     run: Result<Json<Verified>, JsonRejection>,
 ) -> Response {
@@ -24,7 +24,7 @@ pub(super) async fn verified(
     }
 }
 
-pub(super) async fn accept(State(parts): State<MysqlParts>) -> Response {
+pub(crate) async fn accept(State(parts): State<MysqlParts>) -> Response {
     record(&parts, Event::Accepted).await
 }
 
@@ -45,5 +45,5 @@ async fn record(parts: &MysqlParts, event: Event) -> Response {
     if before != after {
         tracing::info!(remaining = after.len(), "an operator's command changed the findings");
     }
-    Json(json!({ "before": before, "after": after })).into_response()
+    Json(FindingsChange { before, after }).into_response()
 }

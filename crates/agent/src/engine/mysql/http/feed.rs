@@ -42,7 +42,7 @@ const BUFFER: usize = 64 << 10;
 const TAKEN_WITHIN: Duration = Duration::from_secs(30);
 
 /// Lines from a consumer's place on, or from `from` on.
-pub(super) async fn changes(
+pub(crate) async fn changes(
     State(parts): State<MysqlParts>,
     Extension(busy): Extension<Arc<Busy>>,
     asked: Result<Query<Asked>, QueryRejection>,
@@ -259,15 +259,17 @@ async fn hand_on(mut feed: Feed, mut write: DuplexStream, _busy: Arc<Busy>) {
     }
 }
 
+/// An offset.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Offset")]
 pub(crate) struct Acknowledged {
+    /// The last processed change's token.
     token: String,
 }
 
 /// Durable when it is answered.
-pub(super) async fn acknowledge(
+pub(crate) async fn acknowledge(
     State(parts): State<MysqlParts>,
     Path(consumer): Path<String>,
     body: Result<Json<Acknowledged>, JsonRejection>,
@@ -287,14 +289,20 @@ pub(super) async fn acknowledge(
         .map_or_else(Refused::into_response, |consumer: Consumer| Json(consumer).into_response())
 }
 
-pub(super) async fn list(State(parts): State<MysqlParts>) -> Response {
+/// The change feed's consumers.
+#[derive(serde::Serialize, JsonSchema)]
+pub(crate) struct Consumers {
+    pub consumers: Vec<Consumer>,
+}
+
+pub(crate) async fn list(State(parts): State<MysqlParts>) -> Response {
     match parts.link.consumer(ConsumerAsk::List).await {
-        Ok(consumers) => Json(json!({ "consumers": consumers })).into_response(),
+        Ok(consumers) => Json(Consumers { consumers }).into_response(),
         Err(error) => no_answer(error).into_response(),
     }
 }
 
-pub(super) async fn remove(
+pub(crate) async fn remove(
     State(parts): State<MysqlParts>,
     Path(consumer): Path<String>,
 ) -> Response {

@@ -7,13 +7,13 @@ use plimsoll_mysql_backend::feed::sql::Speaker;
 use plimsoll_mysql_backend::feed::{Feed, Filters, Language, Marks};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
+use plimsoll_node::http::refuse;
 use plimsoll_replication::report;
 use wal::Lsn;
 
 use super::feed_catalog::catalog;
 use crate::engine::mysql::definitions;
 use crate::engine::mysql::parts::MysqlParts;
-use crate::http::response::refuse;
 use crate::storage::archived::Archived;
 
 /// A consumer's token until it has acknowledged its snapshot. Older agents refuse it as malformed.

@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
+use plimsoll_node::http::refuse;
 use serde::Serialize;
 
 use crate::engine::mysql::parts::MysqlParts;
@@ -15,9 +16,8 @@ use crate::engine::mysql::rejoin::evidence::Evidence;
 use crate::engine::mysql::rejoin::held_tail::{PAGE, Request, Summary};
 use crate::engine::mysql::rejoin::saved_tail;
 use crate::error::Error;
-use crate::http::response::refuse;
 
-pub(super) async fn answer(
+pub(crate) async fn answer(
     State(parts): State<MysqlParts>,
     request: Result<Json<Request>, JsonRejection>,
 ) -> Response {

@@ -6,13 +6,13 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
+use plimsoll_node::http::refuse;
 
 use crate::engine::mysql::capture::gap;
 use crate::engine::mysql::parts::MysqlParts;
-use crate::http::response::refuse;
 use crate::state::Topic;
 
-pub(super) async fn resync(State(parts): State<MysqlParts>) -> Response {
+pub(crate) async fn resync(State(parts): State<MysqlParts>) -> Response {
     let alarm = parts.shared.now().alarms.remove(&Topic::Source);
     let has_stopped = alarm.is_some_and(|alarm| gap::CAUSES.contains(&alarm.code));
     let Some(end) = parts.log.reader().written().filter(|_| has_stopped) else {

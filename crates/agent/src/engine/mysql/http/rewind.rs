@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
+use plimsoll_node::http::refuse;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -15,16 +16,15 @@ use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::demote::{Reigns, end_of};
 use crate::engine::mysql::rejoin::evidence::Evidence;
 use crate::engine::mysql::rejoin::source_marker::Tenure;
-use crate::http::response::refuse;
 
-/// What `GET /v1/rewind` answers.
+/// Where to truncate the binlog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rewind {
-    /// Where the binlog must end; `None`: it may stay as it is.
+    /// Where the binlog must end; `null` if it can stay as it is.
     pub end: Option<BinlogPosition>,
 }
 
-/// The whole answer: `plimsoll rewind` needs the evidence to tell what the engine will roll back.
+/// Where to truncate a replaced source's binlog.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[doc(hidden)]
 #[schemars(rename = "RewindWithEvidence")]

@@ -25,7 +25,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 const VALUES_MAX: usize = 1000;
 
 /// A request without unknown fields. `deny_unknown_fields` does not work with a flattened enum.
-pub(super) struct Exact(Request);
+pub(crate) struct Exact(Request);
 
 impl<'de> Deserialize<'de> for Exact {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Exact, D::Error> {
@@ -66,7 +66,7 @@ impl Only {
     }
 }
 
-pub(super) async fn verify(
+pub(crate) async fn verify(
     State(parts): State<MysqlParts>,
     Query(only): Query<Only>,
     Json(Exact(Request { id, ask })): Json<Exact>,

@@ -17,12 +17,12 @@ use crate::error::Error;
 
 const FILE: &str = "tail-evidence.json";
 
-/// What this agent knows about the COMMITs of its server.
+/// What the agent knows about which COMMITs its server answered with OK.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[doc(hidden)]
 pub enum Evidence {
-    /// None, for this reason.
+    /// Nothing, for this reason.
     Missing(String),
     /// While watch `id` ran, every commit after `baseline` waited for the agent's ACK.
     Watching { baseline: Committed, id: u64 },

@@ -34,41 +34,41 @@ pub(crate) struct Tail {
     pub steps: Vec<Step>,
 }
 
-/// What an operator needs in order to decide.
+/// Transactions in a former source's binlog that are not in the cluster's log.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[doc(hidden)]
 #[schemars(rename = "UnreplicatedTransactions")]
 pub struct Summary {
-    /// Differs between any two tails of a cluster.
+    /// Identifies this set of transactions.
     pub id: String,
     pub from: BinlogPosition,
     pub up_to: BinlogPosition,
     pub transactions: usize,
-    /// Why a client may have heard OK.
+    /// Why a client may have received OK for one of them.
     pub doubt: Option<String>,
     pub cannot_undo: Option<String>,
     pub cannot_replay: Option<String>,
-    /// On the agent's host: the transactions as SQL.
+    /// A file on the agent's host with the transactions as SQL.
     pub file: PathBuf,
     /// The beginning of that file.
     pub sql: String,
     pub sql_truncated: bool,
 }
 
-/// The request's body.
+/// A step of `plimsoll rejoin`.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
 #[doc(hidden)]
 #[schemars(rename = "RejoinRequest")]
 pub enum Request {
-    /// Answered with a [`Summary`], or `null`.
+    /// Returns `UnreplicatedTransactions`, or `null` if there are none.
     Show,
-    /// Answered with the next [`Step`]s; none at the end.
+    /// Returns the next `ReplayStep`s; none at the end.
     Steps { id: String, skip: usize },
-    /// Lets the agent undo the tail.
+    /// Lets the agent undo the transactions. Returns `null`.
     Drop { id: String },
-    /// `plimsoll rewind` is about to truncate these transactions.
+    /// Records the GTIDs that `plimsoll rewind` is about to remove. Returns `null`.
     Truncate { gtids: Vec<Gtid> },
-    /// Ends PLM270. Answered with the readers that it named.
+    /// Ends the alarm PLM270. Returns the readers that it named.
     ReadersChecked,
 }
