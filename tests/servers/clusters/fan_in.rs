@@ -37,6 +37,8 @@ async fn each_cluster_has_its_own_schemas(family: Family) -> Result<()> {
     }
     ensure!(all().await? == ["eu1", "eu3", "us2", "us3"], "{:?}", all().await);
 
+    Box::pin(a_new_type_waits_for_all_shards(&owner, both)).await?;
+
     // Both copy at once, and neither ends the other's session or drops its tables.
     tokio::try_join!(
         order(&eu, &["member", "rebuild", "pg1", "--yes"]),
@@ -62,6 +64,31 @@ async fn each_cluster_has_its_own_schemas(family: Family) -> Result<()> {
     eu.pg1().caught_up().await?;
     ensure!(all().await? == ["us2"], "{:?}", all().await);
     tokio::try_join!(eu.end(), us.end()).map(drop)
+}
+
+/// The view fits the first type in one shard alone, and the others only in both.
+async fn a_new_type_waits_for_all_shards(
+    owner: &tokio_postgres::Client,
+    both: [&Playground; 2],
+) -> Result<()> {
+    for (change, expected) in
+        [("BIGINT", "bigint"), ("VARCHAR(36)", "text"), ("INT", "integer")]
+    {
+        let alter = format!("ALTER TABLE shop.orders MODIFY id {change}");
+        sql::run(&both[0].source()?, &[&alter]).await?;
+        if change != "BIGINT" {
+            both[0].pg1().alarm("view public.orders does not fit").await?;
+            ensure!(owner.query("SELECT FROM public.orders", &[]).await?.len() == 4);
+        }
+        sql::run(&both[1].source()?, &[&alter]).await?;
+        tokio::try_join!(both[0].pg1().caught_up(), both[1].pg1().caught_up())?;
+        let types = "SELECT pg_typeof(id)::text FROM public.orders";
+        let found = crate::support::postgres::rows(owner, types).await?;
+        ensure!(found == [expected; 4], "{change}: {found:?}");
+    }
+    let notes = "SELECT description FROM pg_description WHERE description LIKE 'plimsoll: waits%'";
+    ensure!(owner.query(notes, &[]).await?.is_empty());
+    Ok(())
 }
 
 /// The second agent moves to the first one's database, at first without a prefix of its own.

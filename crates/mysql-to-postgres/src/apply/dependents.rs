@@ -37,6 +37,32 @@ const PRIVILEGES: &str = "SELECT acl.attname, format('GRANT %s %s ON %s TO %s %s
 const INDEXES: &str = "SELECT indexrelid::regclass::text, pg_get_indexdef(indexrelid) FROM pg_index i \
     JOIN pg_class c ON c.oid=i.indexrelid WHERE indrelid=to_regclass($1) AND c.relname::text<>ALL($2::text[])";
 
+/// The comment of a loaded copy that cannot replace its stale table yet. That table's OID follows.
+const WAITING: &str = "plimsoll: waits to replace table ";
+
+/// The stale tables that the views `$1` read, and the clauses that give each the column types of its waiting copy.
+const RETYPED: &str = "SELECT stale.oid::regclass::text, string_agg(format('ALTER %I TYPE %s USING %1$I::text::%2$s', \
+    old.attname, format_type(new.atttypid, new.atttypmod)), ',') \
+    FROM pg_class stale JOIN pg_description note ON note.classoid='pg_class'::regclass AND note.description=$2::text||stale.oid::text \
+    JOIN pg_class copy ON copy.oid=note.objoid AND copy.relowner=stale.relowner \
+    JOIN pg_attribute old ON old.attrelid=stale.oid AND old.attnum>0 AND NOT old.attisdropped \
+    JOIN pg_attribute new ON new.attrelid=copy.oid AND new.attname=old.attname AND new.atttypid<>old.atttypid \
+    WHERE stale.oid IN (SELECT d.refobjid FROM pg_depend d JOIN pg_rewrite r ON r.oid=d.objid \
+    WHERE d.classid='pg_rewrite'::regclass AND r.ev_class::regclass::text=ANY($1::text[])) \
+    AND NOT (stale.oid::regclass::text=ANY(SELECT to_regclass(name)::text FROM unnest($3::text[]) name)) GROUP BY stale.oid";
+
+/// Tells every agent in this database that `copy` waits to replace `stale`; with `None`, that it no longer does.
+pub(super) async fn announce(
+    client: &Client,
+    copy: &Layout,
+    stale: Option<&Layout>,
+) -> Result<(), Error> {
+    let comment = "SELECT format('COMMENT ON TABLE %s IS %L', $1::text, $2::text||to_regclass($3)::oid::text)";
+    let row =
+        client.query_one(comment, &[&copy.quoted(), &WAITING, &stale.map(Layout::quoted)]).await?;
+    Ok(client.batch_execute(row.try_get(0)?).await?)
+}
+
 /// The privileges on a relation.
 #[derive(Debug)]
 pub(super) struct Privileges {
@@ -81,6 +107,18 @@ pub(super) struct Dependents {
     views: Vec<(String, String, Privileges)>,
     indexes: Vec<(String, String)>,
     tables: Vec<(Layout, Privileges)>,
+    /// The rows of [`RETYPED`].
+    waiting: Vec<(String, String)>,
+}
+
+async fn create(client: &Client, what: &str, sql: &str) -> Result<(), Error> {
+    client.batch_execute(sql).await.map_err(|error| match Error::from(error) {
+        Error::Server { text, state } if !state.is_empty() => Error::Blocked(format!(
+            "{what} does not fit its table's new definition ({text}): change or drop it, or change \
+             the other tables that it reads in the same way"
+        )),
+        other => other,
+    })
 }
 
 async fn check_movable(client: &Client, relation: &str) -> Result<(), Error> {
@@ -123,6 +161,12 @@ impl Dependents {
             let privileges = Privileges::read(client, &view, &view).await?;
             taken.views.push((view, row.try_get(2)?, privileges));
         }
+        if !taken.views.is_empty() {
+            let views: Vec<&String> = taken.views.iter().map(|(view, ..)| view).collect();
+            for row in client.query(RETYPED, &[&views, &WAITING, &tables]).await? {
+                taken.waiting.push((row.try_get(0)?, row.try_get(1)?));
+            }
+        }
         for (view, ..) in taken.views.iter().rev() {
             client.batch_execute(&format!("DROP VIEW {view}")).await?;
         }
@@ -141,23 +185,43 @@ impl Dependents {
     }
 
     pub async fn restore(self, client: &Client) -> Result<(), Error> {
-        let create = async |what: &str, sql: &str| {
-            client.batch_execute(sql).await.map_err(|error| match Error::from(error) {
-                Error::Server { text, state } if !state.is_empty() => Error::Blocked(format!(
-                    "{what} does not fit its table's new definition ({text}): change or drop it"
-                )),
-                other => other,
-            })
-        };
         for (layout, privileges) in &self.tables {
             privileges.restore(client, Some(layout)).await?;
         }
         for (what, sql) in &self.indexes {
-            create(what, sql).await?;
+            create(client, what, sql).await?;
         }
+        if !self.waiting.is_empty() {
+            Box::pin(self.retype_waiting_tables(client)).await?;
+        }
+        self.create_views(client).await
+    }
+
+    async fn create_views(&self, client: &Client) -> Result<(), Error> {
         for (view, sql, privileges) in &self.views {
-            create(&format!("view {view}"), sql).await?;
+            create(client, &format!("view {view}"), sql).await?;
             privileges.restore(client, None).await?;
+        }
+        Ok(())
+    }
+
+    /// A UNION of two shards' tables fits neither's new column type alone, so each copy would wait for the other forever.
+    /// If the views fit only with the new types of all, the other stale tables get theirs now. Their copies follow.
+    async fn retype_waiting_tables(&self, client: &Client) -> Result<(), Error> {
+        let each = |statement: fn(&str, &str) -> String| -> String {
+            self.waiting.iter().map(|(table, clauses)| statement(table, clauses)).collect()
+        };
+        let retype = each(|table, clauses| format!("ALTER TABLE {table} {clauses};"));
+        let fits = async |after: &str| {
+            client.batch_execute("SAVEPOINT trial").await?;
+            let fits = client.batch_execute(after).await.is_ok()
+                && self.create_views(client).await.is_ok();
+            client.batch_execute("ROLLBACK TO trial; RELEASE trial").await.map(|()| fits)
+        };
+        // Without rows, the trial rewrites nothing.
+        let trial = each(|table, _| format!("TRUNCATE {table};")) + &retype;
+        if !fits("").await? && fits(&trial).await? {
+            create(client, "a view of several stale tables", &retype).await?;
         }
         Ok(())
     }

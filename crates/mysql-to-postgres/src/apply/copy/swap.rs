@@ -9,7 +9,7 @@ use super::load::Staged;
 use super::{Round, spawn};
 use crate::Error;
 use crate::apply::definitions;
-use crate::apply::dependents::has_only_others_views;
+use crate::apply::dependents::{announce, has_only_others_views};
 use crate::apply::moves::{self, Move, TOGETHER};
 use crate::apply::replica::Replica;
 use crate::apply::service::{Applier, Main};
@@ -158,6 +158,7 @@ async fn replace(
         {
             return moves::refill(&main.session, old, loaded).await.map(|()| old.clone());
         }
+        announce(&main.session, loaded, None).await?;
         let renamed = Move { from: Some(loaded.clone()), to: Some(new.clone()), ..Move::default() };
         let all: Vec<Move> = old.clone().map(Move::drop).into_iter().chain([renamed]).collect();
         moves::run(&main.session, &all).await.map(|()| new)
@@ -166,6 +167,7 @@ async fn replace(
         Ok(new) => main.session.batch_execute("RELEASE swap").await.map(|()| new)?,
         Err(error) if [Code::POSTGRES_BLOCKED, Code::POSTGRES_REFUSED].contains(&error.code()) => {
             main.session.batch_execute("ROLLBACK TO swap; RELEASE swap").await?;
+            announce(&main.session, loaded, old.as_ref()).await?;
             return Ok(Err(error.coded()));
         }
         Err(error) => return Err(error),
