@@ -26,6 +26,7 @@ async fn copies_end_with_the_sources_rows(family: Family) -> Result<()> {
     Box::pin(the_time_zone_is_known_after_a_switchover(&play)).await.context("switchover")?;
     Box::pin(virtual_columns_have_the_default_time_zone(&play)).await.context("time zone")?;
     Box::pin(the_writers_time_zone_does_not_count(&play)).await.context("writer's zone")?;
+    Box::pin(no_token_covers_a_virtual_column_that_differs(&play)).await.context("unknown")?;
     Box::pin(a_temporary_table_is_renamed(&play)).await.context("temporary")?;
     play.end().await
 }
@@ -238,14 +239,14 @@ async fn virtual_columns_have_the_default_time_zone(play: &Playground) -> Result
     has(play, query, &expected).await
 }
 
-/// The new default zone is an hour east of UTC, and two from 2024-03-31 01:00:00 UTC on.
+/// The new default zone is an hour east of UTC, and two from 2024-03-31 to 2024-10-27, each at 01:00:00 UTC.
 async fn the_writers_time_zone_does_not_count(play: &Playground) -> Result<()> {
     let zone = [
         "SET sql_log_bin = 0",
         "INSERT INTO mysql.time_zone VALUES (9999, 'N')",
         "INSERT INTO mysql.time_zone_name VALUES ('Test/Summer', 9999)",
         "INSERT INTO mysql.time_zone_transition_type VALUES (9999, 0, 3600, 0, 'W'), (9999, 1, 7200, 1, 'S')",
-        "INSERT INTO mysql.time_zone_transition VALUES (9999, 1711846800, 1)",
+        "INSERT INTO mysql.time_zone_transition VALUES (9999, 1711846800, 1), (9999, 1729990800, 0)",
         "SET GLOBAL time_zone = 'Test/Summer'",
     ];
     for server in play.ready()?.servers {
@@ -260,8 +261,7 @@ async fn the_writers_time_zone_does_not_count(play: &Playground) -> Result<()> {
     let statements = [
         "CREATE TABLE d.orders (id INT PRIMARY KEY, at TIMESTAMP(3) NULL, second INT, day DATE AS (DATE(at)), \
          hour INT AS (HOUR(at)), shown DATETIME(3) AS (at), label VARCHAR(30) AS (CONCAT(DATE_FORMAT(at, '%y/%m %T'), ' ', DAY(day))), \
-         since DATE AS (DATE(FROM_UNIXTIME(second))), exact DATETIME(3) AS (FROM_UNIXTIME(second / 1000)), \
-         week INT AS (WEEKDAY(at)), odd INT AS (WEEKDAY(FROM_UNIXTIME(second + 0.5))), whole DATETIME AS (at), back TIMESTAMP AS (CAST('2024-01-01' AS DATE) + INTERVAL id DAY))",
+         since DATE AS (DATE(FROM_UNIXTIME(second))), exact DATETIME(3) AS (FROM_UNIXTIME(second / 1000)))",
         "SET time_zone = '-05:30'",
         "INSERT INTO d.orders (id, at, second) VALUES (1, '2024-03-30 19:29:59.5', 1711839600), (2, '2024-03-30 19:30:00', 0), (3, NULL, NULL)",
         "SET time_zone = '+00:00'",
@@ -280,12 +280,35 @@ async fn the_writers_time_zone_does_not_count(play: &Playground) -> Result<()> {
         script::tables_copied(pg).await? == 1,
         "not just the table from before the new zone was copied"
     );
-    let log = std::fs::read_to_string(play.dir().join("output/pg1-agent.log"))?;
-    for column in ["week", "odd", "whole", "back"] {
-        ensure!(
-            log.contains(&format!("d.orders.{column} keeps the time zone")),
-            "no warning: {column}"
-        );
+    Ok(())
+}
+
+/// Each expression is in a table of its own, so that no other causes its copy. The source's own SELECT is the oracle.
+async fn no_token_covers_a_virtual_column_that_differs(play: &Playground) -> Result<()> {
+    // The first is in the hour that Test/Summer repeats.
+    let times = ["2024-10-27 01:30:00.6", "2024-10-27 00:30:00", "2024-06-30 22:30:00"];
+    let source = play.source()?;
+    for (name, column) in [
+        ("back", "TIMESTAMP AS (CAST('2024-01-01' AS DATE) + INTERVAL id DAY)"),
+        ("odd", "INT AS (WEEKDAY(FROM_UNIXTIME(1711839600 + id + 0.5)))"),
+        ("same", "TIMESTAMP(3) AS (at)"),
+        ("week", "INT AS (WEEKDAY(at))"),
+        ("whole", "DATETIME AS (at)"),
+    ] {
+        let create =
+            format!("CREATE TABLE d.{name} (id INT PRIMARY KEY, at TIMESTAMP(3) NULL, v {column})");
+        sql::run(&source, &[&create]).await?;
+        for (id, time) in times.iter().enumerate() {
+            let insert = format!("INSERT INTO d.{name} (id, at) VALUES ({id}, '{time}')");
+            sql::run(&source, &["SET time_zone = '+00:00'", &insert]).await?;
+        }
+        let (ours, theirs) = match column.split([' ', '(']).next() {
+            Some("TIMESTAMP") => ("FLOOR(EXTRACT(epoch FROM v))", "FLOOR(UNIX_TIMESTAMP(v))"),
+            _ => ("v", "v"),
+        };
+        let query = |value| format!("SELECT CONCAT({value}) FROM d.{name} ORDER BY id");
+        let shown: Vec<String> = sql::rows(&source, &query(theirs)).await?;
+        has(play, &query(ours), &shown.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     }
     let doctor = operator::plimsoll(&[
         "doctor",
@@ -294,7 +317,7 @@ async fn the_writers_time_zone_does_not_count(play: &Playground) -> Result<()> {
     ])
     .await;
     let said = doctor.unwrap_or_else(|error| format!("{error:#}"));
-    ensure!(said.contains("cannot compute these virtual columns: d.orders.week keeps"), "{said}");
+    ensure!(said.contains("cannot compute these virtual columns: d.back.v depends on"), "{said}");
     Ok(())
 }
 

@@ -38,10 +38,16 @@ pub async fn run(oracle: &mut Oracle, seed: u64) -> Result<()> {
             oracle
                 .run(&format!("INSERT IGNORE INTO t VALUES ({})", constants.join("), (")))
                 .await?;
-            let names = ["b", "a, b"][choices.pick(0..2) as usize];
-            let alter =
-                format!("ALTER TABLE t REORGANIZE PARTITION {names} INTO ({})", below("c", new));
-            let result = oracle.run(&alter).await?;
+            if choices.pick(0..3) == 0 {
+                misplace_rows(oracle, kind, &constants).await?;
+            }
+            let clause = match choices.pick(0..8) {
+                0 => "REBUILD PARTITION ALL".to_owned(),
+                1 => "OPTIMIZE PARTITION ALL".to_owned(),
+                2..5 => format!("REORGANIZE PARTITION b INTO ({})", below("c", new)),
+                _ => format!("REORGANIZE PARTITION a, b INTO ({})", below("c", new)),
+            };
+            let result = oracle.run(&format!("ALTER TABLE t {clause}")).await?;
             followed += usize::from(result.error.is_none() && result.stale.is_empty());
             copied += usize::from(!result.stale.is_empty());
         }
@@ -50,5 +56,18 @@ pub async fn run(oracle: &mut Oracle, seed: u64) -> Result<()> {
         followed > 20 && copied > 0,
         "{followed} changes were followed, and {copied} need a copy"
     );
+    Ok(())
+}
+
+/// Gives partition `b` every constant. MariaDB refuses that before 11.4.
+async fn misplace_rows(oracle: &mut Oracle, kind: &str, constants: &[&str]) -> Result<()> {
+    for sql in [
+        &format!("CREATE TABLE other (k {kind})"),
+        &format!("INSERT INTO other VALUES ({})", constants.join("), (")),
+        "ALTER TABLE t EXCHANGE PARTITION b WITH TABLE other WITHOUT VALIDATION",
+        "DROP TABLE other",
+    ] {
+        oracle.run(sql).await?;
+    }
     Ok(())
 }

@@ -71,6 +71,10 @@ impl Formula {
         row: &[Value],
         zone: Zone<'_>,
     ) -> Option<Value> {
+        if let (Formula::Column(name), Kind::Timestamp(_)) = (self, &column.kind) {
+            let at = table.position(name).filter(|at| table.columns[*at].kind == column.kind)?;
+            return survives_local_time(&row[at], zone).then(|| row[at].clone());
+        }
         stored(column, &self.compute(table, row, zone)?)
     }
 
@@ -88,6 +92,21 @@ impl Formula {
             }
         }
     }
+}
+
+/// A copy of a TIMESTAMP is converted to local time and back, which is ambiguous where clocks go back.
+fn survives_local_time(timestamp: &Value, zone: Zone<'_>) -> bool {
+    const DAY: i64 = 24 * 3600;
+    let Value::Text(text) = timestamp else { return true };
+    // Only the zero value is no time.
+    let Ok(second) = text.parse::<Time>().map(|time| time.micros() / 1_000_000) else {
+        return true;
+    };
+    let Some((before, after)) = zone((second - DAY).max(0)).zip(zone(second + DAY)) else {
+        return false;
+    };
+    let back = i64::from(before - after);
+    back <= 0 || zone(second - back) == zone(second + back)
 }
 
 /// `YYYY-MM-DD HH:MM:SS`.
@@ -132,6 +151,9 @@ fn operand(column: &Column, value: &Value, zone: Zone<'_>) -> Option<Computed> {
             Computed::Text(text.clone())
         }
         (Kind::Datetime(_), Value::Text(text)) => Computed::Text(text.replace('T', " ")),
+        (Kind::Timestamp(_), Value::Text(text)) if text.starts_with("0000") => {
+            Computed::Text(text.replace('T', " ").trim_end_matches('Z').to_owned())
+        }
         (Kind::Timestamp(_), Value::Text(text)) => {
             let local = local_time(text.parse::<Time>().ok()?.micros() / 1_000_000, zone)?;
             Computed::Text(local + text.get(19..)?.trim_end_matches('Z'))

@@ -57,8 +57,6 @@ fn converts(table: &Table, formula: &Formula) -> bool {
 fn depends_on_zone(table: &Table, column: &Column) -> bool {
     let is_instant = matches!(column.kind, Kind::Timestamp(_));
     match &column.formula {
-        // A copy of a TIMESTAMP converts twice.
-        Some(formula @ Formula::Column(_)) => converts(table, formula) != is_instant,
         Some(formula) => is_instant || converts(table, formula),
         None => {
             let mut inputs = column.inputs.iter().cloned().map(Formula::Column);
@@ -107,11 +105,11 @@ impl Misleading {
                 column.formula.as_ref().and_then(|it| it.value(table, column, &row, &|_| Some(0)));
             let effect = match () {
                 () if value.is_some() => return None,
+                () if self.local.contains(&at) => {
+                    "depends on the time zone, so each insert or update causes a copy"
+                }
                 () if self.numbered.contains(&at) => {
                     "reads the AUTO_INCREMENT column, so each insert causes a copy"
-                }
-                () if self.local.contains(&at) => {
-                    "keeps the time zone of the session that has written the row"
                 }
                 () => return None,
             };
@@ -120,8 +118,8 @@ impl Misleading {
         table.columns.iter().enumerate().filter_map(effect).collect()
     }
 
-    /// The row as SELECT shows it in the server's default time zone. A column that cannot be computed keeps the writer's,
-    /// and is passed to `kept`.
+    /// The row as SELECT shows it in the server's default time zone. With `is_lenient`, a column that cannot be
+    /// computed keeps the writer's.
     ///
     /// # Errors
     /// The name of a column whose value is not known.
@@ -130,7 +128,7 @@ impl Misleading {
         table: &'a Table,
         (before, logged): (Option<&[&Value]>, &[&Value]),
         zone: Option<&Offsets>,
-        mut kept: impl FnMut(usize),
+        is_lenient: bool,
     ) -> Result<Vec<Value>, &'a str> {
         let mut row: Vec<Value> = logged.iter().copied().cloned().collect();
         // A REPLACE can be logged as an update.
@@ -147,11 +145,8 @@ impl Misleading {
             let right = match value(&row, &|second| zone?.at(second)) {
                 Some(right) if right == *logged[at] => continue,
                 Some(right) => right,
-                None if is_unnumbered => return Err(&column.name),
-                None => {
-                    kept(at);
-                    continue;
-                }
+                None if is_lenient && !is_unnumbered => continue,
+                None => return Err(&column.name),
             };
             let mut written: Vec<Value> = logged.iter().copied().cloned().collect();
             let is_explained = |written: &[Value]| {

@@ -59,7 +59,7 @@ pub enum Maintenance {
     Drop(Vec<String>),
     /// `None`: all.
     Truncate(Option<Vec<String>>),
-    /// Rows change, and the partitions do not.
+    /// Rows may change, and the partitions do not.
     Exchange,
     /// Rows change, and it is not known which partitions there are, or which rows they have.
     Unknown,
@@ -148,41 +148,10 @@ impl Partitioning {
         suits.then_some(Removed { function: *function, column, spans })
     }
 
-    /// Whether the bound `high` is known to be no lower than `low`.
-    fn ascend(&self, table: &Table, low: &str, high: &str) -> bool {
-        let Some(PartitionKey { function, column }) = &self.key else { return false };
-        let kind = table.position(column).map(|at| &table.columns[at].kind);
-        let ordered = match (function, kind) {
-            (Some(_), _) | (None, Some(Kind::Integer { .. } | Kind::Year)) => {
-                low.parse::<i128>().ok().zip(high.parse().ok()).map(|(low, high)| low <= high)
-            }
-            (None, Some(kind @ (Kind::Date | Kind::Datetime(_)))) => {
-                let dates = temporal::literal(kind, low).zip(temporal::literal(kind, high));
-                dates.map(|(low, high)| low <= high)
-            }
-            _ => None,
-        };
-        ordered.unwrap_or(low == high)
-    }
-
-    /// The server deletes the rows that fit no new partition. It refuses most ranges that end lower than before, but not all.
-    fn reorganize(&mut self, table: &Table, old: &[String], new: &[Partition]) -> Effect {
+    /// The server deletes the rows that fit no partition, and any table may have rows in a wrong one, from an
+    /// `EXCHANGE PARTITION … WITHOUT VALIDATION`. So rows are known to stay only if every value fits.
+    fn reorganize(&mut self, old: &[String], new: &[Partition]) -> Effect {
         let positions: Option<Vec<usize>> = old.iter().map(|name| self.position(name)).collect();
-        let last = new.last().map(|part| &part.values);
-        let is_listed = |value: &Option<String>| {
-            new.iter().any(|part| matches!(&part.values, Values::In(all) if all.contains(value)))
-        };
-        let fits = |values: &Values| match (values, last) {
-            (Values::In(all), _) => all.iter().all(is_listed),
-            (Values::LessThan(old), Some(Values::LessThan(new))) => self.ascend(table, old, new),
-            _ => false,
-        };
-        let all_fit = |all: &Vec<usize>| match all.iter().max().map(|at| &self.parts[*at].values) {
-            // The server takes only consecutive ranges.
-            Some(highest @ Values::LessThan(_)) => fits(highest),
-            _ => all.iter().all(|at| fits(&self.parts[*at].values)),
-        };
-        let keeps_rows = last == Some(&Values::Maxvalue) || positions.as_ref().is_some_and(all_fit);
         match positions.and_then(|all| all.into_iter().min()) {
             Some(first) => {
                 self.parts.retain(|part| !old.iter().any(|name| same(name, &part.name)));
@@ -190,6 +159,8 @@ impl Partitioning {
             }
             None => *self = Partitioning::default(),
         }
+        let last = self.parts.last().or(new.last());
+        let keeps_rows = last.is_some_and(|last| last.values == Values::Maxvalue);
         if keeps_rows { Effect::Kept } else { Effect::Unknown { adds: false } }
     }
 }
@@ -212,7 +183,7 @@ pub(super) fn maintain(table: &mut Table, clause: &Maintenance) -> Effect {
             own.parts.extend(new);
             Effect::Kept
         }
-        Maintenance::Reorganize { old, new } => own.reorganize(table, old, new),
+        Maintenance::Reorganize { old, new } => own.reorganize(old, new),
         Maintenance::Drop(names) => {
             let effect = removed(&own, names);
             own.parts.retain(|part| !names.iter().any(|name| same(name, &part.name)));

@@ -17,7 +17,7 @@ use super::binding::Hints;
 use super::cascade::{Cascade, Orphans};
 use super::foreign_keys::Links;
 use super::pending::Pending;
-use super::rows::{Plan, Warned};
+use super::rows::Plan;
 use super::source::Source;
 use super::statements::{Prepared, Statements};
 use crate::Error;
@@ -94,7 +94,6 @@ pub(super) struct Replica {
     pub replacements: Replacements,
     /// When the source was last asked for its default time zone.
     pub zone_asked: Option<Instant>,
-    pub warned: Warned,
     // Derived from the catalog, and cleared when it changes.
     hints: Arc<Hints>,
     pub prepared: Prepared,
@@ -137,7 +136,6 @@ impl Replica {
             scratch: Vec::new(),
             replacements: Replacements::default(),
             zone_asked: None,
-            warned: Warned::default(),
             prepared: Prepared::default(),
             plans: HashMap::new(),
             last_plan: None,

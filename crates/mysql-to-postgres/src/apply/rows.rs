@@ -1,12 +1,10 @@
 //! Collects row changes, and sends them.
 
-use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures_util::future::{join, join_all};
 use plimsoll_mysql::binlog::RowsEvent;
 use plimsoll_mysql::changes::{self, RowChange, Value};
-use plimsoll_node::explain::Code;
 
 use super::binding::Binding;
 use super::foreign_keys::Link;
@@ -15,9 +13,7 @@ use super::statements::Statements;
 use crate::Error;
 use crate::convert::{Cells, Converter, Replacements};
 use crate::layout::Type;
-use crate::schema::{
-    Action, Cause, IndexKind, Lost, Misleading, Table, TableName, is_system_database,
-};
+use crate::schema::{Action, Cause, IndexKind, Lost, Misleading, TableName, is_system_database};
 
 /// Pending rows are sent from this size on (I14).
 const FLUSH_BYTES: usize = 4 << 20;
@@ -41,23 +37,6 @@ pub(super) struct Plan {
     /// Of a system-versioned table: the end of the period. A DELETE changes only that, and a logged delete removes history.
     row_end: Option<usize>,
     misleading: Option<Misleading>,
-}
-
-/// The virtual columns about which a warning was logged, as positions.
-#[derive(Debug, Default)]
-pub(super) struct Warned(HashMap<TableName, BTreeSet<usize>>);
-
-impl Warned {
-    fn keeps_zone(&mut self, table: &Table, at: usize) {
-        if self.0.get(&table.name).is_none_or(|known| !known.contains(&at)) {
-            self.0.entry(table.name.clone()).or_default().insert(at);
-            let reason = format!(
-                "{}.{} keeps the time zone of the session that has written a row",
-                table.name, table.columns[at].name
-            );
-            tracing::warn!(code = %Code::POSTGRES_DIVERGED, reason, "a virtual column cannot be computed");
-        }
-    }
 }
 
 impl Replica {
@@ -212,7 +191,7 @@ impl Replica {
         };
         let zone = self.catalog.schema.context.default_zone.as_ref();
         let corrected = plan.misleading.as_ref().zip(after).map(|(columns, after)| {
-            columns.correct(table, (before, after), zone, |at| self.warned.keeps_zone(table, at))
+            columns.correct(table, (before, after), zone, self.selection.replaces)
         });
         let corrected = corrected.transpose().map_err(|column| {
             Lost::unknown(format!("the binlog lacks the value of its virtual column {column}, which depends on the AUTO_INCREMENT column or the time zone"))

@@ -78,7 +78,8 @@ fn virtual_columns(tables: &[Replicated]) -> Option<Finding> {
     let unsupported = |one: &Replicated| Some(Misleading::of(&one.table)?.unsupported(&one.table));
     let all: Vec<String> = tables.iter().filter_map(unsupported).flatten().collect();
     let what = format!("the agent cannot compute these virtual columns: {}", listed(&all));
-    let fix = "simplify the expression, or make the column an ordinary one that a trigger sets";
+    let fix = "simplify the expression, or make the column an ordinary one that a trigger sets. With unfit_values = \"replace\", \
+               one that depends on the time zone keeps its writer's instead";
     (!all.is_empty()).then(|| Finding::new("generated", Verdict::Warning, what).by_hand(fix))
 }
 

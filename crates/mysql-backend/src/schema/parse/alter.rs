@@ -242,7 +242,7 @@ impl Alteration {
     fn partitions(&mut self, sql: &mut Cursor<'_>, session: &Session) -> Option<()> {
         #[rustfmt::skip]
         const NO_EFFECT: &[&str] = &[
-            "COALESCE PARTITION", "REBUILD PARTITION", "OPTIMIZE PARTITION", "ANALYZE PARTITION", "CHECK PARTITION",
+            "COALESCE PARTITION", "OPTIMIZE PARTITION", "ANALYZE PARTITION", "CHECK PARTITION",
             "UPGRADE PARTITIONING",
         ];
         if sql.eat_any(&["DISCARD TABLESPACE", "IMPORT TABLESPACE"]) {
@@ -294,8 +294,14 @@ impl Alteration {
             self.exchange = Some((Exchange::Absorbed, sql.table_name(session)?));
             Maintenance::Unknown
         } else {
-            sql.eat_any(&["REPAIR PARTITION", "DISCARD PARTITION", "IMPORT PARTITION"])
-                .then_some(Maintenance::Exchange)?
+            // REBUILD deletes the rows that fit no partition.
+            sql.eat_any(&[
+                "REBUILD PARTITION",
+                "REPAIR PARTITION",
+                "DISCARD PARTITION",
+                "IMPORT PARTITION",
+            ])
+            .then_some(Maintenance::Exchange)?
         })
     }
 }
