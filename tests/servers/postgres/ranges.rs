@@ -7,6 +7,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use crate::support::operator::order;
+use crate::support::postgres::Role;
 use crate::support::{Context, Family, Playground, Result, ensure, on_both_families, sql};
 
 on_both_families!(a_copy_outlasts_ddl_and_writes);
@@ -72,8 +73,16 @@ fn was_in_ranges(play: &Playground, table: &str) -> bool {
     log.is_ok_and(|log| log.contains(&format!("copying a table in ranges table=d.{table}")))
 }
 
-/// Runs `step` again and again during a rebuild, and tells it when DDL is due. That follows the copy's progress, so
-/// that it is as frequent on a slow machine. Each of `tables` must be copied in ranges.
+/// A copy creates its schemas between opening its snapshot and reading it. This stops it there until `passed` has reached `asked`.
+const GATE: &str = "CREATE SCHEMA gate; CREATE SEQUENCE gate.asked; CREATE SEQUENCE gate.passed; \
+    SELECT nextval('gate.asked'), nextval('gate.passed'); \
+    CREATE FUNCTION gate.wait() RETURNS event_trigger SECURITY DEFINER LANGUAGE plpgsql AS $$ \
+    DECLARE turn bigint := nextval('gate.asked'); \
+    BEGIN WHILE (SELECT last_value FROM gate.passed) < turn LOOP PERFORM pg_sleep(0.01); END LOOP; END $$; \
+    CREATE EVENT TRIGGER gate ON ddl_command_start WHEN TAG IN ('CREATE SCHEMA') EXECUTE FUNCTION gate.wait()";
+
+/// Runs `step` again and again during a rebuild, and tells it when DDL is due: in each snapshot from which one of
+/// `tables` would be copied whole, and otherwise as the copy advances. So a slow machine changes nothing.
 async fn rebuild(
     play: &Playground,
     (tables, arguments): (&[&str], &[&str]),
@@ -81,36 +90,35 @@ async fn rebuild(
 ) -> Result<()> {
     let (pg, is_done) = (play.pg1(), Cell::new(false));
     pg.caught_up().await?;
+    let gate = pg.connect(Role::Superuser).await?;
+    gate.batch_execute(GATE).await?;
+    let are_in_ranges = || tables.iter().all(|table| was_in_ranges(play, table));
     let application = async {
         let mut conn = sql::connect(&play.source()?).await?;
         conn.query_drop("USE d").await?;
-        let (mut seen, mut steps) = (0, 0);
+        let (mut seen, mut steps, mut passed) = (0, 0, 1_i64);
         while !is_done.get() {
+            let asked = gate.query_one("SELECT last_value FROM gate.asked", &[]).await?.get(0);
+            let spoils = std::mem::replace(&mut passed, asked) < asked && !are_in_ranges();
             let status = pg.status().await.unwrap_or_default();
             let bytes = status["seeding"]["bytes"].as_u64().unwrap_or(0);
             let has_advanced = std::mem::replace(&mut seen, bytes) < bytes;
             steps += u32::from(has_advanced);
-            step(&mut conn, has_advanced && steps % 2 == 0).await?;
+            step(&mut conn, spoils || has_advanced && steps % 2 == 0).await?;
+            gate.execute("SELECT setval('gate.passed', $1)", &[&passed]).await?;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         anyhow::Ok(())
     };
     let copy = async {
-        // An overloaded application may leave a pause in which a table is copied whole.
-        for _ in 0..3 {
-            order(
-                play,
-                &[&["member", "rebuild", "pg1", "--yes", "--max-rate", "1M"], arguments].concat(),
-            )
-            .await?;
-            if tables.iter().all(|table| was_in_ranges(play, table)) {
-                is_done.set(true);
-                return Ok(());
-            }
-        }
-        anyhow::bail!("not all of {tables:?} were copied in ranges")
+        let rebuild = ["member", "rebuild", "pg1", "--yes", "--max-rate", "1M"];
+        order(play, &[&rebuild, arguments].concat()).await?;
+        is_done.set(true);
+        Ok(())
     };
     tokio::try_join!(application, copy)?;
+    ensure!(are_in_ranges(), "not all of {tables:?} were copied in ranges");
+    gate.batch_execute("DROP SCHEMA gate CASCADE").await?;
     pg.caught_up().await
 }
 
