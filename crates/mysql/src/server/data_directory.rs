@@ -7,12 +7,16 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use plimsoll_node::explain::Code;
 
 use super::flushes::Flushes;
 use super::page_cache::in_own_thread;
 use super::{Error, Family, Session};
+
+/// Linux reports a failed write-back once, and drops the pages. A later sync that succeeds says nothing about them.
+static HAS_FAILED: AtomicBool = AtomicBool::new(false);
 
 /// The path of a server's data directory. It means something only on the server's host.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,25 +55,51 @@ impl DataDirectory {
             .sync_all()
     }
 
-    /// Whether this process can open it, and finds the schema `plimsoll` in it.
-    pub fn can_be_synced(&self) -> bool {
-        self.open().is_ok()
+    /// Why this process cannot promise to put the server's files on disk.
+    pub fn obstacle(&self) -> Option<&'static str> {
+        if HAS_FAILED.load(Ordering::Relaxed) {
+            Some("its data directory could not be synced after DDL (PLM749)")
+        } else if self.open().is_err() {
+            Some("its agent must be able to list the server's data directory, to sync it after DDL")
+        } else {
+            None
+        }
     }
 
     /// Syncs its whole file system, because the databases' directories are usually closed to the agent.
     pub async fn sync(self) {
-        in_own_thread(move || {
-            // The error may be about another program's file, so it stops nothing.
-            if let Err(error) = self.open().and_then(|open| Ok(rustix::fs::syncfs(open)?)) {
-                tracing::warn!(code = %Code::POWER_LOSS, %error, "cannot make sure that the server's writes are on disk");
-            }
-        })
-        .await;
+        in_own_thread(move || self.sync_with(|open| Ok(rustix::fs::syncfs(open)?))).await;
+    }
+
+    /// An error may be about another program's file, so it only ends the relaxed flushes.
+    fn sync_with(&self, sync: fn(File) -> io::Result<()>) {
+        let failed = |_: &io::Error| HAS_FAILED.store(true, Ordering::Relaxed);
+        if let Err(error) = self.open().and_then(|open| sync(open).inspect_err(failed)) {
+            tracing::warn!(code = %Code::POWER_LOSS, %error, "cannot make sure that the server's writes are on disk");
+        }
     }
 
     fn open(&self) -> io::Result<File> {
         // In a container, the path may be an empty directory of the agent's image.
         Path::new(&self.0).join("plimsoll").metadata()?;
         File::open(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_sync_is_not_forgotten_like_a_missing_directory() {
+        let home = tempfile::tempdir().unwrap();
+        let directory = DataDirectory(home.path().display().to_string());
+        directory.sync_with(|_| Ok(()));
+        assert!(directory.obstacle().unwrap().contains("must be able to list"));
+        std::fs::create_dir(home.path().join("plimsoll")).unwrap();
+        assert_eq!(directory.obstacle(), None);
+        directory.sync_with(|_| Err(rustix::io::Errno::IO.into()));
+        directory.sync_with(|_| Ok(()));
+        assert!(directory.obstacle().unwrap().contains("could not be synced"));
     }
 }

@@ -27,10 +27,10 @@ impl FileSync {
         }
     }
 
-    /// Whether the directory can no longer be opened.
-    pub(super) fn has_lost_access(&self) -> bool {
+    /// Whether the directory can no longer be synced.
+    pub(super) fn has_obstacle(&self) -> bool {
         let directory = self.0.borrow().clone();
-        directory.is_some_and(|directory| !directory.can_be_synced())
+        directory.is_some_and(|directory| directory.obstacle().is_some())
     }
 
     /// Never returns.

@@ -128,7 +128,7 @@ impl Keeper {
             && found.are_relaxed()
             && found.flush_log_at_trx_commit == "2"
             && is_marked_right(level)
-            && !parts.file_sync.has_lost_access()
+            && !parts.file_sync.has_obstacle()
         {
             return Ok(true);
         }

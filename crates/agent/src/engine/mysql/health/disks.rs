@@ -1,6 +1,6 @@
 //! How the agent checks a server's disks: a write of its own, and the directories that need space.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use plimsoll_mysql::server::{self, Session, Variables};
@@ -16,12 +16,8 @@ pub(crate) const DIRECTORIES: &str =
     "@@hostname AS hostname, @@datadir AS datadir, @@log_bin_basename AS log_bin_basename";
 
 /// Those of the data and the binlog, or none if the server is on another host.
-pub(crate) fn directories(server: &ServerConfig, settings: &Variables) -> Vec<PathBuf> {
-    let is_local = server.socket().is_some()
-        || server.host == "localhost"
-        || server.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    // A loopback address may be a tunnel, or a container's port.
-    let is_local = is_local && is_own_host_name(settings.get("hostname"));
+pub(crate) async fn directories(server: &ServerConfig, settings: &Variables) -> Vec<PathBuf> {
+    let is_local = is_on_this_host(server, settings.get("hostname")).await;
     let path = |name| settings.get(name).filter(|_| is_local).map(Path::new);
     let binlogs = path("log_bin_basename").and_then(Path::parent);
     path("datadir").into_iter().chain(binlogs).map(Path::to_owned).collect()
@@ -33,7 +29,7 @@ pub(crate) async fn read_directories(
     session: &mut Session,
 ) -> Result<Vec<PathBuf>, server::Error> {
     let settings = session.named_rows(format!("SELECT {DIRECTORIES}")).await?.pop();
-    Ok(directories(server, &settings.unwrap_or_default()))
+    Ok(directories(server, &settings.unwrap_or_default()).await)
 }
 
 /// Says which of the server's disks is full.
@@ -44,7 +40,17 @@ pub(crate) async fn full_disk(
     Ok(disk_space::check(read_directories(server, session).await?).await.err())
 }
 
-pub(crate) fn is_own_host_name(name: Option<&str>) -> bool {
-    std::fs::read_to_string("/proc/sys/kernel/hostname")
-        .is_ok_and(|own| name == Some(own.trim_end()))
+/// `hostname` is the server's. A local address alone may be a tunnel or a container's port, and a name alone may be `localhost`.
+pub(crate) async fn is_on_this_host(server: &ServerConfig, hostname: Option<&str>) -> bool {
+    own_host_name().is_some_and(|own| hostname == Some(&own))
+        && (server.socket().is_some() || is_own_address(&server.host).await)
+}
+
+fn own_host_name() -> Option<String> {
+    Some(std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim_end().to_owned())
+}
+
+async fn is_own_address(host: &str) -> bool {
+    let is_own = |address: &IpAddr| address.is_loopback() || UdpSocket::bind((*address, 0)).is_ok();
+    plimsoll_node::dns::resolve(host).await.is_ok_and(|all| all.iter().any(is_own))
 }

@@ -105,7 +105,7 @@ impl CommitProbe {
         {
             return Err(Finding::ReadOnly(name));
         }
-        disk_space::check_source(directories(&self.server, &settings)).await?;
+        disk_space::check_source(directories(&self.server, &settings).await).await?;
         match self.write_canary(&mut session).await {
             Err(error) if error.number() == Some(LOCK_WAIT_TIMEOUT) => {
                 return Err(Finding::Blocked(
