@@ -28,9 +28,7 @@ pub fn run(args: &Args) -> Result<()> {
         servers::install_packages(&["python3", "python3-venv"])?;
         servers::examples::install()
     };
-    // The same packages as for the demo, so that the two share a build.
-    let build = || cargo::run(&["build", "--package=plimsoll", "--package=xtask-workloads"]);
-    let installed = shell::in_parallel(install, build)?;
+    let installed = shell::in_parallel(install, crate::workloads::build_quickly)?;
     let mut python = cargo::in_workspace(installed.python_bin.join("python"));
     python.args(["examples/services.py", "--server", flavor, "--plimsoll"]);
     python.arg(cargo::target_dir()?.join("debug/plimsoll"));

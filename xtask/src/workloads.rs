@@ -33,7 +33,7 @@ pub struct BenchArgs {
 pub fn demo(args: &DemoArgs) -> Result<()> {
     println!("Installing the servers and building Plimsoll. The first time takes a few minutes.");
     let install = servers::installer(args.server)?;
-    shell::in_parallel(install, || build(args.release))?;
+    shell::in_parallel(install, || if args.release { build(true) } else { build_quickly() })?;
     run(args.release, &["demo", "--server", args.server.name()])
 }
 
@@ -52,6 +52,22 @@ pub fn bench(args: &BenchArgs) -> Result<()> {
 fn build(release: bool) -> Result<()> {
     let profile = if release { "--profile=release" } else { "--profile=dev" };
     cargo::run(&["build", profile, "--package=plimsoll", "--package=xtask-workloads"])
+}
+
+/// Builds `plimsoll` and the demo with the least processor time.
+///
+/// # Errors
+/// The build failed.
+pub fn build_quickly() -> Result<()> {
+    // Each further unit compiles its own copy of the inline functions.
+    let units = std::thread::available_parallelism().map_or(1, usize::from).to_string();
+    let settings = [
+        ("CARGO_INCREMENTAL", "0"),
+        ("CARGO_PROFILE_DEV_CODEGEN_UNITS", &units),
+        ("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "false"),
+    ];
+    let build = ["build", "--package=plimsoll", "--package=xtask-workloads", "--no-default-features"];
+    cargo::run_with(&settings, &build)
 }
 
 /// Replaces this process, so that Ctrl-C and the exit code are the workload's.
