@@ -116,7 +116,7 @@ groups:
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "The replica at {{ $labels.instance }} has stopped applying; it still receives the log"
+          summary: "The replica at {{ $labels.instance }} has stopped applying, or is a PostgreSQL replica with a stale table; it still receives the log"
           action: "Run plimsoll status for the LSN, the table and the server's error"
 
       - alert: PlimsollReplicaExcluded

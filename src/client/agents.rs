@@ -7,8 +7,8 @@ use plimsoll_coordinator::{MemberStatus, Status};
 use plimsoll_node::config::ConfigFile;
 use plimsoll_node::explain::MysqlOnly;
 use plimsoll_replication::report::MemberRole;
-use serde::de::DeserializeOwned;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::api::{Api, CoordinatorAddress};
 use super::discovery::{Discovery, of_member};

@@ -12,6 +12,9 @@ from ._agents import Agents, Server
 from ._topology import Topology
 from .timestamp import CURRENT, UNKNOWN, Timestamp
 
+# A lost host never answers. With these, a running statement fails after about 15 s; `login` can override them.
+_KEEPALIVES = {"keepalives_idle": 5, "keepalives_interval": 2, "keepalives_count": 5}
+
 
 @dataclass(frozen=True)
 class Member:
@@ -80,7 +83,7 @@ class Cluster:
         return _shared_topology(tuple(self.members), self.bearer, self.ca, self.max_wait)
 
     def _connect(self, server: Server, role: str = "primary") -> psycopg.Connection[Any]:
-        return psycopg.connect(**server.options(self.login, role))
+        return psycopg.connect(**server.options(_KEEPALIVES | self.login, role))
 
 
 @functools.cache

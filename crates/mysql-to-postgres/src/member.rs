@@ -96,14 +96,18 @@ pub(crate) async fn settled(
     Ok(position.map(|at| at.lsn))
 }
 
-/// Names some of the tables that wait for a copy.
-pub(crate) async fn copying(session: &Session, config: &PostgresConfig) -> Result<String, Error> {
+/// Names some of the tables that wait for a copy, followed by `advice`.
+pub(crate) async fn copying(
+    session: &Session,
+    config: &PostgresConfig,
+    advice: &str,
+) -> Result<String, Error> {
     const NAMED: usize = 3;
     let (catalog, selection) =
         (Catalog::read(session).await?, crate::layout::Selection::new(config));
     if let Some(name) = catalog.postponed().next() {
         return Ok(format!(
-            "a lock or a dependent object keeps {name} from being dropped or renamed"
+            "a lock or a dependent object keeps {name} from being dropped or renamed; end that transaction, or drop that object (PLM563)"
         ));
     }
     let is_copying =
@@ -116,7 +120,7 @@ pub(crate) async fn copying(session: &Session, config: &PostgresConfig) -> Resul
     }
     let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
     Ok(format!(
-        "tables {}{names}",
+        "tables {}{names}; {advice}",
         if is_copying { "are still being copied" } else { "have stopped" }
     ))
 }

@@ -38,11 +38,6 @@ pub fn connector(mode: &TlsMode) -> Result<Option<TlsConnector>, BadCaFile> {
     Ok(Some(TlsConnector::from(Arc::new(config))))
 }
 
-/// Encrypts, and accepts any certificate, as `ssl-mode=REQUIRED` of the servers' own clients.
-pub fn unverified_connector() -> Result<TlsConnector, rustls::Error> {
-    pinned_connector(None)
-}
-
 /// Accepts only the certificate with this SHA-256, or without one any.
 pub fn pinned_connector(pinned: Option<[u8; 32]>) -> Result<TlsConnector, rustls::Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());

@@ -53,7 +53,7 @@ pub struct Args {
     /// cluster's last source, otherwise replica.
     #[arg(long)]
     role: Option<Role>,
-    /// Show the statements that fix the server, ask for confirmation, and run them. For MySQL, adds the
+    /// Show the statements that fix the server, ask for confirmation, and run them. For MySQL and MariaDB, adds the
     /// matching option file lines to plimsoll-NAME.cnf beside the configuration file.
     #[arg(long)]
     fix: bool,

@@ -1,4 +1,4 @@
-//! `plimsoll invite`: creates invitations, on the coordinator's host.
+//! `plimsoll invite`: creates invitations.
 
 use std::io::Write;
 use std::path::PathBuf;

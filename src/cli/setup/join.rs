@@ -159,7 +159,7 @@ fn invitation(args: &Args) -> anyhow::Result<Invitation> {
             .to_owned(),
         (None, None) => std::env::var("PLIMSOLL_INVITATION").map_err(|_| {
             let text = "pass --invitation or --invitation-file, or set PLIMSOLL_INVITATION; \
-                 `plimsoll invite` on the coordinator's host prints one";
+                 `plimsoll invite` on a host with a coordinator prints one";
             Usage(text.to_owned())
         })?,
     };

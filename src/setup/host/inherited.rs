@@ -181,7 +181,7 @@ fn warn_of_archive(url: &str, has_credentials: bool) {
         ));
     } else if !has_credentials {
         note(format!(
-            "warning: the coordinator's host has no credentials file for the archive {url}; give this \
+            "warning: the inviting host has no credentials file for the archive {url}; give this \
              host the same environment variables or instance role"
         ));
     }

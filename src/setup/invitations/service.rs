@@ -241,7 +241,7 @@ impl JoinService {
 fn admit(record: Option<Record>, joiner: &Joiner, request: &Request) -> Result<Record, Coded> {
     // A PostgreSQL replica or a router gets no more than a witness, so either kind of invitation covers it.
     let takes_any = request.witness && (request.postgres || request.router);
-    let again = "run `plimsoll invite` on the coordinator's host for a new one";
+    let again = "run `plimsoll invite` on a host with a coordinator for a new one";
     let why = match &record {
         None => format!("the invitation is unknown or has expired; {again}"),
         Some(Record { used_by: Some(first), .. }) if first != joiner => {

@@ -17,7 +17,7 @@ use crate::setup::block_on;
 use crate::terminal::escape::clean;
 use crate::terminal::output::{note, say};
 
-use crate::server::Session;
+use crate::server::{Session, binlog_readers};
 
 /// A member's server with `manage_settings`.
 pub(crate) struct ManagedServer {
@@ -78,6 +78,10 @@ impl ManagedServer {
                 Some(format!("{} is not connected, and may have native replicas", member.name))
             } else if has_readers {
                 Some("a change would stop native replicas".to_owned())
+            } else if let Some(user) = binlog_readers::account(&mut session, connection).await? {
+                Some(format!(
+                    "a native replica with the account {user} may be disconnected just now"
+                ))
             } else if facts.variables.is_on("enforce_gtid_consistency") {
                 None
             } else {

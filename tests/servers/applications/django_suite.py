@@ -9,8 +9,8 @@ import tempfile
 
 from cluster import Cluster
 
-SUITES = ["transactions", "transaction_hooks", "select_for_update", "get_or_create"]
-SUITES += ["db_functions", "aggregation", "queries", "backends"]
+MUST_PASS = ["transactions", "transaction_hooks", "select_for_update", "get_or_create"]
+SUITES = [*MUST_PASS, "db_functions", "aggregation", "queries", "backends"]
 DIFFERENT_ON_POSTGRESQL = {
     # A request that only reads opens no connection before its first statement.
     "test_signal",
@@ -66,6 +66,7 @@ def results(backends, server):
     # Some fail with Django's own backend too, such as those that need MySQL's time zone tables.
     failed = set(re.findall(r"^(?:FAIL|ERROR): (\w+) (\S+)", done.stderr, re.M))
     assert len(failed) < 30, done.stderr
+    assert not any(place.strip("(").split(".")[0] in MUST_PASS for _, place in failed), done.stderr
     return int(ran[1]), set(re.findall(r"^.* \.\.\. skipped.*", done.stderr, re.M)), failed
 
 

@@ -132,6 +132,13 @@ async fn observe_mode_undoes_only_its_own_read_only(family: Family) -> Result<()
         ensure!(refused.to_string().contains("prepared XA"), "{refused}");
         ensure!(read_only("s1").await? == fenced, "a canceled switchover has changed read_only");
     }
+    if family == Family::Mysql {
+        sql::run(&source, &["SET GLOBAL super_read_only = 1"]).await?;
+        ensure!(order(&play, &["switchover"]).await.is_err(), "it switched over");
+        let kept = sql::number(&source, "SELECT @@super_read_only").await?;
+        ensure!(kept == 1, "a canceled switchover has cleared super_read_only");
+        sql::run(&source, &["SET GLOBAL super_read_only = 0"]).await?;
+    }
     restart("s1-agent", 0).await?;
     ensure!(read_only("s1").await? == 1, "a restart of the agent has lifted the fence");
 

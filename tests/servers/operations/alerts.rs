@@ -84,6 +84,8 @@ async fn alerts(family: Family) -> Result<()> {
         ensure!(text.contains("\nplimsoll_alarm{topic=\"applier\"} 1\n"), "{text}");
         ensure!(!text.contains("\nplimsoll_commit_lsn 0\n"), "no commit is known yet");
         ensure!(!text.contains("\nplimsoll_lag_seconds "), "it reports a lag");
+        let (_, text) = http::get(&play.server("s2")?.agent.http, "/v1/throttle").await?;
+        ensure!(text.contains("\"lag_seconds\":null"), "{text}");
         Ok(())
     })
     .await?;

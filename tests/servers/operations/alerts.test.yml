@@ -1,5 +1,5 @@
 # `promtool test rules` for ops/alerts.yml, run by alerts.rs. "1x5" is six samples of 1, and "_x6" is six missing ones.
-rule_files: [../../ops/alerts.yml]
+rule_files: [../../../ops/alerts.yml]
 evaluation_interval: 10s
 
 tests:

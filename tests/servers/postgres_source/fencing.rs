@@ -14,7 +14,8 @@ use crate::support::{Result, Signal, ensure, http, wait};
 on_postgres!(
     a_former_primary_whose_shutdown_hangs_returns,
     a_replaced_or_cut_off_primary_is_closed,
-    a_standby_that_was_promoted_by_hand_returns
+    a_standby_that_was_promoted_by_hand_returns,
+    leave_refuses_a_second_primary_that_commits
 );
 
 const IS_STANDBY: &str = "SELECT pg_is_in_recovery()";
@@ -31,6 +32,20 @@ async fn a_replaced_or_cut_off_primary_is_closed() -> Result<()> {
     it_closes_itself_after_its_agents_restart(&cluster).await?;
     its_successor_closes_it(&cluster).await?;
     it_boots_as_a_standby_after_a_pause(&cluster).await?;
+    cluster.end().await
+}
+
+async fn leave_refuses_a_second_primary_that_commits() -> Result<()> {
+    let cluster = Cluster::start_with_witness(&[]).await?;
+    operator::stop(&cluster, &["s2-agent"], Signal::Kill).await?;
+    cluster.rows("s2", "SELECT pg_promote()").await?;
+    cluster.set("s2", "synchronous_standby_names", "").await?;
+    let config = operator::config(&cluster, "s2-agent");
+    let text = fs::read_to_string(&config)?;
+    fs::write(&config, format!("# Written by plimsoll init or join\n{text}"))?;
+    let left = operator::plimsoll(&["leave", "--yes", "--config", &config.to_string_lossy()]).await;
+    let said = left.unwrap_or_else(|error| format!("{error:#}"));
+    ensure!(said.contains("is a primary that commits") && config.exists(), "{said}");
     cluster.end().await
 }
 

@@ -51,6 +51,12 @@ async fn flushes_plugin_and_gtids_wait_for_protection(family: Family) -> Result<
     ensure!(!fs::read_to_string(&own)?.contains("gtid"));
 
     db1.value("ALTER TABLE d.t ENGINE=InnoDB").await?;
+    db1.value("CREATE USER stopped; GRANT REPLICATION SLAVE ON *.* TO stopped").await?;
+    let warnings = db1.run("plimsoll protect on").await?.succeeded()?.err;
+    ensure!(warnings.contains("the account stopped"), "{warnings}");
+    ensure!(db1.value(SETTINGS).await? == "OFF OFF 1 1 1");
+
+    db1.value("DROP USER stopped").await?;
     db1.run("plimsoll protect on").await?.succeeded()?;
     ensure!(db1.value(SETTINGS).await? == "ON ON 1 1 1");
     wait::until("the replica enables GTIDs", PATIENCE, async || {

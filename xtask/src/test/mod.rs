@@ -22,7 +22,7 @@ use crate::{cargo, released, shell};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Run only these areas' tests, without the lints. An area is a crate (router, agent, wal) or a
-    /// module or test name (failover, simulation, servers::operations::verify).
+    /// module or test name (failover, simulation, router::login).
     #[arg(value_name = "AREA")]
     areas: Vec<String>,
     /// Leave out the tests on real servers.

@@ -1,7 +1,7 @@
 //! Tells a busy server from a sick one.
 
 use std::fs::read_to_string;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -43,9 +43,12 @@ impl LoadMeter {
 /// This host's runnable threads for each processor, or 0 if unknown. One that waits for a disk or a lock is not runnable.
 pub(crate) fn run_queue() -> usize {
     // The queue is the whole host's, so a container's CPU limit must not lower this count.
-    static PROCESSORS: LazyLock<usize> =
-        LazyLock::new(|| read_to_string("/proc/stat").unwrap_or_default().matches("\ncpu").count());
-    read_to_string("/proc/loadavg").map_or(0, |loadavg| per_processor(&loadavg, *PROCESSORS))
+    static PROCESSORS: OnceLock<usize> = OnceLock::new();
+    let read = || read_to_string("/proc/stat").ok().map(|stat| stat.matches("\ncpu").count());
+    let processors =
+        PROCESSORS.get().or_else(|| read().map(|count| PROCESSORS.get_or_init(|| count)));
+    let loadavg = read_to_string("/proc/loadavg").ok();
+    loadavg.zip(processors).map_or(0, |(loadavg, processors)| per_processor(&loadavg, *processors))
 }
 
 fn per_processor(loadavg: &str, processors: usize) -> usize {

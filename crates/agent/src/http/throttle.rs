@@ -25,13 +25,13 @@ pub(super) async fn throttle(State(parts): State<Parts>, Query(asked): Query<Max
             format!("{} is not a replica: ask a replica's agent or the coordinator", state.name);
         return refuse(StatusCode::CONFLICT, Code::NO_REPLICA, why);
     }
-    let lag = parts.committed.lag(&parts.applied);
+    let lag = parts.committed.lag(&parts.applied).filter(|_| parts.applied.now().is_some());
     let seconds = lag.map(|lag| lag.as_secs_f64());
     let why = match lag {
         _ if !state.serves_reads() => {
             Some(format!("{} serves no reads: {}", state.name, state.phase))
         }
-        None => Some(format!("{} has not heard from the source yet", state.name)),
+        None => Some(format!("the lag of {} is not known yet", state.name)),
         Some(lag) if lag > max_lag => {
             Some(format!("{} lags {:.1} s", state.name, lag.as_secs_f64()))
         }
@@ -53,7 +53,7 @@ pub(super) struct ReplicaThrottle {
     /// The reason to wait, or `null`.
     error: Option<String>,
     code: Option<Code>,
-    /// `null` before the replica has heard from the source.
+    /// `null` before the replica has heard from the source, and while its server's position is unknown.
     lag_seconds: Option<f64>,
     /// The limit that was applied.
     max_lag_seconds: f64,

@@ -268,9 +268,10 @@ pub fn against_commits(
 fn coordinators_need_source(observed: Observed<'_>, policy: &Policy) -> bool {
     let source = observed.source();
     let working = observed.reports.coordinators.iter().filter(|one| one.state.can_lead());
-    let mut leaders = working.map(|one| one.member.as_str());
+    let able = working.clone().filter(|one| !observed.reports.unable_to_lead.contains(&one.member));
+    let mut leaders = able.map(|one| one.member.as_str());
     let unattended = observed.reports.unattended_nodes.iter().map(String::as_str);
-    let nodes: Vec<&str> = leaders.clone().chain(unattended).collect();
+    let nodes: Vec<&str> = working.map(|one| one.member.as_str()).chain(unattended).collect();
     let its_host = observed.snapshot.state.member(source).and_then(|member| host(&member.listen));
     its_host.is_some() && policy.sole_coordinator.as_deref().and_then(host) == its_host
         || nodes.contains(&source.as_str())

@@ -67,7 +67,7 @@ impl Obstacle {
                  server and run `plimsoll switchover`, or start its agent"
             ),
             Obstacle::Paused => format!(
-                "the source {source} has failed ({cause}), but {self}: run `plimsoll resume` or `plimsoll switchover`"
+                "the source {source} has failed ({cause}), but {self}: unless it is being restarted, run `plimsoll resume` or `plimsoll switchover`"
             ),
             Obstacle::Manual => format!(
                 "{failed}. promote = \"manual\": list the candidates with `plimsoll status \

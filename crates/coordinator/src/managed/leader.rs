@@ -105,7 +105,8 @@ impl Duties {
         let unattended = unattended_nodes(etcd, &facts).await;
         let calm = {
             let mut reports = term.reports.lock();
-            reports.unattended_nodes = unattended;
+            (reports.unattended_nodes, reports.unable_to_lead) =
+                (unattended, facts.unable_to_lead());
             (reports.coordinators, reports.coordinator_alarms) = (facts.statuses(), alarms);
             let open = state.succession.as_ref().is_none_or(|last| last.step == engine::Step::Open);
             open && reports.doubted().is_none() && snapshot.old.is_none()

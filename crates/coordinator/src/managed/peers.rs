@@ -338,6 +338,7 @@ impl Peers {
     pub async fn listen(&self, connection: Connection) {
         let (_sender, receiver) = connection.split();
         let (mut receiver, own) = (receiver.with_limit(MESSAGE_MAX), self.own().member);
+        let mut is_logged = false;
         while let Ok(Ok(Some(message))) = timeout(SILENCE, receiver.next()).await {
             if message.kind == STORE {
                 let transfer = message.json().inspect_err(|error| {
@@ -350,6 +351,9 @@ impl Peers {
                 Ok(hello) if message.kind == HELLO && hello.member != own => {
                     self.note_leader(&hello);
                     self.heard().insert(hello.member.clone(), (Instant::now(), hello));
+                }
+                Err(error) if message.kind == HELLO && !std::mem::replace(&mut is_logged, true) => {
+                    tracing::info!(%error, "cannot read another coordinator's hello, so it counts as down");
                 }
                 _ => {}
             }

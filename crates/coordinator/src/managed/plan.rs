@@ -175,6 +175,14 @@ impl Facts {
                 .any(|member| *member != self.own.member && agent_reports(member))
     }
 
+    pub fn unable_to_lead(&self) -> Vec<MemberName> {
+        self.others
+            .iter()
+            .filter(|one| !one.can_take_over())
+            .map(|one| one.member.clone())
+            .collect()
+    }
+
     /// In the order of the members.
     pub fn statuses(&self) -> Vec<CoordinatorStatus> {
         let status = |member: &MemberName| {
@@ -202,6 +210,17 @@ impl Facts {
             .chain(self.other_members())
             .filter(|one| lacks_nodes || one.node.is_some());
         let mut found: Vec<String> = needed.filter_map(|one| self.version_alarm(one)).collect();
+        let spares = self.spares();
+        let is_left_out = |one: &&Hello| {
+            let fits = one.installed && one.node.is_none() && self.version_conflict(one).is_none();
+            lacks_nodes && fits && spares.iter().all(|spare| spare.member != one.member)
+        };
+        found.extend(self.other_members().filter(is_left_out).map(|one| {
+            format!(
+                "{} gets no etcd node, because another coordinator has the same address",
+                one.member
+            )
+        }));
         for node in &self.nodes {
             let url = node.urls.join(", ");
             let what = match self.owner(node) {
@@ -325,6 +344,9 @@ pub(super) mod tests {
             let mut facts = cluster(3, 0);
             spoil(&mut facts);
             assert!(!facts.can_be_full(), "{facts:?}");
+            let is_named =
+                facts.alarms().iter().any(|alarm| alarm.text.contains("the same address"));
+            assert_eq!(is_named, facts.others[1].etcd == "h2:13", "{facts:?}");
         }
     }
 

@@ -92,6 +92,8 @@ pub struct Reports {
     pub(crate) coordinator_alarms: Vec<Coded>,
     /// The members whose etcd node works although their coordinator is silent.
     pub(crate) unattended_nodes: Vec<String>,
+    /// Members whose coordinator would not take over, although its etcd node may vote.
+    pub(crate) unable_to_lead: Vec<MemberName>,
     /// The members whose coordinator this process has heard, and hears no longer. Their hosts are not just starting.
     pub(crate) lost_hosts: Vec<MemberName>,
     pub(crate) routers: Routers,

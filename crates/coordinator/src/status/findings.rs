@@ -253,7 +253,12 @@ impl Findings {
                 }
                 None => {}
             }
-            self.alarms.extend(member.alarms.iter().map(|alarm| alarm.of(name)));
+            let when = if member.live { "" } else { " (at its last report)" };
+            let alarms =
+                member.alarms.iter().filter(|alarm| member.live || alarm.code != Code::CLOCK_WRONG);
+            self.alarms.extend(
+                alarms.map(|alarm| Coded::new(alarm.code, format!("{name}: {}{when}", alarm.text))),
+            );
         }
     }
 }

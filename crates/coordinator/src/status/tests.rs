@@ -451,6 +451,17 @@ fn the_failures_that_would_stop_writes_are_named() {
     };
     assert_eq!(risks(&rig, Some("w1:7100")), [""; 0]);
     assert_eq!(risks(&rig, Some("s1:7100")), ["the host of s1 is lost: the coordinators need it"]);
+    let standby = |member| crate::CoordinatorStatus {
+        member: name(member),
+        listen: String::new(),
+        http: None,
+        state: crate::CoordinatorState::Standby,
+    };
+    rig.reports.coordinators = ["s1", "s2", "s3"].map(standby).into();
+    rig.reports.unable_to_lead = vec![name("s2"), name("s3")];
+    assert_eq!(risks(&rig, None), ["the host of s1 is lost: the coordinators need it"]);
+    rig.reports.unable_to_lead.pop();
+    assert_eq!(risks(&rig, None), [""; 0]);
     let refused = |report: &mut Report| {
         report.rehearsal.source_refusal = Some((name("s1"), "denied".to_owned()))
     };

@@ -99,7 +99,6 @@ pub struct Refusal {
 #[derive(
     Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
-/// A table's full name.
 pub struct TableName {
     /// Its database.
     pub schema: String,
@@ -134,11 +133,10 @@ pub struct Object {
     pub definition: String,
 }
 
-/// Kinds of [`Object`].
+/// A schema object's type.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
-/// A schema object's type.
 #[serde(rename_all = "snake_case")]
 pub enum ObjectKind {
     /// A schema.

@@ -130,10 +130,10 @@ async fn complete_position(member: &Member, session: &Session, force: bool) -> R
         if force { settled(session, &member.config).await? } else { applied(session).await? };
     match position {
         Some(lsn) => Ok(lsn),
-        None => Err(refused(format!(
-            "{}; detach when `plimsoll status` shows no copy and no stopped table. --force detaches a stopped table with its old rows",
-            copying(session, &member.config).await?
-        ))),
+        None => {
+            let advice = "detach when `plimsoll status` shows no copy and no stopped table. --force detaches a stopped table with its old rows";
+            Err(refused(copying(session, &member.config, advice).await?))
+        }
     }
 }
 

@@ -76,10 +76,10 @@ impl Snapshots {
                     Some(_) => {
                         "the replica was ahead of each snapshot of the source; try again".to_owned()
                     }
-                    None => format!(
-                        "{}; verify again when `plimsoll status` shows no copy, or allow more time with --wait",
-                        copying(&session, &member.config).await?
-                    ),
+                    None => {
+                        let advice = "verify again when `plimsoll status` shows no copy, or allow more time with --wait";
+                        copying(&session, &member.config, advice).await?
+                    }
                 }));
             }
             sleep(RETRY).await;

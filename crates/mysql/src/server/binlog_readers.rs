@@ -78,6 +78,19 @@ pub async fn disconnect(session: &mut Session) -> Result<(), Error> {
 }
 
 /// The account may lack the privilege, and a thread may have ended.
+/// An account of a native replica or CDC tool, which may be disconnected just now. An administrator's is no sign of one.
+///
+/// # Errors
+/// The server's.
+pub async fn account(session: &mut Session, agent: &ServerConfig) -> Result<Option<String>, Error> {
+    let sql = format!(
+        "SELECT User FROM mysql.user WHERE CAST(Repl_slave_priv AS BINARY)='Y' \
+         AND CAST(Shutdown_priv AS BINARY)='N' AND User<>{} LIMIT 1",
+        super::quote(&agent.user)
+    );
+    session.value(sql).await
+}
+
 fn unless_refused<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
     match result {
         Err(error) if error.number().is_some() => Ok(T::default()),

@@ -181,7 +181,10 @@ fn validate_managed_etcd(
         listen.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok()?.checked_add(1));
     let missing = |key, fix| at(key, Err(Problem::Empty(fix)));
     match (client_port, &raw.data_dir, agent) {
-        _ if raw.etcd.is_some() => at(KEY, Err(Problem::Twice("etcd".to_owned()))),
+        _ if raw.etcd.is_some() => {
+            let twice = "the store, as coordinator.etcd and coordinator.managed_etcd";
+            at(KEY, Err(Problem::Twice(twice.to_owned())))
+        }
         (None, ..) => at(KEY, Err(Problem::Address(listen))),
         (_, None, _) => {
             missing("coordinator.data_dir", "coordinator.managed_etcd keeps its data there")

@@ -68,8 +68,8 @@ pub enum Error {
     LostState,
     /// One of the two has not heard yet who the servers are now.
     #[error(
-        "it has timestamp server configuration {server} and this client has {client}; one of them \
-         has not yet received the coordinator's update"
+        "it does not serve this client's timestamp server configuration {client} (its newest is {server}); a change \
+         is in progress, or one of them has not yet received the coordinator's update"
     )]
     OtherConfiguration {
         /// The newest that the server knows of.

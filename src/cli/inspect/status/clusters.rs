@@ -69,7 +69,10 @@ fn row(Cluster { label, status, .. }: &Cluster, offset: Option<Offset>) -> [Stri
     };
     let or_dash =
         |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or("-".to_owned());
-    let live = status.members.iter().filter(|member| member.live).count();
+    let works = |member: &plimsoll_coordinator::MemberStatus| {
+        member.live && (member.serving || member.role == crate::report::MemberRole::Witness)
+    };
+    let live = status.members.iter().filter(|member| works(member)).count();
     let delay = status.members.iter().filter_map(|member| member.lag_seconds).reduce(f64::max);
     let millis = |micros: i64| format!("{}.{}", micros.abs() / 1000, micros.abs() % 1000 / 100);
     let clock = offset.map(|Offset { ahead, uncertainty }| {

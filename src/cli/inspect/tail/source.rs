@@ -80,21 +80,23 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     args.agent = discovery.own_agent();
     let flushed = args.flushed.clone();
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
-    let wait =
-        if starts_now && !source.logs_column_names { DEFINITIONS_WAIT } else { Duration::ZERO };
-    let (log, waits_until) = (state.log_dir(), Instant::now() + wait);
+    let needs_definitions = starts_now && !source.logs_column_names;
+    let (log, waits_until) = (state.log_dir(), Instant::now() + DEFINITIONS_WAIT);
     let mut feed = Some((discovery.client(WITHIN)?, args, script));
     Embedded::start(state, configs, past_gap)?.watch(|cluster, status| {
         let Some(member) = status.members.first().filter(|member| member.live) else {
             return Ok(());
         };
         let mut is_ready = status.commit_lsn.is_some();
-        if let Some((_, args, _)) =
-            feed.as_mut().filter(|_| is_ready && Instant::now() < waits_until)
-        {
-            let start = first_known_position(&log).unwrap_or_default();
-            is_ready = start.is_some();
-            args.from = start.or(args.from.take());
+        if let Some((_, args, _)) = feed.as_mut().filter(|_| is_ready && needs_definitions) {
+            match first_known_position(&log) {
+                Ok(Some(start)) => args.from = Some(start),
+                _ if Instant::now() < waits_until => is_ready = false,
+                found => note(format!(
+                    "warning: the table definitions are not known yet ({}). If this feed stops at DDL, start anew with --snapshot",
+                    found.err().map_or("they keep changing".to_owned(), |error| error.to_string())
+                )),
+            }
         }
         if let Some((client, args, script)) = feed.take_if(|_| is_ready) {
             note(format!(

@@ -141,6 +141,12 @@ fn check_writes(
              other has: see `plimsoll explain PLM743`, and make it read-only first",
         ));
     }
+    if postgres.is_some_and(|server| server.is_replaced_but_writable) {
+        return Err(refused(
+            "this server is not the source, but is a primary that commits, and may have transactions that no other \
+             has: see `plimsoll explain PLM572`. Then stop it, and pass --skip-server",
+        ));
+    }
     Ok(())
 }
 

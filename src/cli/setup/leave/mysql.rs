@@ -46,7 +46,7 @@ impl Cleanup {
         let checkpoint = checkpoint_if_any(&mut session).await?;
         let is_native_replica = !server::native(&mut session).await?.is_empty();
         let has_readers = !binlog_readers::list(&mut session, &own.connection).await?.is_empty()
-            || has_reader_account(&mut session, &own.connection.user).await?;
+            || binlog_readers::account(&mut session, &own.connection).await?.is_some();
         let was_source = checkpoint.as_ref().is_some_and(|found| found.role != Role::Replica);
         let is_replaced_but_writable =
             was_source && !is_source && !server::is_read_only(&mut session).await?;
@@ -201,14 +201,4 @@ async fn holds_writes(session: &mut Session) -> anyhow::Result<bool> {
     let waits_for_agent = server::semi_sync(session).await?.is_some_and(|now| now.enabled)
         && has_own_timeout(session).await?;
     Ok(waits_for_agent || server::is_read_only(session).await?)
-}
-
-/// A native replica or CDC tool may be disconnected just now. An administrator's account is no sign of one.
-async fn has_reader_account(session: &mut Session, agent: &str) -> anyhow::Result<bool> {
-    let sql = format!(
-        "SELECT 1 FROM mysql.user WHERE CAST(Repl_slave_priv AS BINARY)='Y' \
-         AND CAST(Shutdown_priv AS BINARY)='N' AND User<>{} LIMIT 1",
-        server::quote(agent)
-    );
-    Ok(session.value(sql).await?.is_some())
 }

@@ -17,6 +17,8 @@ pub(super) struct Cleanup<'a> {
     is_source: bool,
     /// A source whose COMMITs wait for the agent.
     pub needs_release: bool,
+    /// A primary that is not the source, and whose COMMITs wait for nobody.
+    pub is_replaced_but_writable: bool,
 }
 
 impl<'a> Cleanup<'a> {
@@ -44,9 +46,13 @@ impl<'a> Cleanup<'a> {
             session => session?,
         };
         let text = "the source has restarted as a standby; run `plimsoll release` first";
-        anyhow::ensure!(!(is_source && session.in_recovery().await?), refused(text));
-        let needs_release = is_source && State::read(&session).await?.names_agent();
-        Ok(Some(Cleanup { agent, server, is_source, needs_release }))
+        let state = State::read(&session).await?;
+        anyhow::ensure!(!(is_source && state.in_recovery), refused(text));
+        let needs_release = is_source && state.names_agent();
+        let commits = !state.in_recovery && (!state.names_agent() || state.is_bypassed());
+        let is_replaced_but_writable =
+            commits && !is_source && !crate::agent::is_detached_standby(&agent.data_dir);
+        Ok(Some(Cleanup { agent, server, is_source, needs_release, is_replaced_but_writable }))
     }
 
     pub fn changes(&self) -> Vec<String> {

@@ -187,8 +187,11 @@ fn seed_after_power_loss(parts: &MysqlParts, may_have_more: bool) {
         }
         false => "Run",
     };
-    let text =
-        format!("{}. {first} `plimsoll member rebuild {}`", power_loss::CAUSE, parts.config.name);
+    let failed = parts.seed_requests.last_error();
+    let failed =
+        failed.map(|last| format!(". The last rebuild: {}", last.text)).unwrap_or_default();
+    let (cause, name) = (power_loss::CAUSE, &parts.config.name);
+    let text = format!("{cause}. {first} `plimsoll member rebuild {name}`{failed}");
     parts.shared.phase(MemberRole::Replica, "waiting to be seeded");
     parts.shared.alarm(Topic::Applier, Some(Coded::new(Code::POWER_LOSS, text)));
 }

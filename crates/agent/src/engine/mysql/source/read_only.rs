@@ -56,7 +56,9 @@ impl Writes for ReadOnly {
         let mut session = Session::open(server, CLOSE_WITHIN).await?;
         own_read_only::before_switchover(parts, &mut session).await?;
         let id = session.id();
-        if let Err(error) = server::set_read_only(&mut session, true).await {
+        // Setting it again would clear someone else's super_read_only.
+        let is_set = session.value("SELECT @@GLOBAL.read_only").await?.is_some_and(|on| on == "1");
+        if !is_set && let Err(error) = server::set_read_only(&mut session, true).await {
             // Our own statement, which no COMMIT stands behind: it would close the server later.
             if let Ok(mut other) = Session::open(server, CONNECT).await {
                 // Ended by itself meanwhile.

@@ -39,7 +39,10 @@ async fn in_one_session(shared: &Shared, server: &Server) -> Result<Infallible, 
     loop {
         sleep(EVERY).await;
         session.keep_rewind_slot().await?;
-        shared.alarm(Topic::LostSlots, lost_slots(&Slots::read(&session).await?));
+        // An error here must not keep the rewind slot from advancing.
+        if let Ok(slots) = Slots::read(&session).await {
+            shared.alarm(Topic::LostSlots, lost_slots(&slots));
+        }
         if shared.now().passive_stream {
             advance_unused_slot(shared, &session).await?;
         }
