@@ -7,7 +7,9 @@
 pub mod access;
 pub mod binlog;
 #[doc(hidden)]
-pub mod lexer;
+pub mod sql;
+#[doc(hidden)]
+pub use sql::lexer;
 pub mod protocol;
 #[doc(hidden)]
 pub mod mysql_5_7;

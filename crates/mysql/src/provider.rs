@@ -7,7 +7,8 @@ use bytes::Bytes;
 use crate::binlog::{
     self, Checksum, Event, EventKind, QueryEvent, QueryRole, TableMap, events, expand_payload,
 };
-use crate::lexer::{Lexer, Token};
+use crate::lexer::Lexer;
+use crate::sql::Cursor;
 
 /// A provider's transactions are smaller.
 const TRANSACTION_MAX: u64 = 64 << 10;
@@ -26,23 +27,15 @@ pub fn is_table(database: &[u8], table: &[u8]) -> bool {
 
 /// Whether a logged statement is DML on one such table, and on no other.
 pub fn is_statement(sql: &[u8], default_database: &[u8]) -> bool {
-    let mut tokens = Lexer::logged(sql).filter(|it| !matches!(it, Token::Comment(_))).peekable();
-    let Some(verb) = tokens.next_if(|it| it.is_any(&["INSERT", "REPLACE", "UPDATE", "DELETE"]))
-    else {
+    let mut sql = Cursor::new(Lexer::logged(sql));
+    let inserts = sql.is("INSERT|REPLACE");
+    if !sql.eat("INSERT|REPLACE|UPDATE|DELETE") {
         return false;
-    };
-    while tokens.next_if(|it| it.is_any(&["LOW_PRIORITY", "IGNORE", "INTO", "FROM"])).is_some() {}
-    let name = |token| match token {
-        Some(Token::Word(name) | Token::Name(name)) => name,
-        _ => &[][..],
-    };
-    let (mut database, mut table) = (default_database, name(tokens.next()));
-    if tokens.next_if_eq(&Token::Symbol(b'.')).is_some() {
-        (database, table) = (table, name(tokens.next()));
     }
-    let has_one_table = verb.is_any(&["INSERT", "REPLACE"])
-        || tokens.next().is_none_or(|it| it.is_any(&["SET", "WHERE", "ORDER", "LIMIT"]));
-    has_one_table && is_table(database, table)
+    while sql.eat("LOW_PRIORITY|IGNORE|INTO|FROM") {}
+    let Some((database, table)) = sql.qualified_identifier() else { return false };
+    let has_one_table = inserts || sql.token().is_none() || sql.is("SET|WHERE|ORDER|LIMIT");
+    has_one_table && is_table(database.as_deref().unwrap_or(default_database), &table)
 }
 
 /// Whether a transaction's events change such tables and nothing else. In doubt, they do not.

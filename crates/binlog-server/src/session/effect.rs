@@ -3,6 +3,7 @@
 use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::lexer::{Lexer, Token};
 use plimsoll_mysql::server::Family;
+use plimsoll_mysql::sql::Cursor;
 
 use super::variables::Variable;
 
@@ -28,7 +29,7 @@ pub enum Effect {
 impl Effect {
     pub fn of(sql: &[u8], family: Family) -> Effect {
         let lexer = Lexer::in_session(sql, &StatusVars::default(), family);
-        let tokens: Vec<_> = lexer.filter(|token| !matches!(token, Token::Comment(_))).collect();
+        let tokens: Vec<_> = Cursor::new(lexer).upcoming().collect();
         let statements =
             tokens.split(|token| *token == Token::Symbol(b';')).filter(|one| !one.is_empty());
         let effects = statements.map(|one| of_statement(one, family));

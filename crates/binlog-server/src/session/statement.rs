@@ -5,6 +5,7 @@ use std::ops::Range;
 use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::lexer::{Lexer, Token};
 use plimsoll_mysql::server::Family;
+use plimsoll_mysql::sql::Cursor;
 
 use super::variables::Variable;
 
@@ -76,18 +77,15 @@ pub enum Value {
     GtidPosition(String, u64),
 }
 
-type Spanned<'a> = (Token<'a>, Range<usize>);
-
 impl Statement {
     pub fn of(sql: &[u8], family: Family) -> Statement {
         // Backup programs put keywords into executable comments.
-        let mut lexer = Lexer::in_session(sql, &StatusVars::default(), family);
-        let tokens = std::iter::from_fn(|| Some((lexer.next()?, lexer.span())));
-        let tokens: Vec<Spanned<'_>> =
-            tokens.filter(|(token, _)| !matches!(token, Token::Comment(_))).collect();
-        let statements =
-            tokens.split(|(token, _)| *token == Token::Symbol(b';')).filter(|one| !one.is_empty());
-        let mut all: Vec<Statement> = statements.map(|one| classify(one, family)).collect();
+        let mut sql = Cursor::new(Lexer::in_session(sql, &StatusVars::default(), family));
+        let mut all = Vec::new();
+        while sql.begin_statement() {
+            all.push(classify(sql.clone(), family));
+            sql.skip_statement();
+        }
         if all.len() == 1 {
             return all.remove(0);
         }
@@ -114,131 +112,99 @@ impl Statement {
     }
 }
 
-fn classify(mut tokens: &[Spanned<'_>], family: Family) -> Statement {
-    while let [(set, _), (statement, _), rest @ ..] = tokens
-        && set.is("SET")
-        && statement.is("STATEMENT")
-        && let Some(end) =
-            rest[..rest.len().saturating_sub(1)].iter().position(|(token, _)| token.is("FOR"))
-    {
-        tokens = &rest[end + 1..];
-    }
-    // Each entry has the alternatives for one word.
-    let starts = |words: &[&str]| {
-        let is = |(wanted, (token, _)): (&&str, &Spanned<'_>)| {
-            wanted.split('|').any(|word| token.is(word))
-        };
-        words.len() <= tokens.len() && words.iter().zip(tokens).all(is)
+fn classify(mut sql: Cursor<'_>, family: Family) -> Statement {
+    let prefix = |sql: &mut Cursor<'_>| {
+        let found = sql.eat("SET STATEMENT") && sql.statement().any(|token| token.is("FOR"));
+        (found && !sql.at_end()).then_some(())
     };
-    let has = |word: &str| tokens.iter().any(|(token, _)| token.is(word));
+    while sql.attempt(prefix).is_some() {}
+    let has = |word: &str| sql.clone().statement().any(|token| token.is(word));
     match () {
-        () if starts(&["SHOW", "MASTER|BINLOG", "STATUS"])
-            || starts(&["SHOW", "BINARY", "LOG", "STATUS"]) =>
-        {
+        () if sql.is_any(&["SHOW MASTER|BINLOG STATUS", "SHOW BINARY LOG STATUS"]) => {
             Statement::BinlogStatus
         }
-        () if starts(&["SHOW", "BINARY|MASTER", "LOGS"]) => Statement::BinaryLogs,
-        () if starts(&["SHOW", "SLAVE|REPLICA", "STATUS"])
-            || starts(&["SHOW", "ALL", "SLAVES|REPLICAS", "STATUS"]) =>
-        {
+        () if sql.is("SHOW BINARY|MASTER LOGS") => Statement::BinaryLogs,
+        () if sql.is_any(&["SHOW SLAVE|REPLICA STATUS", "SHOW ALL SLAVES|REPLICAS STATUS"]) => {
             Statement::ReplicaStatus
         }
-        () if starts(&["SHOW", "VARIABLES|STATUS"])
-            || starts(&["SHOW", "GLOBAL|SESSION|LOCAL", "VARIABLES|STATUS"]) =>
+        () if sql
+            .is_any(&["SHOW VARIABLES|STATUS", "SHOW GLOBAL|SESSION|LOCAL VARIABLES|STATUS"]) =>
         {
             Statement::Settings
         }
-        () if starts(&["SHOW", "BINLOG", "EVENTS"]) => event_range(&tokens[3..]).map_or(
+        () if sql.is("SHOW BINLOG EVENTS") => event_range(sql).map_or(
             Statement::Unsupported("this form of SHOW BINLOG EVENTS"),
             Statement::BinlogEvents,
         ),
-        () if starts(&["PURGE|RESET", "BINARY|MASTER"]) => Statement::Unsupported(
+        () if sql.is("PURGE|RESET BINARY|MASTER") => Statement::Unsupported(
             "deleting binlogs; agent.keep_age and agent.keep_bytes set the retention",
         ),
-        () if starts(&["START", "TRANSACTION"]) && has("SNAPSHOT") => Statement::Snapshot,
-        () if starts(&["FLUSH", "TABLES|TABLE", "WITH"])
-            || starts(&["FLUSH", "LOCAL|NO_WRITE_TO_BINLOG", "TABLES|TABLE", "WITH"]) =>
+        () if sql.is("START TRANSACTION") && has("SNAPSHOT") => Statement::Snapshot,
+        () if sql.is("FLUSH TABLES|TABLE WITH")
+            || sql.is("FLUSH LOCAL|NO_WRITE_TO_BINLOG TABLES|TABLE WITH") =>
         {
             Statement::GlobalLock
         }
-        () if starts(&["LOCK", "TABLES|TABLE"]) || starts(&["FLUSH"]) && has("LOCK") => {
-            Statement::TableLock
-        }
-        () if starts(&["UNLOCK", "TABLES|TABLE"]) => Statement::Unlock,
-        () if starts(&["KILL"]) => kill(&tokens[1..]),
-        () if (starts(&["PREPARE"]) || starts(&["EXECUTE", "IMMEDIATE"]))
-            && quotes_binlog_statement(tokens, family) =>
+        () if sql.is("LOCK TABLES|TABLE") || sql.is("FLUSH") && has("LOCK") => Statement::TableLock,
+        () if sql.is("UNLOCK TABLES|TABLE") => Statement::Unlock,
+        () if sql.is("KILL") => kill(sql.ahead()),
+        () if sql.is_any(&["PREPARE", "EXECUTE IMMEDIATE"])
+            && quotes_binlog_statement(sql.clone(), family) =>
         {
             Statement::Unsupported("preparing this statement; send it as it is")
         }
         () => Statement::Other {
-            replacements: if starts(&["SELECT|SET"]) {
-                replacements(tokens, family)
-            } else {
-                Vec::new()
-            },
-            keeps_snapshot: tokens[0].0.is_any(&READS) || starts(&["ROLLBACK"]) && has("TO"),
+            keeps_snapshot: sql.is_any(&READS) || sql.is("ROLLBACK") && has("TO"),
+            replacements: if sql.is("SELECT|SET") { replacements(sql, family) } else { Vec::new() },
         },
     }
 }
 
-fn quotes_binlog_statement(tokens: &[Spanned<'_>], family: Family) -> bool {
-    let text = tokens
-        .iter()
-        .find_map(|(token, _)| if let Token::Text(sql) = token { Some(sql) } else { None });
-    text.is_some_and(|sql| Statement::of(sql, family).is_about_binlogs())
+fn quotes_binlog_statement(mut sql: Cursor<'_>, family: Family) -> bool {
+    let text = sql.statement().find(|token| matches!(token, Token::Text(_)));
+    matches!(text, Some(Token::Text(sql)) if Statement::of(sql, family).is_about_binlogs())
 }
 
 fn number(token: &Token<'_>) -> Option<u64> {
     // `mariadb-dump` quotes an offset.
-    let digits: &[u8] = match token {
-        Token::Word(digits) => digits,
-        Token::Text(digits) => digits,
-        _ => return None,
-    };
+    let (Token::Word(digits) | Token::Text(digits)) = token else { return None };
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
-fn event_range(tokens: &[Spanned<'_>]) -> Option<EventRange> {
-    let words: Vec<Token<'_>> = tokens.iter().map(|(token, _)| *token).collect();
-    let (mut range, mut rest) =
-        (EventRange { file: None, from: 0, skip: 0, limit: u64::MAX }, &words[..]);
-    if let [word, Token::Text(file), after @ ..] = rest
-        && word.is("IN")
-    {
-        (range.file, rest) = (Some(String::from_utf8_lossy(file).into_owned()), after);
+fn event_range(mut sql: Cursor<'_>) -> Option<EventRange> {
+    let mut range = EventRange { file: None, from: 0, skip: 0, limit: u64::MAX };
+    sql.expect("SHOW BINLOG EVENTS")?;
+    if sql.eat("IN") {
+        let Token::Text(file) = sql.take()? else { return None };
+        range.file = Some(String::from_utf8_lossy(file).into_owned());
     }
-    if let [word, offset, after @ ..] = rest
-        && word.is("FROM")
-    {
-        (range.from, rest) = (number(offset)?, after);
+    if sql.eat("FROM") {
+        range.from = number(&sql.take()?)?;
     }
-    (range.skip, range.limit) = match rest {
-        [] => return Some(range),
-        [word, ..] if !word.is("LIMIT") => return None,
-        [_, limit] => (0, number(limit)?),
-        [_, skip, Token::Symbol(b','), limit] => (number(skip)?, number(limit)?),
-        [_, limit, word, skip] if word.is("OFFSET") => (number(skip)?, number(limit)?),
-        _ => return None,
-    };
-    Some(range)
+    if sql.eat("LIMIT") {
+        range.limit = number(&sql.take()?)?;
+        if sql.eat_symbol(b',') {
+            (range.skip, range.limit) = (range.limit, number(&sql.take()?)?);
+        } else if sql.eat("OFFSET") {
+            range.skip = number(&sql.take()?)?;
+        }
+    }
+    sql.at_end().then_some(range)
 }
 
-fn kill(tokens: &[Spanned<'_>]) -> Statement {
-    let is_option =
-        |(token, _): &Spanned<'_>| token.is_any(&["HARD", "SOFT", "CONNECTION", "QUERY"]);
-    match tokens.split_last().and_then(|((last, _), options)| Some((number(last)?, options))) {
-        Some((id, options)) if options.iter().all(is_option) => {
-            Statement::Kill { id, only_query: options.iter().any(|(token, _)| token.is("QUERY")) }
-        }
+fn kill(mut sql: Cursor<'_>) -> Statement {
+    let only_query = sql.clone().statement().any(|token| token.is("QUERY"));
+    while sql.eat("HARD|SOFT|CONNECTION|QUERY") {}
+    match sql.take().as_ref().and_then(number) {
+        Some(id) if sql.at_end() => Statement::Kill { id, only_query },
         _ => Statement::Unsupported(
             "this form of KILL; give the number of a connection to this port",
         ),
     }
 }
 
-fn replacements(tokens: &[Spanned<'_>], family: Family) -> Vec<Replacement> {
-    let words: Vec<Token<'_>> = tokens.iter().map(|(token, _)| *token).collect();
+fn replacements(mut sql: Cursor<'_>, family: Family) -> Vec<Replacement> {
+    let (words, spans): (Vec<_>, Vec<_>) = std::iter::from_fn(|| sql.take_spanned()).unzip();
     let is_select = words[0].is("SELECT");
     let (mut found, mut depth, mut in_columns) = (Vec::new(), 0_i64, is_select);
     for (index, token) in words.iter().enumerate().skip(1) {
@@ -254,7 +220,7 @@ fn replacements(tokens: &[Spanned<'_>], family: Family) -> Vec<Replacement> {
         let ends_item = words
             .get(index + length)
             .is_none_or(|next| *next == Token::Symbol(b',') || next.is_any(&["FROM", "LIMIT"]));
-        let span = tokens[index].1.start..tokens[index + length - 1].1.end;
+        let span = spans[index].start..spans[index + length - 1].end;
         found.push(Replacement { span, value, is_column: in_columns && starts_item && ends_item });
     }
     found

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::edit::Edit;
-use super::parse::Cursor;
+use super::parse::{Cursor, TableSyntax};
 use super::session::{Session, mode};
 use super::{Action, Context, TableName, engine, is_system_database};
 
@@ -30,7 +30,7 @@ pub fn follow(edit: &mut Edit<'_>, session: &Session, sql: &Cursor<'_>) {
             }
         }
     }
-    if !sql.is("INSERT") || sql.contains("ON DUPLICATE KEY") {
+    if !sql.is("INSERT") || sql.clone().skip_past("ON DUPLICATE KEY") {
         add_cascades(edit, &mut written);
     }
     let has_triggers = |name| edit.table(name).is_some_and(|table| table.has_triggers);
@@ -84,7 +84,8 @@ fn targets(session: &Session, sql: &mut Cursor<'_>) -> Option<Vec<TableName>> {
             // In `DELETE FROM a USING t AS a`, the tables come after USING.
             sql.attempt(|sql| {
                 skip_past(sql, "USING")?;
-                let join_columns = sql.at(b'(') && sql.since(0).to_uppercase().contains("JOIN");
+                let join_columns = sql.at(b'(')
+                    && String::from_utf8_lossy(sql.since(0)).to_uppercase().contains("JOIN");
                 (!join_columns).then_some(())
             });
             return table_references(session, sql);

@@ -131,7 +131,7 @@ pub fn ambiguous_renames(
     statement: &Statement<'_>,
 ) -> Vec<(TableName, TableName)> {
     let session = Session::of(context, statement);
-    let mut sql = Cursor::new(statement.text, &session);
+    let mut sql = Cursor::new(session.lexer(statement.text));
     let is_rename = context.mariadb && sql.eat_any(&["RENAME TABLE", "RENAME TABLES"]);
     sql.eat("IF EXISTS");
     is_rename.then(|| tables::renamed_pairs(&session, &mut sql)).flatten().unwrap_or_default()
@@ -144,13 +144,14 @@ pub fn ambiguous_renames(
 pub fn read_definition(context: &Context, name: TableName, sql: &[u8]) -> Result<Table, String> {
     let text = String::from_utf8_lossy(sql);
     let session = Session::showing(context);
-    let mut sql = Cursor::new(&text, &session);
+    let mut sql = Cursor::new(session.lexer(&text));
     if sql.eat("CREATE SEQUENCE") {
         return Ok(create::sequence(name));
     }
     let named = sql.eat("CREATE TABLE") && sql.qualified_name().is_some();
     let Some(body) = named.then(|| parse::table_body(&mut sql, &session)).flatten() else {
-        return Err(format!("cannot read the definition of {name} at {}", excerpt(sql.rest())));
+        let rest = excerpt(text.get(sql.offset()..).unwrap_or_default());
+        return Err(format!("cannot read the definition of {name} at {rest}"));
     };
     let mut table = create::table(&Schema::default(), &session, name, body);
     // What is in doubt about a statement is settled in the server's own text.

@@ -3,7 +3,7 @@
 use plimsoll_mysql::changes::statement::changes_rows;
 
 use super::edit::Edit;
-use super::parse::{self, Alteration, Cursor, Dropped};
+use super::parse::{self, Alteration, Cursor, Dropped, TableSyntax};
 use super::session::Session;
 use super::tables::{self, Creation};
 use super::{alter, databases, dml};
@@ -27,7 +27,7 @@ const PROGRAMS: &[&str] = &["TRIGGER", "FUNCTION", "PROCEDURE", "PACKAGE", "EVEN
 
 pub fn follow(edit: &mut Edit<'_>, session: &Session, text: &str) {
     let changes_rows = changes_rows(session.lexer(text));
-    let mut sql = Cursor::new(text, session);
+    let mut sql = Cursor::new(session.lexer(text));
     while sql.eat("SET STATEMENT") {
         while !sql.at_end() && !sql.eat("FOR") {
             sql.skip();
@@ -182,7 +182,7 @@ fn view(edit: &mut Edit<'_>, session: &Session, sql: &mut Cursor<'_>, dropped: b
 
 fn create_program(edit: &mut Edit<'_>, session: &Session, sql: &mut Cursor<'_>) -> Option<()> {
     // The word may be in a string that is run as a statement.
-    let sets_savepoint = sql.rest().to_ascii_uppercase().contains("SAVEPOINT");
+    let sets_savepoint = sql.rest().windows(9).any(|it| it.eq_ignore_ascii_case(b"SAVEPOINT"));
     edit.schema.context.programs_set_savepoints |= sets_savepoint;
     if sql.eat("TRIGGER") {
         sql.eat("IF NOT EXISTS");

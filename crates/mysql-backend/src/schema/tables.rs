@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::edit::Edit;
-use super::parse::{self, Cursor};
+use super::parse::{self, Cursor, TableSyntax};
 use super::session::Session;
 use super::{Table, TableName, create, engine, is_system_database};
 

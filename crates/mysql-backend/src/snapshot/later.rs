@@ -12,6 +12,7 @@ use plimsoll_mysql::binlog::{
 use plimsoll_mysql::changes::Dialect;
 use plimsoll_mysql::lexer::{Lexer, Token};
 use plimsoll_mysql::server::Family;
+use plimsoll_mysql::sql::Cursor;
 use wal::{Body, Gtid, LogReader, Lsn, Record, Transaction, TransactionClass};
 
 use super::table::{Storage, Table};
@@ -59,7 +60,7 @@ fn head(sql: &[u8]) -> String {
         Token::Word(word) => Some(String::from_utf8_lossy(word).to_uppercase()),
         _ => None,
     };
-    let tokens = Lexer::logged(sql).filter(|token| !matches!(token, Token::Comment(_)));
+    let tokens = Cursor::new(Lexer::logged(sql)).upcoming();
     // The server logs a view's definition with its options first.
     tokens.map_while(word).take(2).collect::<Vec<_>>().join(" ").replace(" ALGORITHM", " VIEW")
 }

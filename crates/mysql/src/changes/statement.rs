@@ -6,6 +6,7 @@ use super::Error;
 use crate::binlog::{self, Checksum, Event, EventKind, QueryEvent, StatusVars};
 use crate::lexer::{Lexer, Token};
 use crate::server::Family;
+use crate::sql::Cursor;
 
 /// First keywords of statements that are logged because they changed rows. A call of a stored function
 /// is logged as SELECT.
@@ -35,7 +36,7 @@ pub fn query_body(event: &Event, checksum: Checksum) -> Result<Option<Bytes>, Er
 
 /// The tokens of the statement itself, without comments and MariaDB's `SET STATEMENT … FOR`.
 pub fn tokens(lexer: Lexer<'_>) -> impl Iterator<Item = Token<'_>> + Clone {
-    let mut all = lexer.filter(|token| !matches!(token, Token::Comment(_)));
+    let mut all = Cursor::new(lexer).upcoming();
     loop {
         let mut rest = all.clone();
         let mut next_is = |word| rest.next().is_some_and(|token| token.is(word));

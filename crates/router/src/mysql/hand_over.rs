@@ -13,6 +13,7 @@ use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::server::command::{
     BINLOG_DUMP, BINLOG_DUMP_GTID, Command, QUERY, REGISTER_SLAVE,
 };
+use plimsoll_mysql::sql::Cursor;
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::config::TlsMode;
 use plimsoll_node::explain::Code;
@@ -164,7 +165,7 @@ fn unavailable(message: String) -> Error {
 
 /// A SET of one of [`VARIABLES`]. [pure]
 fn sets_reader_variable(sql: &[u8]) -> bool {
-    let mut tokens = Lexer::logged(sql).filter(|token| !matches!(token, Token::Comment(_)));
+    let mut tokens = Cursor::new(Lexer::logged(sql)).upcoming();
     if !tokens.next().is_some_and(|first| first.is("SET")) {
         return false;
     }

@@ -38,14 +38,14 @@ pub fn scan(
                 *parameters += 1;
                 None
             }
-            Token::Symbol(b'@') if before != token && !tokens.is_next(b'@') => {
-                let name = user_variable_name(tokens.ahead());
-                let assigned = tokens.ahead().nth(1) == Some(Token::Assign);
+            Token::Symbol(b'@') if before != token && !tokens.at(b'@') => {
+                let name = user_variable_name(tokens.upcoming());
+                let assigned = tokens.upcoming().nth(1) == Some(Token::Assign);
                 (assigned || name.is_none() || also == Also::Variables).then(|| {
                     name.map_or(Change::MayHold(Resource::UnknownVariables), Change::Variable)
                 })
             }
-            Token::Word(_) | Token::Name(_) if tokens.is_next(b'(') => {
+            Token::Word(_) | Token::Name(_) if tokens.at(b'(') => {
                 let stored = also == Also::Functions && is_stored(before, token, context);
                 let function = stored.then_some(Change::Runs(StoredCode::Function));
                 builtin(token, tokens, context, *parameters).or(function)
@@ -83,7 +83,7 @@ fn builtin(
     context: &Context<'_>,
     parameters: usize,
 ) -> Option<Change> {
-    let has_arguments = || tokens.ahead().nth(1) != Some(Token::Symbol(b')'));
+    let has_arguments = || tokens.upcoming().nth(1) != Some(Token::Symbol(b')'));
     let lock = || lock_name(tokens.clone(), context, parameters);
     match name {
         _ if name.is("GET_LOCK") => {
@@ -110,7 +110,7 @@ fn lock_name(
     let (mut sql, mut depth) = (String::new(), 0_usize);
     tokens.take();
     while sql.len() <= LOCK_NAME_MAX {
-        match tokens.peek()? {
+        match tokens.token()? {
             Token::Symbol(b',' | b')') if depth == 0 => return Some(sql),
             Token::Symbol(symbol @ (b'(' | b',' | b')' | b'-')) => {
                 depth = depth + usize::from(symbol == b'(') - usize::from(symbol == b')');
@@ -120,7 +120,7 @@ fn lock_name(
                 sql += &string((*context.parameters.get(parameter)?)?)?;
                 parameter += 1;
             }
-            Token::Text(_) => sql += &string(&tokens.next_unquoted())?,
+            Token::Text(_) => sql += &string(&tokens.value())?,
             Token::Number(digits) => sql += std::str::from_utf8(digits).ok()?,
             token @ Token::Word(word)
                 if token.is_any(&DETERMINISTIC)

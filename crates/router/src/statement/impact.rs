@@ -3,7 +3,7 @@
 use plimsoll_mysql::lexer::Token;
 
 use super::judge::READS;
-use super::scanner::Scanner;
+use super::tokens::Scanner;
 use super::words::{Call, call};
 use super::{Facts, is_local};
 
@@ -29,7 +29,7 @@ impl Impact {
     pub const WRITES: Impact = Impact { writes: true, tables: true, boundary: true };
 
     pub fn of(sql: &[u8], facts: &Facts) -> Impact {
-        let (mut tokens, mut impact) = (Scanner::new(sql, facts), Impact::default());
+        let (mut tokens, mut impact) = (facts.scanner(sql), Impact::default());
         loop {
             if !impact.add(&mut tokens, facts) {
                 return Impact::WRITES;
@@ -47,18 +47,17 @@ impl Impact {
 
     /// Adds one statement. `false` if it may write.
     fn add(&mut self, tokens: &mut Scanner<'_>, facts: &Facts) -> bool {
-        let Some((first, _)) = tokens.find(|(token, _)| *token != Token::Symbol(b'(')) else {
-            return true;
-        };
-        let begins = first.is("START") && tokens.keyword(&["TRANSACTION"])
-            || first.is("BEGIN") && (tokens.peek().is_none() || tokens.keyword(&["WORK"]));
+        while tokens.eat_symbol(b'(') {}
+        let Some(first) = tokens.take() else { return true };
+        let begins = first.is("START") && tokens.eat("TRANSACTION")
+            || first.is("BEGIN") && (tokens.at_end() || tokens.eat("WORK"));
         if begins || first.is_any(&["COMMIT", "LOCK", "UNLOCK"]) {
             self.boundary = true;
             return true;
         }
-        if first.is("SET") && tokens.keyword(&["STATEMENT"]) {
-            return tokens.any(|(token, _)| token.is("FOR"))
-                && tokens.keyword(&READS)
+        if first.is("SET") && tokens.eat("STATEMENT") {
+            return tokens.statement().any(|token| token.is("FOR"))
+                && tokens.eat_any(&READS)
                 && self.add_expressions(Token::Word(b"SELECT"), tokens, facts);
         }
         self.tables |= first.is_any(&["HANDLER", "TABLE"]);
@@ -75,14 +74,14 @@ impl Impact {
         let (mut before, mut in_from) = (first, false);
         let (sets, mut selects) = (first.is("SET"), !first.is_any(&["PREPARE", "SHOW"]));
         let (mut in_target, mut depth) = (sets, 0_usize);
-        while let Some((token, _)) = tokens.next() {
+        while let Some(token) = tokens.take() {
             let writes = match token {
                 Token::Unclear(_) => true,
                 Token::Word(_) if token.is_any(&["NEXTVAL", "SETVAL"]) => true,
-                Token::Word(name) if tokens.is_next(b'(') => {
+                Token::Word(name) if tokens.at(b'(') => {
                     before == Token::Symbol(b'.') || call(name, facts.family) == Call::Unknown
                 }
-                Token::Name(_) => tokens.is_next(b'('),
+                Token::Name(_) => tokens.at(b'('),
                 _ if token.is_any(&[
                     "DEFAULT",
                     "GLOBAL",
@@ -100,9 +99,8 @@ impl Impact {
             if writes {
                 return false;
             }
+            token.nest(&mut depth);
             match token {
-                Token::Symbol(b'(') => depth += 1,
-                Token::Symbol(b')') => depth = depth.saturating_sub(1),
                 Token::Symbol(b'=') | Token::Assign => in_target = false,
                 Token::Symbol(b',') => in_target = sets && depth == 0,
                 Token::Word(name) | Token::Name(name) if in_target => {
@@ -124,16 +122,13 @@ impl Impact {
 }
 
 fn is_system_table(mut tokens: Scanner<'_>) -> bool {
-    tokens.keyword(&["DUAL"])
-        || tokens.name().is_some_and(|name| is_local(&name)) && tokens.is_next(b'.')
+    tokens.eat("DUAL") || tokens.identifier().is_some_and(|name| is_local(&name)) && tokens.at(b'.')
 }
 
 /// Whether the packet is `SHOW [FULL] PROCESSLIST` and nothing else.
 pub fn is_process_list(sql: &[u8], facts: &Facts) -> bool {
-    let mut tokens = Scanner::new(sql, facts);
-    let shows = tokens.keyword(&["SHOW"]);
-    tokens.keyword(&["FULL"]);
-    shows && tokens.keyword(&["PROCESSLIST"]) && !tokens.next_statement()
+    let mut tokens = facts.scanner(sql);
+    tokens.eat_any(&["SHOW PROCESSLIST", "SHOW FULL PROCESSLIST"]) && !tokens.next_statement()
 }
 
 #[cfg(test)]

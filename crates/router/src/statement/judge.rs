@@ -3,8 +3,8 @@
 use plimsoll_mysql::lexer::{Doubt, Token};
 
 use super::facts::{Facts, Transaction, is_local};
-use super::set::{set, statement_prefix};
-use super::tokens::Tokens;
+use super::set::{set, skip_statement_prefix};
+use super::tokens::{Tokens, took_unclear};
 use super::words::{Call, call};
 use super::{Own, Place, Trace, Why};
 use crate::level::BadWish;
@@ -36,7 +36,7 @@ pub fn stays_in_transaction(sql: &[u8], facts: &Facts) -> bool {
 /// Whether nothing was done if a server's first answer to a packet is that it takes no writes. A CALL may have
 /// committed a part by then.
 pub fn is_refused_whole(sql: &[u8], facts: &Facts) -> bool {
-    let mut tokens = Tokens::new(sql, facts);
+    let mut tokens = facts.tokens(sql);
     tokens.begin_statement();
     first_word(&tokens).is_some_and(does_what_it_says)
 }
@@ -44,26 +44,22 @@ pub fn is_refused_whole(sql: &[u8], facts: &Facts) -> bool {
 /// Whether a packet that is a [`Place::Read`] has certainly written nothing, whatever its names stand for: a view
 /// may call a function that writes.
 pub fn cannot_write(sql: &[u8], facts: &Facts) -> bool {
-    let mut tokens = Tokens::new(sql, facts);
+    let mut tokens = facts.tokens(sql);
     while tokens.begin_statement() {
         // It opens a view, and does not run it.
         let shows = first_word(&tokens).is_some_and(|first| first.is("SHOW"));
-        while let Some(token) = tokens.take() {
-            let reads = token.is_any(&["FROM", "TABLE"]) && !shows;
-            if reads || matches!(token, Token::Unclear(_)) {
-                return false;
-            }
+        if tokens.statement().any(|token| !shows && token.is_any(&["FROM", "TABLE"])) {
+            return false;
         }
     }
-    true
+    !took_unclear(&tokens)
 }
 
 /// Whether a packet is one SET and nothing else.
 pub fn is_one_set(sql: &[u8], facts: &Facts) -> bool {
-    let mut tokens = Tokens::new(sql, facts);
+    let mut tokens = facts.tokens(sql);
     let sets = tokens.begin_statement() && first_word(&tokens).is_some_and(|first| first.is("SET"));
-    while tokens.take().is_some() {}
-    sets && !tokens.begin_statement()
+    sets && !tokens.next_statement()
 }
 
 /// Whether no statement of a packet is a CALL, or another whose text does not say what it does.
@@ -73,33 +69,20 @@ pub fn calls_nothing(sql: &[u8], facts: &Facts) -> bool {
 
 /// Whether the first word of each statement is such a one, and nothing in them is unclear.
 fn every_statement(sql: &[u8], facts: &Facts, is: fn(Token<'_>) -> bool) -> bool {
-    let mut tokens = Tokens::new(sql, facts);
+    let mut tokens = facts.tokens(sql);
     while tokens.begin_statement() {
         if !first_word(&tokens).is_some_and(is) {
             return false;
         }
-        while let Some(token) = tokens.take() {
-            if matches!(token, Token::Unclear(_)) {
-                return false;
-            }
-        }
+        tokens.skip_statement();
     }
-    true
+    !took_unclear(&tokens)
 }
 
 fn first_word<'a>(tokens: &Tokens<'a>) -> Option<Token<'a>> {
-    let prefix = statement_prefix(tokens.ahead()).unwrap_or(0);
-    tokens.ahead().skip(prefix).find(|token| *token != Token::Symbol(b'('))
-}
-
-/// Takes MariaDB's `SET STATEMENT … FOR`, which drivers put before a statement for a timeout or a row limit.
-pub fn skip_statement_prefix(tokens: &mut Tokens<'_>) -> bool {
-    let sets = tokens.peek().is_some_and(|first| first.is("SET"));
-    let count = if sets { statement_prefix(tokens.ahead()).unwrap_or(0) } else { 0 };
-    for _ in 0..count {
-        tokens.take();
-    }
-    count > 0
+    let mut tokens = tokens.clone();
+    skip_statement_prefix(&mut tokens);
+    tokens.upcoming().find(|token| *token != Token::Symbol(b'('))
 }
 
 fn does_what_it_says(first: Token<'_>) -> bool {
@@ -139,7 +122,7 @@ fn judge_plain(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish>
         },
         _ if first.is("USE") => use_database(tokens),
         _ if first.is("BEGIN") => begin(tokens),
-        _ if first.is("START") && tokens.take_if("TRANSACTION") => start_transaction(tokens),
+        _ if first.is("START") && tokens.eat("TRANSACTION") => start_transaction(tokens),
         _ if first.is_any(&["COMMIT", "ROLLBACK"]) => end(tokens),
         _ if first.is("KILL") => return kill(tokens),
         _ => write(first, tokens),
@@ -152,7 +135,7 @@ fn source(why: Why, trace: Trace) -> Place {
 
 /// `(SELECT …) UNION …`
 fn query(tokens: &mut Tokens<'_>, facts: &Facts) -> Place {
-    let first = tokens.ahead().find(|token| *token != Token::Symbol(b'('));
+    let first = tokens.upcoming().find(|token| *token != Token::Symbol(b'('));
     match first {
         Some(first) if first.is_any(&READS) => read(tokens, facts),
         _ => write(Token::Symbol(b'('), tokens),
@@ -198,8 +181,8 @@ fn look(found: &mut Found, before: Token<'_>, token: Token<'_>, next: &Tokens<'_
     match token {
         Token::Unclear(doubt) => found.note(why_unclear(doubt), Trace::Unknown),
         Token::Assign => found.note(Why::Variable, Trace::Connection),
-        Token::Symbol(b'@') if next.is_next(b'@') => {
-            let name = next.ahead().nth(1);
+        Token::Symbol(b'@') if next.at(b'@') => {
+            let name = next.upcoming().nth(1);
             if name.is_some_and(|name| name.is_any(&["WARNING_COUNT", "ERROR_COUNT"])) {
                 found.of_last = true;
             } else {
@@ -210,7 +193,7 @@ fn look(found: &mut Found, before: Token<'_>, token: Token<'_>, next: &Tokens<'_
             found.note(Why::Variable, Trace::None);
         }
         Token::Word(name) | Token::Name(name) => {
-            if next.is_next(b'(') {
+            if next.at(b'(') {
                 look_at_call(found, before, token, next, facts);
             } else if is_local(name) {
                 found.note(Why::Server, Trace::None);
@@ -224,7 +207,7 @@ fn look(found: &mut Found, before: Token<'_>, token: Token<'_>, next: &Tokens<'_
 
 /// `WITH name (a, b) AS (`, or `AS name (a, b)`: names of columns, no call.
 fn names_columns(before: Token<'_>, next: &Tokens<'_>) -> bool {
-    let mut ahead = next.ahead().skip(1);
+    let mut ahead = next.upcoming().skip(1);
     loop {
         match (ahead.next(), ahead.next()) {
             (Some(Token::Word(_) | Token::Name(_)), Some(Token::Symbol(b','))) => {}
@@ -250,12 +233,14 @@ fn look_at_call(
     };
     match called {
         // `NOW ()` is a stored function's name to the servers, unless `sql_mode` has IGNORE_SPACE.
-        Call::Harmless if !next.is_called() => found.note(Why::Function, Trace::Unknown),
+        Call::Harmless if next.previous_end() != next.offset() => {
+            found.note(Why::Function, Trace::Unknown)
+        }
         Call::Harmless => {}
         Call::Grammar => found.from |= token.is("FROM"),
         Call::OfLast => found.of_last = true,
         Call::AtSource(trace) => {
-            let asks = next.ahead().nth(1) == Some(Token::Symbol(b')'));
+            let asks = next.upcoming().nth(1) == Some(Token::Symbol(b')'));
             found.note(Why::Function, if asks { Trace::None } else { trace });
         }
         Call::Unknown if names_columns(before, next) => {}
@@ -272,7 +257,7 @@ fn look_at_keyword(found: &mut Found, before: Token<'_>, token: Token<'_>, next:
         found.note(Why::Lock, Trace::None);
     } else if token.is_any(&["DELETE", "INSERT", "PROCEDURE", "REPLACE", "UPDATE"]) {
         found.note(Why::Write, Trace::None);
-    } else if token.is("VALUE") && next.peek().is_some_and(|token| token.is("FOR")) {
+    } else if token.is("VALUE") && next.is("FOR") {
         // NEXT VALUE FOR a sequence; PREVIOUS VALUE FOR is the connection's.
         found.note(Why::Write, Trace::Connection);
     } else if token.is_any(&["SQL_CALC_FOUND_ROWS", "SYSTEM_TIME"])
@@ -284,7 +269,7 @@ fn look_at_keyword(found: &mut Found, before: Token<'_>, token: Token<'_>, next:
 
 /// The catalog is the same everywhere; what else there is to show is the server's own.
 fn show(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
-    if tokens.take_if("PLIMSOLL") {
+    if tokens.eat("PLIMSOLL") {
         let own = match tokens.take() {
             Some(word) if word.is("STATUS") => Own::Status,
             Some(word) if word.is("TIMESTAMP") => Own::Timestamp,
@@ -292,7 +277,7 @@ fn show(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
         };
         return if tokens.take().is_none() { Ok(Place::Own(own)) } else { Err(BadWish::Show) };
     }
-    tokens.take_if("FULL");
+    tokens.eat("FULL");
     let Some(what) = tokens.take() else { return Ok(source(Why::Server, Trace::None)) };
     if what.is_any(&["COLUMNS", "DATABASES", "FIELDS", "SCHEMAS", "TABLES"]) {
         return Ok(read(tokens, facts));
@@ -301,7 +286,7 @@ fn show(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
         let rest = read(tokens, facts);
         return Ok(if rest == Place::Read { Place::Last } else { rest });
     }
-    while tokens.take().is_some() {}
+    tokens.skip_statement();
     Ok(source(Why::Server, Trace::None))
 }
 
@@ -313,43 +298,40 @@ fn use_database(tokens: &mut Tokens<'_>) -> Place {
             Place::Use(name.to_vec())
         }
         _ => {
-            while tokens.take().is_some() {}
+            tokens.skip_statement();
             source(Why::Setting, Trace::Session)
         }
     }
 }
 
 fn begin(tokens: &mut Tokens<'_>) -> Place {
-    tokens.take_if("WORK");
+    tokens.eat("WORK");
     if tokens.take().is_none() {
         return Place::Begin { read_only: false };
     }
     // BEGIN NOT ATOMIC: a program.
-    tokens.skip_all();
+    while tokens.advance().is_some() {}
     source(Why::Write, Trace::Unknown)
 }
 
 fn start_transaction(tokens: &mut Tokens<'_>) -> Place {
-    let (mut read_only, mut clear) = (false, true);
-    while let Some(token) = tokens.take() {
-        read_only |= token.is("ONLY");
-        clear &= !matches!(token, Token::Unclear(_));
-    }
-    Place::Begin { read_only: read_only && clear }
+    let read_only = tokens.statement().any(|token| token.is("ONLY"));
+    tokens.skip_statement();
+    Place::Begin { read_only: read_only && !took_unclear(tokens) }
 }
 
 fn end(tokens: &mut Tokens<'_>) -> Place {
-    tokens.take_if("WORK");
-    let savepoint = tokens.take_if("TO");
-    while tokens.take().is_some() {}
+    tokens.eat("WORK");
+    let savepoint = tokens.eat("TO");
+    tokens.skip_statement();
     if savepoint { source(Why::Transaction, Trace::None) } else { Place::End }
 }
 
 /// The ids are the router's: at a server they would be a stranger's.
 fn kill(tokens: &mut Tokens<'_>) -> Result<Place, BadWish> {
-    let _ = tokens.take_if("HARD") || tokens.take_if("SOFT");
-    let query = tokens.take_if("QUERY");
-    let _ = query || tokens.take_if("CONNECTION");
+    tokens.eat("HARD|SOFT");
+    let query = tokens.eat("QUERY");
+    let _ = query || tokens.eat("CONNECTION");
     let id = match (tokens.take(), tokens.take()) {
         (Some(Token::Number(id)), None) => std::str::from_utf8(id).ok(),
         _ => None,
@@ -374,10 +356,10 @@ fn write(first: Token<'_>, tokens: &mut Tokens<'_>) -> Place {
             Token::Assign => Trace::Connection,
             Token::Unclear(_) => Trace::Unknown,
             _ if defines && in_head && token.is_any(&PROGRAMS) => {
-                tokens.skip_all();
+                while tokens.advance().is_some() {}
                 Trace::None
             }
-            _ if tokens.is_next(b'(') && token.is("GET_LOCK") => Trace::Connection,
+            _ if tokens.at(b'(') && token.is("GET_LOCK") => Trace::Connection,
             _ if first.is("CREATE") && in_head && token.is("TEMPORARY") => Trace::Session,
             _ if first.is("FLUSH") && token.is_any(&["LOCK", "EXPORT"]) => Trace::Session,
             _ => Trace::None,

@@ -22,11 +22,10 @@ mod judge;
 #[doc(hidden)]
 pub mod read_only;
 pub(crate) mod replication;
-pub(crate) mod scanner;
 mod set;
 #[cfg(test)]
 mod tests;
-mod tokens;
+pub(crate) mod tokens;
 mod user_variables;
 mod version_comments;
 mod words;
@@ -191,7 +190,7 @@ pub enum Own {
 /// # Errors
 /// [`BadWish`]: a hint, a `SET plimsoll_…` or a `SHOW PLIMSOLL …` that is not understood. It must not run.
 pub fn classify(sql: &[u8], facts: &Facts) -> Result<Verdict, BadWish> {
-    let mut tokens = tokens::Tokens::new(sql, facts);
+    let mut tokens = facts.tokens(sql);
     let mut place: Option<Place> = None;
     while tokens.begin_statement() {
         let next = judge::judge(&mut tokens, facts)?;
@@ -202,5 +201,5 @@ pub fn classify(sql: &[u8], facts: &Facts) -> Result<Verdict, BadWish> {
     }
     let nothing = Place::Source { why: Why::Write, trace: Trace::None };
     let place = judge::in_session(place.unwrap_or(nothing), facts);
-    Ok(Verdict { place, wish: tokens.wish()? })
+    Ok(Verdict { place, wish: tokens.filter.wish.transpose()?.unwrap_or_default() })
 }

@@ -75,7 +75,7 @@ impl Characteristics {
     pub fn of_session<'a>(settings: impl Iterator<Item = &'a Setting>, facts: &Facts) -> Self {
         let mut all = Characteristics::default();
         for setting in settings {
-            let tokens = || Tokens::new(&setting.sql, facts).ahead();
+            let tokens = || facts.tokens(&setting.sql).upcoming();
             // The last word decides, in `SESSION TRANSACTION READ ONLY` as in `tx_read_only=1`.
             let last = || match tokens().last() {
                 Some(Token::Word(value) | Token::Text(value) | Token::Number(value)) => value,
@@ -147,11 +147,11 @@ pub enum Usage {
 pub fn usage(sql: &[u8], facts: &Facts) -> Usage {
     let neutral = Facts { transaction: Transaction::ReadOnly, pinned: false, ..facts.clone() };
     let Ok(verdict) = classify(sql, &neutral) else { return Usage::SourceOnly };
-    let mut tokens = Tokens::new(sql, facts);
+    let mut tokens = facts.tokens(sql);
     tokens.begin_statement();
     // No statement that is told apart by its first words has more.
     let head: Vec<Token<'_>> =
-        tokens.ahead().take_while(|token| *token != Token::Symbol(b';')).take(12).collect();
+        tokens.upcoming().take_while(|token| *token != Token::Symbol(b';')).take(12).collect();
     let contents = Contents::of(&mut tokens, facts);
     let starts = |first: &str, second: &str| matches!(head.as_slice(), [one, two, ..] if one.is(first) && two.is(second));
     let first_is = |words: &[&str]| head.first().is_some_and(|first| first.is_any(words));
@@ -205,9 +205,9 @@ impl Contents {
                     Token::Unclear(_) => found.unclear = true,
                     Token::Assign => found.needs_source = true,
                     Token::Symbol(b'@') => {
-                        found.user_variables |= before != token && !tokens.is_next(b'@');
+                        found.user_variables |= before != token && !tokens.at(b'@');
                     }
-                    Token::Word(name) if tokens.is_next(b'(') => {
+                    Token::Word(name) if tokens.at(b'(') => {
                         let at_source = matches!(call(name, facts.family), Call::AtSource(_));
                         found.needs_source |= at_source && !token.is_any(&SAME_EVERYWHERE);
                     }

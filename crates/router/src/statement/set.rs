@@ -4,7 +4,7 @@ use plimsoll_mysql::lexer::Token;
 use plimsoll_mysql::server::Family;
 
 use super::facts::Facts;
-use super::tokens::Tokens;
+use super::tokens::{Tokens, took_unclear};
 use super::{Own, Place, Setting, Trace, Why};
 use crate::level::{BadWish, Wish};
 
@@ -143,15 +143,15 @@ fn replayed_as(assignment: Assignment<'_>) -> Result<(String, bool), Trace> {
 pub fn assignments<'a>(tokens: &mut Tokens<'a>, facts: &Facts) -> Vec<(Assignment<'a>, &'a [u8])> {
     let (mut all, mut after_global) = (Vec::new(), false);
     loop {
-        let from = tokens.taken();
-        after_global |= tokens.peek().is_some_and(|scope| scope.is_any(&GLOBAL));
+        let from = tokens.previous_end();
+        after_global |= tokens.is_any(&GLOBAL);
         let assignment = match assignment(tokens, facts) {
-            _ if tokens.is_unclear() => Assignment::Unclear,
+            _ if took_unclear(tokens) => Assignment::Unclear,
             // The scope GLOBAL carries over to later assignments, so the text alone does not say what is set.
             Assignment::Session(name, _) if after_global => Assignment::Session(name, Value::Open),
             assignment => assignment,
         };
-        all.push((assignment, tokens.text(from)));
+        all.push((assignment, tokens.since(from).trim_ascii()));
         if tokens.take().is_none() {
             return all;
         }
@@ -166,29 +166,25 @@ fn assignment<'a>(tokens: &mut Tokens<'a>, facts: &Facts) -> Assignment<'a> {
     let Some(first) = tokens.take() else { return Assignment::Unclear };
     match first {
         _ if first.is("NAMES") => names(tokens, Assignment::Names),
-        _ if first.is("CHARSET")
-            || first.is_any(&["CHARACTER", "CHAR"]) && tokens.take_if("SET") =>
-        {
+        _ if first.is("CHARSET") || first.is_any(&["CHARACTER", "CHAR"]) && tokens.eat("SET") => {
             names(tokens, Assignment::CharacterSet)
         }
         _ if first.is("TRANSACTION") => to_end(tokens, Assignment::NextTransaction),
-        _ if first.is("GLOBAL") && tokens.take_if("TRANSACTION") => {
-            to_end(tokens, Assignment::Global)
-        }
+        _ if first.is("GLOBAL") && tokens.eat("TRANSACTION") => to_end(tokens, Assignment::Global),
         _ if first.is_any(&GLOBAL) => to_comma(tokens, Assignment::Global),
-        _ if first.is("PASSWORD") || first.is("DEFAULT") && tokens.take_if("ROLE") => {
+        _ if first.is("PASSWORD") || first.is("DEFAULT") && tokens.eat("ROLE") => {
             skip_roles(tokens, facts);
             Assignment::Account
         }
         _ if first.is("RESOURCE") => to_end(tokens, Assignment::ResourceGroup),
         _ if first.is("ROLE") => {
-            let from = tokens.taken();
+            let from = tokens.previous_end();
             skip_roles(tokens, facts);
-            Assignment::Role(tokens.text(from))
+            Assignment::Role(tokens.since(from).trim_ascii())
         }
-        _ if first.is_any(&SESSION) && tokens.take_if("TRANSACTION") => characteristics(tokens),
+        _ if first.is_any(&SESSION) && tokens.eat("TRANSACTION") => characteristics(tokens),
         _ if first.is_any(&SESSION) => variable(tokens.take(), tokens),
-        Token::Symbol(b'@') if tokens.is_next(b'@') => system_variable(tokens),
+        Token::Symbol(b'@') if tokens.at(b'@') => system_variable(tokens),
         Token::Symbol(b'@') => user_variable(tokens),
         name => variable(Some(name), tokens),
     }
@@ -197,7 +193,7 @@ fn assignment<'a>(tokens: &mut Tokens<'a>, facts: &Facts) -> Assignment<'a> {
 /// In MySQL the commas separate roles, and in MariaDB assignments.
 fn skip_roles(tokens: &mut Tokens<'_>, facts: &Facts) {
     match facts.family {
-        Family::Mysql => while tokens.take().is_some() {},
+        Family::Mysql => tokens.skip_statement(),
         Family::Mariadb => rest(tokens, drop),
     }
 }
@@ -222,7 +218,7 @@ fn characteristics<'a>(tokens: &mut Tokens<'a>) -> Assignment<'a> {
 fn system_variable<'a>(tokens: &mut Tokens<'a>) -> Assignment<'a> {
     tokens.take();
     let first = tokens.take();
-    if !tokens.is_next(b'.') {
+    if !tokens.at(b'.') {
         return match variable(first, tokens) {
             Assignment::Session(name, _) if characteristic(&name).is_some() => {
                 Assignment::NextTransaction
@@ -248,7 +244,7 @@ pub fn characteristic(variable: &str) -> Option<&'static str> {
 
 /// `@name = value`, after the `@`.
 fn user_variable<'a>(tokens: &mut Tokens<'a>) -> Assignment<'a> {
-    let name = user_variable_name(tokens.ahead());
+    let name = user_variable_name(tokens.upcoming());
     let (mut count, mut number) = (0, true);
     rest(tokens, |token| {
         count += 1;
@@ -279,7 +275,7 @@ pub fn plain_name(name: &[u8]) -> Option<String> {
 /// `name = value`, the name being taken.
 fn variable<'a>(name: Option<Token<'_>>, tokens: &mut Tokens<'a>) -> Assignment<'a> {
     let (Some(Token::Word(name) | Token::Name(name)), Some(Token::Symbol(b'=') | Token::Assign)) =
-        (name, tokens.peek())
+        (name, tokens.token())
     else {
         return to_comma(tokens, Assignment::Unclear);
     };
@@ -293,7 +289,7 @@ pub fn is_off(value: &[u8]) -> bool {
 
 /// Takes a value up to its comma or the end.
 fn value<'a>(tokens: &mut Tokens<'a>) -> Value<'a> {
-    let Some(first) = tokens.peek() else { return Value::Open };
+    let Some(first) = tokens.token() else { return Value::Open };
     let (mut last, mut count, mut of_list) = (first, 0, true);
     rest(tokens, |token| {
         (last, count) = (token, count + 1);
@@ -334,33 +330,28 @@ fn to_comma<'a>(tokens: &mut Tokens<'_>, assignment: Assignment<'a>) -> Assignme
 }
 
 fn to_end<'a>(tokens: &mut Tokens<'_>, assignment: Assignment<'a>) -> Assignment<'a> {
-    while tokens.take().is_some() {}
+    tokens.skip_statement();
     assignment
 }
 
-/// The number of tokens of MariaDB's `SET STATEMENT … FOR` at the start of `tokens`, if all its values are
-/// constants. They apply to the statement that follows, and stay in no session.
-pub fn statement_prefix<'a>(mut tokens: impl Iterator<Item = Token<'a>>) -> Option<usize> {
-    if !(tokens.next()?.is("SET") && tokens.next()?.is("STATEMENT")) {
-        return None;
-    }
-    let mut count = 2;
-    loop {
-        let (Token::Word(name), Token::Symbol(b'=')) = (tokens.next()?, tokens.next()?) else {
+/// Takes MariaDB's `SET STATEMENT … FOR`, which drivers put before a statement for a timeout or a row limit, if all
+/// its values are constants. They apply to the statement that follows, and stay in no session.
+pub fn skip_statement_prefix(tokens: &mut Tokens<'_>) -> bool {
+    let constant = |tokens: &mut Tokens<'_>| {
+        let (Token::Word(name), Token::Symbol(b'=')) = (tokens.take()?, tokens.take()?) else {
             return None;
         };
         let name = plain_name(name)?;
-        let constant = matches!(tokens.next()?, Token::Word(_) | Token::Number(_) | Token::Text(_));
+        let constant = matches!(tokens.take()?, Token::Word(_) | Token::Number(_) | Token::Text(_));
         let needs_source = AT_SOURCE.contains(&name.as_str()) || name == "sql_auto_is_null";
-        if !constant || needs_source || characteristic(&name).is_some() {
-            return None;
-        }
-        count += 4;
-        match tokens.next()? {
-            Token::Symbol(b',') => {}
-            last => return last.is("FOR").then_some(count),
-        }
-    }
+        (constant && !needs_source && characteristic(&name).is_none()).then_some(())
+    };
+    let prefix = |tokens: &mut Tokens<'_>| {
+        tokens.expect("SET STATEMENT")?;
+        tokens.list(constant)?;
+        tokens.expect("FOR")
+    };
+    tokens.is("SET") && tokens.attempt(prefix).is_some()
 }
 
 /// CURRENT_TIMESTAMP and its like need no brackets.
@@ -373,14 +364,10 @@ fn tells_time(word: &[u8]) -> bool {
 
 /// Takes all tokens up to a comma outside of brackets, or to the end.
 fn rest<'a>(tokens: &mut Tokens<'a>, mut each: impl FnMut(Token<'a>)) {
-    let mut depth = 0_usize;
-    while !(depth == 0 && tokens.is_next(b',')) {
+    let mut depth = 0;
+    while !(depth == 0 && tokens.at(b',')) {
         let Some(token) = tokens.take() else { return };
-        match token {
-            Token::Symbol(b'(') => depth += 1,
-            Token::Symbol(b')') => depth = depth.saturating_sub(1),
-            _ => {}
-        }
+        token.nest(&mut depth);
         each(token);
     }
 }

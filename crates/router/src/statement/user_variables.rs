@@ -10,9 +10,9 @@ use super::tokens::Tokens;
 
 /// Whether the packet reads a user variable that is not `known`, and that it does not assign itself.
 pub fn reads_unknown_variable(sql: &[u8], facts: &Facts, known: impl Fn(&str) -> bool) -> bool {
-    let (mut tokens, mut assigned) = (Tokens::new(sql, facts), BTreeSet::new());
+    let (mut tokens, mut assigned) = (facts.tokens(sql), BTreeSet::new());
     while tokens.begin_statement() {
-        let is_set = tokens.peek().is_some_and(|first| first.is("SET"));
+        let is_set = tokens.is("SET");
         let (read, targets) = variables(&mut tokens, is_set);
         // `SET @a = @a + 1` needs the earlier value. A query may initialize its counter in a derived table.
         let is_own = |name: &String| assigned.contains(name) || !is_set && targets.contains(name);
@@ -26,11 +26,11 @@ pub fn reads_unknown_variable(sql: &[u8], facts: &Facts, known: impl Fn(&str) ->
 
 /// The variables that one statement reads, and those that it assigns.
 fn variables(tokens: &mut Tokens<'_>, is_set: bool) -> (BTreeSet<String>, BTreeSet<String>) {
-    let only_assigns = tokens.peek().is_some_and(|first| first.is_any(&["GET", "LOAD"]));
+    let only_assigns = tokens.is_any(&["GET", "LOAD"]);
     let (mut read, mut targets) = (BTreeSet::new(), BTreeSet::new());
     let (mut before, mut after_into) = (Token::Symbol(b' '), false);
     loop {
-        let adjacent = tokens.next_start() == tokens.taken();
+        let adjacent = tokens.offset() == tokens.previous_end();
         let Some(token) = tokens.take() else { return (read, targets) };
         // `@@name`, or `user@host`.
         let is_other = match before {
@@ -40,10 +40,10 @@ fn variables(tokens: &mut Tokens<'_>, is_set: bool) -> (BTreeSet<String>, BTreeS
         };
         if token == Token::Symbol(b'@')
             && !is_other
-            && let Some(name) = user_variable_name(tokens.ahead())
+            && let Some(name) = user_variable_name(tokens.upcoming())
         {
             let in_list = before.is_any(&["SET", "INTO"]) || before == Token::Symbol(b',');
-            let is_target = match tokens.ahead().nth(1) {
+            let is_target = match tokens.upcoming().nth(1) {
                 Some(Token::Assign) => true,
                 Some(Token::Symbol(b'=')) => is_set && in_list,
                 _ => after_into && in_list,
@@ -51,7 +51,7 @@ fn variables(tokens: &mut Tokens<'_>, is_set: bool) -> (BTreeSet<String>, BTreeS
             let list = if is_target || only_assigns { &mut targets } else { &mut read };
             list.insert(name);
         }
-        after_into = token.is("INTO") && tokens.is_next(b'@') || after_into && !token.is("FROM");
+        after_into = token.is("INTO") && tokens.at(b'@') || after_into && !token.is("FROM");
         before = token;
     }
 }

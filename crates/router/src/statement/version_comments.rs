@@ -6,7 +6,6 @@ use plimsoll_mysql::lexer::{Doubt, Token};
 use plimsoll_mysql::server::Family;
 
 use super::facts::Facts;
-use super::tokens::Tokens;
 
 /// Every supported server of the flavor is at least this version.
 const OLDEST_MYSQL: u32 = 80_000;
@@ -30,13 +29,11 @@ fn first_comment<'a>(sql: &'a [u8], facts: &Facts) -> Option<(&'a [u8], &'a [u8]
     if !sql.contains(&b'!') {
         return None;
     }
-    let mut tokens = Tokens::new(sql, facts);
-    while tokens.peek()? != Token::Unclear(Doubt::ExecutableComment) {
-        if tokens.take().is_none() {
-            tokens.begin_statement();
-        }
+    let mut tokens = facts.tokens(sql);
+    while tokens.token()? != Token::Unclear(Doubt::ExecutableComment) {
+        tokens.advance();
     }
-    let (before, comment) = sql.split_at_checked(tokens.next_start())?;
+    let (before, comment) = sql.split_at_checked(tokens.offset())?;
     let (mariadb_only, comment) = match comment {
         [b'/', b'*', b'!', rest @ ..] => (false, rest),
         [b'/', b'*', b'M', b'!', rest @ ..] => (true, rest),
@@ -61,7 +58,7 @@ fn first_comment<'a>(sql: &'a [u8], facts: &Facts) -> Option<(&'a [u8], &'a [u8]
     let (body, after) = (&comment[..end], &comment[end + 2..]);
     // A nested comment or an open string would move the comment's end.
     let nested = body.contains(&b'#') || body.windows(2).any(|pair| pair == b"/*" || pair == b"--");
-    let open = Tokens::new(body, facts).ahead().any(|token| matches!(token, Token::Unclear(_)));
+    let open = facts.tokens(body).upcoming().any(|token| matches!(token, Token::Unclear(_)));
     (!nested && !open).then_some((before, if runs { body } else { &[] }, after))
 }
 

@@ -8,6 +8,7 @@ use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::changes::statement::changes_rows;
 use plimsoll_mysql::lexer::{Lexer, Token};
 use plimsoll_mysql::server::Family;
+use plimsoll_mysql::sql::{Cursor, Spanned};
 
 /// Flag of a QUERY event: its database is the statement's object, which may not exist, and not a default.
 const SUPPRESS_USE: u16 = 0x8;
@@ -48,7 +49,7 @@ pub struct Statement<'a> {
     pub(crate) family: Family,
     /// At the start of the text.
     lexer: Lexer<'a>,
-    tokens: Vec<(Token<'a>, Range<usize>)>,
+    tokens: Vec<Spanned<'a>>,
     /// The first keyword, after MariaDB's `SET STATEMENT ... FOR`.
     pub(crate) verb: usize,
     /// The account after `DEFINER =`.
@@ -61,9 +62,11 @@ impl<'a> Statement<'a> {
     /// Reads `sql` as the server did in that session.
     pub fn new(sql: &'a [u8], session: &StatusVars<'_>, family: Family) -> Statement<'a> {
         let lexer = Lexer::in_session(sql, session, family);
-        let mut rest = lexer.clone();
-        let tokens = std::iter::from_fn(|| rest.next().map(|token| (token, rest.span())));
-        let tokens = tokens.filter(|(token, _)| !matches!(token, Token::Comment(_))).collect();
+        let mut rest = Cursor::new(lexer.clone());
+        let mut tokens = Vec::new();
+        while let (span, Some(token)) = (rest.span(), rest.advance()) {
+            tokens.push((token, span));
+        }
         let mut statement =
             Statement { sql, family, lexer, tokens, verb: 0, definer: None, object: 0 };
         while statement.are(statement.verb, &["SET", "STATEMENT"]) {
@@ -127,12 +130,9 @@ impl<'a> Statement<'a> {
 
     /// The next of these reserved words outside parentheses.
     pub(crate) fn find(&self, from: usize, keywords: &[&str]) -> Option<usize> {
-        let mut depth = 0_usize;
-        (from..self.tokens.len()).find(|&at| {
-            depth += usize::from(self.is_symbol(at, b'('));
-            depth = depth.saturating_sub(usize::from(self.is_symbol(at, b')')));
-            depth == 0 && self.is_reserved(at, keywords)
-        })
+        let mut depth = 0;
+        (from..self.tokens.len())
+            .find(|&at| self.tokens[at].0.nest(&mut depth) == 0 && self.is_reserved(at, keywords))
     }
 
     /// The token without quotes and escapes.

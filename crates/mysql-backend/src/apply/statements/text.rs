@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use plimsoll_mysql::binlog::StatusVars;
-use plimsoll_mysql::lexer::{Lexer, Token};
+use plimsoll_mysql::lexer::Lexer;
 use plimsoll_mysql::server::{Family, quote_name};
+use plimsoll_mysql::sql::Cursor;
 
 use super::TemporaryChange;
 use super::reach::{Kind, Program, key};
@@ -20,11 +21,11 @@ fn is_number(word: &[u8]) -> bool {
     word.starts_with(b"0x") || word.first().is_some_and(u8::is_ascii_digit) && parts.all(is_digits)
 }
 
-/// A cursor over a statement's tokens, without its comments.
+/// A statement and its default database.
 #[derive(Clone)]
 pub(crate) struct Text<'a> {
-    lexer: Lexer<'a>,
-    sql: &'a [u8],
+    sql: Cursor<'a>,
+    whole: &'a [u8],
     database: &'a [u8],
 }
 
@@ -36,59 +37,28 @@ impl<'a> Text<'a> {
         vars: &StatusVars<'_>,
         family: Family,
     ) -> Text<'a> {
-        let mut text = Text { lexer: Lexer::in_session(sql, vars, family), sql, database };
-        while text.keyword(&["SET"]) {
-            text.lexer.find(|token| token.is("FOR"));
+        let mut cursor = Cursor::new(Lexer::in_session(sql, vars, family));
+        while cursor.eat("SET") {
+            cursor.skip_past("FOR");
         }
-        text
+        Text { sql: cursor, whole: sql, database }
     }
 
     /// Whether a `SET STATEMENT … FOR` was passed over. Valid before the first token is taken.
     pub fn has_prefix(&self) -> bool {
-        self.lexer.at() > 0
+        self.sql.previous_end() > 0
     }
 
-    fn token(&mut self) -> Option<Token<'a>> {
-        self.lexer.find(|token| !matches!(token, Token::Comment(_)))
-    }
-
-    /// Takes the next token if it is such.
-    fn take(&mut self, such: impl Fn(Token<'a>) -> bool) -> bool {
-        let mut ahead = self.clone();
-        let found = ahead.token().is_some_and(such);
-        if found {
-            *self = ahead;
-        }
-        found
-    }
-
-    fn keyword(&mut self, keywords: &[&str]) -> bool {
-        self.take(|token| token.is_any(keywords))
-    }
-
-    fn identifier(&mut self) -> Option<Vec<u8>> {
-        match self.token()? {
-            Token::Word(_) | Token::Name(_) => Some(self.lexer.unquote(self.lexer.span())),
-            _ => None,
-        }
-    }
-
-    /// Takes `table` or `database.table`, or else one token.
+    /// Takes `table` or `database.table`, or else up to the first token that is no name.
     fn table(&mut self) -> Option<TableName> {
-        let first = self.identifier()?;
-        Some(match self.take(|token| token == Token::Symbol(b'.')) {
-            true => TableName { database: first, table: self.identifier()? },
-            false => TableName { database: self.database.to_vec(), table: first },
-        })
-    }
-
-    fn is_at_end(&self) -> bool {
-        self.clone().token().is_none()
+        let name = self.sql.qualified_identifier();
+        let (database, table) = name.or_else(|| self.sql.advance().and(None))?;
+        Some(TableName { database: database.unwrap_or_else(|| self.database.to_vec()), table })
     }
 
     /// Adds every table that the statement may name.
     pub fn add_names(mut self, names: &mut BTreeSet<TableName>) {
-        while !self.is_at_end() {
+        while self.sql.token().is_some() {
             names.extend(self.table().filter(|name| {
                 let word = &name.table;
                 !is_number(word) && fits_catalog(&name.database) && fits_catalog(word)
@@ -98,60 +68,54 @@ impl<'a> Text<'a> {
 
     /// Adds the tables whose rows the statement itself may change.
     pub fn add_changed(mut self, names: &mut BTreeSet<TableName>) {
-        if self.clone().keyword(&["INSERT", "REPLACE", "LOAD"]) {
+        if self.sql.is("INSERT|REPLACE|LOAD") {
             names.extend(self.target());
-        } else if !self.keyword(&["SELECT", "DO", "CREATE"]) {
+        } else if !self.sql.eat("SELECT|DO|CREATE") {
             self.add_names(names);
         }
     }
 
     /// Whether the statement calls DATABASE() or its synonym.
     pub fn asks_for_database(mut self) -> bool {
-        while let Some(token) = self.token() {
-            if token.is_any(&["DATABASE", "SCHEMA"]) && self.take(|it| it == Token::Symbol(b'(')) {
-                return true;
-            }
-        }
-        false
+        while self.sql.skip_past("DATABASE|SCHEMA") && !self.sql.at(b'(') {}
+        self.sql.at(b'(')
     }
 
     /// The first table of an INSERT, REPLACE, UPDATE, DELETE or LOAD DATA.
     pub fn target(mut self) -> Option<TableName> {
-        const MODIFIERS: [&str; 7] =
-            ["LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "QUICK", "IGNORE", "INTO", "FROM"];
-        if self.keyword(&["LOAD"]) {
-            self.lexer.find(|token| token.is("TABLE"))?;
-        } else if !self.keyword(&["INSERT", "REPLACE", "UPDATE", "DELETE"]) {
+        if self.sql.eat("LOAD") {
+            self.sql.skip_past("TABLE");
+        } else if !self.sql.eat("INSERT|REPLACE|UPDATE|DELETE") {
             return None;
         }
-        while self.keyword(&MODIFIERS) {}
+        while self.sql.eat("LOW_PRIORITY|HIGH_PRIORITY|DELAYED|QUICK|IGNORE|INTO|FROM") {}
         self.table()
     }
 
     /// The temporary tables that the statement creates or drops, and the tables that it renames.
     pub fn temporary_changes(mut self) -> Vec<TemporaryChange> {
-        let verb = self.token();
+        let verb = self.sql.advance();
         let is = |keyword| verb.is_some_and(|verb| verb.is(keyword));
-        while self.keyword(&["OR", "REPLACE", "ONLINE", "IGNORE"]) {}
-        let temporary = self.keyword(&["TEMPORARY"]);
-        if !self.keyword(&["TABLE", "TABLES", "SEQUENCE"]) {
+        while self.sql.eat("OR|REPLACE|ONLINE|IGNORE") {}
+        let temporary = self.sql.eat("TEMPORARY");
+        if !self.sql.eat("TABLE|TABLES|SEQUENCE") {
             return Vec::new();
         }
-        let conditional = self.keyword(&["IF"]);
-        while conditional && self.keyword(&["NOT", "EXISTS"]) {}
+        let conditional = self.sql.eat("IF");
+        while conditional && self.sql.eat("NOT|EXISTS") {}
         let mut changes = Vec::new();
         while let Some(table) = self.table() {
             if temporary && is("CREATE") {
                 return vec![TemporaryChange::Create { table, if_not_exists: conditional }];
             } else if temporary && is("DROP") {
                 changes.push(TemporaryChange::Drop(table));
-            } else if is("RENAME") && self.keyword(&["TO"]) {
+            } else if is("RENAME") && self.sql.eat("TO") {
                 changes.extend(self.table().map(|to| TemporaryChange::Rename { from: table, to }));
             } else if is("ALTER") {
                 changes
                     .extend(self.new_name().map(|to| TemporaryChange::Rename { from: table, to }));
             }
-            if !self.take(|token| token == Token::Symbol(b',')) {
+            if !self.sql.eat_symbol(b',') {
                 break;
             }
         }
@@ -161,9 +125,9 @@ impl<'a> Text<'a> {
     /// Reads the rest of an ALTER TABLE, and finds its RENAME clause.
     fn new_name(&mut self) -> Option<TableName> {
         let mut name = None;
-        while let Some(token) = self.token() {
-            if token.is("RENAME") && !self.keyword(&["COLUMN", "INDEX", "KEY"]) {
-                self.take(|token| token.is_any(&["TO", "AS"]) || token == Token::Symbol(b'='));
+        while self.sql.skip_past("RENAME") {
+            if !self.sql.eat("COLUMN|INDEX|KEY") {
+                let _ = self.sql.eat("TO|AS") || self.sql.eat_symbol(b'=');
                 name = self.table();
             }
         }
@@ -172,9 +136,9 @@ impl<'a> Text<'a> {
 
     /// A DROP TEMPORARY TABLE with IF EXISTS, because the session that held the table may have ended.
     pub fn drop_if_exists(mut self) -> Vec<u8> {
-        while self.keyword(&["DROP", "TEMPORARY", "TABLE", "TABLES", "SEQUENCE"]) {}
-        let (head, rest) = self.sql.split_at(self.lexer.at());
-        if self.keyword(&["IF"]) { self.sql.to_vec() } else { [head, b" IF EXISTS", rest].concat() }
+        while self.sql.eat("DROP|TEMPORARY|TABLE|TABLES|SEQUENCE") {}
+        let (head, rest) = self.whole.split_at(self.sql.previous_end());
+        if self.sql.eat("IF") { self.whole.to_vec() } else { [head, b" IF EXISTS", rest].concat() }
     }
 }
 

@@ -3,7 +3,7 @@
 use super::column::{ColumnSpec, column, column_name};
 use super::key::{self, Key};
 use super::literal::{self, DefaultSpec};
-use super::{Cursor, Options, charset_option, partition};
+use super::{Cursor, Options, TableSyntax, charset_option, partition};
 use crate::schema::TableName;
 use crate::schema::partitions::Maintenance;
 use crate::schema::session::Session;

@@ -243,10 +243,10 @@ fn generation(sql: &mut Cursor<'_>, session: &Session, spec: &mut ColumnSpec) ->
         match inside.name() {
             Some(name) if !inside.at(b'(') => drop(spec.inputs.insert(name.to_lowercase())),
             Some(_) => {}
-            None => inside.advance(),
+            None => _ = inside.advance(),
         }
     }
-    let text = sql.since(start).to_lowercase();
+    let text = String::from_utf8_lossy(sql.since(start)).to_lowercase();
     spec.uses_time_zone =
         ["from_unixtime", "unix_timestamp", "time_zone"].iter().any(|word| text.contains(word));
     let stored = sql.eat_any(&["STORED", "PERSISTENT"]);

@@ -44,7 +44,7 @@ pub fn default(sql: &mut Cursor<'_>, session: &Session) -> DefaultSpec {
         skip_operand(sql);
         Literal::Other
     });
-    DefaultSpec { literal, parenthesized, sql: sql.since(start).to_owned() }
+    DefaultSpec { literal, parenthesized, sql: String::from_utf8_lossy(sql.since(start)).into() }
 }
 
 /// MariaDB needs no parentheses around a call, a column, a variable or CASE.
@@ -114,24 +114,25 @@ pub fn number(sql: &mut Cursor<'_>) -> Option<String> {
         let sign = if sql.eat_symbol(b'-') { "-" } else { "" };
         sql.eat_symbol(b'+');
         let (start, rest) = (sql.offset(), sql.rest());
-        let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
-        let mut length = rest.bytes().take_while(|b| b.is_ascii_digit() || *b == b'.').count();
-        if let Some(exponent) = rest.get(length..)?.strip_prefix(['e', 'E']) {
-            let unsigned = exponent.strip_prefix(['+', '-']).unwrap_or(exponent);
+        let digits = |text: &[u8]| text.iter().take_while(|b| b.is_ascii_digit()).count();
+        let mut length = rest.iter().take_while(|b| b.is_ascii_digit() || **b == b'.').count();
+        if let [b'e' | b'E', b'+' | b'-', unsigned @ ..] | [b'e' | b'E', unsigned @ ..] =
+            &rest[length..]
+        {
             length = rest.len() - unsigned.len() + digits(unsigned);
         }
-        let number = rest.get(..length).filter(|number| number.parse::<f64>().is_ok())?;
+        let number = str::from_utf8(&rest[..length]).ok().filter(|it| it.parse::<f64>().is_ok())?;
         while sql.offset() < start + length {
             sql.advance();
         }
-        (sql.since(start) == number).then(|| format!("{sign}{number}"))
+        (sql.since(start) == number.as_bytes()).then(|| format!("{sign}{number}"))
     })
 }
 
 fn bytes(sql: &mut Cursor<'_>) -> Option<Literal> {
     let introduced = sql.eat("_binary");
     let Token::Word(word) = sql.token()? else { return None };
-    let quoted = sql.rest().as_bytes().get(1) == Some(&b'\'');
+    let quoted = sql.rest().get(1) == Some(&b'\'');
     sql.advance();
     let (base, digits) = match word {
         [b'0', base @ (b'x' | b'b'), digits @ ..] => (*base, str::from_utf8(digits).ok()?.into()),

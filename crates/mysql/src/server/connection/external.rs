@@ -2,6 +2,7 @@
 
 use crate::lexer::{Lexer, Token};
 use crate::server::{Error, Family, Session, Variables, native, text};
+use crate::sql::Cursor;
 
 /// Marks the [`Error::Answer`] that refuses a statement.
 pub(in crate::server) const REFUSED: &str = "a change of an external source";
@@ -16,8 +17,7 @@ const LASTING: [&str; 6] = ["GLOBAL", "PERSIST", "PERSIST_ONLY", "PASSWORD", "WR
 
 /// Refuses SQL that may change the server. The session is read-only too, but that would allow SET GLOBAL. [pure]
 pub(in crate::server) fn admit(sql: &[u8]) -> Result<(), Error> {
-    let tokens: Vec<Token<'_>> =
-        Lexer::logged(sql).filter(|token| !matches!(token, Token::Comment(_))).collect();
+    let tokens: Vec<Token<'_>> = Cursor::new(Lexer::logged(sql)).upcoming().collect();
     for statement in tokens.split(|token| *token == Token::Symbol(b';')) {
         // MariaDB's settings for one statement.
         let is_prefix =

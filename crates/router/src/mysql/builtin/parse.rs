@@ -2,10 +2,9 @@
 //!
 //! What is not recognized here goes to `statement::classify`, which refuses the forms that are invalid.
 
-use std::ops::Range;
-
-use plimsoll_mysql::lexer::{Lexer, Syntax, Token};
+use plimsoll_mysql::lexer::{Lexer, Token};
 use plimsoll_mysql::server::Family;
+use plimsoll_mysql::sql::{Cursor, Spanned};
 
 use crate::level::{BadWish, Wish};
 use crate::mysql::prepared::parameters::Value;
@@ -52,56 +51,36 @@ pub struct Assignments {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expression(Vec<Vec<u8>>);
 
-type Spanned<'a> = (Token<'a>, Range<usize>);
-
 /// `None` for any other statement, and for several statements in one packet.
 pub fn parse(sql: &[u8], facts: &Facts) -> Option<Request> {
-    let syntax = Syntax {
-        ansi_quotes: facts.sql_mode.ansi_quotes,
-        backslash: !facts.sql_mode.no_backslash_escapes,
-        utf8: facts.charset == Charset::Utf8,
-        readable: true,
-    };
-    let lexer = Lexer::new(sql, syntax);
-    let mut words = lexer.clone().filter(|token| !matches!(token, Token::Comment(_)));
-    let first = words.next()?;
-    if first.is("KILL") {
+    let mut tokens = Cursor::new(Lexer::new(sql, facts.syntax(true)));
+    if tokens.is("KILL") {
         // Old clients send `KILL /*!50000 QUERY */ 7`, and this lexer reads into such comments.
-        return kill(sql, &statement(Lexer::logged(sql))?, facts.family);
+        return kill(sql, &statement(Cursor::new(Lexer::logged(sql)))?, facts.family);
     }
-    if first.is("SHOW") && words.next()?.is("PLIMSOLL") {
-        return match statement(lexer)?.get(2..)? {
-            [(what, _)] if what.is("STATUS") => Some(Request::Status),
-            [(what, _)] if what.is("TIMESTAMP") => Some(Request::Timestamp),
-            [(scope, _), (what, _)] if scope.is("GLOBAL") && what.is("TIMESTAMP") => {
-                Some(Request::GlobalTimestamp)
-            }
-            _ => None,
+    if tokens.eat("SHOW PLIMSOLL") {
+        let request = match () {
+            () if tokens.eat("STATUS") => Request::Status,
+            () if tokens.eat("TIMESTAMP") => Request::Timestamp,
+            () => tokens.eat("GLOBAL TIMESTAMP").then_some(Request::GlobalTimestamp)?,
         };
+        return (!tokens.begin_statement()).then_some(request);
     }
     // The second byte of a character may look like a quote.
     let readable = facts.charset != Charset::Shifting || sql.is_ascii();
-    if first.is("SET") && readable && words.any(|token| own_name(token).is_some()) {
-        return set(sql, statement(lexer)?.get(1..)?).map(Request::Set);
+    if tokens.is("SET") && readable && tokens.upcoming().any(|token| own_name(token).is_some()) {
+        return set(sql, statement(tokens)?.get(1..)?).map(Request::Set);
     }
     None
 }
 
 /// The tokens of a packet that has exactly one statement.
-fn statement(mut lexer: Lexer<'_>) -> Option<Vec<Spanned<'_>>> {
+fn statement(mut sql: Cursor<'_>) -> Option<Vec<Spanned<'_>>> {
     /// Bounds the memory. No statement for the router comes near it.
     const TOKENS_MAX: usize = 4096;
-    let (mut tokens, mut ended) = (Vec::new(), false);
-    while let Some(token) = lexer.next() {
-        match token {
-            Token::Comment(_) => {}
-            Token::Symbol(b';') => ended = true,
-            Token::Unclear(_) => return None,
-            _ if ended || tokens.len() == TOKENS_MAX => return None,
-            token => tokens.push((token, lexer.span())),
-        }
-    }
-    Some(tokens)
+    let tokens: Vec<_> = std::iter::from_fn(|| sql.take_spanned()).take(TOKENS_MAX).collect();
+    let unclear = matches!(tokens.last(), Some((Token::Unclear(_), _)));
+    (!unclear && !sql.begin_statement()).then_some(tokens)
 }
 
 fn text<'a>(sql: &'a [u8], tokens: &[Spanned<'_>]) -> Option<&'a [u8]> {
@@ -145,14 +124,8 @@ fn own_name(token: Token<'_>) -> Option<String> {
 
 fn set(sql: &[u8], tokens: &[Spanned<'_>]) -> Option<Assignments> {
     let (mut own, mut others, mut depth) = (Vec::new(), Vec::new(), 0_usize);
-    let assignments = tokens.split(|(token, _)| {
-        match token {
-            Token::Symbol(b'(') => depth += 1,
-            Token::Symbol(b')') => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        depth == 0 && *token == Token::Symbol(b',')
-    });
+    let assignments =
+        tokens.split(|(it, _)| it.nest(&mut depth) == 0 && *it == Token::Symbol(b','));
     for assignment in assignments {
         let words: Vec<Token<'_>> = assignment.iter().map(|(token, _)| *token).collect();
         if let Some((name, value)) = own_assignment(&words) {

@@ -7,7 +7,7 @@ use plimsoll_mysql::protocol::server::command::{
 use plimsoll_mysql::protocol::server::ok::Status;
 
 use crate::statement::Facts;
-use crate::statement::scanner::Scanner;
+use crate::statement::tokens::Scanner;
 
 /// Settings are short, and few (I14).
 const COMMANDS_MAX: usize = 256;
@@ -42,7 +42,7 @@ impl Replay {
             Some(INIT_DB | SET_OPTION) => self.keep(command, true),
             Some(STMT_PREPARE) => {
                 self.prepared += 1;
-                self.has_other_state |= Change::of(&mut Scanner::new(sql, facts)) != Change::None;
+                self.has_other_state |= Change::of(&mut facts.scanner(sql)) != Change::None;
             }
             Some(STMT_CLOSE) => self.prepared = self.prepared.saturating_sub(1),
             Some(RESET_CONNECTION) => {
@@ -66,7 +66,7 @@ impl Replay {
     }
 
     fn note_query(&mut self, command: &[u8], sql: &[u8], facts: &Facts) {
-        let mut tokens = Scanner::new(sql, facts);
+        let mut tokens = facts.scanner(sql);
         let mut change = Change::of(&mut tokens);
         while tokens.next_statement() {
             if (change, Change::of(&mut tokens)) != (Change::None, Change::None) {
@@ -117,7 +117,7 @@ enum Change {
 
 impl Change {
     fn of(scanner: &mut Scanner<'_>) -> Change {
-        let all: Vec<Token<'_>> = scanner.map(|(token, _)| token).collect();
+        let all: Vec<Token<'_>> = scanner.statement().collect();
         let is_prefixed =
             matches!(&all[..], [set, next, ..] if set.is("SET") && next.is("STATEMENT"));
         let prefix = all.iter().position(|token| is_prefixed && token.is("FOR"));

@@ -13,9 +13,9 @@ use plimsoll_mysql::lexer::Token;
 use plimsoll_mysql::server::Family;
 
 use super::expressions::{Also, scan};
-use super::judge::{READS, judge, skip_statement_prefix};
-use super::set::plain_name;
-use super::tokens::Tokens;
+use super::judge::{READS, judge};
+use super::set::{plain_name, skip_statement_prefix};
+use super::tokens::{Tokens, took_unclear};
 use super::{Facts, Place, Setting, Trace, Why, version_comments};
 
 /// A packet with more changes is treated as unreadable. A dump's header has a dozen.
@@ -172,9 +172,7 @@ impl Changes {
 pub fn may_create_state(sql: &[u8], place: &Place, facts: &Facts) -> bool {
     match place {
         Place::Settings(_) | Place::Source { why: Why::Setting, .. } => true,
-        Place::Source { why: Why::Write, trace: Trace::None } => {
-            Tokens::new(sql, facts).peek().is_some_and(|first| first.is("CREATE"))
-        }
+        Place::Source { why: Why::Write, trace: Trace::None } => facts.tokens(sql).is("CREATE"),
         Place::Source { trace, .. } => *trace != Trace::None,
         _ => false,
     }
@@ -183,7 +181,7 @@ pub fn may_create_state(sql: &[u8], place: &Place, facts: &Facts) -> bool {
 /// Lists the effects of a packet.
 pub fn changes(sql: &[u8], context: &Context<'_>) -> Changes {
     let sql = version_comments::unwrap(sql, context.facts);
-    let mut tokens = Tokens::new(&sql, context.facts);
+    let mut tokens = context.facts.tokens(&sql);
     let mut reader = Reader {
         context,
         database: context.database.map(<[u8]>::to_vec),
@@ -194,7 +192,7 @@ pub fn changes(sql: &[u8], context: &Context<'_>) -> Changes {
     let mut syntax_changed = false;
     while tokens.begin_statement() {
         // The server reads the rest under the new sql_mode or character set.
-        let rest = sql.get(tokens.taken()..).unwrap_or_default();
+        let rest = sql.get(tokens.previous_end()..).unwrap_or_default();
         let misread = std::mem::take(&mut syntax_changed) && !settings::is_portable(rest);
         if misread || reader.changes.list.len() > CHANGES_MAX {
             reader.push(Change::Runs(StoredCode::Unreadable));
@@ -203,8 +201,8 @@ pub fn changes(sql: &[u8], context: &Context<'_>) -> Changes {
         let (start, known) = (tokens.clone(), reader.changes.list.len());
         let unclear = Place::Source { why: Why::Unclear, trace: Trace::Unknown };
         let place = judge(&mut tokens, context.facts).unwrap_or(unclear);
-        while tokens.take().is_some() {}
-        reader.statement(start, &place, tokens.is_unclear());
+        tokens.skip_statement();
+        reader.statement(start, &place, took_unclear(&tokens));
         syntax_changed = reader.changes.list[known..].iter().any(settings::changes_syntax);
     }
     let mut changes = reader.changes;
@@ -258,7 +256,7 @@ impl Reader<'_> {
         let shows = first.is_any(&["SHOW", "EXPLAIN", "DESCRIBE", "DESC"]);
         let query = first.is_any(&READS) || first == Token::Symbol(b'(');
         self.changes.ends_with_rows = query || shows;
-        let mut words = all.ahead().take_while(|token| *token != Token::Symbol(b';'));
+        let mut words = all.upcoming().take_while(|token| *token != Token::Symbol(b';'));
         if first.is_any(&TRANSACTIONAL) || query && words.any(|word| word.is("FROM")) {
             self.push(Change::Transaction);
         }
@@ -290,7 +288,7 @@ impl Reader<'_> {
 
     /// Only a bare `SELECT RELEASE_ALL_LOCKS()` is certain to call the function.
     fn release_all_locks(&mut self, tokens: &Tokens<'_>) {
-        let words = tokens.ahead().take_while(|token| *token != Token::Symbol(b';')).take(6);
+        let words = tokens.upcoming().take_while(|token| *token != Token::Symbol(b';')).take(6);
         let words: Vec<Token<'_>> = words.collect();
         let [name, Token::Symbol(b'('), Token::Symbol(b')'), alias @ ..] = words.as_slice() else {
             return;
@@ -312,14 +310,12 @@ impl Reader<'_> {
                     if let Place::Use(name) = place { Some(name.clone()) } else { None };
                 return;
             }
-            _ if first.is("LOCK") && tokens.take_if("INSTANCE") => {
-                Change::Hold(Resource::BackupLock)
-            }
+            _ if first.is("LOCK") && tokens.eat("INSTANCE") => Change::Hold(Resource::BackupLock),
             _ if first.is("LOCK") => {
                 self.changes.counts.table_locks += 1;
                 Change::Hold(Resource::TableLocks)
             }
-            _ if first.is("UNLOCK") && tokens.take_if("INSTANCE") => {
+            _ if first.is("UNLOCK") && tokens.eat("INSTANCE") => {
                 Change::Release(Resource::BackupLock)
             }
             _ if first.is("UNLOCK") => {
@@ -328,13 +324,11 @@ impl Reader<'_> {
             }
             _ if first.is("FLUSH") && trace == Trace::Session => Change::Hold(Resource::ReadLock),
             _ if first.is("BACKUP") => backup(tokens),
-            _ if first.is("XA") => match tokens.take() {
-                Some(verb) if verb.is_any(&["START", "BEGIN"]) => Change::Hold(Resource::Xa),
-                Some(verb) if verb.is_any(&["COMMIT", "ROLLBACK"]) => Change::Release(Resource::Xa),
-                _ => return,
-            },
+            _ if first.is("XA") && tokens.is("START|BEGIN") => Change::Hold(Resource::Xa),
+            _ if first.is("XA") && tokens.is("COMMIT|ROLLBACK") => Change::Release(Resource::Xa),
+            _ if first.is("XA") => return,
             _ if first.is("PREPARE") => self.prepare(tokens),
-            _ if first.is_any(&["DEALLOCATE", "DROP"]) && tokens.take_if("PREPARE") => {
+            _ if first.is_any(&["DEALLOCATE", "DROP"]) && tokens.eat("PREPARE") => {
                 let Some(name) = statement_name(tokens) else { return };
                 Change::Release(Resource::Prepared(name))
             }
@@ -359,19 +353,15 @@ impl Reader<'_> {
         let Some(name) = statement_name(tokens) else {
             return Change::Hold(Resource::UnknownVariables);
         };
-        tokens.take_if("FROM");
-        let mut rest = tokens.ahead();
-        let literal = matches!(
-            (rest.next(), rest.next()),
-            (Some(Token::Text(_)), None | Some(Token::Symbol(b';')))
-        );
+        tokens.eat("FROM");
+        let literal = matches!(tokens.token(), Some(Token::Text(_))) && tokens.ahead().at_end();
         let plain = literal && {
-            let sql = tokens.next_unquoted();
-            let inner = Tokens::new(&sql, self.context.facts);
+            let sql = tokens.value();
+            let inner = self.context.facts.tokens(&sql);
             let data = ["SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE"];
             // PREPARE within PREPARE must not recurse.
-            inner.peek().is_some_and(|first| first.is_any(&data))
-                && !inner.ahead().any(|token| token.is("PREPARE"))
+            inner.is_any(&data)
+                && !inner.upcoming().any(|token| token.is("PREPARE"))
                 && changes(&sql, self.context).list.iter().all(|one| *one == Change::Transaction)
         };
         Change::Prepare { name, plain }
@@ -390,10 +380,10 @@ fn statement_name(tokens: &mut Tokens<'_>) -> Option<String> {
 }
 
 fn backup(tokens: &mut Tokens<'_>) -> Change {
-    if tokens.take_if("STAGE") {
-        let change = if tokens.take_if("END") { Change::Release } else { Change::Hold };
+    if tokens.eat("STAGE") {
+        let change = if tokens.eat("END") { Change::Release } else { Change::Hold };
         return change(Resource::BackupStage);
     }
-    let change = if tokens.take_if("UNLOCK") { Change::Release } else { Change::Hold };
+    let change = if tokens.eat("UNLOCK") { Change::Release } else { Change::Hold };
     change(Resource::BackupLock)
 }

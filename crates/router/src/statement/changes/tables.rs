@@ -15,37 +15,28 @@ fn identifier(tokens: &mut Tokens<'_>) -> Option<Vec<u8>> {
     }
 }
 
-fn take_any(tokens: &mut Tokens<'_>, keywords: &[&str]) -> bool {
-    keywords.iter().any(|keyword| tokens.take_if(keyword))
-}
-
-fn take_comma(tokens: &mut Tokens<'_>) -> bool {
-    tokens.is_next(b',') && tokens.take().is_some()
-}
-
 /// `IF EXISTS` or `IF NOT EXISTS`
 fn skip_condition(tokens: &mut Tokens<'_>) -> bool {
-    let conditional = tokens.take_if("IF");
-    while conditional && take_any(tokens, &["NOT", "EXISTS"]) {}
+    let conditional = tokens.eat("IF");
+    while conditional && tokens.eat("NOT|EXISTS") {}
     conditional
 }
 
 impl Reader<'_> {
     fn table(&self, tokens: &mut Tokens<'_>) -> Option<Table> {
         let first = identifier(tokens)?;
-        if !tokens.is_next(b'.') {
+        if !tokens.eat_symbol(b'.') {
             return Some((self.database.clone()?, first));
         }
-        tokens.take();
         Some((first, identifier(tokens)?))
     }
 
     pub(super) fn create(&mut self, tokens: &mut Tokens<'_>, temporary: bool) {
-        while take_any(tokens, &["OR", "REPLACE", "TEMPORARY"]) {}
-        let table = tokens.take_if("TABLE");
+        while tokens.eat("OR|REPLACE|TEMPORARY") {}
+        let table = tokens.eat("TABLE");
         self.changes.counts.tables += u64::from(table && (temporary || !self.is_mariadb()));
         if temporary {
-            let known = table || tokens.take_if("SEQUENCE");
+            let known = table || tokens.eat("SEQUENCE");
             skip_condition(tokens);
             let name = self.table(tokens).filter(|_| known);
             self.push(Change::Hold(name.map_or(Resource::Unknown, Resource::TemporaryTable)));
@@ -55,8 +46,8 @@ impl Reader<'_> {
     /// Without TEMPORARY, too, DROP TABLE drops the temporary table if there is one. DROP SEQUENCE does not drop
     /// a table, so it ends nothing here.
     pub(super) fn drop_tables(&mut self, tokens: &mut Tokens<'_>) {
-        let temporary = tokens.take_if("TEMPORARY");
-        if !take_any(tokens, &["TABLE", "TABLES"]) {
+        let temporary = tokens.eat("TEMPORARY");
+        if !tokens.eat("TABLE|TABLES") {
             return;
         }
         let must_exist = !skip_condition(tokens);
@@ -65,37 +56,37 @@ impl Reader<'_> {
                 self.push(Change::DropTemporary);
             }
             self.push(Change::Release(Resource::TemporaryTable(table)));
-            if !take_comma(tokens) {
+            if !tokens.eat_symbol(b',') {
                 return;
             }
         }
     }
 
     pub(super) fn rename(&mut self, tokens: &mut Tokens<'_>) {
-        if !take_any(tokens, &["TABLE", "TABLES"]) {
+        if !tokens.eat("TABLE|TABLES") {
             return;
         }
         skip_condition(tokens);
         loop {
-            let from = self.table(tokens).filter(|_| tokens.take_if("TO"));
+            let from = self.table(tokens).filter(|_| tokens.eat("TO"));
             let names = from.zip(self.table(tokens));
             self.push(Change::Rename(names));
-            if !take_comma(tokens) {
+            if !tokens.eat_symbol(b',') {
                 return;
             }
         }
     }
 
     pub(super) fn alter(&mut self, tokens: &mut Tokens<'_>) {
-        while take_any(tokens, &["ONLINE", "IGNORE"]) {}
-        if !tokens.take_if("TABLE") {
+        while tokens.eat("ONLINE|IGNORE") {}
+        if !tokens.eat("TABLE") {
             return;
         }
         skip_condition(tokens);
         let mut name = self.table(tokens);
         while let Some(token) = tokens.take() {
-            if token.is("RENAME") && !take_any(tokens, &["COLUMN", "INDEX", "KEY"]) {
-                take_any(tokens, &["TO", "AS"]);
+            if token.is("RENAME") && !tokens.eat("COLUMN|INDEX|KEY") {
+                tokens.eat("TO|AS");
                 let new = self.table(tokens);
                 self.push(Change::Rename(name.zip(new.clone())));
                 name = new;
@@ -105,16 +96,15 @@ impl Reader<'_> {
 
     pub(super) fn handler(&mut self, tokens: &mut Tokens<'_>) {
         let mut name = identifier(tokens);
-        if tokens.is_next(b'.') {
-            tokens.take();
+        if tokens.eat_symbol(b'.') {
             name = identifier(tokens);
         }
-        if tokens.take_if("CLOSE") {
+        if tokens.eat("CLOSE") {
             self.changes.list.extend(name.map(Resource::Handler).map(Change::Release));
-        } else if !tokens.take_if("READ") {
-            let opens = tokens.take_if("OPEN");
+        } else if !tokens.eat("READ") {
+            let opens = tokens.eat("OPEN");
             self.changes.counts.handlers += u64::from(opens);
-            tokens.take_if("AS");
+            tokens.eat("AS");
             let name = identifier(tokens).or(name).filter(|_| opens);
             self.push(Change::Hold(name.map_or(Resource::UnknownVariables, Resource::Handler)));
         }

@@ -18,7 +18,7 @@ use plimsoll_mysql::lexer::Token;
 use self::procedures::Procedure;
 pub use self::rules::Refusal;
 use super::judge::{OBJECTS, PROGRAMS};
-use super::scanner::Scanner;
+use super::tokens::Scanner;
 use super::{Facts, plain_name};
 
 /// Dynamic SQL cannot contain PREPARE, but a procedure's body can.
@@ -90,7 +90,7 @@ pub fn check(
     edits: Edits,
 ) -> Result<Findings, Refusal> {
     let mut checker = Checker::new(facts, database, edits);
-    checker.statements(Scanner::new(sql, facts))?;
+    checker.statements(facts.scanner(sql))?;
     Ok(checker.findings)
 }
 
@@ -125,21 +125,23 @@ impl<'a> Checker<'a> {
 
     /// Returns whether it has read only a prefix, and the statement itself comes next.
     fn statement(&mut self, tokens: &mut Scanner<'_>) -> Result<bool, Refusal> {
-        let Some((first, _)) = tokens.next() else { return Ok(false) };
+        let Some(first) = tokens.take() else { return Ok(false) };
         match first {
-            _ if first.is_any(&CONTROL) || tokens.is_next(b':') => {
-                self.in_program |= tokens.peek().is_some_and(|next| !next.is("WORK"));
+            _ if first.is_any(&CONTROL) || tokens.at(b':') => {
+                self.in_program |= !tokens.at_end() && !tokens.is("WORK");
                 skip_to_verb(tokens);
                 return Ok(true);
             }
             _ if first.is("SET") => return self.set(tokens),
-            _ if first.is("USE") => self.selected = tokens.name(),
+            _ if first.is("USE") => self.selected = tokens.identifier(),
             _ if first.is("CALL") && self.findings.calls.len() < LOOKUPS_MAX => {
                 let database = self.selected.as_deref().or(self.database);
                 self.findings.calls.extend(Procedure::read(tokens, database));
             }
-            _ if first.is("PREPARE") && tokens.nth(1).is_some() => self.dynamic(tokens)?,
-            _ if first.is("EXECUTE") && tokens.keyword(&["IMMEDIATE"]) => self.dynamic(tokens)?,
+            _ if first.is("PREPARE") && tokens.statement().nth(1).is_some() => {
+                self.dynamic(tokens)?
+            }
+            _ if first.is("EXECUTE") && tokens.eat("IMMEDIATE") => self.dynamic(tokens)?,
             _ if first.is_any(&["CREATE", "ALTER"]) => self.definition(tokens),
             _ => return rules::of_statement(first, tokens).map_or(Ok(false), Err),
         }
@@ -149,14 +151,14 @@ impl<'a> Checker<'a> {
     /// `tokens` is at the expression that gives the SQL.
     fn dynamic(&mut self, tokens: &mut Scanner<'_>) -> Result<(), Refusal> {
         let (mut sql, mut computed) = (Vec::new(), false);
-        while let Some((token, span)) = tokens.next().filter(|(token, _)| !token.is("USING")) {
+        while let Some((token, span)) = tokens.take_spanned().filter(|(it, _)| !it.is("USING")) {
             computed |= !matches!(token, Token::Text(_));
             match token {
                 Token::Text(_) => sql.extend(tokens.unquote(span)),
                 Token::Symbol(b'@') if self.findings.variables.len() < LOOKUPS_MAX => {
-                    self.findings
-                        .variables
-                        .extend(tokens.name().and_then(|name| plain_name(&name)));
+                    // Any other token belongs to the variable too, as in `@'name'`.
+                    let name = tokens.identifier().or_else(|| tokens.take().and(None));
+                    self.findings.variables.extend(name.and_then(|name| plain_name(&name)));
                 }
                 _ => {}
             }
@@ -170,7 +172,7 @@ impl<'a> Checker<'a> {
         (self.edits, self.in_program, self.nesting) =
             (Edits::Impossible, computed, self.nesting + 1);
         for sql in assigned.iter().chain([&sql]) {
-            self.statements(Scanner::new(sql, self.facts))?;
+            self.statements(self.facts.scanner(sql))?;
         }
         (self.edits, self.in_program, self.nesting) = outer;
         Ok(())
@@ -178,8 +180,8 @@ impl<'a> Checker<'a> {
 
     /// Skips the body of a stored program.
     fn definition(&mut self, tokens: &mut Scanner<'_>) {
-        let kind = tokens.find(|(token, _)| token.is_any(&PROGRAMS) || token.is_any(&OBJECTS));
-        if !kind.is_some_and(|(kind, _)| kind.is_any(&PROGRAMS)) {
+        let kind = tokens.statement().find(|it| it.is_any(&PROGRAMS) || it.is_any(&OBJECTS));
+        if !kind.is_some_and(|kind| kind.is_any(&PROGRAMS)) {
             return;
         }
         // BEGIN and END can also be names, so what follows may still be part of the body.
@@ -187,13 +189,11 @@ impl<'a> Checker<'a> {
         self.findings.changes_server = true;
         let mut depth = 0_usize;
         loop {
-            while let Some((token, _)) = tokens.next() {
+            while let Some(token) = tokens.take() {
                 if token.is_any(&["BEGIN", "CASE"]) {
                     depth += 1;
-                } else if token.is("END")
-                    && !tokens.keyword(&["FOR", "IF", "LOOP", "REPEAT", "WHILE"])
-                {
-                    tokens.keyword(&["CASE"]);
+                } else if token.is("END") && !tokens.eat("FOR|IF|LOOP|REPEAT|WHILE") {
+                    tokens.eat("CASE");
                     depth = depth.saturating_sub(1);
                 }
             }
@@ -206,15 +206,8 @@ impl<'a> Checker<'a> {
 
 /// Skips labels, conditions and parameter lists.
 fn skip_to_verb(tokens: &mut Scanner<'_>) {
-    let mut depth = 0_usize;
-    while let Some(token) = tokens.peek() {
-        let is_function = || matches!(tokens.clone().nth(1), Some((Token::Symbol(b'('), _)));
-        match token {
-            Token::Symbol(b'(') => depth += 1,
-            Token::Symbol(b')') => depth = depth.saturating_sub(1),
-            _ if depth == 0 && token.is_any(&VERBS) && !is_function() => return,
-            _ => {}
-        }
-        tokens.next();
+    while !tokens.at_end() && (!tokens.is_any(&VERBS) || tokens.ahead().at(b'(')) {
+        let mut depth = 0;
+        while tokens.take().is_some_and(|token| token.nest(&mut depth) > 0) {}
     }
 }

@@ -6,7 +6,7 @@ use plimsoll_mysql::server::Family;
 
 use super::{Checker, Edits, LOOKUPS_MAX, Refusal, skip_to_verb};
 use crate::statement::Facts;
-use crate::statement::scanner::Scanner;
+use crate::statement::tokens::Scanner;
 
 /// 64 characters of three bytes.
 const NAME_MAX: usize = 192;
@@ -23,10 +23,9 @@ pub type Checked = Result<BTreeSet<Procedure>, Refusal>;
 impl Procedure {
     /// `tokens` is after CALL. Leaves out the `sys` schema, which switches `sql_log_bin` off for its temporary tables.
     pub(super) fn read(tokens: &mut Scanner<'_>, default: Option<&[u8]>) -> Option<Procedure> {
-        let first = tokens.name()?;
-        let names =
-            if tokens.symbol(b'.') { [first, tokens.name()?] } else { [default?.to_vec(), first] };
-        let [database, name] = names.map(|name| String::from_utf8_lossy(&name).into_owned());
+        let (database, name) = tokens.qualified_identifier()?;
+        let names = [database.as_deref().or(default)?, &name];
+        let [database, name] = names.map(|name| String::from_utf8_lossy(name).into_owned());
         (database != "sys" && database.len().max(name.len()) <= NAME_MAX)
             .then_some(Procedure { database, name })
     }
@@ -42,9 +41,9 @@ impl Procedure {
         let [_, Some(sql_mode), Some(definition), ..] = row else { return None };
         let mut facts = Facts::new(family);
         facts.told("sql_mode", &String::from_utf8_lossy(sql_mode));
-        let mut tokens = Scanner::new(definition, &facts);
-        tokens.find(|(token, _)| token.is("PROCEDURE"))?;
-        tokens.name();
+        let mut tokens = facts.scanner(definition);
+        tokens.statement().find(|token| token.is("PROCEDURE"))?;
+        tokens.take();
         skip_to_verb(&mut tokens);
         let mut checker = Checker::new(&facts, Some(self.database.as_bytes()), Edits::Impossible);
         checker.in_program = true;

@@ -2,8 +2,8 @@
 
 use plimsoll_mysql::lexer::Token;
 
-use crate::statement::scanner::Scanner;
 use crate::statement::set::is_off;
+use crate::statement::tokens::Scanner;
 
 pub const LOG_BIN: &str = "its writes would not be replicated; remove the assignment";
 pub const RESETS_BINLOG: &str = "it deletes binary logs or GTID history that replication depends on; \
@@ -49,9 +49,8 @@ pub fn of_statement(first: Token<'_>, tokens: &mut Scanner<'_>) -> Option<Refusa
         return None;
     }
     // FLUSH TABLES is followed by names.
-    while let Some((token, span)) =
-        tokens.next().filter(|(one, _)| !one.is_any(&["TABLE", "TABLES"]))
-    {
+    while !tokens.is("TABLE|TABLES") {
+        let (token, span) = tokens.take_spanned()?;
         let is = |verb, object| first.is(verb) && token.is(object);
         let semi_sync = tokens.unquote(span).to_ascii_lowercase().starts_with(b"rpl_semi_sync_");
         let (what, why) = match () {

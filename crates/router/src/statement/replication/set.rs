@@ -1,10 +1,11 @@
 //! Checks the assignments of a SET.
 
 use plimsoll_mysql::lexer::Token;
+use plimsoll_mysql::sql::Spanned;
 
 use super::{Checker, Edits, Refusal, rules};
-use crate::statement::scanner::{Scanner, Spanned};
 use crate::statement::set::GLOBAL;
+use crate::statement::tokens::Scanner;
 
 /// Bounds the memory. A longer assignment is not edited.
 const TOKENS_MAX: usize = 256;
@@ -14,7 +15,7 @@ const IGNORED: &str = "@plimsoll";
 impl Checker<'_> {
     /// `tokens` is after SET. Returns whether this was MariaDB's `SET STATEMENT … FOR`.
     pub(super) fn set(&mut self, tokens: &mut Scanner<'_>) -> Result<bool, Refusal> {
-        let prefix = tokens.keyword(&["STATEMENT"]);
+        let prefix = tokens.eat("STATEMENT");
         loop {
             let assignment = take_assignment(tokens, prefix);
             self.findings.changes_server |=
@@ -24,8 +25,8 @@ impl Checker<'_> {
             if let Some(at) = assignment.iter().position(equals) {
                 self.assignment(&assignment[..at], &assignment[at + 1..], tokens)?;
             }
-            if !tokens.symbol(b',') {
-                return Ok(tokens.keyword(&["FOR"]));
+            if !tokens.eat_symbol(b',') {
+                return Ok(tokens.eat("FOR"));
             }
         }
     }
@@ -67,7 +68,7 @@ impl Checker<'_> {
                 self.edits = Edits::InDump
             }
             // GLOBAL would carry over to a further assignment.
-            ("gtid_purged", Edits::InDump) if editable && rest.peek().is_none() => {
+            ("gtid_purged", Edits::InDump) if editable && rest.at_end() => {
                 self.replace(target, IGNORED)
             }
             _ => return Err(Refusal { what: format!("SET {name:.64}"), why }),
@@ -84,15 +85,11 @@ impl Checker<'_> {
 }
 
 fn take_assignment<'a>(tokens: &mut Scanner<'a>, prefix: bool) -> Vec<Spanned<'a>> {
-    let (mut taken, mut depth) = (Vec::new(), 0_usize);
-    while let Some(token) = tokens.peek() {
-        match token {
-            Token::Symbol(b'(') => depth += 1,
-            Token::Symbol(b')') => depth = depth.saturating_sub(1),
-            _ if depth == 0 && (token == Token::Symbol(b',') || prefix && token.is("FOR")) => break,
-            _ => {}
-        }
-        taken.extend(tokens.next());
+    let (mut taken, mut depth) = (Vec::new(), 0);
+    while depth > 0 || !(tokens.at(b',') || prefix && tokens.is("FOR")) {
+        let Some((token, span)) = tokens.take_spanned() else { break };
+        token.nest(&mut depth);
+        taken.push((token, span));
         taken.truncate(TOKENS_MAX);
     }
     taken

@@ -66,6 +66,13 @@ impl Token<'_> {
     pub fn is_any(&self, keywords: &[&str]) -> bool {
         keywords.iter().any(|keyword| self.is(keyword))
     }
+
+    /// Counts the open parentheses in `depth`. Returns their number after this token.
+    pub fn nest(&self, depth: &mut usize) -> usize {
+        *depth += usize::from(*self == Token::Symbol(b'('));
+        *depth = depth.saturating_sub(usize::from(*self == Token::Symbol(b')')));
+        *depth
+    }
 }
 
 /// How a client character set departs from "bytes above ASCII are letters".
@@ -106,7 +113,8 @@ impl Encoding {
 /// Cuts one token after another. A clone looks ahead.
 #[derive(Debug, Clone)]
 pub struct Lexer<'a> {
-    sql: &'a [u8],
+    /// The whole text.
+    pub sql: &'a [u8],
     at: usize,
     syntax: Syntax,
     /// Where the last token starts.
