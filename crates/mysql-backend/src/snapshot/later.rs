@@ -12,7 +12,7 @@ use plimsoll_mysql::binlog::{
 use plimsoll_mysql::changes::Dialect;
 use plimsoll_mysql::lexer::{Lexer, Token};
 use plimsoll_mysql::server::Family;
-use plimsoll_mysql::sql::Cursor;
+use plimsoll_mysql::sql::{Cursor, has_words, words};
 use wal::{Body, Gtid, LogReader, Lsn, Record, Transaction, TransactionClass};
 
 use super::table::{Storage, Table};
@@ -47,12 +47,6 @@ struct Ddl {
     head: String,
     /// Its words, and those of its default database.
     words: BTreeSet<String>,
-}
-
-/// ASCII words in lower case, which are the same in every client character set.
-fn words(text: &[u8]) -> impl Iterator<Item = String> {
-    let words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-    words.filter(|word| !word.is_empty()).map(|word| String::from_utf8_lossy(word).to_lowercase())
 }
 
 fn head(sql: &[u8]) -> String {
@@ -105,7 +99,7 @@ impl Ddl {
 
     /// Whether it may create the table, or change anything about it.
     fn names(&self, database: &str, table: &str) -> bool {
-        let named = |name: &str| words(name.as_bytes()).all(|word| self.words.contains(&word));
+        let named = |name: &str| has_words(&self.words, name);
         let drops_database =
             (named("database") || named("schema")) && (named("drop") || named("replace"));
         !(self.changes_nothing() || self.starts(&["GRANT", "REVOKE"]))
@@ -300,7 +294,7 @@ impl Later {
     pub fn may_name_account(&self, user: &str) -> bool {
         let names = |ddl: &Ddl| {
             ["user", "role", "grant"].iter().any(|word| ddl.words.contains(*word))
-                && words(user.as_bytes()).all(|word| ddl.words.contains(&word))
+                && has_words(&ddl.words, user)
         };
         self.ddl.iter().any(names) || self.written.iter().any(|(database, _)| database == b"mysql")
     }

@@ -34,6 +34,7 @@ pub use digest::Digest;
 pub use error::Error;
 pub use later::Later;
 pub use offsets::Offsets;
+pub(crate) use plimsoll_mysql::sql::quoted;
 pub use prepared::prepared_at;
 pub use programs::{Program, ProgramKind};
 pub use reader::{Batch, Scan, Snapshot, receiver_gone};
@@ -44,8 +45,3 @@ pub use zone::Zone;
 /// Each server has its own, as a list for `NOT IN`.
 pub(crate) const SYSTEM_DATABASES: &str =
     "('mysql','sys','information_schema','performance_schema')";
-
-/// An identifier in backquotes.
-pub(crate) fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}

@@ -34,7 +34,7 @@ pub(crate) fn encoded(column: &Column) -> String {
     format!("IF({name} IS NULL,'-',{value})")
 }
 
-/// An identifier in backquotes.
+/// An identifier in backquotes. `verify` shares no quoting with the code that it checks.
 pub(super) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }

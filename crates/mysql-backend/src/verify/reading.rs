@@ -9,7 +9,7 @@ use plimsoll_node::config::ServerConfig;
 use super::message::{Catalog, Chunk, RowPrint, Table, TableName};
 use super::{Error, Range, catalog, select};
 use crate::snapshot::kept_locks::KeptLocks;
-use crate::snapshot::quoted;
+use crate::verify::column::quoted;
 
 /// A table's metadata lock is let go after each statement: a DDL waits for one chunk, not for all.
 const LET_GO: &str = "ROLLBACK TO SAVEPOINT plimsoll_verify";

@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use super::host::{Host, Peer, Rules};
 use super::{Account, AccountList, Accounts, names};
-use crate::server::{Error, Family, Row, Session, quote, quote_name, text, version};
+use crate::server::{Error, Family, Row, Session, quote, text, version};
 
 /// With more accounts, a list has only those for the addresses that were asked about.
 const COMPLETE_MAX: usize = 8;
@@ -193,9 +193,7 @@ async fn read_grants(
 }
 
 fn quoted(user: &str, host: &str) -> String {
-    [user, host]
-        .map(|name| String::from_utf8_lossy(&quote_name(name.as_bytes())).into_owned())
-        .join("@")
+    [user, host].map(crate::sql::quoted).join("@")
 }
 
 /// A line of `SHOW GRANTS` without the account's name, and without MariaDB's password and options after it.

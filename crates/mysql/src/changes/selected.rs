@@ -103,7 +103,7 @@ impl Selected {
                 return Err(format!("the type or character set of its column {name} is unknown"));
             };
             let width = column_type.split(['(', ')']).nth(1).and_then(|width| width.parse().ok());
-            let quoted = format!("`{}`", name.replace('`', "``"));
+            let quoted = crate::sql::quoted(name);
             expressions.push(match code {
                 FLOAT | DOUBLE => as_double(&quoted),
                 BIT | ENUM | SET => format!("CAST({quoted} AS UNSIGNED)"),

@@ -42,6 +42,7 @@ mod variables;
 #[doc(hidden)]
 pub mod version;
 
+pub use crate::sql::quoting::{quote, quote_bytes, quote_name};
 #[doc(hidden)]
 pub use binlog_end::had_position;
 #[doc(hidden)]
@@ -54,7 +55,7 @@ pub use connection::external;
 #[doc(hidden)]
 pub use connection::row_stream::RowStream;
 pub(crate) use connection::session::LOGIN_REFUSED;
-pub use connection::session::{Row, Session, options, quote, quote_bytes, quote_name, text};
+pub use connection::session::{Row, Session, options, text};
 #[doc(hidden)]
 pub use connection::session_state;
 pub use error::Error;

@@ -2,5 +2,9 @@
 
 mod cursor;
 pub mod lexer;
+pub(crate) mod quoting;
+mod words;
 
 pub use cursor::{Cursor, Filter, Spanned};
+pub use quoting::quoted;
+pub use words::{has_words, words};

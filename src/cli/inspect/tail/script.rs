@@ -10,6 +10,7 @@ use std::io::{self, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use plimsoll_mysql::sql::quoted;
 use serde::Deserialize;
 
 use crate::changes::statement::excerpt;
@@ -59,8 +60,7 @@ pub struct Place {
 impl Place {
     /// That of `consumer` in `table`.
     pub fn new(table: &TableName, consumer: ConsumerName) -> Place {
-        let name = |name: &str| format!("`{}`", name.replace('`', "``"));
-        Place { table: format!("{}.{}", name(&table.schema), name(&table.name)), consumer }
+        Place { table: format!("{}.{}", quoted(&table.schema), quoted(&table.name)), consumer }
     }
 
     fn create(&self, out: &mut impl Write) -> io::Result<()> {

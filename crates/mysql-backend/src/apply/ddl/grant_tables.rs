@@ -7,7 +7,8 @@
 //! - MariaDB does not write a changed grant option to `mysql.proxies_priv`.
 //! - MariaDB's roles: see [`role_mappings`].
 
-use plimsoll_mysql::server::{Error, Family, Row, Session, quote, quote_name, text};
+use plimsoll_mysql::server::{Error, Family, Row, Session, quote, text};
+use plimsoll_mysql::sql::quoted;
 
 use super::role_mappings;
 
@@ -65,7 +66,7 @@ impl Key {
 
     async fn is_in_force(&self, session: &mut Session) -> Result<bool, Error> {
         let [host, database, user, routine] = &self.names;
-        let (account, database, routine) = (account(user, host), name(database), name(routine));
+        let (account, database, routine) = (account(user, host), quoted(database), quoted(routine));
         // The server shows a routine's name in lower case.
         let wanted = format!(" ON {} {database}.{routine} TO {account}", self.kind).to_lowercase();
         let grants = grants(session, &account).await?;
@@ -78,13 +79,9 @@ pub fn unquoted(text: &str) -> String {
     text.replace(['\'', '`', '\\'], "")
 }
 
-pub fn name(name: &str) -> String {
-    String::from_utf8_lossy(&quote_name(name.as_bytes())).into_owned()
-}
-
 /// A MariaDB role has no host.
 pub fn account(user: &str, host: &str) -> String {
-    if host.is_empty() { name(user) } else { format!("{}@{}", name(user), name(host)) }
+    if host.is_empty() { quoted(user) } else { format!("{}@{}", quoted(user), quoted(host)) }
 }
 
 /// The privileges in force. An account that does not exist has none.

@@ -1,7 +1,8 @@
 //! What a statement leaves in the grant tables because of who ran it: the grantor, and the privileges of a
 //! routine's creator. Both steps can be repeated after a crash, and neither reaches the binlog.
 
-use plimsoll_mysql::server::{Error, Family, Row, Session, quote, quote_name, text};
+use plimsoll_mysql::server::{Error, Family, Row, Session, quote, text};
+use plimsoll_mysql::sql::quoted;
 
 use super::charset::Charset;
 use crate::apply::sql::statement::{Granted, Statement};
@@ -125,7 +126,7 @@ impl Routine {
         }
         let [database, name, user, host] =
             [&self.database, &self.name, &self.creator.user, &self.creator.host]
-                .map(|part| String::from_utf8_lossy(&quote_name(part.as_bytes())).into_owned());
+                .map(|part| quoted(part));
         let kind = self.kind;
         let grant =
             format!("GRANT EXECUTE,ALTER ROUTINE ON {kind} {database}.{name} TO {user}@{host}");

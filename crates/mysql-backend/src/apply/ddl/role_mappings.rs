@@ -8,8 +8,9 @@
 use std::collections::BTreeMap;
 
 use plimsoll_mysql::server::{Error, Session, quote, text};
+use plimsoll_mysql::sql::quoted;
 
-use super::grant_tables::{Correction, account, grants, name, unquoted};
+use super::grant_tables::{Correction, account, grants, unquoted};
 
 /// The agent's role while it administers another one.
 pub const ADMIN_ROLE: &str = "plimsoll_role_admin";
@@ -58,7 +59,7 @@ pub async fn corrections(session: &mut Session) -> Result<Vec<Correction>, Error
         // The server ignores the rows of an account that does not exist.
         for role in roles.iter().filter(|_| !grants.is_empty()) {
             let key = [&host, &user, role].map(|part| quote(part)).join(",");
-            corrections.extend(correction(&key, &granted(&grants, &name(role), &grantee)));
+            corrections.extend(correction(&key, &granted(&grants, &quoted(role), &grantee)));
         }
     }
     Ok(corrections)
@@ -85,7 +86,7 @@ fn correction(key: &str, in_force: &Granted) -> Option<Correction> {
 pub async fn restore_inherited(session: &mut Session) -> Result<(), Error> {
     let own_admins = "SELECT Role FROM mysql.roles_mapping WHERE Host='' AND User=Role";
     for row in session.rows(own_admins).await? {
-        let role = name(&text(&row, 0));
+        let role = quoted(&text(&row, 0));
         let refresh = format!(
             "CREATE OR REPLACE ROLE {EMPTY_ROLE};GRANT {EMPTY_ROLE} TO {role};DROP ROLE {EMPTY_ROLE}"
         );
@@ -113,7 +114,7 @@ mod tests {
             ("inherited", Granted::No),
             ("ab", Granted::No),
         ] {
-            assert_eq!(granted(&grants, &name(role), &account("app", "DB.example")), expected);
+            assert_eq!(granted(&grants, &quoted(role), &account("app", "DB.example")), expected);
         }
     }
 }

@@ -6,10 +6,11 @@
 use bytes::Bytes;
 use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::server::{Session, quote, text};
+use plimsoll_mysql::sql::quoted;
 
 use crate::apply::Error;
 use crate::apply::ddl::charset::Charset;
-use crate::apply::ddl::overrides::objects::{Change, identifier};
+use crate::apply::ddl::overrides::objects::Change;
 use crate::apply::table_name::TableName;
 
 /// The trigger does nothing unless this user variable is true.
@@ -52,11 +53,11 @@ impl FailedLoad {
              ORDER BY ACTION_ORDER LIMIT 1"
         );
         let first = session.rows(first).await?;
-        let order = first.first().map(|row| format!("PRECEDES {}", identifier(&text(row, 0))));
+        let order = first.first().map(|row| format!("PRECEDES {}", quoted(&text(row, 0))));
         let trigger = format!("plimsoll_stop_at_duplicate_{number}");
         session.execute_unbounded(Change::Trigger.record(&trigger, &database)).await?;
         plimsoll_mysql::server::flushes::flush_redo(session).await?;
-        let (database, table) = (identifier(&database), identifier(&table));
+        let (database, table) = (quoted(&database), quoted(&table));
         let create = format!(
             "CREATE TRIGGER {database}.{trigger} BEFORE DELETE ON {database}.{table} FOR EACH ROW {} \
              IF {SWITCH} THEN SIGNAL SQLSTATE '23000' SET MYSQL_ERRNO=1062; END IF",

@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use plimsoll_mysql::binlog::RowsEvent;
 use plimsoll_mysql::changes::{Column, Row, RowChange, Table, Value};
+use plimsoll_mysql::sql;
 
 use super::Unsaid;
 use super::columns::Special;
@@ -36,7 +37,7 @@ pub fn checks(flags: u16) -> String {
 /// Appends the statement that makes the change.
 pub fn say(row: &RowChange, special: &Columns, out: &mut String) -> Result<(), Unsaid> {
     let table = &row.table;
-    let table_name = format!("{}.{}", quoted_name(&table.database), quoted_name(&table.name));
+    let table_name = format!("{}.{}", sql::quoted(&table.database), sql::quoted(&table.name));
     let saying = Saying { table, special };
     let wordless =
         |row: &Row| row.values.iter().any(|(index, value)| saying.wordless(*index, value));
@@ -184,11 +185,7 @@ impl Saying<'_> {
 }
 
 fn name(column: &Column) -> String {
-    quoted_name(&column.name)
-}
-
-fn quoted_name(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
+    sql::quoted(&column.name)
 }
 
 /// Also where they are the same number, as 0 and -0 are.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use plimsoll_mysql::server::Family;
+use plimsoll_mysql::sql::quoted;
 
 use super::{Checker, Edits, LOOKUPS_MAX, Refusal, skip_to_verb};
 use crate::statement::Facts;
@@ -32,8 +33,7 @@ impl Procedure {
 
     /// The statement that returns its definition.
     pub fn query(&self) -> String {
-        let [database, name] = [&self.database, &self.name].map(|name| name.replace('`', "``"));
-        format!("SHOW CREATE PROCEDURE `{database}`.`{name}`")
+        format!("SHOW CREATE PROCEDURE {}.{}", quoted(&self.database), quoted(&self.name))
     }
 
     /// Checks the row of [`Procedure::query`]. `None` if the account may not see the body.

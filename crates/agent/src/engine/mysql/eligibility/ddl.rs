@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use plimsoll_mysql::binlog::{Checksum, EventKind, QueryEvent, events};
+use plimsoll_mysql::sql::{has_words, words};
 use wal::{Body, LogReader, Lsn, Transaction, TransactionClass};
 
 use super::inventory::Object;
@@ -14,12 +15,6 @@ pub(super) struct Ddl {
     words: BTreeSet<String>,
     /// A statement could not be read.
     unknown: bool,
-}
-
-/// ASCII words in lower case, which are the same in every client character set.
-pub(super) fn words(text: &[u8]) -> impl Iterator<Item = String> {
-    let words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-    words.filter(|word| !word.is_empty()).map(|word| String::from_utf8_lossy(word).to_lowercase())
 }
 
 impl Ddl {
@@ -68,9 +63,7 @@ impl Ddl {
     }
 
     pub fn may_change(&self, object: &Object) -> bool {
-        let named = |name: &str| {
-            !self.words.is_empty() && words(name.as_bytes()).all(|word| self.words.contains(&word))
-        };
+        let named = |name: &str| !self.words.is_empty() && has_words(&self.words, name);
         let whole = |schema: &str| named(schema) && (named("database") || named("schema"));
         self.unknown
             || match object {

@@ -1,11 +1,10 @@
 //! Finds errant transactions: writes in a replica's own binlog that did not come from the cluster's log.
 
 use plimsoll_mysql::server::{Error, Family, Row, Session, quote, text};
+use plimsoll_mysql::sql::words;
 use plimsoll_mysql_backend::apply::APPLIER_COMMENT;
 use serde::{Deserialize, Serialize};
 use wal::{BinlogPosition, Body, Find, Gtid, LogReader, TransactionClass};
-
-use super::ddl::words;
 
 /// Events that one statement reads (I14).
 const PAGE: usize = 256;

@@ -1,6 +1,7 @@
 //! The overrides that change a particular account or table, each recorded in `plimsoll.overrides`.
 
-use plimsoll_mysql::server::{Error, Session, quote, quote_name, text};
+use plimsoll_mysql::server::{Error, Session, quote, text};
+use plimsoll_mysql::sql::quoted;
 
 /// No such account, or no such grant: the change was never made.
 const NOTHING_TO_REVOKE: [u16; 3] = [1133, 1141, 1269];
@@ -55,20 +56,15 @@ impl Change {
                 quote(scope)
             ),
             Change::Trigger => {
-                format!("DROP TRIGGER IF EXISTS {}.{}", identifier(scope), identifier(name))
+                format!("DROP TRIGGER IF EXISTS {}.{}", quoted(scope), quoted(name))
             }
         }
     }
 }
 
-/// A quoted name.
-pub fn identifier(name: &str) -> String {
-    String::from_utf8_lossy(&quote_name(name.as_bytes())).into_owned()
-}
-
 /// A quoted account name.
 pub fn account(user: &str, host: &str) -> String {
-    format!("{}@{}", identifier(user), identifier(host))
+    format!("{}@{}", quoted(user), quoted(host))
 }
 
 /// Reverts the recorded changes, whether or not they were made.

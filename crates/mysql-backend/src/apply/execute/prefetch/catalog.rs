@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use plimsoll_mysql::server::{self, Row, Session, quote, quote_name, text};
+use plimsoll_mysql::server::{self, Row, Session, quote, text};
+use plimsoll_mysql::sql::quoted;
 
 /// Tables remembered (I14). All are forgotten when there are more.
 const TABLES_MAX: usize = 4096;
@@ -121,10 +122,6 @@ pub fn indexes(table: &str, columns: &[Row], parts: &[Row]) -> Indexes {
         Some(Arc::new(Index { source, columns, unique, primary, failed }))
     };
     parts.chunk_by(|one, other| one.first() == other.first()).filter_map(index).collect()
-}
-
-fn quoted(name: &str) -> String {
-    String::from_utf8_lossy(&quote_name(name.as_bytes())).into_owned()
 }
 
 #[cfg(test)]
