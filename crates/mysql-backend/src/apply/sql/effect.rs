@@ -1,9 +1,11 @@
 //! What DDL does to tables and their columns, as far as the change feed needs to know. Pure.
-
-use std::ops::Range;
+//!
+//! It reads only the name and type of each column. `schema::parse` drops a whole clause for one unknown attribute,
+//! and the feed would then miss that an excluded column is renamed, or that a type changes.
 
 use plimsoll_mysql::binlog::Event;
 use plimsoll_mysql::changes::statement::unicode_session;
+use plimsoll_mysql::sql::Cursor;
 
 use super::statement::{DATABASE, DEFINING, Name, Statement};
 
@@ -26,8 +28,8 @@ const OBJECTS: [&str; 13] = [
     "TABLESPACE",
 ];
 /// Reserved words that start a part of a table's definition other than a column.
-const NOT_COLUMNS: [&str; 9] =
-    ["KEY", "INDEX", "UNIQUE", "PRIMARY", "FOREIGN", "CONSTRAINT", "CHECK", "FULLTEXT", "SPATIAL"];
+const NOT_COLUMN: &str =
+    "KEY|INDEX|UNIQUE|PRIMARY|FOREIGN|CONSTRAINT|CHECK|FULLTEXT|SPATIAL|PARTITION";
 
 /// What a column's definition says and a MariaDB table map does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,7 +140,7 @@ impl Statement<'_> {
         let body = self.object_name().at.end;
         let effect = match (kind.as_str(), &database) {
             ("create_table", _) => self.creation(body, default_database),
-            ("alter_table", _) => self.alteration(body),
+            ("alter_table", _) => alteration(self.cursor(body)),
             ("rename_table", _) => Effect::Rename,
             ("drop_table", _) => Effect::Drop,
             (_, Some(name)) if kind == "drop_database" || self.has_modifier("REPLACE") => {
@@ -163,7 +165,7 @@ impl Statement<'_> {
     }
 
     fn kind(&self) -> String {
-        let verb = self.lower(self.verb);
+        let verb = lower(&self.cursor(self.verb));
         if self.is(self.verb, &["GRANT", "REVOKE"]) {
             return verb;
         }
@@ -175,14 +177,10 @@ impl Statement<'_> {
             at if self.is(at, &DATABASE) => Some("database".to_owned()),
             at if self.is(at, &["TABLES"]) => Some("table".to_owned()),
             at if self.is(at + 1, &["INDEX"]) => Some("index".to_owned()),
-            at => self.is(at, &OBJECTS).then(|| self.lower(at)),
+            at => self.is(at, &OBJECTS).then(|| lower(&self.cursor(at))),
         };
         let temporary = if self.has_modifier("TEMPORARY") { "temporary_" } else { "" };
         object.map_or_else(|| "other".to_owned(), |object| format!("{verb}_{temporary}{object}"))
-    }
-
-    fn lower(&self, at: usize) -> String {
-        text(&self.value(at)).to_lowercase()
     }
 
     fn creation(&self, body: usize, default_database: &str) -> Effect {
@@ -191,85 +189,82 @@ impl Statement<'_> {
             true => Effect::CreateLike(qualified(&self.name(first + 1), default_database)),
             // With a query, as in statement format, the text does not have all columns.
             false if self.changes_rows() => Effect::Create(Vec::new()),
-            false => Effect::Create(self.new_columns(first, false)),
+            false => Effect::Create(new_columns(self.cursor(first), false)),
         }
     }
+}
 
-    fn alteration(&self, mut body: usize) -> Effect {
-        body += usize::from(self.is(body, &["NOWAIT"])) + 2 * usize::from(self.is(body, &["WAIT"]));
-        let (mut columns, mut renames) = (Vec::new(), false);
-        for Range { start, .. } in self.list(body) {
-            let mut at = start + 1 + usize::from(self.is(start + 1, &["COLUMN"]));
-            let is_conditional = self.are(at, &["IF", "NOT"]);
-            at += if is_conditional { 3 } else { 2 * usize::from(self.is(at, &["IF"])) };
-            let old = Some(self.lower(at));
-            match self.lower(start).as_str() {
-                "add" if self.is_symbol(at, b'(') => {
-                    columns.extend(self.new_columns(at + 1, is_conditional));
-                }
-                "add" => columns.extend(self.new_column(at, is_conditional)),
-                "modify" => columns.push(ColumnChange { old, ..self.column(at) }),
-                "change" => columns.push(ColumnChange { old, ..self.column(at + 1) }),
-                "rename" if self.is(start + 1, &["COLUMN"]) => {
-                    let new = Some(self.lower(at + 2));
-                    columns.push(ColumnChange { old, new, declared: None });
-                }
-                "rename" => renames |= !self.is(at, &["INDEX", "KEY"]),
-                "drop" if self.is_column(at) => {
-                    columns.push(ColumnChange { old, new: None, declared: None });
-                }
-                _ => {}
-            }
+fn alteration(mut sql: Cursor<'_>) -> Effect {
+    if !sql.eat("NOWAIT") && sql.eat("WAIT") {
+        sql.advance();
+    }
+    let (mut columns, mut renames) = (Vec::new(), false);
+    for clause in items(sql) {
+        let mut sql = clause.ahead();
+        let (says_column, is_conditional) = (sql.eat("COLUMN"), sql.is("IF NOT"));
+        if sql.eat_any(&["IF NOT", "IF"]) {
+            sql.advance();
         }
-        Effect::Alter { columns, renames }
-    }
-
-    /// The parts between commas, up to a closing parenthesis or the end.
-    fn list(&self, from: usize) -> Vec<Range<usize>> {
-        let (mut parts, mut start, mut depth, end) = (Vec::new(), from, 0_usize, self.len());
-        for at in from..=end {
-            let is_last = at == end || depth == 0 && self.is_symbol(at, b')');
-            if is_last || depth == 0 && self.is_symbol(at, b',') {
-                parts.push(start..at);
-                start = at + 1;
+        let old = Some(lower(&sql));
+        match lower(&clause).as_str() {
+            "add" if sql.eat_symbol(b'(') => columns.extend(new_columns(sql, is_conditional)),
+            "add" => columns.extend(new_column(&sql, is_conditional)),
+            "modify" => columns.push(ColumnChange { old, ..column(&sql) }),
+            "change" => columns.push(ColumnChange { old, ..column(&sql.ahead()) }),
+            "rename" if says_column => {
+                let new = Some(lower(&sql.ahead().ahead()));
+                columns.push(ColumnChange { old, new, declared: None });
             }
-            if is_last {
-                break;
+            "rename" => renames |= !sql.is("INDEX|KEY"),
+            "drop" if is_column(&sql) => {
+                columns.push(ColumnChange { old, new: None, declared: None })
             }
-            depth += usize::from(self.is_symbol(at, b'('));
-            depth -= usize::from(self.is_symbol(at, b')'));
+            _ => {}
         }
-        parts
     }
+    Effect::Alter { columns, renames }
+}
 
-    fn is_column(&self, at: usize) -> bool {
-        !self.is(at, &NOT_COLUMNS)
-            && !self.is(at, &["PARTITION"])
-            && !self.is(at + 1, &["FOR", "VERSIONING", "INDEX", "KEY"])
+/// The start of each part between commas, up to a closing parenthesis or the end of the text.
+fn items(mut sql: Cursor<'_>) -> Vec<Cursor<'_>> {
+    let mut all = vec![sql.clone()];
+    while sql.token().is_some() && !sql.at(b')') {
+        all.extend(sql.at(b',').then(|| sql.ahead()));
+        sql.skip();
     }
+    all
+}
 
-    fn new_columns(&self, from: usize, is_conditional: bool) -> Vec<ColumnChange> {
-        let parts = self.list(from).into_iter();
-        parts.filter_map(|part| self.new_column(part.start, is_conditional)).collect()
-    }
+fn lower(sql: &Cursor<'_>) -> String {
+    text(&sql.value()).to_lowercase()
+}
 
-    fn new_column(&self, at: usize, is_conditional: bool) -> Option<ColumnChange> {
-        let column = self.is_column(at).then(|| self.column(at))?;
-        Some(match is_conditional {
-            true => ColumnChange { old: column.new.clone(), declared: None, ..column },
-            false => column,
-        })
-    }
+fn is_column(sql: &Cursor<'_>) -> bool {
+    !sql.is(NOT_COLUMN) && !sql.ahead().is("FOR|VERSIONING|INDEX|KEY")
+}
 
-    /// From a name and its type.
-    fn column(&self, at: usize) -> ColumnChange {
-        // MariaDB allows `mariadb_schema.type`.
-        let kind = at + if self.is_symbol(at + 2, b'.') { 3 } else { 1 };
-        let digits =
-            if self.is_symbol(kind + 1, b'(') { self.lower(kind + 2) } else { String::new() };
-        let declared = Some(DeclaredType::of(&format!("{}({digits})", self.lower(kind))));
-        ColumnChange { old: None, new: Some(self.lower(at)), declared }
+fn new_columns(sql: Cursor<'_>, is_conditional: bool) -> Vec<ColumnChange> {
+    items(sql).iter().filter_map(|item| new_column(item, is_conditional)).collect()
+}
+
+fn new_column(sql: &Cursor<'_>, is_conditional: bool) -> Option<ColumnChange> {
+    let column = is_column(sql).then(|| column(sql))?;
+    Some(match is_conditional {
+        true => ColumnChange { old: column.new.clone(), declared: None, ..column },
+        false => column,
+    })
+}
+
+/// From a name and its type.
+fn column(name: &Cursor<'_>) -> ColumnChange {
+    let mut kind = name.ahead();
+    // MariaDB allows `mariadb_schema.type`.
+    if kind.ahead().at(b'.') {
+        kind = kind.ahead().ahead();
     }
+    let digits = if kind.ahead().at(b'(') { lower(&kind.ahead().ahead()) } else { String::new() };
+    let declared = Some(DeclaredType::of(&format!("{}({digits})", lower(&kind))));
+    ColumnChange { old: None, new: Some(lower(name)), declared }
 }
 
 #[cfg(test)]

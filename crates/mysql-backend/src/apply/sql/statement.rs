@@ -99,6 +99,13 @@ impl<'a> Statement<'a> {
         (0..self.tokens.len()).rfind(|&at| !self.is_symbol(at, b';')).map_or(0, |last| last + 1)
     }
 
+    /// A cursor at this token.
+    pub(crate) fn cursor(&self, at: usize) -> Cursor<'a> {
+        let mut cursor = Cursor::new(self.lexer.clone());
+        (0..at).for_each(|_| _ = cursor.advance());
+        cursor
+    }
+
     /// The bytes of the text that these tokens cover.
     pub(crate) fn span(&self, tokens: Range<usize>) -> Range<usize> {
         match self.tokens.get(tokens) {
