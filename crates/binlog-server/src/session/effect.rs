@@ -28,11 +28,9 @@ pub enum Effect {
 
 impl Effect {
     pub fn of(sql: &[u8], family: Family) -> Effect {
-        let lexer = Lexer::in_session(sql, &StatusVars::default(), family);
-        let tokens: Vec<_> = Cursor::new(lexer).upcoming().collect();
-        let statements =
-            tokens.split(|token| *token == Token::Symbol(b';')).filter(|one| !one.is_empty());
-        let effects = statements.map(|one| of_statement(one, family));
+        let mut sql = Cursor::new(Lexer::in_session(sql, &StatusVars::default(), family));
+        let effects =
+            std::iter::from_fn(|| sql.begin_statement().then(|| of_statement(&mut sql, family)));
         let both = |one: Effect, next| {
             if one.max(next) == Effect::Read { Effect::Read } else { Effect::Write }
         };
@@ -40,23 +38,18 @@ impl Effect {
     }
 }
 
-fn of_statement(mut tokens: &[Token<'_>], family: Family) -> Effect {
-    let sets_mode = tokens.iter().any(|token| match token {
+fn of_statement(sql: &mut Cursor<'_>, family: Family) -> Effect {
+    let sets_mode = sql.clone().statement().any(|token| match token {
         Token::Word(name) | Token::Name(name) => {
             token.is("WRITE") || Variable::named(name, family) == Some(Variable::ReadOnly)
         }
         _ => false,
     });
-    while let [set, statement, rest @ ..] = tokens
-        && set.is("SET")
-        && statement.is("STATEMENT")
-    {
-        let end = rest.iter().position(|token| token.is("FOR")).filter(|_| !sets_mode);
-        let Some(end) = end else { return Effect::Write };
-        tokens = &rest[end + 1..];
-    }
+    let unsafe_prefix = sql.skip_prefix() && sets_mode || sql.is("SET STATEMENT");
+    let tokens: Vec<_> = sql.statement().collect();
     let has = |words: &[&str]| tokens.iter().any(|token| token.is_any(words));
-    let is_read = match tokens {
+    let is_read = match &tokens[..] {
+        _ if unsafe_prefix => false,
         [first, ..]
             if first.is("SET")
                 && (has(&["PASSWORD"])

@@ -113,11 +113,7 @@ impl Statement {
 }
 
 fn classify(mut sql: Cursor<'_>, family: Family) -> Statement {
-    let prefix = |sql: &mut Cursor<'_>| {
-        let found = sql.eat("SET STATEMENT") && sql.statement().any(|token| token.is("FOR"));
-        (found && !sql.at_end()).then_some(())
-    };
-    while sql.attempt(prefix).is_some() {}
+    sql.skip_prefix();
     let has = |word: &str| sql.clone().statement().any(|token| token.is(word));
     match () {
         () if sql.is_any(&["SHOW MASTER|BINLOG STATUS", "SHOW BINARY LOG STATUS"]) => {

@@ -28,11 +28,7 @@ const PROGRAMS: &[&str] = &["TRIGGER", "FUNCTION", "PROCEDURE", "PACKAGE", "EVEN
 pub fn follow(edit: &mut Edit<'_>, session: &Session, text: &str) {
     let changes_rows = changes_rows(session.lexer(text));
     let mut sql = Cursor::new(session.lexer(text));
-    while sql.eat("SET STATEMENT") {
-        while !sql.at_end() && !sql.eat("FOR") {
-            sql.skip();
-        }
-    }
+    sql.skip_prefix();
     if changes_rows && !sql.is("CREATE") {
         return dml::follow(edit, session, &sql);
     }

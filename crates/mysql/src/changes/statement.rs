@@ -36,15 +36,9 @@ pub fn query_body(event: &Event, checksum: Checksum) -> Result<Option<Bytes>, Er
 
 /// The tokens of the statement itself, without comments and MariaDB's `SET STATEMENT … FOR`.
 pub fn tokens(lexer: Lexer<'_>) -> impl Iterator<Item = Token<'_>> + Clone {
-    let mut all = Cursor::new(lexer).upcoming();
-    loop {
-        let mut rest = all.clone();
-        let mut next_is = |word| rest.next().is_some_and(|token| token.is(word));
-        if !(next_is("SET") && next_is("STATEMENT") && rest.any(|token| token.is("FOR"))) {
-            return all;
-        }
-        all = rest;
-    }
+    let mut sql = Cursor::new(lexer);
+    sql.skip_prefix();
+    sql.upcoming()
 }
 
 /// Whether the statement changes rows without row events: DML, or `CREATE TABLE … SELECT` as the client
@@ -133,6 +127,8 @@ mod tests {
             "create table view as select 1",
             "create table if not exists t (select 1)",
             "SET STATEMENT max_statement_time=(1) FOR DELETE FROM t",
+            "SET STATEMENT sql_mode=SUBSTRING('' FROM 1 FOR 1) FOR DELETE FROM t",
+            "SET STATEMENT a=@for, b=@c.for, d=1. FOR SET STATEMENT e=@f FOR DELETE FROM t",
             "CREATE TEMPORARY TABLE t SELECT f()",
             "CREATE OR REPLACE TEMPORARY TABLE t SELECT * FROM a_view",
         ] {

@@ -90,6 +90,27 @@ impl<'a, F: Filter> Cursor<'a, F> {
         }
     }
 
+    /// Moves past MariaDB's `SET STATEMENT … FOR`, which may be repeated. Returns whether there was one.
+    pub fn skip_prefix(&mut self) -> bool {
+        let start = self.previous_end;
+        while self.is("SET STATEMENT") && self.attempt(Self::prefix).is_some() {}
+        self.previous_end != start
+    }
+
+    /// A value may contain FOR too, in parentheses or in the name of a user variable.
+    fn prefix(&mut self) -> Option<()> {
+        let (mut depth, mut in_variable) = (0, false);
+        loop {
+            let adjacent = self.previous_end == self.offset();
+            let token = self.take()?;
+            in_variable = token == Token::Symbol(b'@')
+                || in_variable && adjacent && matches!(token, Token::Word(_) | Token::Symbol(b'.'));
+            if token.nest(&mut depth) == 0 && token.is("FOR") && !in_variable {
+                return (!self.at_end()).then_some(());
+            }
+        }
+    }
+
     /// A cursor at the next token.
     pub fn ahead(&self) -> Self {
         let mut ahead = self.clone();

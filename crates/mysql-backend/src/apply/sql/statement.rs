@@ -63,16 +63,14 @@ impl<'a> Statement<'a> {
     pub fn new(sql: &'a [u8], session: &StatusVars<'_>, family: Family) -> Statement<'a> {
         let lexer = Lexer::in_session(sql, session, family);
         let mut rest = Cursor::new(lexer.clone());
-        let mut tokens = Vec::new();
+        let (mut tokens, mut head) = (Vec::new(), rest.clone());
+        head.skip_prefix();
         while let (span, Some(token)) = (rest.span(), rest.advance()) {
             tokens.push((token, span));
         }
+        let verb = tokens.partition_point(|(_, span)| span.start < head.offset());
         let mut statement =
-            Statement { sql, family, lexer, tokens, verb: 0, definer: None, object: 0 };
-        while statement.are(statement.verb, &["SET", "STATEMENT"]) {
-            let Some(end) = statement.find(statement.verb, &["FOR"]) else { break };
-            statement.verb = end + 1;
-        }
+            Statement { sql, family, lexer, tokens, verb, definer: None, object: 0 };
         statement.find_object();
         statement
     }

@@ -38,6 +38,8 @@ impl<'a> Text<'a> {
         family: Family,
     ) -> Text<'a> {
         let mut cursor = Cursor::new(Lexer::in_session(sql, vars, family));
+        cursor.skip_prefix();
+        // Another SET names no table before its FOR.
         while cursor.eat("SET") {
             cursor.skip_past("FOR");
         }

@@ -17,14 +17,11 @@ const LASTING: [&str; 6] = ["GLOBAL", "PERSIST", "PERSIST_ONLY", "PASSWORD", "WR
 
 /// Refuses SQL that may change the server. The session is read-only too, but that would allow SET GLOBAL. [pure]
 pub(in crate::server) fn admit(sql: &[u8]) -> Result<(), Error> {
-    let tokens: Vec<Token<'_>> = Cursor::new(Lexer::logged(sql)).upcoming().collect();
-    for statement in tokens.split(|token| *token == Token::Symbol(b';')) {
-        // MariaDB's settings for one statement.
-        let is_prefix =
-            matches!(statement, [set, word, ..] if set.is("SET") && word.is("STATEMENT"));
-        let after = statement.iter().position(|it| it.is("FOR")).filter(|_| is_prefix);
-        let statement = after.map_or(statement, |at| &statement[at + 1..]);
-        let only_reads = match statement {
+    let mut sql = Cursor::new(Lexer::logged(sql));
+    while sql.begin_statement() {
+        sql.skip_prefix();
+        let statement: Vec<Token<'_>> = sql.statement().collect();
+        let only_reads = match &statement[..] {
             [] | [Token::Symbol(b'('), ..] => true,
             [first, second] if first.is("XA") => second.is("RECOVER"),
             [first, second, ..] if first.is("START") && !second.is("TRANSACTION") => false,
@@ -139,6 +136,7 @@ mod tests {
             "START REPLICA",
             "START TRANSACTION READ WRITE",
             "SET STATEMENT lock_wait_timeout=1 FOR FLUSH TABLES",
+            "SET STATEMENT sql_mode=SUBSTRING('' FROM 1 FOR (1)) FOR FLUSH TABLES",
             "XA ROLLBACK 'a'",
             "LOCK TABLES t READ",
             "ALTER USER u IDENTIFIED BY 'hunter2'",

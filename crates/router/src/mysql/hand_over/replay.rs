@@ -117,11 +117,8 @@ enum Change {
 
 impl Change {
     fn of(scanner: &mut Scanner<'_>) -> Change {
-        let all: Vec<Token<'_>> = scanner.statement().collect();
-        let is_prefixed =
-            matches!(&all[..], [set, next, ..] if set.is("SET") && next.is("STATEMENT"));
-        let prefix = all.iter().position(|token| is_prefixed && token.is("FOR"));
-        let tokens = &all[prefix.map_or(0, |end| end + 1)..];
+        scanner.skip_prefix();
+        let tokens: &[Token<'_>] = &scanner.statement().collect::<Vec<_>>();
         let is =
             |index: usize, words: &[&str]| tokens.get(index).is_some_and(|one| one.is_any(words));
         let has = |words: &[&str]| tokens.iter().any(|token| token.is_any(words));
