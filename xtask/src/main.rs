@@ -2,6 +2,8 @@
 
 mod audit;
 mod chaos;
+mod containers;
+mod debootstrap;
 mod differential;
 mod dist;
 mod example;
@@ -9,9 +11,12 @@ mod faults;
 mod fuzz;
 mod model;
 mod simulation;
+mod stages;
 mod test;
+mod test_compose;
 mod test_package;
 mod timestamps;
+mod wait;
 mod workloads;
 
 use std::process::ExitCode;
@@ -31,9 +36,11 @@ enum Task {
     Test(test::Args),
     /// Install, use, upgrade and remove the .deb under systemd, beside Debian's MariaDB and PostgreSQL.
     TestPackage(test_package::Args),
+    /// Build the Dockerfile, and run docker-compose.yml through a failover and a restart, with Docker or Podman.
+    TestCompose(test_compose::Args),
     /// Check the dependencies' licenses, sources and security advisories with cargo-deny.
     Audit(audit::Args),
-    /// Build a .deb and a tarball in target/dist.
+    /// Build a release's packages and their checksums in target/dist.
     Dist(dist::Args),
     /// Install every supported server version and the tests' client libraries, without containers.
     Servers,
@@ -62,6 +69,7 @@ fn main() -> ExitCode {
         Task::Example(args) => example::run(&args),
         Task::Test(args) => test::run(&args),
         Task::TestPackage(args) => test_package::run(&args),
+        Task::TestCompose(args) => test_compose::run(&args),
         Task::Audit(args) => audit::run(&args),
         Task::Dist(args) => dist::run(&args),
         Task::Servers => servers::install(servers::Mysql::Wanted)

@@ -128,6 +128,19 @@ pub fn run_quietly(command: &mut Command, log: &Path) -> Result<()> {
     bail!("{shown} ended with {status}:\n  {tail}\n  (all of it: {})", log.display())
 }
 
+/// Runs a program, and returns its standard output.
+///
+/// # Errors
+/// It cannot be started, or fails. The error has all its output.
+pub fn capture(command: &mut Command) -> Result<String> {
+    let done = command.output().with_context(|| format!("cannot start {command:?}"))?;
+    if !done.status.success() {
+        let said = [done.stdout, done.stderr].concat();
+        bail!("{command:?} ended with {}: {}", done.status, String::from_utf8_lossy(&said).trim());
+    }
+    Ok(String::from_utf8(done.stdout)?)
+}
+
 /// Runs to its end and gives what it printed on stdout; `None` when it fails or is not there.
 pub fn output_of(program: &str, arguments: &[&str]) -> Option<String> {
     let done = Command::new(program)

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::libraries::{once, python, python_from};
 use super::{apt, cache_dir};
@@ -93,6 +93,22 @@ pub fn compose() -> Result<bool> {
     let Some(client) = conda_client() else { return Ok(false) };
     once(&cache_dir()?, "compose", PACKAGE, |place, log| conda(client, PACKAGE, place, log))?;
     Ok(true)
+}
+
+/// The words that start Docker Compose, which this installs if it is missing.
+///
+/// # Errors
+/// It cannot be installed.
+pub fn compose_command() -> Result<Vec<String>> {
+    ensure!(
+        compose()?,
+        "install Docker's Compose plugin, or put micromamba, mamba or conda on PATH"
+    );
+    let installed = std::path::absolute(cache_dir()?.join("compose/bin/docker-compose"))?;
+    Ok(match installed.exists() {
+        true => vec![installed.display().to_string()],
+        false => vec!["docker".into(), "compose".into()],
+    })
 }
 
 /// Unpacks the distribution's promtool, which tests the alert rules. Installing the package would add a service.

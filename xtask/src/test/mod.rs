@@ -4,7 +4,6 @@ mod scratch;
 mod script_checks;
 mod selection;
 mod skipped;
-mod stages;
 
 use std::path::Path;
 
@@ -13,9 +12,9 @@ use anyhow::{Context, Result, bail, ensure};
 use self::scratch::Scratch;
 use self::selection::{ALL_DRIVERS, LATER_FEATURES, REAL_SERVERS, Selection, UPGRADE};
 use self::skipped::Skip;
-use self::stages::Stages;
 use crate::servers::versions::{self, VERSIONS};
 use crate::servers::{self, Family};
+use crate::stages::Stages;
 use crate::{cargo, released, shell};
 
 /// Options of `cargo xtask test`.
@@ -77,7 +76,7 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
         let clippy = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
         stages.run("clippy", || cargo::run(&clippy))?;
         stages.run("ruff and shellcheck", lint_scripts)?;
-        stages.run("actionlint", lint_workflow)?;
+        stages.run("actionlint", lint_workflows)?;
         stages.run("mypy, eslint and tsc", script_checks::run)?;
     }
     if args.long {
@@ -170,6 +169,10 @@ fn lint_scripts() -> Result<()> {
         "ops/debian/postrm",
         "ops/tarball/install.sh",
         "tests/servers/postgres_source/procedures/host.sh",
+        "xtask/src/containers/podman.sh",
+        "xtask/src/containers/stand_ins/healthcheck.sh",
+        "xtask/src/containers/stand_ins/mariadb.sh",
+        "xtask/src/containers/stand_ins/postgres.sh",
         "xtask/src/test_package/boot.sh",
     ];
     for (linter, arguments) in [
@@ -184,13 +187,15 @@ fn lint_scripts() -> Result<()> {
     Ok(())
 }
 
-fn lint_workflow() -> Result<()> {
+fn lint_workflows() -> Result<()> {
     let Some(actionlint) = servers::tools::actionlint()? else {
         println!("SKIPPED: actionlint: put it, or micromamba, mamba or conda, on PATH");
         ensure!(!in_ci(), "with CI set, no check may be skipped");
         return Ok(());
     };
-    let status = cargo::in_workspace(actionlint).arg(".github/workflows/ci.yml").status();
+    let workflows = std::fs::read_dir(cargo::workspace().join(".github/workflows"))?;
+    let workflows = workflows.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    let status = cargo::in_workspace(actionlint).args(workflows).status();
     let status = status.context("cannot start actionlint")?;
     ensure!(status.success(), "actionlint found problems");
     Ok(())

@@ -3,12 +3,12 @@
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cargo;
 use crate::shell::{Root, run_quietly};
+use crate::{cargo, wait};
 
 /// Below systemd's default stop timeout of 90 s, so that a unit that has to be killed fails the test.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -102,12 +102,5 @@ impl Drop for Container {
 }
 
 pub(super) fn retry(attempt: impl Fn() -> Result<()>) -> Result<()> {
-    let began = Instant::now();
-    while began.elapsed() < TIMEOUT {
-        if attempt().is_ok() {
-            return Ok(());
-        }
-        std::thread::sleep(Duration::from_millis(500));
-    }
-    attempt().with_context(|| format!("after {} s", TIMEOUT.as_secs()))
+    wait::until(TIMEOUT, attempt)
 }
