@@ -1,18 +1,17 @@
 //! Builds the packages for applications: a Python wheel, an npm package and the Rust crate.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use super::{capture, files, has_dpkg};
+use super::{VERSION, capture, files, has_dpkg};
 use crate::cargo;
 use crate::servers::examples::{self, Installed};
 use crate::servers::install_packages;
 use crate::shell::run_quietly;
-
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Returns their paths.
 pub fn build(out: &Path) -> Result<[PathBuf; 3]> {
@@ -46,6 +45,8 @@ pub fn build(out: &Path) -> Result<[PathBuf; 3]> {
         paths.iter().all(|path| path.exists()),
         "set the version {VERSION} in clients/python/pyproject.toml and clients/node/package.json"
     );
+    // The wheel is built with mode 0600, and another user may have to upload it.
+    fs::set_permissions(&paths[0], fs::Permissions::from_mode(0o644))?;
     Ok(paths)
 }
 

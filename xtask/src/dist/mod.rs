@@ -1,7 +1,8 @@
-//! `cargo xtask dist`: builds a tarball, a `.deb` and the libraries for applications. docs/start/install.md says what they contain.
+//! `cargo xtask dist`: builds a tarball, a `.deb`, an image and the libraries for applications. docs/start/install.md says what they contain.
 
 mod deb;
 mod files;
+mod image;
 mod libraries;
 mod licenses;
 mod manual;
@@ -12,8 +13,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::shell::output_of;
+use crate::shell::{capture, output_of};
 use crate::{cargo, servers};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Options of `cargo xtask dist`.
 #[derive(Debug, clap::Args)]
@@ -24,32 +27,62 @@ pub struct Args {
     /// Build only the packages for Python, Node and Rust applications.
     #[arg(long, conflicts_with = "binary")]
     libraries: bool,
+    /// Also build the container image, as an archive for `docker load`. Needs Docker, or root for Podman.
+    #[arg(long, conflicts_with = "libraries")]
+    image: bool,
+    /// Fail unless this Git tag is `v` followed by the packages' version.
+    #[arg(long)]
+    tag: Option<String>,
     /// Where to write the packages. Default: target/dist.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
 
-/// Builds the packages, and prints their paths.
+/// Builds the packages and `SHA256SUMS`, and prints their paths.
 ///
 /// # Errors
-/// A tool is missing and cannot be installed, or fails.
+/// The tag is not the version, or a tool is missing and cannot be installed, or fails.
 pub fn run(args: &Args) -> Result<()> {
+    check_tag(args.tag.as_deref(), VERSION)?;
     let out = std::path::absolute(args.out.clone().unwrap_or(cargo::target_dir()?.join("dist")))?;
-    for path in libraries::build(&out)? {
+    let mut built = Vec::from(libraries::build(&out)?);
+    if !args.libraries {
+        with_staged_files(args.binary.as_deref(), &out, |staging, name, version| {
+            check_tag(args.tag.as_deref(), version).context("the binary has another version")?;
+            built.push(tarball(staging, name, &out)?);
+            if args.image {
+                built.push(image::build(&staging.join(name).join("bin/plimsoll"), version, &out)?);
+            }
+            if has_dpkg() {
+                built.push(deb::build(&staging.join(name), staging, version, 6, &out)?);
+            } else {
+                eprintln!("warning: no .deb was built: that needs Debian or Ubuntu");
+            }
+            Ok(())
+        })?;
+    }
+    built.push(checksums(&built, &out)?);
+    for path in built {
         println!("{}", path.display());
     }
-    if args.libraries {
-        return Ok(());
-    }
-    with_staged_files(args.binary.as_deref(), &out, |staging, name, version| {
-        println!("{}", tarball(staging, name, &out)?.display());
-        if has_dpkg() {
-            println!("{}", deb::build(&staging.join(name), staging, version, 6, &out)?.display());
-        } else {
-            eprintln!("warning: no .deb was built: that needs Debian or Ubuntu");
-        }
-        Ok(())
-    })
+    Ok(())
+}
+
+fn check_tag(tag: Option<&str>, version: &str) -> Result<()> {
+    let Some(tag) = tag else { return Ok(()) };
+    ensure!(
+        tag.strip_prefix('v') == Some(version),
+        "the tag is {tag:?}, but version {version} needs the tag v{version}"
+    );
+    Ok(())
+}
+
+/// Lists only `packages`, because `out` may also hold those of earlier builds.
+fn checksums(packages: &[PathBuf], out: &Path) -> Result<PathBuf> {
+    let names = packages.iter().filter_map(|path| path.file_name());
+    let file = out.join("SHA256SUMS");
+    files::write(&file, &capture(Command::new("sha256sum").args(names).current_dir(out))?)?;
+    Ok(file)
 }
 
 /// Builds only the `.deb`, with the fastest compression, and returns its path.
@@ -114,10 +147,16 @@ fn tarball(staging: &Path, name: &str, out: &Path) -> Result<PathBuf> {
     Ok(file)
 }
 
-/// Runs a program, and returns its standard output.
-fn capture(command: &mut Command) -> Result<String> {
-    let done = command.output().with_context(|| format!("cannot start {command:?}"))?;
-    let errors = String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.success(), "{command:?} ended with {}: {}", done.status, errors.trim());
-    Ok(String::from_utf8(done.stdout)?)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_must_be_v_and_the_whole_version() {
+        assert!(check_tag(None, "1.2.3").is_ok());
+        assert!(check_tag(Some("v1.2.3"), "1.2.3").is_ok());
+        for tag in ["", "1.2.3", "v1.2", "v1.2.30", "v1.2.3-rc1"] {
+            assert!(check_tag(Some(tag), "1.2.3").is_err(), "{tag}");
+        }
+    }
 }
