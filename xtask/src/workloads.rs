@@ -66,7 +66,8 @@ pub fn build_quickly() -> Result<()> {
         ("CARGO_PROFILE_DEV_CODEGEN_UNITS", &units),
         ("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "false"),
     ];
-    let build = ["build", "--package=plimsoll", "--package=xtask-workloads", "--no-default-features"];
+    let build =
+        ["build", "--package=plimsoll", "--package=xtask-workloads", "--no-default-features"];
     cargo::run_with(&settings, &build)
 }
 

@@ -71,9 +71,7 @@ async fn a_new_type_waits_for_all_shards(
     owner: &tokio_postgres::Client,
     both: [&Playground; 2],
 ) -> Result<()> {
-    for (change, expected) in
-        [("BIGINT", "bigint"), ("VARCHAR(36)", "text"), ("INT", "integer")]
-    {
+    for (change, expected) in [("BIGINT", "bigint"), ("VARCHAR(36)", "text"), ("INT", "integer")] {
         let alter = format!("ALTER TABLE shop.orders MODIFY id {change}");
         sql::run(&both[0].source()?, &[&alter]).await?;
         if change != "BIGINT" {
