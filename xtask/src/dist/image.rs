@@ -1,7 +1,6 @@
 //! The container image, as an archive for `docker load`.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::Result;
 
@@ -15,6 +14,5 @@ pub(super) fn build(binary: &Path, version: &str, out: &Path) -> Result<PathBuf>
     let file = out.join(format!("plimsoll-{version}-{}-image.tar", std::env::consts::ARCH));
     // Through standard output, so that the file does not belong to root.
     capture(engine.client()?.args(["save", &image]).stdout(std::fs::File::create(&file)?))?;
-    capture(Command::new("gzip").args(["--force", "--no-name"]).arg(&file))?;
-    Ok(file.with_extension("tar.gz"))
+    Ok(file)
 }
