@@ -84,8 +84,6 @@ async fn a_new_type_waits_for_all_shards(
         let found = crate::support::postgres::rows(owner, types).await?;
         ensure!(found == [expected; 4], "{change}: {found:?}");
     }
-    let notes = "SELECT description FROM pg_description WHERE description LIKE 'plimsoll: waits%'";
-    ensure!(owner.query(notes, &[]).await?.is_empty());
     Ok(())
 }
 

@@ -26,6 +26,7 @@ mod doctor;
 mod join;
 pub mod playground;
 mod verify;
+mod views;
 mod cascades;
 mod copies;
 mod ddl;

@@ -5,6 +5,7 @@
 
 use tokio_postgres::Client;
 
+use super::waiting::Waiting;
 use crate::Error;
 use crate::layout::Layout;
 
@@ -37,33 +38,13 @@ const PRIVILEGES: &str = "SELECT acl.attname, format('GRANT %s %s ON %s TO %s %s
 const INDEXES: &str = "SELECT indexrelid::regclass::text, pg_get_indexdef(indexrelid) FROM pg_index i \
     JOIN pg_class c ON c.oid=i.indexrelid WHERE indrelid=to_regclass($1) AND c.relname::text<>ALL($2::text[])";
 
-/// The comment of a loaded copy that cannot replace its stale table yet. That table's OID follows.
-const WAITING: &str = "plimsoll: waits to replace table ";
+/// Counts the view's casts that can round or refuse a value.
+const LOSSY_CASTS: &str = "SELECT count(*) FROM pg_rewrite, \
+    regexp_matches(ev_action::text, ':funcid ([0-9]+) |:resulttype ([0-9]+) :resultcollid [0-9]+ :coerceformat', 'g') found \
+    WHERE ev_class=to_regclass($1) AND (found[1]::oid IN (SELECT castfunc FROM pg_cast WHERE castcontext<>'i') \
+    OR found[2]::oid<>'text'::regtype)";
 
-/// The stale tables that the views `$1` read, and the clauses that give each the column types of its waiting copy.
-const RETYPED: &str = "SELECT stale.oid::regclass::text, string_agg(format('ALTER %I TYPE %s USING %1$I::text::%2$s', \
-    old.attname, format_type(new.atttypid, new.atttypmod)), ',') \
-    FROM pg_class stale JOIN pg_description note ON note.classoid='pg_class'::regclass AND note.description=$2::text||stale.oid::text \
-    JOIN pg_class copy ON copy.oid=note.objoid AND copy.relowner=stale.relowner \
-    JOIN pg_attribute old ON old.attrelid=stale.oid AND old.attnum>0 AND NOT old.attisdropped \
-    JOIN pg_attribute new ON new.attrelid=copy.oid AND new.attname=old.attname AND new.atttypid<>old.atttypid \
-    WHERE stale.oid IN (SELECT d.refobjid FROM pg_depend d JOIN pg_rewrite r ON r.oid=d.objid \
-    WHERE d.classid='pg_rewrite'::regclass AND r.ev_class::regclass::text=ANY($1::text[])) \
-    AND NOT (stale.oid::regclass::text=ANY(SELECT to_regclass(name)::text FROM unnest($3::text[]) name)) GROUP BY stale.oid";
-
-/// Tells every agent in this database that `copy` waits to replace `stale`; with `None`, that it no longer does.
-pub(super) async fn announce(
-    client: &Client,
-    copy: &Layout,
-    stale: Option<&Layout>,
-) -> Result<(), Error> {
-    let comment = "SELECT format('COMMENT ON TABLE %s IS %L', $1::text, $2::text||to_regclass($3)::oid::text)";
-    let row =
-        client.query_one(comment, &[&copy.quoted(), &WAITING, &stale.map(Layout::quoted)]).await?;
-    Ok(client.batch_execute(row.try_get(0)?).await?)
-}
-
-/// The privileges on a relation.
+/// The privileges on a relation./// The privileges on a relation.
 #[derive(Debug)]
 pub(super) struct Privileges {
     /// The relation that gets them.
@@ -100,15 +81,25 @@ impl Privileges {
     }
 }
 
+#[derive(Debug)]
+struct View {
+    name: String,
+    create: String,
+    privileges: Privileges,
+    lossy_casts: i64,
+}
+
+async fn lossy_casts(client: &Client, view: &str) -> Result<i64, Error> {
+    Ok(client.query_one(LOSSY_CASTS, &[&view]).await?.try_get(0)?)
+}
+
 /// Objects that were dropped, to be created again in the same transaction.
 #[derive(Debug, Default)]
 pub(super) struct Dependents {
-    /// Each with its name, its statement and its privileges.
-    views: Vec<(String, String, Privileges)>,
+    views: Vec<View>,
     indexes: Vec<(String, String)>,
     tables: Vec<(Layout, Privileges)>,
-    /// The rows of [`RETYPED`].
-    waiting: Vec<(String, String)>,
+    waiting: Waiting,
 }
 
 async fn create(client: &Client, what: &str, sql: &str) -> Result<(), Error> {
@@ -159,15 +150,12 @@ impl Dependents {
             }
             check_movable(client, &view).await?;
             let privileges = Privileges::read(client, &view, &view).await?;
-            taken.views.push((view, row.try_get(2)?, privileges));
+            let (create, lossy_casts) = (row.try_get(2)?, lossy_casts(client, &view).await?);
+            taken.views.push(View { name: view, create, privileges, lossy_casts });
         }
-        if !taken.views.is_empty() {
-            let views: Vec<&String> = taken.views.iter().map(|(view, ..)| view).collect();
-            for row in client.query(RETYPED, &[&views, &WAITING, &tables]).await? {
-                taken.waiting.push((row.try_get(0)?, row.try_get(1)?));
-            }
-        }
-        for (view, ..) in taken.views.iter().rev() {
+        let views: Vec<&String> = taken.views.iter().map(|view| &view.name).collect();
+        taken.waiting = Waiting::read(client, &views, &tables).await?;
+        for view in views.iter().rev() {
             client.batch_execute(&format!("DROP VIEW {view}")).await?;
         }
         for (old, new) in replaced {
@@ -191,38 +179,37 @@ impl Dependents {
         for (what, sql) in &self.indexes {
             create(client, what, sql).await?;
         }
-        if !self.waiting.is_empty() {
-            Box::pin(self.retype_waiting_tables(client)).await?;
+        if let Some((trial, retype)) = self.waiting.statements()
+            && !Box::pin(self.views_fit(client, "")).await?
+            && Box::pin(self.views_fit(client, &trial)).await?
+        {
+            create(client, "a view of several stale tables", &retype).await?;
         }
         self.create_views(client).await
     }
 
     async fn create_views(&self, client: &Client) -> Result<(), Error> {
-        for (view, sql, privileges) in &self.views {
-            create(client, &format!("view {view}"), sql).await?;
-            privileges.restore(client, None).await?;
+        for view in &self.views {
+            let name = &view.name;
+            create(client, &format!("view {name}"), &view.create).await?;
+            // PostgreSQL prints an implicit cast, such as in `COALESCE(price, 0)`, as if the user had written it.
+            if lossy_casts(client, name).await? > view.lossy_casts {
+                return Err(Error::Blocked(format!(
+                    "view {name} would cast a column back to an old type, which can round or refuse its values: drop it, \
+                     and create it again afterwards"
+                )));
+            }
+            view.privileges.restore(client, None).await?;
         }
         Ok(())
     }
 
-    /// A UNION of two shards' tables fits neither's new column type alone, so each copy would wait for the other forever.
-    /// If the views fit only with the new types of all, the other stale tables get theirs now. Their copies follow.
-    async fn retype_waiting_tables(&self, client: &Client) -> Result<(), Error> {
-        let each = |statement: fn(&str, &str) -> String| -> String {
-            self.waiting.iter().map(|(table, clauses)| statement(table, clauses)).collect()
-        };
-        let retype = each(|table, clauses| format!("ALTER TABLE {table} {clauses};"));
-        let fits = async |after: &str| {
-            client.batch_execute("SAVEPOINT trial").await?;
-            let fits = client.batch_execute(after).await.is_ok()
-                && self.create_views(client).await.is_ok();
-            client.batch_execute("ROLLBACK TO trial; RELEASE trial").await.map(|()| fits)
-        };
-        // Without rows, the trial rewrites nothing.
-        let trial = each(|table, _| format!("TRUNCATE {table};")) + &retype;
-        if !fits("").await? && fits(&trial).await? {
-            create(client, "a view of several stale tables", &retype).await?;
-        }
-        Ok(())
+    /// Whether the views can be created after the statements `first`. Changes nothing.
+    async fn views_fit(&self, client: &Client, first: &str) -> Result<bool, Error> {
+        client.batch_execute("SAVEPOINT trial").await?;
+        let fit =
+            client.batch_execute(first).await.is_ok() && self.create_views(client).await.is_ok();
+        client.batch_execute("ROLLBACK TO trial; RELEASE trial").await?;
+        Ok(fit)
     }
 }

@@ -25,6 +25,7 @@ mod source;
 mod statements;
 mod status;
 mod summary;
+mod waiting;
 
 pub use service::{Applier, Inputs};
 pub use source::Locate;

@@ -6,6 +6,7 @@ use tokio_postgres::Client;
 
 use super::dependents::Dependents;
 use super::reshape::Steps;
+use super::waiting;
 use crate::Error;
 use crate::layout::names::quoted;
 use crate::layout::{Counter, Layout};
@@ -110,7 +111,8 @@ pub(super) async fn refill(client: &Client, table: &Layout, loaded: &Layout) -> 
     let names: Vec<String> = table.columns.iter().map(|column| quoted(&column.name)).collect();
     let (to, from, names) = (table.quoted(), loaded.quoted(), names.join(","));
     let sql = format!(
-        "TRUNCATE {to}; INSERT INTO {to} ({names}) SELECT {names} FROM {from}; DROP TABLE {from}"
+        "TRUNCATE {to}; INSERT INTO {to} ({names}) SELECT {names} FROM {from}; DROP TABLE {from}; {}",
+        waiting::retract(table)
     );
     client
         .batch_execute(&sql)

@@ -11,9 +11,10 @@ use tokio::time::Instant;
 use super::moves::{self, Move, TOGETHER};
 use super::replica::Replica;
 use super::service::{Applier, Main};
+use super::waiting;
 use crate::Error;
 use crate::layout::{Layout, names};
-use crate::schema::TableName;
+use crate::schema::{Lost, TableName};
 
 /// All tables wait meanwhile, and readers of this one queue up.
 const LOCK_WAIT: &str = "SET LOCAL lock_timeout='50ms'";
@@ -52,7 +53,13 @@ impl Replica {
             Ok(()) => self.session.batch_execute("RELEASE moves").await?,
             Err(error) if error.code() != Code::POSTGRES_UNAVAILABLE => {
                 self.obstacle = Some(error.coded());
-                return Ok(self.session.batch_execute("ROLLBACK TO moves; RELEASE moves").await?);
+                self.session.batch_execute("ROLLBACK TO moves; RELEASE moves").await?;
+                let is_dependent = matches!(error, Error::Blocked(_));
+                return if is_dependent {
+                    self.announce_types(&names, &moves).await
+                } else {
+                    Ok(())
+                };
             }
             Err(error) => return Err(error),
         }
@@ -66,6 +73,27 @@ impl Replica {
             };
             if let Some(old) = from.filter(is_gone).filter(|_| !self.is_copying) {
                 moves::drop_schema(&self.session, &old.schema).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// After an online schema change, the old table keeps its name for a view, and may get its successor's types.
+    async fn announce_types(
+        &mut self,
+        names: &[Option<TableName>],
+        moves: &[Move],
+    ) -> Result<(), Error> {
+        for (name, old) in
+            names.iter().zip(moves).filter_map(|(name, one)| Some((name, one.from.as_ref()?)))
+        {
+            let takes_name =
+                |one: &&Move| one.to.as_ref().is_some_and(|to| to.quoted() == old.quoted());
+            if let Some(successor) = moves.iter().find(takes_name).and_then(|one| one.from.as_ref())
+                && waiting::announce(&self.session, old, successor).await?
+                && let Some(name) = name
+            {
+                self.withdraw(name, Lost::unknown("a view keeps it from getting its new name"));
             }
         }
         Ok(())

@@ -38,8 +38,12 @@ impl Setbacks {
             .0
             .get(table)
             .filter(|earlier| earlier.error.as_ref().is_some_and(|last| last.code == error.code));
-        let ((least, most), share) =
-            if error.code == Code::SEED_CHANGED { (CHANGED, 1) } else { (STOPPED, STOPPED_SHARE) };
+        let ((least, most), share) = match error.code {
+            Code::SEED_CHANGED => (CHANGED, 1),
+            // A lock, or another table's old type, may end by itself.
+            Code::POSTGRES_BLOCKED => ((STOPPED.0, CHANGED.1), STOPPED_SHARE),
+            _ => (STOPPED, STOPPED_SHARE),
+        };
         let pause = earlier.map_or(least, |earlier| most.min(earlier.pause * 2));
         if earlier.is_none() {
             tracing::warn!(code = %error.code, %table, %error, "a table was not copied");

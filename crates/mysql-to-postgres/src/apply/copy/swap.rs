@@ -9,17 +9,18 @@ use super::load::Staged;
 use super::{Round, spawn};
 use crate::Error;
 use crate::apply::definitions;
-use crate::apply::dependents::{announce, has_only_others_views};
+use crate::apply::dependents::has_only_others_views;
 use crate::apply::moves::{self, Move, TOGETHER};
 use crate::apply::replica::Replica;
 use crate::apply::service::{Applier, Main};
+use crate::apply::waiting;
 use crate::schema::{Cause, Lost, TableName};
 use crate::store::{self, findings};
 
 /// All tables wait while a swap waits for a lock, so the pause after it is so many times as long, and a second.
 const BLOCKED_SHARE: u32 = 3;
-/// Loaded tables that are blocked for so long are given up, if others wait for a copy.
-const BLOCKED_MAX: Duration = Duration::from_secs(60);
+/// If others wait for a copy, blocked tables are given up after as long as they took to load, within these limits.
+const BLOCKED: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 
 impl Applier {
     pub(super) async fn finish_round(
@@ -43,9 +44,11 @@ impl Applier {
                 .iter()
                 .any(|name| !loaded.contains_key(name) && !self.copier.setbacks.holds(name))
         };
+        let has_waited = |since: Instant| {
+            since.elapsed() > since.duration_since(self.copier.started).clamp(BLOCKED.0, BLOCKED.1)
+        };
         if is_blocked
-            && !(staged.blocked_since.get_or_insert(started).elapsed() > BLOCKED_MAX
-                && others_wait())
+            && !(has_waited(*staged.blocked_since.get_or_insert(started)) && others_wait())
         {
             let (pause, applied) = (
                 Duration::from_secs(1) + started.elapsed() * BLOCKED_SHARE,
@@ -149,7 +152,7 @@ async fn replace(
 ) -> Result<Result<(), Coded>, Error> {
     let (table, loaded) = (&copy.catalog.schema.tables[name], &copy.catalog.layouts[name]);
     let new = loaded.clone().named(&main.selection.prefix, name);
-    let old = main.catalog.layouts.get(name).cloned();
+    let (old, place) = (main.catalog.layouts.get(name).cloned(), new.quoted());
     main.begin().await?;
     main.session.batch_execute("SAVEPOINT swap").await?;
     let swap = async {
@@ -158,7 +161,6 @@ async fn replace(
         {
             return moves::refill(&main.session, old, loaded).await.map(|()| old.clone());
         }
-        announce(&main.session, loaded, None).await?;
         let renamed = Move { from: Some(loaded.clone()), to: Some(new.clone()), ..Move::default() };
         let all: Vec<Move> = old.clone().map(Move::drop).into_iter().chain([renamed]).collect();
         moves::run(&main.session, &all).await.map(|()| new)
@@ -167,7 +169,9 @@ async fn replace(
         Ok(new) => main.session.batch_execute("RELEASE swap").await.map(|()| new)?,
         Err(error) if [Code::POSTGRES_BLOCKED, Code::POSTGRES_REFUSED].contains(&error.code()) => {
             main.session.batch_execute("ROLLBACK TO swap; RELEASE swap").await?;
-            announce(&main.session, loaded, old.as_ref()).await?;
+            if let Some(old) = old.filter(|old| old.quoted() == place) {
+                waiting::announce(&main.session, &old, loaded).await?;
+            }
             return Ok(Err(error.coded()));
         }
         Err(error) => return Err(error),
