@@ -283,13 +283,15 @@ async fn the_writers_time_zone_does_not_count(play: &Playground) -> Result<()> {
     Ok(())
 }
 
-/// Each expression is in a table of its own, so that no other causes its copy. The source's own SELECT is the oracle.
+/// Each generated column is in a table of its own, so that no other causes its copy. The source's own SELECT is the oracle.
 async fn no_token_covers_a_virtual_column_that_differs(play: &Playground) -> Result<()> {
     // The first is in the hour that Test/Summer repeats.
-    let times = ["2024-10-27 01:30:00.6", "2024-10-27 00:30:00", "2024-06-30 22:30:00"];
+    let times = ["2024-10-27 01:30:00.6", "2024-10-27 00:30:00", "2024-06-30 21:59:59.9"];
     let source = play.source()?;
     for (name, column) in [
         ("back", "TIMESTAMP AS (CAST('2024-01-01' AS DATE) + INTERVAL id DAY)"),
+        ("day", "DATE AS (at)"),
+        ("kept", "INT AS (HOUR(at)) STORED"),
         ("odd", "INT AS (WEEKDAY(FROM_UNIXTIME(1711839600 + id + 0.5)))"),
         ("same", "TIMESTAMP(3) AS (at)"),
         ("week", "INT AS (WEEKDAY(at))"),
@@ -301,6 +303,9 @@ async fn no_token_covers_a_virtual_column_that_differs(play: &Playground) -> Res
         for (id, time) in times.iter().enumerate() {
             let insert = format!("INSERT INTO d.{name} (id, at) VALUES ({id}, '{time}')");
             sql::run(&source, &["SET time_zone = '+00:00'", &insert]).await?;
+        }
+        if name == "kept" {
+            sql::run(&source, &["ALTER TABLE d.kept MODIFY id BIGINT"]).await?;
         }
         let (ours, theirs) = match column.split([' ', '(']).next() {
             Some("TIMESTAMP") => ("FLOOR(EXTRACT(epoch FROM v))", "FLOOR(UNIX_TIMESTAMP(v))"),

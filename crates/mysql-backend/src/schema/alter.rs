@@ -3,11 +3,13 @@
 use super::create::{self, COLUMNS_MAX};
 use super::edit::Edit;
 use super::keys::{self, same};
+use super::misleading::depends_on_zone;
 use super::parse::{Alteration, Exchange, Key};
-use super::partitions::{self, Effect};
+use super::partitions::{self, Effect, Maintenance};
 use super::session::{Session, mode};
 use super::{
-    IndexKind, Lost, Origin, Schema, Table, TableName, alter_columns, alter_keys, engine, tables,
+    Column, Generated, IndexKind, Lost, Origin, Schema, Table, TableName, alter_columns,
+    alter_keys, engine, tables,
 };
 
 pub fn follow(
@@ -34,6 +36,13 @@ pub fn follow(
             table.lost.get_or_insert(Lost::unknown(
                 "a change of its partitions has changed rows without logging them",
             ));
+        }
+        let is_local = |column: &Column| {
+            column.generated == Some(Generated::Stored) && depends_on_zone(&table, column)
+        };
+        if may_copy_rows(clauses) && table.columns.iter().any(is_local) {
+            let why = "the source may have computed a stored column again, in another time zone";
+            table.lost.get_or_insert(Lost::unknown(why));
         }
         if let Some(slot) = edit.table_mut(name) {
             *slot = table;
@@ -78,6 +87,13 @@ pub fn follow(
         }
         tables::rename(edit, &[(name.clone(), to.clone())], if_exists);
     }
+}
+
+/// Any clause can, with `ALGORITHM=COPY` or `old_alter_table`, but for a new name and the maintenance of partitions.
+fn may_copy_rows(clauses: &Alteration) -> bool {
+    let maintains =
+        clauses.partitions.as_ref().is_some_and(|it| !matches!(it, Maintenance::Replace(_)));
+    clauses.count != 1 || !(maintains || clauses.rename_to.is_some())
 }
 
 /// Changes `table`, which is a copy of `old`.

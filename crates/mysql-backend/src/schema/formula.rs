@@ -234,6 +234,8 @@ fn stored(column: &Column, computed: &Computed) -> Option<Value> {
         (Kind::Year, Computed::Integer(year @ 1901..=2155)) => {
             Some(Value::Integer(i64::try_from(*year).ok()?))
         }
+        // MySQL rounds the fraction first, which can give the next day.
+        (Kind::Date, Computed::Text(time)) if time.get(11..21) >= Some("23:59:59.5") => None,
         (Kind::Date, Computed::Text(time)) => date_format(time, "%Y-%m-%d").map(Value::Text),
         (Kind::Datetime(_), Computed::Text(time)) => {
             Some(Value::Text(temporal::literal(&column.kind, time)?.replace(' ', "T")))

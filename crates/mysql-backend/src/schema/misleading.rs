@@ -54,7 +54,7 @@ fn converts(table: &Table, formula: &Formula) -> bool {
     }
 }
 
-fn depends_on_zone(table: &Table, column: &Column) -> bool {
+pub(super) fn depends_on_zone(table: &Table, column: &Column) -> bool {
     let is_instant = matches!(column.kind, Kind::Timestamp(_));
     match &column.formula {
         Some(formula) => is_instant || converts(table, formula),
