@@ -305,6 +305,7 @@ async fn differences_are_named(family: Family) -> Result<()> {
         "{text}"
     );
     ensure!(text.contains("row 77 differs in v") && !text.contains("DIFFERENT s3"), "{text}");
+    ensure!(text.contains("(PLM910): s2 and source"), "{text}");
     refusals(&play).await?;
     play.end().await
 }

@@ -165,6 +165,12 @@ impl Report {
                 "EQUAL: {replicas} and source {source}, {count} tables, {rows} rows compared, at LSN {at}"
             ),
             Outcome::Different => {
+                let tables =
+                    self.tables.iter().filter(|one| matches!(one.verdict, Verdict::Different(_)));
+                let definitions = self.definitions.iter().map(|one| one.replica.as_str());
+                let differing: BTreeSet<&str> =
+                    tables.map(|one| one.replica.as_str()).chain(definitions).collect();
+                let replicas = Vec::from_iter(differing).join(", ");
                 writeln!(
                     out,
                     "DIFFERENT ({}): {replicas} and source {source}, {count} tables, at LSN {at}",
