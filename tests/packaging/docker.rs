@@ -9,17 +9,17 @@ use serde_json::Value;
 
 use super::{ROOT, capture, cargo, files_in, included_files};
 
-/// Copies what `.dockerignore` lets through. Understands only `*`, followed by `!NAME` lines.
+/// Copies what `.dockerignore` lets through. Understands only `*`, followed by `!PATH` lines.
 fn copy_context(to: &Path) -> Result<()> {
     let text = read_to_string(Path::new(ROOT).join(".dockerignore"))?;
     let mut rules = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     ensure!(rules.next() == Some("*"), ".dockerignore must begin by ignoring everything");
     let mut copy = Command::new("cp");
     for rule in rules {
-        let name = rule.strip_prefix('!').filter(|name| !name.contains(['*', '?', '[', '/']));
+        let name = rule.strip_prefix('!').filter(|name| !name.contains(['*', '?', '[']));
         copy.arg(name.with_context(|| format!("this test does not understand the rule {rule}"))?);
     }
-    capture(copy.arg("-a").arg(to).current_dir(ROOT)).map(drop)
+    capture(copy.args(["-a", "--parents"]).arg(to).current_dir(ROOT)).map(drop)
 }
 
 #[test]

@@ -250,13 +250,13 @@ async fn lose_and_replace_the_log_of(
     let view = s3.view(Option::is_some).await;
     assert!(matches!(view.member(&name).unwrap().standing, Standing::Excluded { .. }));
     let (code, body) = coordinator.http("POST", "/v1/members/s3/replace").await;
-    assert_eq!((code, body.as_str()), (202, r#"{"generation":2,"state":"joining"}"#));
+    assert_eq!((code, body.as_str()), (202, r#"{"state":"joining","generation":2}"#));
     let view = s1.view(|view| view.as_ref().is_some_and(|view| view.joint().is_some())).await;
     let generation = view.joint().unwrap().generation;
     s1.handle.config_committed(shipper, generation).await.unwrap();
     s3.view(|view| view.as_ref().is_some_and(|view| view.joint().is_none())).await;
     let (code, body) = coordinator.http("POST", "/v1/members/s3/replace").await;
-    assert_eq!((code, body.as_str()), (200, r#"{"generation":2,"state":"counts"}"#));
+    assert_eq!((code, body.as_str()), (200, r#"{"state":"counts","generation":2}"#));
     for (path, expected) in [("/v1/members/s9/replace", 404), ("/v1/members/%20/replace", 400)] {
         assert_eq!(coordinator.http("POST", path).await.0, expected);
     }
@@ -437,10 +437,10 @@ async fn the_newest_format_is_in_force_once_every_member_reads_it() {
     let mut s1 = Agent::start(&[coordinator.agents.as_str()], "s1");
     s1.view(|view| view.as_ref().is_some_and(|view| view.log_format == LogFormat::FIRST)).await;
     let (code, body) = coordinator.http("POST", finalize).await;
-    assert_eq!((code, body.as_str()), (200, r#"{"before":1,"log_format":2}"#));
+    assert_eq!((code, body.as_str()), (200, r#"{"log_format":2,"before":1}"#));
     s1.view(|view| view.as_ref().is_some_and(|view| view.log_format == LogFormat::CURRENT)).await;
     let (code, body) = coordinator.http("POST", finalize).await;
-    assert_eq!((code, body.as_str()), (200, r#"{"before":2,"log_format":2}"#));
+    assert_eq!((code, body.as_str()), (200, r#"{"log_format":2,"before":2}"#));
     let status = coordinator.status().await;
     assert_eq!((status.log_format, status.log_format_available), (LogFormat::CURRENT, None));
     coordinator.stop().await;

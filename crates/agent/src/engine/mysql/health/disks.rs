@@ -52,5 +52,6 @@ fn own_host_name() -> Option<String> {
 
 async fn is_own_address(host: &str) -> bool {
     let is_own = |address: &IpAddr| address.is_loopback() || UdpSocket::bind((*address, 0)).is_ok();
-    plimsoll_node::dns::resolve(host).await.is_ok_and(|all| all.iter().any(is_own))
+    host == "localhost"
+        || plimsoll_node::dns::resolve(host).await.is_ok_and(|all| all.iter().any(is_own))
 }
