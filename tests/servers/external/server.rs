@@ -97,6 +97,12 @@ impl Server {
             // MySQL 5.7 may not start again after a crash that follows RENAME TABLE.
             let signal = if self.kind == Kind::Mysql57 { Signal::Terminate } else { Signal::Kill };
             drop(plimsoll_driver::send(process.id(), signal));
+            // Rarely, its shutdown waits forever for a connection that no longer exists. It has flushed by then.
+            let began = std::time::Instant::now();
+            while matches!(process.try_wait(), Ok(None)) && began.elapsed() < SOON {
+                std::thread::sleep(std::time::Duration::from_millis(10));
+            }
+            drop(process.kill());
             drop(process.wait());
         }
     }
