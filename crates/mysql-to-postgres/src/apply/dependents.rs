@@ -44,7 +44,7 @@ const LOSSY_CASTS: &str = "SELECT count(*) FROM pg_rewrite, \
     WHERE ev_class=to_regclass($1) AND (found[1]::oid IN (SELECT castfunc FROM pg_cast WHERE castcontext<>'i') \
     OR found[2]::oid<>'text'::regtype)";
 
-/// The privileges on a relation./// The privileges on a relation.
+/// The privileges on a relation.
 #[derive(Debug)]
 pub(super) struct Privileges {
     /// The relation that gets them.

@@ -77,7 +77,6 @@ pub async fn disconnect(session: &mut Session) -> Result<(), Error> {
     Ok(())
 }
 
-/// The account may lack the privilege, and a thread may have ended.
 /// An account of a native replica or CDC tool, which may be disconnected just now. An administrator's is no sign of one.
 ///
 /// # Errors
@@ -91,6 +90,7 @@ pub async fn account(session: &mut Session, agent: &ServerConfig) -> Result<Opti
     session.value(sql).await
 }
 
+/// The account may lack the privilege, and a thread may have ended.
 fn unless_refused<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
     match result {
         Err(error) if error.number().is_some() => Ok(T::default()),
