@@ -7,7 +7,6 @@ pub mod backoff;
 #[doc(hidden)]
 pub mod blocking;
 pub mod certificate;
-mod chain_only;
 pub mod cluster;
 #[doc(hidden)]
 pub mod cluster_ca;
@@ -30,6 +29,7 @@ pub mod token;
 pub mod token_list;
 #[doc(hidden)]
 pub mod cut;
+mod verifier;
 pub mod wall_clock;
 pub mod wire;
 pub mod http;

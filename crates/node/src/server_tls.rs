@@ -3,20 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ring::digest::{SHA256, digest};
 use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-};
+use rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 
 use crate::certificate::read_pem;
-use crate::chain_only::ChainOnly;
 use crate::config::TlsMode;
+use crate::verifier::Verifier;
 
 /// The file of certificate authorities cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -41,64 +36,11 @@ pub fn connector(mode: &TlsMode) -> Result<Option<TlsConnector>, BadCaFile> {
 /// Accepts only the certificate with this SHA-256, or without one any.
 pub fn pinned_connector(pinned: Option<[u8; 32]>) -> Result<TlsConnector, rustls::Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier =
-        Arc::new(WithoutCa { algorithms: provider.signature_verification_algorithms, pinned });
+    let verifier = Arc::new(pinned.map_or(Verifier::Any, Verifier::Pinned));
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = builder.dangerous().with_custom_certificate_verifier(verifier);
     Ok(TlsConnector::from(Arc::new(config.with_no_client_auth())))
-}
-
-/// Without a pin, signatures are not checked either: they prove nothing then, and rustls cannot parse a version 1
-/// certificate.
-#[derive(Debug)]
-struct WithoutCa {
-    algorithms: WebPkiSupportedAlgorithms,
-    pinned: Option<[u8; 32]>,
-}
-
-impl ServerCertVerifier for WithoutCa {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        if self.pinned.is_some_and(|pinned| pinned != digest(&SHA256, certificate).as_ref()) {
-            return Err(CertificateError::ApplicationVerificationFailure.into());
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        match self.pinned {
-            Some(_) => verify_tls12_signature(message, certificate, signature, &self.algorithms),
-            None => Ok(HandshakeSignatureValid::assertion()),
-        }
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        match self.pinned {
-            Some(_) => verify_tls13_signature(message, certificate, signature, &self.algorithms),
-            None => Ok(HandshakeSignatureValid::assertion()),
-        }
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -117,9 +59,9 @@ fn config(path: &Path, check_name: bool) -> Result<ClientConfig, BoxError> {
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let builder = match check_name {
         true => builder.with_webpki_verifier(verifier),
-        false => {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(ChainOnly::new(verifier)))
-        }
+        false => builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Verifier::Chain(verifier))),
     };
     Ok(builder.with_no_client_auth())
 }

@@ -16,9 +16,9 @@ use tokio_rustls::TlsStream;
 
 use super::Error;
 use crate::certificate::{self, Expiry};
-use crate::chain_only::ChainOnly;
 use crate::cluster_ca::{self, CaSeeds, ClusterCa};
 use crate::config::TlsFiles;
+use crate::verifier::Verifier;
 
 /// Both ends' TLS settings, made from the cluster's files. Cheap to clone.
 ///
@@ -80,7 +80,7 @@ impl TlsMaterial {
             .with_safe_default_protocol_versions()
             .map_err(Error::TlsSetup)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(ChainOnly::new(servers)))
+            .with_custom_certificate_verifier(Arc::new(Verifier::Chain(servers)))
             .with_client_auth_cert(chain, key)
             .map_err(Error::TlsSetup)?;
         Ok(TlsMaterial { client: Arc::new(client), server: Arc::new(server), expiries: Vec::new() })
