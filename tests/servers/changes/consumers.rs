@@ -293,16 +293,23 @@ async fn what_a_reader_leaves_in_the_pipe_comes_again(family: Family) -> Result<
     for id in 0..20 {
         sql::run(&source, &[&format!("INSERT INTO d.t VALUES ({id})")]).await?;
     }
-    for (name, feed) in
-        [("one", ["--agent", &source.agent.http]), ("all", ["--clusters", &coordinator])]
-    {
+    let (one, all) = (["--agent", &source.agent.http], ["--clusters", &coordinator]);
+    for (name, feed) in [("one", one), ("all", all), ("socket", one)] {
         let mut ids = HashSet::new();
         // The first reader stalls after a few changes, and dies.
         for last in [4, 19] {
             let mut tail = Command::new(PLIMSOLL);
             tail.arg("tail").args(feed).args(["--consumer", name, "--from", "earliest"]);
-            let mut tail = tail.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-            let (mut pipe, mut line) = (tail.stdout.take().context("no pipe")?, Vec::new());
+            // Node.js gives its child processes a socket.
+            let (socket, theirs) = std::os::unix::net::UnixStream::pair()?;
+            socket.set_nonblocking(true)?;
+            let theirs = std::os::fd::OwnedFd::from(theirs);
+            let out = if name == "socket" { theirs.into() } else { Stdio::piped() };
+            let (mut tail, mut line) = (tail.stdout(out).kill_on_drop(true).spawn()?, Vec::new());
+            let mut pipe: Box<dyn tokio::io::AsyncRead + Unpin + Send> = match tail.stdout.take() {
+                Some(pipe) => Box::new(pipe),
+                None => Box::new(tokio::net::UnixStream::from_std(socket)?),
+            };
             while !ids.contains(&last) {
                 let byte = tokio::time::timeout(SOON, pipe.read_u8()).await;
                 line.push(byte.with_context(|| format!("{name}: only {ids:?}"))??);
