@@ -253,11 +253,13 @@ async fn the_writers_time_zone_does_not_count(play: &Playground) -> Result<()> {
         sql::run(&server, &zone).await?;
     }
     let (source, pg) = (play.source()?, play.pg1());
-    // The agent asks for the zone when it starts, and then once a minute.
-    play.restart("pg1-agent").await?;
+    let (days, copied) = ("SELECT day FROM d.visits ORDER BY at", script::tables_copied(pg).await?);
+    wait::until("the new zone is noticed without a write", SOON, async || {
+        has(play, days, &["2024-05-01", "2024-05-02"]).await
+    })
+    .await?;
     sql::run(&source, &["INSERT INTO d.visits (at) VALUES ('2024-06-01 00:30:00')"]).await?;
-    has(play, "SELECT day FROM d.visits ORDER BY at", &["2024-05-01", "2024-05-02", "2024-06-01"])
-        .await?;
+    has(play, days, &["2024-05-01", "2024-05-02", "2024-06-01"]).await?;
     let statements = [
         "CREATE TABLE d.orders (id INT PRIMARY KEY, at TIMESTAMP(3) NULL, second INT, day DATE AS (DATE(at)), \
          hour INT AS (HOUR(at)), shown DATETIME(3) AS (at), label VARCHAR(30) AS (CONCAT(DATE_FORMAT(at, '%y/%m %T'), ' ', DAY(day))), \
@@ -277,7 +279,7 @@ async fn the_writers_time_zone_does_not_count(play: &Playground) -> Result<()> {
     );
     has(play, query, &shown.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     ensure!(
-        script::tables_copied(pg).await? == 1,
+        script::tables_copied(pg).await? == copied + 1,
         "not just the table from before the new zone was copied"
     );
     Ok(())

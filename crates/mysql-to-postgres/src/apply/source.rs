@@ -12,13 +12,13 @@ use tokio::time::{Instant, timeout};
 use wal::Lsn;
 
 use super::replica::Replica;
-use crate::schema::{self, Lost, Misleading, Statement, TableName};
+use crate::schema::{self, Lost, Misleading, Statement, Table, TableName};
 
 /// All tables wait meanwhile.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// `SET GLOBAL time_zone` is not logged, so the source is asked this often while rows need it.
-const ZONE_AGE_MAX: Duration = Duration::from_secs(60);
+/// `SET GLOBAL time_zone` is not logged, so the source is asked this often while a table needs it.
+const ZONE_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Gives a member's name and member address, if the coordinator has answered.
 pub type Locate = Arc<dyn Fn() -> Option<(MemberName, String)> + Send + Sync>;
@@ -43,6 +43,10 @@ impl Source {
     }
 }
 
+pub(super) fn needs_zone(table: &Table) -> bool {
+    Misleading::of(table).is_some_and(|it| it.needs_zone())
+}
+
 impl Replica {
     pub(super) fn zone_is_outdated(&self) -> bool {
         self.zone_asked.is_none_or(|asked| asked.elapsed() >= ZONE_AGE_MAX)
@@ -54,10 +58,13 @@ impl Replica {
         self.zone_asked = Some(Instant::now());
         let Some(zone) = answer.and_then(|answer| answer.default_zone) else { return };
         let known = &mut self.catalog.schema.context.default_zone;
-        let has_changed = known.replace(zone.clone()).is_some_and(|old| old != zone);
+        if known.as_ref() == Some(&zone) {
+            return;
+        }
+        let has_changed = known.replace(zone).is_some();
         self.catalog.touch(None);
-        let tables = self.catalog.schema.tables.values().filter(|_| has_changed);
-        let local = tables.filter(|table| Misleading::of(table).is_some_and(|it| it.needs_zone()));
+        let tables = self.catalog.schema.tables.values();
+        let local = tables.filter(|table| has_changed && needs_zone(table));
         for name in local.map(|table| table.name.clone()).collect::<Vec<_>>() {
             self.withdraw(&name, Lost::unknown("the source has another default time zone"));
         }

@@ -7,6 +7,7 @@ use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
 
 use super::replica::Replica;
+use super::source::needs_zone;
 use crate::schema::{Cause, Table, TableName};
 
 /// Tables that an alarm names.
@@ -22,6 +23,8 @@ pub(super) struct Summary {
     pub waiting: BTreeSet<TableName>,
     /// Tables are still to be dropped or renamed.
     pub has_postponed_moves: bool,
+    /// A virtual column depends on the source's default time zone.
+    pub needs_zone: bool,
     /// The alarm for the tables that only need time.
     pub stale: Option<Coded>,
     /// The alarm for those that may need an operator.
@@ -60,7 +63,8 @@ impl Summary {
             catalog.incomplete.is_none() && !has_postponed_moves,
         );
         let (mut stale, mut unfit, mut differing) = (Vec::new(), Vec::new(), Vec::new());
-        for table in catalog.schema.tables.values().filter(|table| selection.replicates(table)) {
+        let replicated = || catalog.schema.tables.values().filter(|it| selection.replicates(it));
+        for table in replicated() {
             let (name, why) = (&table.name, table.why_stale().unwrap_or_default());
             let layout = catalog.layouts.get(name).filter(|_| !different.is_empty());
             let differs = layout.is_some_and(|layout| {
@@ -106,6 +110,7 @@ impl Summary {
             current: Arc::new(current),
             waiting,
             has_postponed_moves,
+            needs_zone: replicated().any(needs_zone),
             stale: alarm(
                 Code::POSTGRES_COPYING,
                 "no token is honored for these until they are copied: ",
