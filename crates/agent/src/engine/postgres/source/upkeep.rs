@@ -40,8 +40,9 @@ async fn in_one_session(shared: &Shared, server: &Server) -> Result<Infallible, 
         sleep(EVERY).await;
         session.keep_rewind_slot().await?;
         // An error here must not keep the rewind slot from advancing.
-        if let Ok(slots) = Slots::read(&session).await {
-            shared.alarm(Topic::LostSlots, lost_slots(&slots));
+        match Slots::read(&session).await {
+            Ok(slots) => shared.alarm(Topic::LostSlots, lost_slots(&slots)),
+            Err(error) => tracing::debug!(%error, "cannot read the replication slots"),
         }
         if shared.now().passive_stream {
             advance_unused_slot(shared, &session).await?;
