@@ -4,6 +4,7 @@
 pub mod coordinators;
 pub mod eligibility;
 pub mod former;
+pub mod frozen_replica;
 pub mod interrupted_switchover;
 pub mod kill_loop;
 pub mod kills;

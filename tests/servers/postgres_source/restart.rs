@@ -5,9 +5,10 @@ use std::fs;
 use serde_json::Value;
 
 use super::maintenance::stuck_consumer;
+use crate::servers::failover::frozen_replica::role_check_gives;
 use crate::support::operator::{self, SOON, order};
 use crate::support::postgres_source::{Cluster, on_postgres};
-use crate::support::{Context, Result, ensure, http, wait};
+use crate::support::{Context, Result, Signal, ensure, http, wait};
 
 on_postgres!(
     limits_are_raised_and_lowered,
@@ -125,6 +126,10 @@ async fn a_lagging_or_delayed_standby_is_not_offered() -> Result<()> {
     answers("&max_lag=1h", 200).await?;
     cluster.rows("s2", "SELECT pg_wal_replay_resume()").await?;
     answers("&max_lag=2s", 200).await?;
+    cluster.signal("s2", Signal::Stop).await?;
+    role_check_gives(&agent, 503, r#""following","stale":"its server does not answer""#).await?;
+    cluster.signal("s2", Signal::Continue).await?;
+    answers("", 200).await?;
     cluster.set("s2", "recovery_min_apply_delay", "1h").await?;
     answers("", 503).await?;
     cluster.end().await

@@ -137,26 +137,25 @@ pub(super) async fn role(
     let state = parts.shared.now();
     let lags = max_lag
         .is_some_and(|most| parts.committed.lag(&parts.applied).is_none_or(|lag| lag > most));
-    let is_stale = state.role == MemberRole::Replica && (lags || state.delayed);
+    let stale = match state.role {
+        MemberRole::Replica if parts.measured.is_silent() => Some("its server does not answer"),
+        MemberRole::Replica if state.delayed => Some("it has recovery_min_apply_delay"),
+        MemberRole::Replica if lags => Some("it lags by more than max_lag"),
+        _ => None,
+    };
     // One that was cut off does not know of its successor, but nothing is committed there any more.
     let alive =
         state.role != MemberRole::Source || state.observing || parts.shared.let_go().is_fresh();
     let right = state.role == is.unwrap_or(MemberRole::Source)
         && (state.serves_reads() || state.observing && state.writable)
-        && !is_stale
+        && stale.is_none()
         && !state.gone
         && !state.stuck
         && !state.refuses_writes
         && !state.shuts_down
         && state.drains_until.is_none_or(|until| until < tokio::time::Instant::now());
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let why = if state.delayed {
-        "it has recovery_min_apply_delay"
-    } else {
-        "it lags by more than max_lag"
-    };
-    let body = RoleCheck { role: state.role, state: state.phase, stale: is_stale.then_some(why) };
-    (status, Json(body)).into_response()
+    (status, Json(RoleCheck { role: state.role, state: state.phase, stale })).into_response()
 }
 
 /// A member's role and activity.

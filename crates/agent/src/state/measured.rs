@@ -5,12 +5,16 @@ use std::time::Duration;
 
 use plimsoll_replication::log::Progress;
 use plimsoll_replication::performance::{Meter, Performance};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use wal::Lsn;
 
 /// Shared between who measures and who reports.
 #[derive(Clone, Default)]
-pub(crate) struct Measured(Arc<Mutex<Meter>>);
+pub(crate) struct Measured {
+    meter: Arc<Mutex<Meter>>,
+    last_answer: watch::Sender<Option<Instant>>,
+}
 
 impl Measured {
     /// The figures of now. `applied`: of a server that follows.
@@ -28,10 +32,16 @@ impl Measured {
     /// A replica's server has answered a ping.
     pub fn answered(&self, took: Duration) {
         self.with(|meter| meter.answered(took));
+        self.last_answer.send_replace(Some(Instant::now()));
+    }
+
+    /// A replica's server has stopped answering its pings. The applier waits much longer before it gives up.
+    pub fn is_silent(&self) -> bool {
+        self.last_answer.borrow().is_some_and(|at| at.elapsed() > super::FRESH_FOR)
     }
 
     pub fn with<T>(&self, measure: impl FnOnce(&mut Meter) -> T) -> T {
         // A panic elsewhere leaves at worst a figure that lacks something.
-        measure(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        measure(&mut self.meter.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

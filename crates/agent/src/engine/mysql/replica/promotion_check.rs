@@ -33,25 +33,24 @@ pub(crate) async fn look(parts: MysqlParts, server: ServerConfig) {
 }
 
 async fn poll(parts: &MysqlParts, server: &ServerConfig) -> Result<Infallible, server::Error> {
+    let mut checked = None::<(Instant, u64)>;
     loop {
+        let asked = Instant::now();
         let mut session = parts.monitor.quick.lock(server).await?;
-        let (unfit, login) = (unfit(&mut session, server).await?, session.login());
-        gtids::mode::follow_source(&mut session, server).await?;
-        drop(session);
-        parts.shared.change(|state| state.unfit = unfit);
-        let looked = Instant::now();
-        while looked.elapsed() < EVERY {
-            // Not in step with whatever holds the server up.
-            sleep(PING_EVERY.mul_f64(rand::random_range(0.5..1.5))).await;
-            let asked = Instant::now();
-            // The wait for the session counts: a stalled server holds up the other checks too.
-            let mut session = parts.monitor.quick.lock(server).await?;
-            if session.login() != login {
-                break;
-            }
-            session.ping().await?;
-            parts.measured.answered(asked.elapsed());
+        checked.take_if(|(at, login)| *login != session.login() || at.elapsed() >= EVERY);
+        // The wait for the session counts, as a stalled server holds up the other checks too. A login does not.
+        let asked = checked.map_or_else(Instant::now, |_| asked);
+        session.ping().await?;
+        parts.measured.answered(asked.elapsed());
+        if checked.is_none() {
+            let unfit = unfit(&mut session, server).await?;
+            gtids::mode::follow_source(&mut session, server).await?;
+            parts.shared.change(|state| state.unfit = unfit);
+            checked = Some((Instant::now(), session.login()));
         }
+        drop(session);
+        // Not in step with whatever holds the server up.
+        sleep(PING_EVERY.mul_f64(rand::random_range(0.5..1.5))).await;
     }
 }
 

@@ -1,0 +1,36 @@
+//! A load balancer is not sent to a replica whose server does not answer.
+
+use std::time::Duration;
+
+use crate::support::operator::SOON;
+use crate::support::{Family, Playground, Result, Signal, ensure, http, on_both_families, wait};
+
+on_both_families!(a_frozen_replica_is_not_offered);
+
+/// Waits until the agent's role check gives `code` and says `words`.
+pub async fn role_check_gives(agent: &str, code: u16, words: &str) -> Result<()> {
+    wait::until(&format!("the role check gives {code}"), SOON, async || {
+        let answer = http::get(agent, "/v1/role?is=replica").await?;
+        ensure!(answer.0 == code && answer.1.contains(words), "{answer:?}");
+        Ok(())
+    })
+    .await
+}
+
+async fn a_frozen_replica_is_not_offered(family: Family) -> Result<()> {
+    let play = Playground::start_with(family, &["--replicas", "2"]).await?;
+    let agent = play.server("s2")?.agent.http;
+    role_check_gives(&agent, 200, "following").await?;
+    play.signal("s2", Signal::Stop).await?;
+    // The applier has not given up yet.
+    role_check_gives(&agent, 503, r#""following","stale":"its server does not answer""#).await?;
+    play.signal("s2", Signal::Continue).await?;
+    role_check_gives(&agent, 200, "following").await?;
+    // An idle server stays on offer.
+    for _ in 0..10 {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let answer = http::get(&agent, "/v1/role?is=replica").await?;
+        ensure!(answer.0 == 200, "{answer:?}");
+    }
+    play.end().await
+}
