@@ -223,6 +223,9 @@ fn fields(mut input: Input<'_>) -> Result<Beginning, Bad> {
         return Err("epochs");
     }
     let context = SourceContext::decode(Input::new(input.block("source context")?))?;
+    if !context.is_before(lsn.next()) {
+        return Err("source context: it refers to later records");
+    }
     let format = Bytes::copy_from_slice(input.block("format description")?);
     input.end("beginning")?;
     Ok(Beginning { cluster, last, chain, timestamp, epochs, context, format })
