@@ -27,6 +27,7 @@ async fn copies_end_with_the_sources_rows(family: Family) -> Result<()> {
     Box::pin(virtual_columns_have_the_default_time_zone(&play)).await.context("time zone")?;
     Box::pin(the_writers_time_zone_does_not_count(&play)).await.context("writer's zone")?;
     Box::pin(no_token_covers_a_virtual_column_that_differs(&play)).await.context("unknown")?;
+    Box::pin(a_copy_does_not_keep_a_passing_zone(&play)).await.context("passing zone")?;
     Box::pin(a_temporary_table_is_renamed(&play)).await.context("temporary")?;
     play.end().await
 }
@@ -283,6 +284,19 @@ async fn the_writers_time_zone_does_not_count(play: &Playground) -> Result<()> {
         "not just the table from before the new zone was copied"
     );
     Ok(())
+}
+
+/// The zone is back before the agent's next regular check.
+async fn a_copy_does_not_keep_a_passing_zone(play: &Playground) -> Result<()> {
+    let (source, query) = (play.source()?, "SELECT CAST(n AS CHAR(1)) FROM d.passing");
+    let create = "CREATE TABLE d.passing (at TIMESTAMP NULL, n INT AS (DAYOFWEEK(at)))";
+    sql::run(&source, &[create, "INSERT INTO d.passing (at) VALUES ('2024-01-01 20:00')"]).await?;
+    has(play, query, &["2"]).await?;
+    sql::run(&source, &["SET GLOBAL time_zone = '+09:00'"]).await?;
+    sql::run(&source, &["INSERT INTO d.passing (at) SELECT at FROM d.passing"]).await?;
+    has(play, query, &["3", "3"]).await?;
+    sql::run(&source, &["SET GLOBAL time_zone = 'Test/Summer'"]).await?;
+    wait::until("the zone is back", SOON, async || has(play, query, &["2", "2"]).await).await
 }
 
 /// Each generated column is in a table of its own, so that no other causes its copy. The source's own SELECT is the oracle.

@@ -187,8 +187,7 @@ impl Applier {
             main.replica.is_copying = !self.copier.is_idle();
             main.replica.waits_for_locks =
                 self.blocked_since.is_none_or(|since| since.elapsed() < LOCK_PATIENCE);
-            // A running copy may have the old zone, and only a table that follows can be withdrawn.
-            if main.summary.needs_zone && self.copier.is_idle() && main.replica.zone_is_outdated() {
+            if main.summary.needs_zone && main.replica.zone_is_outdated() {
                 Box::pin(main.replica.ask_default_zone()).await;
             }
             let visible = *self.inputs.visible.borrow_and_update();

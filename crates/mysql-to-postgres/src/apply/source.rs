@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use plimsoll_mysql_backend::seed::Download;
 use plimsoll_mysql_backend::seed::message::{Answer, Question};
+use plimsoll_mysql_backend::snapshot::Offsets;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::wire::Identity;
 use tokio::time::{Instant, timeout};
@@ -52,15 +53,16 @@ impl Replica {
         self.zone_asked.is_none_or(|asked| asked.elapsed() >= ZONE_AGE_MAX)
     }
 
-    /// With another zone than before, the virtual columns that depend on it have other values in all rows.
     pub(super) async fn ask_default_zone(&mut self) {
         let answer = self.source.send(Question { default_zone: true, ..Question::default() }).await;
         self.zone_asked = Some(Instant::now());
-        let Some(zone) = answer.and_then(|answer| answer.default_zone) else { return };
+        self.set_default_zone(answer.and_then(|answer| answer.default_zone));
+    }
+
+    /// All tables that follow have the recorded zone. Another one changes their virtual columns in all rows.
+    pub(super) fn set_default_zone(&mut self, zone: Option<Offsets>) {
         let known = &mut self.catalog.schema.context.default_zone;
-        if known.as_ref() == Some(&zone) {
-            return;
-        }
+        let Some(zone) = zone.filter(|zone| known.as_ref() != Some(zone)) else { return };
         let has_changed = known.replace(zone).is_some();
         self.catalog.touch(None);
         let tables = self.catalog.schema.tables.values();

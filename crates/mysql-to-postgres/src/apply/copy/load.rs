@@ -18,6 +18,7 @@ use super::snapshot::{Donor, Snapshot};
 use crate::Error;
 use crate::apply::dependents::Privileges;
 use crate::apply::replica::{BATCH_TIME, Replica, Staging, Surroundings};
+use crate::apply::source::needs_zone;
 use crate::apply::status::Progress;
 use crate::connect::Session;
 use crate::convert::{Converter, Replacements};
@@ -85,6 +86,10 @@ impl Job {
         replica.staging = Some(Staging { read_until: export.read_until, ..Staging::default() });
         replica.is_copying = true;
         replica.session.batch_execute(SETTINGS).await?;
+        let tables = &replica.catalog.schema.tables;
+        if choice.tables.iter().filter_map(|one| tables.get(&one.name)).any(needs_zone) {
+            Box::pin(replica.ask_default_zone()).await;
+        }
         let (attempts, goes_on) = (BTreeMap::new(), choice.deferred.0 > 0);
         let mut staged =
             Staged { replica, attempts, failure: None, goes_on, progress, blocked_since: None };

@@ -81,6 +81,7 @@ impl Applier {
             &replica.selection,
             replica.position.is_none(),
         );
+        replica.set_default_zone(copy.catalog.schema.context.default_zone.clone());
         replica.position = copy.position;
         for (name, (took, error)) in &mut staged.attempts {
             let Some(error) = error.take() else { continue };
