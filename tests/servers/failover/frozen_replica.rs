@@ -18,19 +18,21 @@ pub async fn role_check_gives(agent: &str, code: u16, words: &str) -> Result<()>
 }
 
 async fn a_frozen_replica_is_not_offered(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "2"]).await?;
-    let agent = play.server("s2")?.agent.http;
-    role_check_gives(&agent, 200, "following").await?;
-    play.signal("s2", Signal::Stop).await?;
-    // The applier has not given up yet.
-    role_check_gives(&agent, 503, r#""following","stale":"its server does not answer""#).await?;
-    play.signal("s2", Signal::Continue).await?;
-    role_check_gives(&agent, 200, "following").await?;
+    let play = Playground::start_with_postgres(family, &["--replicas", "1"]).await?;
+    let agents = [("s2", play.server("s2")?.agent.http), ("pg1", play.postgres("pg1")?.agent.http)];
+    for (name, agent) in &agents {
+        role_check_gives(agent, 200, "following").await?;
+        play.signal(name, Signal::Stop).await?;
+        // The applier has not given up yet.
+        role_check_gives(agent, 503, r#""following","stale":"its server does not answer""#).await?;
+        play.signal(name, Signal::Continue).await?;
+        role_check_gives(agent, 200, "following").await?;
+    }
     // An idle server stays on offer.
-    for _ in 0..10 {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        let answer = http::get(&agent, "/v1/role?is=replica").await?;
-        ensure!(answer.0 == 200, "{answer:?}");
+    for (name, agent) in agents.iter().cycle().take(20) {
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        let answer = http::get(agent, "/v1/role?is=replica").await?;
+        ensure!(answer.0 == 200, "{name}: {answer:?}");
     }
     play.end().await
 }

@@ -13,7 +13,7 @@ use wal::Lsn;
 #[derive(Clone, Default)]
 pub(crate) struct Measured {
     meter: Arc<Mutex<Meter>>,
-    last_answer: watch::Sender<Option<Instant>>,
+    pub last_answer: watch::Sender<Option<Instant>>,
 }
 
 impl Measured {

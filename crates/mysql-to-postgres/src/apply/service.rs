@@ -45,6 +45,8 @@ pub struct Inputs {
     pub source: Locate,
     /// The agent to copy tables from, if that is another.
     pub donor: Option<Locate>,
+    /// When the server last answered a poll, while it is polled.
+    pub last_answer: watch::Sender<Option<Instant>>,
     /// Bytes of rows per second for a copy.
     pub max_rate: Option<u64>,
     /// The writes that forced failovers have lost, whose tokens are refused. `None` until the coordinator has answered.
@@ -106,6 +108,7 @@ impl Applier {
         loop {
             let before = self.status.borrow().tables.applied;
             let Err(error) = Box::pin(self.session(&mut gap)).await;
+            self.inputs.last_answer.send_replace(None);
             if self.status.borrow().tables.applied > before
                 && error.code() != Code::POSTGRES_REFUSED
             {
@@ -166,10 +169,11 @@ impl Applier {
     }
 
     fn serve_latest_commit(&self) -> AbortOnDropHandle<Infallible> {
-        let Inputs { config, identity, source, .. } = &self.inputs;
+        let Inputs { config, identity, source, last_answer, .. } = &self.inputs;
         let (latest, source) = (LatestCommit::new(identity), Arc::clone(source));
         let address = move || source().map(|(_, address)| address);
-        AbortOnDropHandle::new(tokio::spawn(store::latest::serve(config.clone(), latest, address)))
+        let serve = store::latest::serve(config.clone(), latest, address, last_answer.clone());
+        AbortOnDropHandle::new(tokio::spawn(serve))
     }
 
     /// `gap`: why the log cannot be applied from the checkpoint on.

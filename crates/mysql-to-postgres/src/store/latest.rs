@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use plimsoll_node::config::PostgresConfig;
 use plimsoll_replication::ship::latest::LatestCommit;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::Error;
@@ -27,10 +28,12 @@ pub(crate) async fn serve(
     config: PostgresConfig,
     latest: LatestCommit,
     source: impl Fn() -> Option<String>,
+    last_answer: watch::Sender<Option<Instant>>,
 ) -> Infallible {
     let mut logged = None;
     loop {
-        let Err(error) = Box::pin(answer(&config, &latest, &source)).await;
+        let Err(error) = Box::pin(answer(&config, &latest, &source, &last_answer)).await;
+        last_answer.send_replace(None);
         if logged.replace(error.code()) != Some(error.code()) {
             tracing::info!(%error, "cannot serve wait_for calls without a token; retrying");
         }
@@ -42,12 +45,16 @@ async fn answer(
     config: &PostgresConfig,
     latest: &LatestCommit,
     source: &impl Fn() -> Option<String>,
+    last_answer: &watch::Sender<Option<Instant>>,
 ) -> Result<Infallible, Error> {
     let session = Session::connect(config).await?;
     let is_wanted = session.prepare(&session.own(IS_WANTED)).await?;
     let mut pause = POLL_MAX;
     loop {
+        last_answer.send_replace(Some(Instant::now()));
         if session.query_one(&is_wanted, &[]).await?.try_get(0)? {
+            // The source may be slow.
+            last_answer.send_replace(None);
             let number: i64 = session.query_one(&session.own(ASK), &[]).await?.try_get(0)?;
             if let Some(timestamp) = latest.get(source, Instant::now() + ANSWER_WITHIN).await {
                 let bytes = timestamp.bits().to_be_bytes();

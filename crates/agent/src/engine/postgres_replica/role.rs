@@ -165,6 +165,7 @@ fn inputs(
         visible: seen.visible.clone(),
         source: locate(None),
         donor: options.from.map(|from| locate(Some(from))),
+        last_answer: parts.measured.last_answer.clone(),
         max_rate: options.max_rate.or(config.max_copy_rate),
         given_up: Box::new(move || view.borrow().as_ref().map(|view| view.given_up.clone())),
     }
