@@ -324,5 +324,10 @@ async fn what_a_reader_leaves_in_the_pipe_comes_again(family: Family) -> Result<
         }
         ensure!(ids.len() == 20, "{name}: {ids:?}");
     }
+    let mut idle = Command::new(PLIMSOLL);
+    idle.arg("tail").args(one).args(["--from", "latest"]);
+    let mut idle = idle.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+    drop(idle.stdout.take());
+    tokio::time::timeout(SOON, idle.wait()).await.context("tail has outlived its reader")??;
     play.end().await
 }

@@ -335,6 +335,10 @@ impl Tail {
         let Some(first) = self.snapshot.take(op, line) else { return Ok(()) };
         match &mut self.script {
             Some(script) => script.write(line, out)?,
+            // Without changes, no write would fail.
+            None if progress && pipe::closes_within(io::stdout(), Duration::ZERO)? => {
+                return Err(io::ErrorKind::BrokenPipe.into());
+            }
             None if progress => {}
             None => [&first, line].into_iter().try_for_each(|line| out.write_all(line))?,
         }

@@ -30,6 +30,15 @@ fn has_unread(out: BorrowedFd<'_>) -> io::Result<bool> {
     }
 }
 
+/// Whether the reader is gone, or goes in that time.
+pub(super) fn closes_within(out: impl AsFd, time: Duration) -> io::Result<bool> {
+    let timeout = Timespec::try_from(time).map_err(io::Error::other)?;
+    match poll(&mut [PollFd::new(&out, PollFlags::empty())], Some(&timeout)) {
+        Err(Errno::INTR) => Ok(false),
+        events => Ok(events? > 0),
+    }
+}
+
 /// Returns when the reader has taken all that was written to `out`, or at once if that is a file or a terminal.
 pub(super) fn wait_until_read(out: impl AsFd) -> io::Result<()> {
     let (mut pause, mut is_closed) = (PAUSE_MIN, false);
@@ -37,11 +46,7 @@ pub(super) fn wait_until_read(out: impl AsFd) -> io::Result<()> {
         if is_closed {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
-        let timeout = Timespec::try_from(pause).map_err(io::Error::other)?;
-        is_closed = match poll(&mut [PollFd::new(&out, PollFlags::empty())], Some(&timeout)) {
-            Err(Errno::INTR) => false,
-            events => events? > 0,
-        };
+        is_closed = closes_within(&out, pause)?;
         pause = PAUSE_MAX.min(pause * 2);
     }
     Ok(())
