@@ -2,7 +2,8 @@
 
 use std::io;
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
+use plimsoll_mysql::protocol::server::table::error_packet;
 use plimsoll_mysql::{binlog, protocol, server};
 use plimsoll_mysql_backend::{apply, feed, verify};
 use plimsoll_node::cluster::causes;
@@ -108,21 +109,13 @@ impl Error {
 
     pub fn packet(&self) -> BytesMut {
         let (number, state) = self.number();
-        packet(number, &format!("#{state}{}", self.message()))
+        error_packet(number, &format!("#{state}{}", self.message()))
     }
 
     /// In place of the greeting, where clients expect no SQLSTATE.
     pub fn first_packet(&self) -> BytesMut {
-        packet(self.number().0, &self.message())
+        error_packet(self.number().0, &self.message())
     }
-}
-
-fn packet(number: u16, text: &str) -> BytesMut {
-    let mut packet = BytesMut::new();
-    packet.put_u8(0xff);
-    packet.put_u16_le(number);
-    packet.put_slice(text.as_bytes());
-    packet
 }
 
 impl From<wal::Error> for Error {

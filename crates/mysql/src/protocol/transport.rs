@@ -16,9 +16,12 @@ const SILENT: Duration = Duration::from_secs(10);
 const LOST_AFTER: Duration = Duration::from_secs(60);
 
 /// A byte stream, plain or TLS.
-pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync + 'static {
     /// Both directions, each for one task.
-    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf);
+    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
+        let (reader, writer) = tokio::io::split(self);
+        (Box::new(reader), Box::new(writer))
+    }
 
     /// The socket under a TLS connection to a server.
     fn socket(&mut self) -> Option<&mut dyn Stream> {
@@ -57,19 +60,9 @@ impl Stream for TlsStream<Box<dyn Stream>> {
     fn socket(&mut self) -> Option<&mut dyn Stream> {
         Some(&mut **self.get_mut().0)
     }
-
-    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
-        let (reader, writer) = tokio::io::split(self);
-        (Box::new(reader), Box::new(writer))
-    }
 }
 
-impl Stream for tokio_rustls::server::TlsStream<Box<dyn Stream>> {
-    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
-        let (reader, writer) = tokio::io::split(self);
-        (Box::new(reader), Box::new(writer))
-    }
-}
+impl Stream for tokio_rustls::server::TlsStream<Box<dyn Stream>> {}
 
 pub(super) async fn connect(host: &str, port: u16) -> io::Result<Box<dyn Stream>> {
     #[cfg(feature = "sim")]
@@ -113,11 +106,7 @@ pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
 }
 
 /// The place of a stream that is being upgraded to TLS.
-impl Stream for tokio::io::Empty {
-    fn halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
-        (Box::new(tokio::io::empty()), Box::new(self))
-    }
-}
+impl Stream for tokio::io::Empty {}
 
 /// What a login runs over. `caching_sha2_password` expects the password itself over TLS and over a Unix
 /// socket, and an RSA-encrypted one over plain TCP.

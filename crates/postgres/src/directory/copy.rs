@@ -4,9 +4,9 @@
 //! still runs, and how far it got.
 
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::Write;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 use wal::postgres::parse_lsn;
 
-use super::files::{SIGNAL, ignore_missing};
+use super::files::{SIGNAL, ignore_missing, open_output};
 use super::programs::{last_lines, other_version, read_end};
 use super::staging::{STAGING, Staging};
 use super::{DataDirectory, failed};
@@ -114,12 +114,7 @@ impl DataDirectory {
     /// The output file, once no program writes to it.
     async fn lock_output(&self) -> Result<File, Error> {
         let path = self.work.join(OUTPUT);
-        let file = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(&path)
-            .map_err(failed("open", &path))?;
+        let file = open_output(&path)?;
         loop {
             match file.try_lock() {
                 Ok(()) => return Ok(file),

@@ -31,6 +31,10 @@ pub(super) fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
+pub(super) fn open_output(path: &Path) -> Result<File, Error> {
+    File::options().create(true).append(true).mode(0o600).open(path).map_err(failed("open", path))
+}
+
 /// Makes `path` an empty directory that only the agent can read.
 pub(super) fn fresh_directory(path: &Path) -> io::Result<()> {
     ignore_missing(fs::remove_dir_all(path))?;

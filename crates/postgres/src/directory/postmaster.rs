@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::config::OPTIONS;
 use super::control::LIMITS;
-use super::files::ignore_missing;
+use super::files::{ignore_missing, open_output};
 use super::programs::{last_lines, read_end};
 use super::server_log::{OUTPUT, STDERR};
 use super::{DataDirectory, failed};
@@ -334,12 +334,7 @@ impl DataDirectory {
             return self.hook("start_command", command).await;
         }
         let path = self.work.join(OUTPUT);
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(&path)
-            .map_err(failed("open", &path))?;
+        let log = open_output(&path)?;
         let mut command = self.server_command("pg_ctl")?;
         // With -D, postmaster.opts would grow by one more -D at every start.
         command.args(["start", "-s", "-w", "-t2"]).env("PGDATA", self.path());

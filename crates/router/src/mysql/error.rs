@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use plimsoll_mysql::protocol;
+use plimsoll_mysql::protocol::server::table::error_packet;
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
 
@@ -242,22 +243,14 @@ impl Error {
         let (number, state) = self.number();
         // A server's own words need no others.
         if let Error::Server { source: protocol::Error::Server { message, .. }, .. } = self {
-            return written(number, &format!("#{state}{message}"));
+            return error_packet(number, &format!("#{state}{message}"));
         }
-        written(number, &format!("#{state}{self} ({})", self.code()))
+        error_packet(number, &format!("#{state}{self} ({})", self.code()))
     }
 
     /// In the place of a greeting: a client knows no SQLSTATE then.
     pub fn packet_before_greeting(&self) -> BytesMut {
         count(self.code());
-        written(self.number().0, &format!("{self} ({})", self.code()))
+        error_packet(self.number().0, &format!("{self} ({})", self.code()))
     }
-}
-
-fn written(number: u16, text: &str) -> BytesMut {
-    let mut packet = BytesMut::new();
-    packet.put_u8(0xff);
-    packet.put_u16_le(number);
-    packet.put_slice(text.as_bytes());
-    packet
 }

@@ -127,3 +127,7 @@ pub fn ok(to: &mut BytesMut, header: u8, status: Status) {
     to.put_u16_le(status.0);
     to.put_u16_le(0);
 }
+
+pub fn error_packet(number: u16, text: &str) -> BytesMut {
+    [&[0xff], &number.to_le_bytes()[..], text.as_bytes()].into_iter().flatten().collect()
+}
