@@ -9,6 +9,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use wal::Lsn;
 
+use super::acknowledged::FRESH_FOR;
+
 /// Shared between who measures and who reports.
 #[derive(Clone, Default)]
 pub(crate) struct Measured {
@@ -37,7 +39,7 @@ impl Measured {
 
     /// A replica's server has stopped answering its pings. The applier waits much longer before it gives up.
     pub fn is_silent(&self) -> bool {
-        self.last_answer.borrow().is_some_and(|at| at.elapsed() > super::FRESH_FOR)
+        self.last_answer.borrow().is_some_and(|at| at.elapsed() > FRESH_FOR)
     }
 
     pub fn with<T>(&self, measure: impl FnOnce(&mut Meter) -> T) -> T {
