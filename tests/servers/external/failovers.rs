@@ -16,6 +16,7 @@ super::on_each_kind!(
     ddl_at_the_first_start_stops_nothing,
     twenty_failovers,
     a_rolling_schema_change_is_followed,
+    the_address_may_move_between_any_two_connections,
     unlogged_transactions_are_not_skipped,
     lost_transactions_need_a_resync
 );
@@ -52,6 +53,36 @@ async fn a_rolling_schema_change_is_followed(kind: Kind) -> Result<()> {
     let (query, expected) =
         ("SELECT id, new, n FROM shop.t ORDER BY id", ["1|é|1", "2|ж|4294967295"]);
     has(&postgres, query, &expected).await.with_context(|| mirror.said())
+}
+
+/// A position in one server's binlog means nothing to the other, whose refusal must not be taken for lost transactions.
+async fn the_address_may_move_between_any_two_connections(kind: Kind) -> Result<()> {
+    let (source, standby) = tokio::try_join!(
+        Server::start(kind, 1, kind.gtids()),
+        Server::start(kind, 2, kind.gtids())
+    )?;
+    standby.follow(&source).await?;
+    source.run(&format!("{SHOP}{}", "; FLUSH LOCAL BINARY LOGS".repeat(3))).await?;
+    let address = Address::of(&source).await?;
+    let mut tail = Job::tail("reader", address.port, "")?;
+    tail.says("following").await?;
+    let mut id = 0;
+    for connections in 1..=8 {
+        for moves in [false, true] {
+            tail.stop(Signal::Interrupt).await?;
+            id += 1;
+            source.run(&format!("INSERT INTO shop.t (id) VALUES ({id})")).await?;
+            standby.catch_up(&source).await?;
+            if moves {
+                address.move_after(connections, &source, &standby);
+            } else {
+                address.move_to(&source);
+            }
+            tail.start()?;
+            tail.prints(id).await.with_context(|| format!("after {connections}"))?;
+        }
+    }
+    source.only_read()
 }
 
 async fn unlogged_transactions_are_not_skipped(kind: Kind) -> Result<()> {

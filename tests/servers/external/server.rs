@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Child;
+use std::sync::{Arc, Mutex};
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
@@ -11,7 +12,6 @@ use plimsoll::playground::{Installation, ReservedPorts, ServerFamily, copy_templ
 use plimsoll_driver::end_with_this_thread;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 
 use crate::support::operator::SOON;
 use crate::support::{Context, Family, Result, Signal, ensure, footprint, sql, wait};
@@ -253,17 +253,20 @@ fn is_reading(statement: &str) -> bool {
 /// A port that leads to one server at a time, as a provider's host name does.
 pub struct Address {
     pub port: u16,
-    server: watch::Sender<u16>,
+    /// The servers of the next connections. The last one gets all later ones.
+    servers: Arc<Mutex<Vec<u16>>>,
 }
 
 impl Address {
     pub async fn of(server: &Server) -> Result<Address> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let (port, (server, current)) =
-            (listener.local_addr()?.port(), watch::channel(server.port));
+        let (port, servers) =
+            (listener.local_addr()?.port(), Arc::new(Mutex::new(vec![server.port])));
+        let next = Arc::clone(&servers);
         tokio::spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
-                let port = *current.borrow();
+                let mut next = next.lock().unwrap();
+                let port = if next.len() > 1 { next.remove(0) } else { next[0] };
                 tokio::spawn(async move {
                     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
                     client.set_nodelay(true).and(server.set_nodelay(true))?;
@@ -271,11 +274,16 @@ impl Address {
                 });
             }
         });
-        Ok(Address { port, server })
+        Ok(Address { port, servers })
     }
 
     /// Open connections stay where they are.
     pub fn move_to(&self, server: &Server) {
-        self.server.send_replace(server.port);
+        *self.servers.lock().unwrap() = vec![server.port];
+    }
+
+    /// Leads to `old` for so many more connections.
+    pub fn move_after(&self, connections: usize, old: &Server, new: &Server) {
+        *self.servers.lock().unwrap() = [vec![old.port; connections], vec![new.port]].concat();
     }
 }

@@ -108,6 +108,7 @@ const REFUSALS: [(&str, DumpRefusal); 15] = [
 ];
 
 const ER_BINLOG: [u16; 2] = [1236, 1373];
+const ER_SUBQUERY_NO_1_ROW: u16 = 1242;
 
 impl Error {
     /// A refusal by the server, with our own finding after its message.
@@ -123,6 +124,12 @@ impl Error {
     #[doc(hidden)]
     pub fn is_torn_file(&self) -> bool {
         self.refusal().is_some() && self.to_string().contains("truncated in the middle of event")
+    }
+
+    /// Whether the address has led to another server than the expected one.
+    #[doc(hidden)]
+    pub fn is_other_server(&self) -> bool {
+        matches!(self, Error::Connection(protocol::Error::Server { code, .. }) if *code == ER_SUBQUERY_NO_1_ROW)
     }
 
     /// Why the dump was refused; `None` if it is no such error.

@@ -30,10 +30,7 @@ pub async fn start_dump(connection: &mut Connection, options: &TailOptions) -> R
     let mariadb = connection.greeting.is_mariadb();
     let command = dump_command(options, mariadb, connection.greeting.version())?;
     for statement in statements(options, mariadb) {
-        let mut payload = vec![COM_QUERY];
-        payload.extend_from_slice(statement.as_bytes());
-        connection.command("setting up the replication session", &payload).await?;
-        connection.expect_ok().await?;
+        execute(connection, &statement).await?;
     }
     let mut payload = Vec::new();
     // Percona Toolkit connects to each address in SHOW REPLICAS. At the source's own, it finds another `server_id` than
@@ -54,6 +51,18 @@ pub async fn start_dump(connection: &mut Connection, options: &TailOptions) -> R
     }
     connection.command("sending its binlog", &command).await?;
     Ok(())
+}
+
+/// At another server, the subquery has a row too many.
+pub async fn expect_server(connection: &mut Connection, id: u32) -> Result<(), Error> {
+    let check = format!("SET @same=(SELECT 1 UNION SELECT 2 FROM DUAL WHERE @@server_id<>{id})");
+    execute(connection, &check).await
+}
+
+async fn execute(connection: &mut Connection, statement: &str) -> Result<(), Error> {
+    let payload = [&[COM_QUERY], statement.as_bytes()].concat();
+    connection.command("setting up the replication session", &payload).await?;
+    Ok(connection.expect_ok().await?)
 }
 
 /// User variables by which a replica says what it understands. Both spellings: each server reads its

@@ -38,7 +38,6 @@ pub struct Tail {
     last_heard: Instant,
     /// Events of the open transaction that are still to be handed out in chunks.
     unchunked: Bytes,
-    sender: Option<u32>,
 }
 
 impl std::fmt::Debug for Tail {
@@ -59,9 +58,21 @@ impl Tail {
     /// found by the server only afterwards, so that the refusal may come from [`Tail::next`].
     #[doc(hidden)]
     pub async fn open(options: TailOptions) -> Result<(Tail, AckSender), Error> {
+        Tail::open_at(options, None).await
+    }
+
+    /// As [`Tail::open`], but only at the server with this `server_id`. Another's refusal of the start would mislead.
+    #[doc(hidden)]
+    pub async fn open_at(
+        options: TailOptions,
+        server_id: Option<u32>,
+    ) -> Result<(Tail, AckSender), Error> {
         let login = async {
             let mut connection =
                 Box::pin(Connection::connect(&options.server, &Manner::default())).await?;
+            if let Some(id) = server_id {
+                Box::pin(session::expect_server(&mut connection, id)).await?;
+            }
             Box::pin(session::start_dump(&mut connection, &options)).await?;
             Ok::<_, Error>(connection)
         };
@@ -96,7 +107,6 @@ impl Tail {
             version,
             last_heard,
             unchunked: Bytes::new(),
-            sender: None,
         };
         let what = "the server's search for the start of the dump";
         let after = tail.options.find_start;
@@ -111,15 +121,7 @@ impl Tail {
         while self.assembler.format_description().is_none() {
             match self.packets.next()? {
                 // Before the format description there are only control events.
-                Some(packet) => {
-                    self.event(&packet)?;
-                    // The server makes up the first event, and so gives it its current `server_id`.
-                    let id = dumped(&packet, self.options.semi_sync)?
-                        .0
-                        .get(5..)
-                        .and_then(<[u8]>::first_chunk);
-                    self.sender = self.sender.or(id.map(|id| u32::from_le_bytes(*id)));
-                }
+                Some(packet) => drop(self.event(&packet)?),
                 None => {
                     let read = self.reader.read_buf(self.packets.room()).await;
                     self.heard(read)?;
@@ -127,12 +129,6 @@ impl Tail {
             }
         }
         Ok(())
-    }
-
-    /// The `server_id` of the server that this connection has reached.
-    #[doc(hidden)]
-    pub fn sender(&self) -> Option<u32> {
-        self.sender
     }
 
     /// Reads for the log from here on; see [`Assembler::capture`].

@@ -265,7 +265,6 @@ impl Reader {
         let mut reader = self.clone();
         reader.server.heartbeat = END_SAID_WITHIN;
         let (mut tail, _) = reader.dump(&StartAt::Gtid(set), false).await?;
-        self.check_sender(&tail)?;
         loop {
             match tail.next().await? {
                 Tailed::Transaction(first, _) | Tailed::Pieced(first, _) => return Ok(first.start),
@@ -338,24 +337,15 @@ impl Reader {
     /// Starts a dump and checks what `from` knows. A missing file is left to the caller to judge.
     async fn connect(&mut self, from: &From, semi_sync: bool) -> Result<(Tail, AckSender), Error> {
         let (mut tail, ack) = match self.dump(&from.start, semi_sync).await {
-            Err(error) if error.refusal() == Some(DumpRefusal::FileMissing) => {
-                return Err(error.into());
+            Err(Error::Tail(error)) if error.refusal() != Some(DumpRefusal::FileMissing) => {
+                return Err(self.refused(from, error));
             }
-            dumped => dumped.map_err(|error| self.refused(from, error))?,
+            dumped => dumped?,
         };
-        self.check_sender(&tail)?;
         let Some(known) = &from.known else { return Ok((tail, ack)) };
         match difference(&mut tail, known).await.map_err(|error| self.refused(from, error))? {
             Some(difference) => Err(known.lost(&self.uuid, difference)),
             None => Ok((tail, ack)),
-        }
-    }
-
-    fn check_sender(&self, tail: &Tail) -> Result<(), Error> {
-        if self.sender.is_some() && self.sender != tail.sender() {
-            Err(Error::Restarted)
-        } else {
-            Ok(())
         }
     }
 
@@ -368,11 +358,7 @@ impl Reader {
 
     /// Starts a dump at any position. The dump command has 32 bits for the offset, so a larger one is
     /// reached by reading the file from its start.
-    async fn dump(
-        &mut self,
-        start: &StartAt,
-        semi_sync: bool,
-    ) -> Result<(Tail, AckSender), tail::Error> {
+    async fn dump(&mut self, start: &StartAt, semi_sync: bool) -> Result<(Tail, AckSender), Error> {
         let far = match start {
             StartAt::Position(position) if u32::try_from(position.offset).is_err() => position,
             _ => return self.register(start, semi_sync).await,
@@ -380,7 +366,7 @@ impl Reader {
         let (mut tail, ack) = self.register(&StartAt::Position(file_start(far)), semi_sync).await?;
         match tail.skip_to(far).await? {
             true => Ok((tail, ack)),
-            false => Err(tail::Error::OffsetTooLarge { offset: far.offset }),
+            false => Err(tail::Error::OffsetTooLarge { offset: far.offset }.into()),
         }
     }
 
@@ -394,15 +380,19 @@ impl Reader {
         &mut self,
         start: &StartAt,
         semi_sync: bool,
-    ) -> Result<(Tail, AckSender), tail::Error> {
-        let mut connected = Box::pin(Tail::open(self.options(start, semi_sync))).await;
+    ) -> Result<(Tail, AckSender), Error> {
+        let mut connected =
+            Box::pin(Tail::open_at(self.options(start, semi_sync), self.sender)).await;
         if is_stuck(&connected) && self.other_id.is_none() {
             let other = *self.other_id.insert(rand::random_range(1 << 31..=u32::MAX));
             tracing::info!(
                 server_id = other,
                 "the binlog dump does not start; trying another server_id"
             );
-            connected = Box::pin(Tail::open(self.options(start, semi_sync))).await;
+            connected = Box::pin(Tail::open_at(self.options(start, semi_sync), self.sender)).await;
+        }
+        if connected.as_ref().is_err_and(tail::Error::is_other_server) {
+            return Err(Error::Restarted);
         }
         let (mut tail, ack) = connected?;
         tail.capture();
