@@ -265,7 +265,7 @@ impl Address {
         let next = Arc::clone(&servers);
         tokio::spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
-                let mut next = next.lock().unwrap();
+                let mut next = next.lock().expect("no panic");
                 let port = if next.len() > 1 { next.remove(0) } else { next[0] };
                 tokio::spawn(async move {
                     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
@@ -279,11 +279,12 @@ impl Address {
 
     /// Open connections stay where they are.
     pub fn move_to(&self, server: &Server) {
-        *self.servers.lock().unwrap() = vec![server.port];
+        *self.servers.lock().expect("no panic") = vec![server.port];
     }
 
     /// Leads to `old` for so many more connections.
     pub fn move_after(&self, connections: usize, old: &Server, new: &Server) {
-        *self.servers.lock().unwrap() = [vec![old.port; connections], vec![new.port]].concat();
+        *self.servers.lock().expect("no panic") =
+            [vec![old.port; connections], vec![new.port]].concat();
     }
 }
