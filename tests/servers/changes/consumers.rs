@@ -328,6 +328,8 @@ async fn what_a_reader_leaves_in_the_pipe_comes_again(family: Family) -> Result<
     idle.arg("tail").args(one).args(["--from", "latest"]);
     let mut idle = idle.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
     drop(idle.stdout.take());
-    tokio::time::timeout(SOON, idle.wait()).await.context("tail has outlived its reader")??;
+    let end = tokio::time::timeout(SOON, idle.wait()).await;
+    let status = end.context("tail has outlived its reader")??;
+    ensure!(status.success(), "tail has failed instead of ending with its reader: {status}");
     play.end().await
 }
