@@ -38,8 +38,9 @@ async fn a_replaced_or_cut_off_primary_is_closed() -> Result<()> {
 async fn leave_refuses_a_second_primary_that_commits() -> Result<()> {
     let cluster = Cluster::start_with_witness(&[]).await?;
     operator::stop(&cluster, &["s2-agent"], Signal::Kill).await?;
-    cluster.rows("s2", "SELECT pg_promote()").await?;
+    // First, because the source closes a second primary whose COMMITs wait for an agent.
     cluster.set("s2", "synchronous_standby_names", "").await?;
+    cluster.rows("s2", "SELECT pg_promote()").await?;
     let config = operator::config(&cluster, "s2-agent");
     let text = fs::read_to_string(&config)?;
     fs::write(&config, format!("# Written by plimsoll init or join\n{text}"))?;
