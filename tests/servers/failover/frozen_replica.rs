@@ -3,9 +3,13 @@
 use std::time::Duration;
 
 use crate::support::operator::SOON;
+use crate::support::postgres::{Role, expect, rows};
 use crate::support::{Family, Playground, Result, Signal, ensure, http, on_both_families, wait};
 
 on_both_families!(a_frozen_replica_is_not_offered);
+
+/// The applier has not given up yet.
+const SILENT: &str = r#""following","stale":"its server does not answer""#;
 
 /// Waits until the agent's role check gives `code` and says `words`.
 pub async fn role_check_gives(agent: &str, code: u16, words: &str) -> Result<()> {
@@ -23,11 +27,11 @@ async fn a_frozen_replica_is_not_offered(family: Family) -> Result<()> {
     for (name, agent) in &agents {
         role_check_gives(agent, 200, "following").await?;
         play.signal(name, Signal::Stop).await?;
-        // The applier has not given up yet.
-        role_check_gives(agent, 503, r#""following","stale":"its server does not answer""#).await?;
+        role_check_gives(agent, 503, SILENT).await?;
         play.signal(name, Signal::Continue).await?;
         role_check_gives(agent, 200, "following").await?;
     }
+    postgres_freezes_during_a_wait_without_a_token(&play).await?;
     // An idle server stays on offer.
     for (name, agent) in agents.iter().cycle().take(20) {
         tokio::time::sleep(Duration::from_millis(250)).await;
@@ -35,4 +39,25 @@ async fn a_frozen_replica_is_not_offered(family: Family) -> Result<()> {
         ensure!(answer.0 == 200, "{name}: {answer:?}");
     }
     play.end().await
+}
+
+async fn postgres_freezes_during_a_wait_without_a_token(play: &Playground) -> Result<()> {
+    let pg = play.pg1();
+    let (admin, reader) = (pg.connect(Role::Superuser).await?, pg.connect(Role::Reader).await?);
+    // The lock keeps the agent in the statement that serves the wait.
+    rows(&admin, "BEGIN; LOCK TABLE plimsoll.latest_commit IN SHARE MODE").await?;
+    let freeze = async {
+        let blocked = "SELECT count(*) FROM pg_locks \
+                       WHERE relation = 'plimsoll.latest_commit'::regclass AND NOT granted";
+        wait::until("the agent serves the wait", SOON, async || {
+            expect(&admin, blocked, &["1"]).await
+        })
+        .await?;
+        play.signal("pg1", Signal::Stop).await?;
+        role_check_gives(&pg.agent()?, 503, SILENT).await?;
+        play.signal("pg1", Signal::Continue).await?;
+        rows(&admin, "COMMIT").await
+    };
+    tokio::try_join!(rows(&reader, "CALL plimsoll.wait_for('none', '300 s')"), freeze)?;
+    role_check_gives(&pg.agent()?, 200, "following").await
 }

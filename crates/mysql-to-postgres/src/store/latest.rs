@@ -53,10 +53,12 @@ async fn answer(
     loop {
         last_answer.send_replace(Some(Instant::now()));
         if session.query_one(&is_wanted, &[]).await?.try_get(0)? {
-            // The source may be slow.
-            last_answer.send_replace(None);
             let number: i64 = session.query_one(&session.own(ASK), &[]).await?.try_get(0)?;
-            if let Some(timestamp) = latest.get(source, Instant::now() + ANSWER_WITHIN).await {
+            // A slow source must not make this server look frozen.
+            last_answer.send_replace(None);
+            let timestamp = latest.get(source, Instant::now() + ANSWER_WITHIN).await;
+            last_answer.send_replace(Some(Instant::now()));
+            if let Some(timestamp) = timestamp {
                 let bytes = timestamp.bits().to_be_bytes();
                 session.execute(&session.own(ANSWER), &[&number, &bytes.as_slice()]).await?;
             }
