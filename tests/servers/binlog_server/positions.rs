@@ -122,7 +122,7 @@ async fn retention_waits_for_a_kept_reader_and_refuses_others(family: Family) ->
     let (s2, native) = (play.server("s2")?, NativeReplica::start(family).await?);
     operator::order(&play, &["reader", "keep", "900"]).await?;
     for _ in 0..3 {
-        retention::write(&source).await?;
+        retention::write_and_await_rotation(&source).await?;
     }
     wait::until("the reader holds the log", SOON, async || {
         let log = retention::log(&s2).await?;
@@ -154,7 +154,7 @@ async fn retention_waits_for_a_kept_reader_and_refuses_others(family: Family) ->
     refused(operator::order(&play, &["reader", "forget", "900"]).await, &["nothing is kept"])?;
     let end = operator::status(&play, "any", |_| true).await?["commit_lsn"].as_u64();
     for _ in 0..3 {
-        retention::write(&source).await?;
+        retention::write_and_await_rotation(&source).await?;
     }
     begins_behind(&s2, end.context("no commit LSN")? + 10).await?;
     native.follow(&s2.binlog_port()).await?;

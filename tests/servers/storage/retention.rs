@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mysql_async::Row;
 use serde_json::Value;
 use tokio::io::AsyncBufReadExt;
 
@@ -25,6 +26,19 @@ pub async fn write(source: &Server) -> Result<()> {
     let insert =
         format!("INSERT INTO test.bulk (v) VALUES ({value}), ({value}), ({value}), ({value})");
     sql::run(source, &[&*insert; 10]).await
+}
+
+/// [`write`] where `keep_bytes` is 256 KiB. Binlog files are deleted whole, and the agent rotates them in the
+/// background, so without the wait a busy machine puts several writes into one file.
+pub async fn write_and_await_rotation(source: &Server) -> Result<()> {
+    write(source).await?;
+    wait::until("the agent rotates the binlog", SOON, async || {
+        let files: Vec<Row> = sql::rows(source, "SHOW BINARY LOGS").await?;
+        let bytes: u64 = files.last().and_then(|file| file.get(1)).context("no binlog file")?;
+        ensure!(bytes <= 64 * 1024, "the current file has {bytes} bytes");
+        Ok(())
+    })
+    .await
 }
 
 /// The `log` of an agent's status.
@@ -57,8 +71,8 @@ async fn sound(server: &Server) -> Result<()> {
 async fn segments_go_and_whoever_needs_them_is_named(family: Family) -> Result<()> {
     let play = with_short_logs(family).await?;
     let (source, s2, s3) = (play.source()?, play.server("s2")?, play.server("s3")?);
-    write(&source).await?;
-    write(&source).await?;
+    write_and_await_rotation(&source).await?;
+    write_and_await_rotation(&source).await?;
     for server in [&source, &s2, &s3] {
         begins_behind(server, 1).await?;
     }
@@ -67,8 +81,8 @@ async fn segments_go_and_whoever_needs_them_is_named(family: Family) -> Result<(
     play.signal("s3-agent", Signal::Stop).await?;
     let status = http::json(&source.agent.http, "/v1/status").await?;
     let last = status["written"]["lsn"].as_u64().context("the log is empty")?;
-    for _ in 0..3 {
-        write(&source).await?;
+    for _ in 0..4 {
+        write_and_await_rotation(&source).await?;
     }
     for server in [&source, &s2] {
         wait::until("the stopped member is named", SOON, async || {
@@ -99,7 +113,7 @@ async fn segments_go_and_whoever_needs_them_is_named(family: Family) -> Result<(
 async fn killed_while_segments_go(play: &Playground, source: &Server, s2: &Server) -> Result<()> {
     for _ in 0..3 {
         let began = first(s2).await?;
-        write(source).await?;
+        write_and_await_rotation(source).await?;
         wait::until("a segment goes", SOON, async || {
             ensure!(first(s2).await? > began, "still {began}");
             Ok(())
@@ -190,8 +204,8 @@ async fn a_consumer_keeps_what_was_prepared_before_its_place(family: Family) -> 
     .await?;
     let prepared = http::json(&source.agent.http, "/v1/status").await?["visible"].as_u64();
     let prepared = prepared.context("visible")?;
-    write(&source).await?;
-    write(&source).await?;
+    write_and_await_rotation(&source).await?;
+    write_and_await_rotation(&source).await?;
     // Everything up to here, but for what is only prepared.
     let seen = serde_json::json!({ "token": http::token(&source.agent.http).await? });
     wait::until("it is visible in the source's log", SOON, async || {
@@ -206,7 +220,7 @@ async fn a_consumer_keeps_what_was_prepared_before_its_place(family: Family) -> 
     })
     .await?;
     for _ in 0..3 {
-        write(&source).await?;
+        write_and_await_rotation(&source).await?;
     }
     compare::caught_up(&play).await?;
     for server in play.ready()?.servers {
@@ -236,8 +250,8 @@ async fn a_consumer_keeps_what_was_prepared_before_its_place(family: Family) -> 
 async fn a_source_s_new_log_begins_where_the_others_do(family: Family) -> Result<()> {
     let play = with_short_logs(family).await?;
     let (source, s2, s3) = (play.source()?, play.server("s2")?, play.server("s3")?);
-    write(&source).await?;
-    write(&source).await?;
+    write_and_await_rotation(&source).await?;
+    write_and_await_rotation(&source).await?;
     for server in [&s2, &s3] {
         begins_behind(server, 1).await?;
     }
