@@ -33,13 +33,16 @@ pub struct Beginning {
 }
 
 impl Beginning {
-    /// In front of `segment`, which `reader` still reads with all that is before it.
+    /// In front of `segment`. Errors as [`Beginning::behind`].
     pub(crate) fn before(reader: &LogReader, segment: &Segment) -> Result<Beginning, Error> {
         let header = &segment.header;
         Beginning::behind(reader, Link::before(header), header.context.clone(), &segment.path)
     }
 
-    /// Behind `link`, in the segment at `path` or at its start; `reader` still reads what is before it.
+    /// Behind `link`, in the segment at `path` or at its start.
+    ///
+    /// # Errors
+    /// [`Error::Gone`] if the format description in effect there is deleted; those of reading it.
     pub(crate) fn behind(
         reader: &LogReader,
         link: Link,
@@ -49,7 +52,8 @@ impl Beginning {
         let missing = |what| Error::damaged(path, 0, Fault::Field(what));
         let last = link.last.ok_or_else(|| missing("epoch before"))?;
         let context = context.ok_or_else(|| missing("source context"))?;
-        let (_, format) = reader.format_at(last.lsn)?;
+        let gone = || Error::Gone { first: reader.first_archivable().unwrap_or(last.lsn.next()) };
+        let (_, format) = reader.format_of(&context, last.lsn)?.ok_or_else(gone)?;
         let mut epochs = reader.epochs();
         epochs.retain(|point| point.epoch <= last.epoch);
         if let Some(point) = epochs.last_mut() {

@@ -11,7 +11,7 @@ use crate::write::folder;
 use crate::write::recover;
 use crate::{
     Body, ClusterId, Cursor, Disk, Epoch, Error, Frame, Incarnation, LogPoint, Lsn, Record,
-    Timestamp,
+    SourceContext, Timestamp,
 };
 
 /// Reads a log. Cheap to clone; any thread.
@@ -49,7 +49,7 @@ pub struct SegmentStart {
     /// Its first record is an EpochStart.
     pub starts_epoch: bool,
     /// `None` before the first record of all.
-    pub context: Option<crate::SourceContext>,
+    pub context: Option<SourceContext>,
 }
 
 impl LogReader {
@@ -121,6 +121,22 @@ impl LogReader {
     /// The first record that is there; `None` in an empty log.
     pub fn first_lsn(&self) -> Option<Lsn> {
         self.shared.read().first_lsn()
+    }
+
+    /// The first record from which on a parcel can begin with any frame. That is [`LogReader::first_lsn`], unless
+    /// an unfinished deletion has left segments whose format description is gone.
+    #[doc(hidden)]
+    pub fn first_archivable(&self) -> Option<Lsn> {
+        self.view(|view| {
+            let first = view.first_lsn()?;
+            let saved = view.beginning.as_ref().map(|beginning| beginning.context().format_lsn);
+            let mut headers = view.segments.iter().map(|segment| &segment.header);
+            let complete = headers.find(|header| {
+                let format = header.context.as_ref().map(|context| context.format_lsn);
+                format.is_none_or(|format| format >= first || Some(format) == saved)
+            });
+            complete.map(|header| header.base)
+        })
     }
 
     /// The last record written.
@@ -229,6 +245,15 @@ impl LogReader {
     /// The one that was in force in front of the segment.
     fn format_before(&self, segment: &Segment, lsn: Lsn) -> Result<Option<(Lsn, Bytes)>, Error> {
         let Some(context) = segment.header.context.as_ref() else { return Ok(None) };
+        self.format_of(context, lsn)
+    }
+
+    /// The one that `context`, the state at `lsn`, names. `None` if it is deleted, and not the one in `beginning`.
+    pub(crate) fn format_of(
+        &self,
+        context: &SourceContext,
+        lsn: Lsn,
+    ) -> Result<Option<(Lsn, Bytes)>, Error> {
         let frame = match self.frame_at(context.format_lsn) {
             Err(Error::Gone { .. }) => None,
             frame => frame?,

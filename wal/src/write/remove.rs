@@ -73,12 +73,21 @@ impl Remover {
         let gone = view.segments.iter().take(count);
         let paths = gone.clone().map(|segment| segment.path.clone()).collect();
         let bytes = gone.map(|segment| segment.end).sum();
+        let stored = Lsn::after(view.beginning.as_ref().map(|beginning| beginning.last().lsn));
         drop(view);
         let removal = Removal { disk: shared.disk.clone(), dir: shared.dir.clone(), paths, bytes };
         if let Some(first) = first.filter(|_| count > 0) {
-            let beginning = Beginning::before(&LogReader::of(Arc::clone(shared)), &first)?;
-            beginning.store(&shared.disk, &shared.dir)?;
-            shared.write().begin_at(beginning);
+            match Beginning::before(&LogReader::of(Arc::clone(shared)), &first) {
+                Ok(beginning) => {
+                    beginning.store(&shared.disk, &shared.dir)?;
+                    shared.write().begin_at(beginning);
+                }
+                // An unfinished deletion has stored a later beginning, which covers these segments too.
+                Err(Error::Gone { .. }) if first.header.base <= stored => {
+                    shared.write().segments.drain(..count);
+                }
+                Err(error) => return Err(error),
+            }
         }
         Ok(removal)
     }

@@ -127,6 +127,46 @@ fn a_removal_may_break_off_anywhere() {
     }
 }
 
+/// A crash, or a reader in another process, finds any number of a deletion's files gone. The intact log is the oracle.
+#[test]
+fn an_unfinished_deletion_leaves_a_log_that_can_be_archived_and_deleted() {
+    let intact = Folder::fast();
+    let oracle = long(&intact).reader().clone();
+    let bases: Vec<_> = oracle.segments().iter().map(|segment| segment.base_lsn).collect();
+    let kept = bases.iter().rposition(|base| *base <= lsn(60)).unwrap();
+    let mut refused = 0;
+    for gone in 0..=kept {
+        let folder = Folder::fast();
+        drop(long(&folder).remover().remove_before(lsn(60)).unwrap());
+        for path in &folder.segments()[..gone] {
+            std::fs::remove_file(path).unwrap();
+        }
+        let reader = LogReader::open(&folder.path).unwrap();
+        for &base in &bases[gone..] {
+            match reader.before(base) {
+                Ok(before) => assert_eq!(before, oracle.before(base).unwrap(), "{gone}, {base}"),
+                // Only the format description of epoch 1 is deleted and not saved.
+                Err(Error::Gone { first }) if base <= lsn(42) && base < first => {
+                    assert_eq!(Some(first), bases.iter().copied().find(|base| *base > lsn(42)));
+                    refused += 1;
+                }
+                Err(error) => panic!("{gone} files gone, at {base}: {error}"),
+            }
+        }
+        for &keep in &bases[gone..=kept] {
+            let log = folder.open();
+            log.remover().remove_before(keep).unwrap().finish().unwrap();
+            assert_eq!(log.reader().first_lsn(), Some(keep));
+            assert_eq!(
+                log.reader().before(bases[kept]).unwrap(),
+                oracle.before(bases[kept]).unwrap()
+            );
+            verify(&folder.path).unwrap();
+        }
+    }
+    assert!(refused > 0);
+}
+
 #[test]
 fn segments_that_went_by_themselves_are_damage() {
     let folder = Folder::fast();

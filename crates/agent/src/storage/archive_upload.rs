@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{LogFormat, MemberName, causes};
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::archive::{Catalog, Due, Error, LEVEL, PARCEL_RAW, due, proven, reached};
+use plimsoll_replication::archive::{
+    Catalog, Due, Error, LEVEL, PARCEL_RAW, due_in, proven, reached,
+};
 use plimsoll_replication::report::View;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -151,7 +153,7 @@ impl Uploading {
 
     fn due(&self) -> Option<Due> {
         let committed = self.parts.log.progress().borrow().visible;
-        due(&self.parts.log.reader().segments_in_memory(), &self.catalog, committed)
+        due_in(self.parts.log.reader(), &self.catalog, committed)
     }
 
     /// What of the archive is this log's.

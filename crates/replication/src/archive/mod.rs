@@ -35,7 +35,7 @@ use wal::{ClusterId, Label, Lsn, MAX_FRAME_RAW, Parcel, Timestamp};
 pub use catalog::Catalog;
 pub use error::Error;
 pub use fill::fill;
-pub use next::{Due, due, proven, reached};
+pub use next::{Due, due, due_in, proven, reached};
 
 use plimsoll_node::config::{ArchiveConfig, ArchivePlace};
 use plimsoll_node::metrics as names;

@@ -24,6 +24,15 @@ pub fn due(segments: &[SegmentInfo], catalog: &Catalog, committed: Option<Lsn>) 
     Some(Due { first, through })
 }
 
+/// [`due`] for the segments of `reader` that can be archived.
+#[doc(hidden)]
+pub fn due_in(reader: &LogReader, catalog: &Catalog, committed: Option<Lsn>) -> Option<Due> {
+    let first = reader.first_archivable()?;
+    let mut segments = reader.segments_in_memory();
+    segments.retain(|segment| segment.base_lsn >= first);
+    due(&segments, catalog, committed)
+}
+
 /// The furthest parcel up to whose end the archive has all records since this log's beginning, or which
 /// ends right in front of it. Of an archive that is ahead, only what ends with `end` at the latest: up to
 /// there this log is like the others.
@@ -32,7 +41,7 @@ pub fn reached<'a>(
     catalog: &'a Catalog,
     end: Option<Lsn>,
 ) -> Option<&'a Label> {
-    let (first, end) = (reader.first_lsn()?, end?);
+    let (first, end) = (reader.first_archivable()?, end?);
     let before = first.previous().and_then(|before| catalog.reaches_within(before, end));
     before.or_else(|| catalog.reaches_within(first, end))
 }

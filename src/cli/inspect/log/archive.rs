@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 use wal::{ClusterId, Incarnation, Log, LogOptions, LogReader, Lsn};
 
-use crate::archive::{self, Archive, Catalog, LEVEL, PARCEL_RAW, due, proven, reached};
+use crate::archive::{self, Archive, Catalog, LEVEL, PARCEL_RAW, due_in, proven, reached};
 use crate::client::discovery::Discovery;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
@@ -89,7 +89,7 @@ pub(super) fn upload(out: &mut impl Write, args: &Upload) -> anyhow::Result<Exit
     let mut upload_due = |reader: &LogReader| -> anyhow::Result<Catalog> {
         let mut catalog = runtime.block_on(archive.look_at_all())?;
         proven(reader, &archive, &catalog, Some(committed))?;
-        while let Some(due) = due(&reader.segments_in_memory(), &catalog, Some(committed)) {
+        while let Some(due) = due_in(reader, &catalog, Some(committed)) {
             let packed = reader.parcel(due.first, due.through, PARCEL_RAW, LEVEL, |_| true)?;
             let Some(parcel) = packed else { break };
             runtime.block_on(archive.put(&parcel))?;
@@ -115,7 +115,8 @@ pub(super) fn upload(out: &mut impl Write, args: &Upload) -> anyhow::Result<Exit
             return Err(error);
         }
     };
-    if let Some((from, to)) = first_at_start.zip(reader.first_lsn().and_then(Lsn::previous)) {
+    if let Some((from, to)) = first_at_start.zip(reader.first_archivable().and_then(Lsn::previous))
+    {
         let missing = catalog.reaches(from).map_or(from, |label| label.last.lsn.next());
         if missing <= to {
             note(format!(
