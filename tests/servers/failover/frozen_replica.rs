@@ -32,6 +32,7 @@ async fn a_frozen_replica_is_not_offered(family: Family) -> Result<()> {
         role_check_gives(agent, 200, "following").await?;
     }
     postgres_freezes_during_a_wait_without_a_token(&play).await?;
+    postgres_freezes_while_the_agent_reconnects(&play).await?;
     // An idle server stays on offer.
     for (name, agent) in agents.iter().cycle().take(20) {
         tokio::time::sleep(Duration::from_millis(250)).await;
@@ -60,4 +61,27 @@ async fn postgres_freezes_during_a_wait_without_a_token(play: &Playground) -> Re
     };
     tokio::try_join!(rows(&reader, "CALL plimsoll.wait_for('none', '300 s')"), freeze)?;
     role_check_gives(&pg.agent()?, 200, "following").await
+}
+
+async fn postgres_freezes_while_the_agent_reconnects(play: &Playground) -> Result<()> {
+    let pg = play.pg1();
+    let (admin, agent) = (pg.connect(Role::Superuser).await?, pg.agent()?);
+    rows(&admin, "ALTER ROLE plimsoll NOLOGIN").await?;
+    let end_polling = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity \
+                       WHERE usename = 'plimsoll' AND query LIKE '%latest_commit%'";
+    wait::until("the polling session ends", SOON, async || {
+        expect(&admin, end_polling, &["1"]).await
+    })
+    .await?;
+    // A refused login is an answer, and the applier's session still works.
+    for _ in 0..20 {
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        let answer = http::get(&agent, "/v1/role?is=replica").await?;
+        ensure!(answer.0 == 200, "{answer:?}");
+    }
+    play.signal("pg1", Signal::Stop).await?;
+    role_check_gives(&agent, 503, SILENT).await?;
+    play.signal("pg1", Signal::Continue).await?;
+    rows(&admin, "ALTER ROLE plimsoll LOGIN").await?;
+    role_check_gives(&agent, 200, "following").await
 }

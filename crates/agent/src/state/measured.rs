@@ -15,6 +15,7 @@ use super::acknowledged::FRESH_FOR;
 #[derive(Clone, Default)]
 pub(crate) struct Measured {
     meter: Arc<Mutex<Meter>>,
+    /// When a replica's server last answered. `None` while the agent expects no answer.
     pub last_answer: watch::Sender<Option<Instant>>,
 }
 

@@ -31,9 +31,13 @@ pub(crate) async fn serve(
     last_answer: watch::Sender<Option<Instant>>,
 ) -> Infallible {
     let mut logged = None;
+    last_answer.send_replace(Some(Instant::now()));
     loop {
         let Err(error) = Box::pin(answer(&config, &latest, &source, &last_answer)).await;
-        last_answer.send_replace(None);
+        // The server's own error, such as a refused login, is an answer. A timeout is not.
+        if !error.state().is_empty() {
+            last_answer.send_replace(Some(Instant::now()));
+        }
         if logged.replace(error.code()) != Some(error.code()) {
             tracing::info!(%error, "cannot serve wait_for calls without a token; retrying");
         }
