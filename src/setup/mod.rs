@@ -79,6 +79,11 @@ pub(crate) fn list(heading: &str, lines: &[impl AsRef<str>]) -> std::io::Result<
     lines.iter().try_for_each(|line| say(format!("  {}", clean(line.as_ref()))))
 }
 
+/// Checks the table filter of any subcommand.
+pub(crate) fn table_filter(text: &str) -> Result<String, String> {
+    text.parse::<crate::feed::Tables>().map(|_| text.to_owned()).map_err(|error| error.to_string())
+}
+
 /// The first of three consecutive ports.
 pub(crate) fn first_port() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=65_533)

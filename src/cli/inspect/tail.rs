@@ -1,17 +1,15 @@
 //! `plimsoll tail`: the change feed on standard output.
 //!
-//! In: agents to ask, a consumer's name, tables. Out: lines as in `schemas/change.md`, without those of
-//! progress; or SQL (`script`). Each transaction is acknowledged when its last line has left the pipe; under load, several with
-//! one token; what a target has of a script only the target knows, so nothing of it is acknowledged but
-//! the place where it begins. Goes on at the next agent when one is lost; no line is printed twice by one
-//! process.
+//! Prints the lines of `schemas/change.md`, apart from those of progress, or a SQL `script`. A position is acknowledged
+//! once `delivery` allows it. Of a script only the start is acknowledged, because only its target knows what it has
+//! applied. After the loss of an agent, the feed continues at the next one, and no line is printed twice.
 
 mod content;
+mod delivery;
 mod follower;
 mod inlet;
 mod merge;
 mod merged;
-mod pipe;
 mod script;
 mod silence;
 mod snapshot;
@@ -41,7 +39,7 @@ const WITHIN: Duration = Duration::from_secs(60);
 /// Stream committed changes, as JSON lines or SQL.
 ///
 /// Prints changes in commit order (schemas/change.md) and acknowledges them. A named consumer
-/// resumes after its last acknowledgement. With --format sql, the output is a script for the
+/// resumes after its last acknowledgement, which for a pipe trails the output, so lines can repeat. With --format sql, the output is a script for the
 /// `mysql` or `mariadb` client that keeps another server in sync (docs/applications/change-feed.md).
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
@@ -77,10 +75,14 @@ pub struct Args {
     /// stored.
     #[arg(long, value_name = "NAME", value_parser = consumer)]
     consumer: Option<ConsumerName>,
-    /// Where a new consumer starts: after a token or timestamp:TIME, at the oldest record, or at the
-    /// next change.
+    /// Start after a token or timestamp:TIME, also if there is a stored position. With `earliest` or
+    /// `latest`, a new consumer starts at the oldest record or the next change, and the same command
+    /// then resumes.
     #[arg(long, value_name = "TOKEN|earliest|latest", required_unless_present_any = ["consumer", "snapshot", "source"])]
     from: Option<String>,
+    /// The `--from` for a consumer that does not exist yet.
+    #[arg(skip)]
+    from_if_new: Option<String>,
     /// Start with the existing rows, from a consistent snapshot. A consumer that has finished its
     /// snapshot resumes instead.
     #[arg(long, conflicts_with = "from")]
@@ -90,7 +92,7 @@ pub struct Args {
     resumable: bool,
     /// Also print the existing rows of these tables, to add them to a consumer or to read them
     /// again. This snapshot is resumable. Omit the option once it has ended.
-    #[arg(long, value_name = "TABLES", value_parser = content::tables)]
+    #[arg(long, value_name = "TABLES", value_parser = crate::setup::table_filter)]
     snapshot_tables: Option<String>,
     /// Output format.
     #[arg(long, value_enum, default_value = "json")]

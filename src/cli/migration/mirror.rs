@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use plimsoll_coordinator::Status;
+use plimsoll_mysql_backend::feed::matches;
 use plimsoll_replication::report::phase::SEED_STOPPED;
 
 use crate::cli::daemon::embedded::{self, Embedded, final_alarm, without_advice};
@@ -13,7 +14,7 @@ use crate::cli::recovery::resync;
 use crate::client::agents::Agents;
 use crate::client::api::CoordinatorAddress;
 use crate::doctor::Verdict;
-use crate::explain::Code;
+use crate::explain::{Code, Coded};
 use crate::setup::external::Source;
 use crate::setup::external::state_dir::{SOURCE, StateDir, TARGET};
 use crate::setup::external::url::ExternalUrl;
@@ -51,6 +52,9 @@ pub struct Args {
     resync: bool,
     #[command(flatten)]
     tables: Tables,
+    /// Accept an entry of --include or --exclude that matches no table yet, instead of refusing to start.
+    #[arg(long)]
+    allow_missing: bool,
 }
 
 pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
@@ -59,6 +63,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         return Err(Usage("TARGET: the URL must start with postgres://".to_owned()).into());
     }
     let to = PostgresUrl::parse(&args.target).map_err(|why| Usage(format!("TARGET: {why}")))?;
+    let entries = [args.tables.include.clone(), args.tables.exclude.clone()].concat();
     if args.tables.include.is_empty() {
         args.tables.include.extend(url.tables());
     }
@@ -93,6 +98,16 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         )))
         .into());
     }
+    // A table that is dropped later does not stop the mirror.
+    let accepted = state.mirror_filters()?;
+    let mut added = entries.iter().filter(|entry| !args.allow_missing && !accepted.contains(entry));
+    if let Some(first) = added.next() {
+        let tables = block_on(source.tables())?;
+        [first].into_iter().chain(added).try_for_each(|entry| refuse_unmatched(entry, &tables))?;
+    }
+    if target.owner.is_some() {
+        block_on(target.check_filters())?;
+    }
     let configs = state.configure(&source, Some(&target))?;
     note(format!("mirroring {}; the state is in {}", source.description, state.path.display()));
     let mut mirror = Mirror { may_resync: args.resync, has_resynced: false, phase: String::new() };
@@ -100,6 +115,20 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     Embedded::start(state, configs, past_gap)?
         .watch(|cluster, status| mirror.look(cluster, status))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// `tables` has `database.table` for each table, and `database.` for each database.
+fn refuse_unmatched(entry: &str, tables: &[String]) -> Result<(), Coded> {
+    if tables.iter().any(|table| matches(entry, table)) {
+        return Ok(());
+    }
+    let similar = tables.iter().find(|table| matches(&entry.to_lowercase(), &table.to_lowercase()));
+    let hint = similar.map(|table| format!(" (names are case-sensitive; there is {table})"));
+    let text = format!(
+        "the table filter {entry} matches no table{}. Correct it, or pass --allow-missing",
+        hint.unwrap_or_default()
+    );
+    Err(Coded::new(Code::FEED_FILTER, clean(&text)))
 }
 
 struct Mirror {

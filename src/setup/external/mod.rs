@@ -4,8 +4,10 @@ pub(crate) mod state_dir;
 pub(crate) mod url;
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_mysql_backend::feed::Question;
 use plimsoll_mysql_backend::feed::snapshot::export::logs_column_names;
 use plimsoll_node::config::{Config, Secret, ServerConfig, TlsMode};
 
@@ -25,6 +27,8 @@ use crate::terminal::output::note;
 
 /// The file with the password of the agents' account on MySQL and MariaDB replicas, which is not the source's.
 pub(crate) const REPLICA_PASSWORD: &str = "replica-password";
+
+const LOGIN_WITHIN: Duration = Duration::from_secs(30);
 
 /// An external source that can be read.
 pub(crate) struct Source {
@@ -91,6 +95,14 @@ impl Source {
             findings,
             ca,
         })
+    }
+
+    /// `database.table` for each table, and `database.` for each database.
+    pub async fn tables(&self) -> anyhow::Result<Vec<String>> {
+        let mut session = Session::connect(&self.connection, LOGIN_WITHIN).await?;
+        let rows = Question::Tables.ask(&mut session).await?;
+        session.close().await;
+        Ok(rows.iter().map(|row| row.join(".")).collect())
     }
 
     /// Prints the findings that are at least this serious.

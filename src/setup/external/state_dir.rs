@@ -91,6 +91,18 @@ impl StateDir {
         &self.layout.config
     }
 
+    /// The entries of `--include` and `--exclude` with which `mirror` last ran.
+    pub fn mirror_filters(&self) -> anyhow::Result<Vec<String>> {
+        let file = Layout::in_directory(&self.path.join(TARGET)).config;
+        if !file.exists() {
+            return Ok(Vec::new());
+        }
+        let text = std::fs::read_to_string(&file).with_context(|| cannot("read", &file))?;
+        let agent = Config::parse(&text, &file, &|_| Some("unused".to_owned()))?.agent;
+        let target = agent.as_ref().and_then(|agent| agent.postgres());
+        Ok(target.map(|it| [&it.include[..], &it.exclude].concat()).unwrap_or_default())
+    }
+
     /// Writes the configuration of the source's agent and the coordinator, and that of the target's agent.
     pub fn configure(
         &self,

@@ -3,7 +3,8 @@
 use anyhow::Context;
 use plimsoll_mysql_backend::feed::snapshot::export::required;
 use plimsoll_mysql_to_postgres::connect::Session;
-use plimsoll_mysql_to_postgres::store::{self, Owner};
+use plimsoll_mysql_to_postgres::layout::Selection;
+use plimsoll_mysql_to_postgres::store::{self, Catalog, Owner};
 use plimsoll_node::config::{PostgresConfig, Secret, ServerConfig, TlsMode};
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +17,7 @@ use crate::setup::host::config_text;
 use crate::setup::host::files::{Layout, PASSWORD};
 use crate::setup::host::inherited::SERVER_CA;
 use crate::setup::mysql::login::{GivenPassword, PROMPTS, ask_password};
-use crate::setup::server_refused;
+use crate::setup::{server_refused, table_filter};
 use crate::terminal::escape::clean;
 use crate::terminal::output::{note, say, say_lines};
 
@@ -26,22 +27,16 @@ const INVALID_PASSWORD: &str = "28P01";
 /// Which tables a PostgreSQL replica gets.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
 pub(crate) struct Tables {
-    /// For PostgreSQL: replicate only these tables. `*` matches any text. Can be repeated. Default: all.
-    #[arg(long, value_name = "DATABASE.TABLE", value_parser = pattern)]
+    /// For PostgreSQL: replicate only these tables: `db.table`, separated by commas. `*` stands for any characters.
+    /// Can be repeated. Default: all.
+    #[arg(long, value_name = "DATABASE.TABLE", value_delimiter = ',', value_parser = table_filter)]
     pub include: Vec<String>,
-    /// For PostgreSQL: leave these tables out. `*` matches any text. Can be repeated.
-    #[arg(long, value_name = "DATABASE.TABLE", value_parser = pattern)]
+    /// For PostgreSQL: leave these tables out, in the same form. An existing copy is dropped if this has its full name.
+    #[arg(long, value_name = "DATABASE.TABLE", value_delimiter = ',', value_parser = table_filter)]
     pub exclude: Vec<String>,
     /// For PostgreSQL: begin each schema's name with this, such as eu_, so that several clusters can share the database.
     #[arg(long, value_name = "TEXT", value_parser = PostgresConfig::prefix)]
     pub schema_prefix: Option<String>,
-}
-
-fn pattern(text: &str) -> Result<String, &'static str> {
-    match text.split('.').filter(|part| !part.is_empty()).count() {
-        ..2 => Err("write DATABASE.TABLE, or 'DATABASE.*' for all its tables"),
-        _ => Ok(text.to_owned()),
-    }
 }
 
 /// What the coordinator tells a joining PostgreSQL replica.
@@ -133,6 +128,16 @@ impl Database {
             listen_addresses,
             ca,
         })
+    }
+
+    /// Refuses filters that would leave a copied table behind.
+    pub(crate) async fn check_filters(&self) -> anyhow::Result<()> {
+        let check = async {
+            let session = Box::pin(Session::connect(&self.config)).await?;
+            let catalog = Catalog::read(&session).await?;
+            store::deselected::refuse(&session, &catalog, &Selection::new(&self.config)).await
+        };
+        check.await.map_err(|error| refused(&error))
     }
 
     /// Refuses what would stop the agent, and says what it will do.

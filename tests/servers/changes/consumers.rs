@@ -6,13 +6,12 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
 use crate::support::playground::PLIMSOLL;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, ensure, http, on_both_families, on_one_family, sql, wait,
+    Context, Family, Playground, Result, ensure, http, on_both_families, sql, wait,
 };
 
 on_both_families!(
@@ -21,8 +20,6 @@ on_both_families!(
     a_consumer_belongs_to_no_agent,
 );
 
-on_one_family!(pipes, Mariadb, what_a_reader_leaves_in_the_pipe_comes_again);
-
 const SOON: Duration = Duration::from_secs(40);
 /// Between two transactions, so that there are still some to come when a consumer is killed.
 const BETWEEN: Duration = Duration::from_millis(10);
@@ -30,13 +27,13 @@ const BETWEEN: Duration = Duration::from_millis(10);
 const RUNS_MAX: usize = 60;
 
 /// `plimsoll tail` into a file.
-struct Tail {
+pub(super) struct Tail {
     child: Child,
     file: std::path::PathBuf,
 }
 
 impl Tail {
-    fn start(play: &Playground, name: &str, agent: &str, arguments: &[&str]) -> Result<Tail> {
+    pub(super) fn start(play: &Playground, name: &str, agent: &str, arguments: &[&str]) -> Result<Tail> {
         let file = play.dir().join(format!("{name}.tail"));
         let said = File::create(play.dir().join(format!("{name}.said")))?;
         let mut command = Command::new(PLIMSOLL);
@@ -53,12 +50,12 @@ impl Tail {
     }
 
     /// SIGKILL.
-    async fn kill(mut self) -> Result<Vec<Value>> {
+    pub(super) async fn kill(mut self) -> Result<Vec<Value>> {
         self.child.kill().await?;
         self.lines()
     }
 
-    async fn until(&self, what: &str, enough: impl Fn(&[Value]) -> bool) -> Result<Vec<Value>> {
+    pub(super) async fn until(&self, what: &str, enough: impl Fn(&[Value]) -> bool) -> Result<Vec<Value>> {
         wait::until(what, SOON, async || {
             let lines = self.lines()?;
             ensure!(enough(&lines), "{} lines: {:?}", lines.len(), lines.last());
@@ -72,7 +69,7 @@ fn place(line: &Value) -> (u64, u64) {
     (line["lsn"].as_u64().unwrap_or(0), line["index"].as_u64().unwrap_or(0))
 }
 
-async fn acknowledged(play: &Playground, consumer: &str) -> Result<u64> {
+pub(super) async fn acknowledged(play: &Playground, consumer: &str) -> Result<u64> {
     let agent = play.source()?.agent.http;
     let all = http::json(&agent, "/v1/consumers").await?;
     let all = all["consumers"].as_array().context("consumers")?.clone();
@@ -143,7 +140,7 @@ async fn what_is_fed(family: Family) -> Result<()> {
     let source = play.source()?;
     let all = Tail::start(&play, "all", &source.agent.http, &["--from", "latest"])?;
     let replica = play.server("s2")?.agent.http;
-    let some = ["--from", "earliest", "--tables", "f.wanted"];
+    let some = ["--from", "earliest", "--tables", "f.wanted", "--allow-missing"];
     let some = Tail::start(&play, "some", &replica, &some)?;
     // `latest` is where it is when the feed begins.
     wait::until("the feed is open", SOON, async || {
@@ -284,52 +281,4 @@ async fn delete(at: &str, path: &str) -> Result<u16> {
     let url = format!("http://{at}{path}");
     let request = move || ureq::delete(&url).call().map(|answer| answer.status().as_u16());
     Ok(tokio::task::spawn_blocking(request).await??)
-}
-
-async fn what_a_reader_leaves_in_the_pipe_comes_again(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas=0", "--witnesses=1"]).await?;
-    let (source, coordinator) = (play.source()?, play.coordinator()?);
-    sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
-    for id in 0..20 {
-        sql::run(&source, &[&format!("INSERT INTO d.t VALUES ({id})")]).await?;
-    }
-    let (one, all) = (["--agent", &source.agent.http], ["--clusters", &coordinator]);
-    for (name, feed) in [("one", one), ("all", all), ("socket", one)] {
-        let mut ids = HashSet::new();
-        // The first reader stalls after a few changes, and dies.
-        for last in [4, 19] {
-            let mut tail = Command::new(PLIMSOLL);
-            tail.arg("tail").args(feed).args(["--consumer", name, "--from", "earliest"]);
-            // Node.js gives its child processes a socket.
-            let (socket, theirs) = std::os::unix::net::UnixStream::pair()?;
-            socket.set_nonblocking(true)?;
-            let theirs = std::os::fd::OwnedFd::from(theirs);
-            let out = if name == "socket" { theirs.into() } else { Stdio::piped() };
-            let (mut tail, mut line) = (tail.stdout(out).kill_on_drop(true).spawn()?, Vec::new());
-            let mut pipe: Box<dyn tokio::io::AsyncRead + Unpin + Send> = match tail.stdout.take() {
-                Some(pipe) => Box::new(pipe),
-                None => Box::new(tokio::net::UnixStream::from_std(socket)?),
-            };
-            while !ids.contains(&last) {
-                let byte = tokio::time::timeout(SOON, pipe.read_u8()).await;
-                line.push(byte.with_context(|| format!("{name}: only {ids:?}"))??);
-                if line.ends_with(b"\n") {
-                    let change: Value = serde_json::from_slice(&std::mem::take(&mut line))?;
-                    ids.extend(change["after"]["id"].as_u64());
-                }
-            }
-            // Long enough for an acknowledgement that must not happen.
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            tail.kill().await?;
-        }
-        ensure!(ids.len() == 20, "{name}: {ids:?}");
-    }
-    let mut idle = Command::new(PLIMSOLL);
-    idle.arg("tail").args(one).args(["--from", "latest"]);
-    let mut idle = idle.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-    drop(idle.stdout.take());
-    let end = tokio::time::timeout(SOON, idle.wait()).await;
-    let status = end.context("tail has outlived its reader")??;
-    ensure!(status.success(), "tail has failed instead of ending with its reader: {status}");
-    play.end().await
 }

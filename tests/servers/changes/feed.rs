@@ -90,6 +90,11 @@ impl Feed {
         Feed::start(source, &server.agent.http, "--snapshot", flags)
     }
 
+    /// Starts at the position of the consumer that the first flag names.
+    pub fn resume(source: &Server, flags: &[&str]) -> Result<Feed> {
+        Feed::start(source, &source.agent.http, flags[0], &flags[1..])
+    }
+
     fn start(source: &Server, agent: &str, start: &str, flags: &[&str]) -> Result<Feed> {
         let mut command = Command::new(PLIMSOLL);
         command.args(["tail", "--agent", agent, start]);

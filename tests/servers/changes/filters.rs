@@ -35,7 +35,7 @@ async fn filters_select_and_mistakes_are_reported(family: Family) -> Result<()> 
     snapshots_of_nothing_are_refused(&source).await?;
     patterns_and_excluded_columns(&source, &token).await?;
     for agent in [source.agent.http.clone(), witness(&play)?] {
-        streams_refuse_only_mistakes(&source, &agent).await?;
+        new_streams_refuse_what_matches_nothing(&source, &agent).await?;
     }
     ddl_warns_of_what_the_lines_lack(&source).await?;
     ddl_is_described(&source).await?;
@@ -88,9 +88,11 @@ async fn patterns_and_excluded_columns(source: &Server, token: &str) -> Result<(
     Ok(())
 }
 
-async fn streams_refuse_only_mistakes(source: &Server, agent: &str) -> Result<()> {
+async fn new_streams_refuse_what_matches_nothing(source: &Server, agent: &str) -> Result<()> {
     for flag in [
         "--tables=shop.Orders",
+        "--tables=shop.orders,shop.soon",
+        "--tables=nowhere.*",
         "--exclude-columns=shop.orders.cart",
         "--exclude-columns=shop.order.card",
     ] {
@@ -115,7 +117,10 @@ async fn streams_refuse_only_mistakes(source: &Server, agent: &str) -> Result<()
         "ALTER TABLE shop.orders DROP b",
     ];
     sql::run(source, &drops).await?;
-    let flags = ["--tables=shop.gone,shop.soon", "--exclude-columns=shop.gone.a,shop.orders.b"];
+    let excluded = "--exclude-columns=shop.gone.a,shop.orders.b";
+    let mut feed = Feed::at(source, agent, &token, &["--tables=shop.gone,unused.*", excluded])?;
+    ensure!(feed.read().await?[0]["after"] == json!({ "id": 1 }), "the dropped table's past");
+    let flags = ["--tables=shop.gone,shop.soon", excluded, "--allow-missing"];
     let mut feed = Feed::at(source, agent, &token, &flags)?;
     ensure!(feed.read().await?[0]["after"] == json!({ "id": 1 }), "the dropped table's past");
     sql::run(source, &["CREATE TABLE shop.soon (id INT)", "INSERT INTO shop.soon VALUES (2)"])
@@ -134,7 +139,7 @@ async fn ddl_warns_of_what_the_lines_lack(source: &Server) -> Result<()> {
         "CREATE VIEW w.report AS SELECT 1",
     ];
     sql::run(source, &tables).await?;
-    let flags = ["--tables=w.t*,w.report", "--exclude-columns=w.t.card, w.t.ssn"];
+    let flags = ["--tables=w.t*,w.report", "--exclude-columns=w.t.card, w.t.ssn", "--allow-missing"];
     let mut feed = Feed::after(source, &http::token(&source.agent.http).await?, &flags)?;
     for (statement, expected) in [
         ("ALTER TABLE t COMMENT 'DROP PARTITION'", "PLM556"),

@@ -8,6 +8,7 @@ mod declared;
 mod feed;
 mod filters;
 mod model;
+mod positions;
 mod random_columns;
 mod random_tables;
 mod resume;

@@ -201,9 +201,9 @@ async fn a_consumer_adds_a_table(source: &Server, mut reader: Reader) -> Result<
     acknowledge(&end).await?;
     acknowledge(&checkpoint).await?;
     sql::run(source, &["DELETE FROM e.added WHERE id IN (2, 800)"]).await?;
-    let said = Feed::with_snapshot(source, source, &flags[..3])?.error().await?;
+    let said = Feed::resume(source, &flags[..3])?.error().await?;
     ensure!(said.contains("unfinished snapshot"), "it resumed without the rows: {said}");
-    reader.finish(&mut Feed::with_snapshot(source, source, &flags)?, source, "'d','e'").await?;
+    reader.finish(&mut Feed::resume(source, &flags)?, source, "'d','e'").await?;
     ensure!(reader.copied == copied + 1200 + 699, "{} rows", reader.copied - copied);
     Ok(())
 }
@@ -273,6 +273,9 @@ async fn tail_continues_at_another_agent(play: &Playground) -> Result<()> {
     reader.read(&mut feed, starts_large).await?;
     sql::run(&source, &["TRUNCATE d.loose", "INSERT INTO d.myisam VALUES (2, 2)"]).await?;
     reader.finish(&mut feed, &source, "'d'").await?;
+    // The position trails the pipe.
+    sql::run(&source, &["UPDATE d.large SET n = n + 1 LIMIT 20", "DELETE FROM d.myisam"]).await?;
+    feed.read().await?;
     wait::until("the snapshot's end is acknowledged", SOON, async || {
         let known = http::json(&source.agent.http, "/v1/consumers").await?;
         ensure!(

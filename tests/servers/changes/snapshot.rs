@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use mysql_async::prelude::Queryable;
 use tokio::process::Command;
 
+use super::consumers::{Tail, acknowledged};
 use super::feed::Feed;
 use super::model::Model;
 use crate::support::operator::{SOON, plimsoll, stop};
@@ -133,7 +134,7 @@ async fn an_interrupted_consumer_starts_again(play: &Playground) -> Result<()> {
     let feed = started(&s2).await?;
     stop(play, &["s2-agent"], Signal::Kill).await?;
     incomplete(feed).await?;
-    let said = plimsoll(&["tail", "--agent", &source.agent.http, flags[0]]).await.err();
+    let said = plimsoll(&["tail", "--agent", &source.agent.http, flags[0], flags[1]]).await.err();
     ensure!(
         said.is_some_and(|said| said.to_string().contains("PLM554")),
         "it resumed without the rows"
@@ -143,19 +144,17 @@ async fn an_interrupted_consumer_starts_again(play: &Playground) -> Result<()> {
     sql::run(&source, &["TRUNCATE big.t", "INSERT INTO big.t VALUES (1, 'a')"]).await?;
     ensure!(incomplete(feed).await?.contains("`big`.`t`"));
 
-    let mut feed = started(&source).await?;
-    let lines = feed.snapshot().await?;
-    ensure!(lines.len() == 2, "{lines:?}");
+    // Into a file: the position of a pipe trails its output.
+    let arguments = [&flags[..], &["--snapshot"]].concat();
+    let tail = Tail::start(play, "index", &source.agent.http, &arguments)?;
+    let lines = tail.until("the snapshot ends", |lines| lines.len() >= 3).await?;
+    ensure!(lines.len() == 3 && lines[2]["op"] == "snapshot_end", "{lines:?}");
     wait::until("the snapshot is acknowledged", SOON, async || {
-        let known = http::json(&source.agent.http, "/v1/consumers").await?;
-        ensure!(
-            known["consumers"][0]["acknowledged"].as_u64() >= lines[1]["lsn"].as_u64(),
-            "{known}"
-        );
+        ensure!(Some(acknowledged(play, "index").await?) >= lines[2]["lsn"].as_u64());
         Ok(())
     })
     .await?;
-    drop(feed);
+    tail.kill().await?;
     sql::run(&source, &["INSERT INTO big.t VALUES (2, 'b')"]).await?;
     let lines = Feed::with_snapshot(&source, &source, &flags)?.read().await?;
     ensure!(lines.len() == 1 && lines[0]["after"]["id"] == 2, "{lines:?}");

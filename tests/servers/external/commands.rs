@@ -95,6 +95,12 @@ async fn purged_binlogs_need_a_resync(kind: Kind) -> Result<()> {
     rows(&postgres.connect(Role::Superuser).await?, view).await?;
 
     tail.stop(Signal::Interrupt).await?;
+    let command = tail.arguments.clone();
+    for look in ["--tables shop.t", "--snapshot", "--from earliest", "--from latest"] {
+        tail.restart_with(&command, look)?;
+        tail.fails_with("pass another --state-dir").await?;
+    }
+    tail.arguments = command;
     mirror.stop(Signal::Kill).await?;
     server.run("DELETE FROM shop.t WHERE id = 1; INSERT INTO shop.t VALUES (3, 0)").await?;
     server.purge().await?;
@@ -113,7 +119,37 @@ async fn purged_binlogs_need_a_resync(kind: Kind) -> Result<()> {
     has(&postgres, "SELECT id FROM public.ids ORDER BY id", &["2", "3", "4", "5"]).await?;
     let may_read = "SELECT has_table_privilege('analyst', 'shop.t', 'SELECT')";
     expect(&postgres.connect(Role::Superuser).await?, may_read, &["t"]).await?;
+    only_a_named_table_is_dropped(&server, &postgres, mirror).await?;
     server.only_read()
+}
+
+/// `mirror` copies `shop.t`, which has a user's view.
+async fn only_a_named_table_is_dropped(server: &Server, postgres: &Standalone, mut mirror: Job) -> Result<()> {
+    let tables = "SELECT tablename::text FROM pg_tables WHERE schemaname = 'shop' ORDER BY 1";
+    server.run("CREATE TABLE shop.u (id INT PRIMARY KEY); CREATE TABLE shop.v LIKE shop.u").await?;
+    has(postgres, tables, &["t", "u", "v"]).await?;
+    mirror.stop(Signal::Interrupt).await?;
+    let command = mirror.arguments.clone();
+    for (filters, words) in [
+        ("--include shop.T", "there is shop.t"),
+        ("--include shop.t,shop.x", "shop.x matches no table"),
+        ("--exclude shop.tmp*", "shop.tmp* matches no table"),
+        ("--include shop.t", "no longer select: shop.u,shop.v"),
+        ("--include shop.x --allow-missing", "no longer select: shop.t,shop.u,shop.v"),
+        ("--exclude shop.u*", "no longer select: shop.u."),
+    ] {
+        mirror.restart_with(&command, filters)?;
+        mirror.fails_with(words).await?;
+    }
+    has(postgres, tables, &["t", "u", "v"]).await?;
+    rows(&postgres.connect(Role::Superuser).await?, "DROP TABLE shop.v").await?;
+    mirror.restart_with(&command, "--include shop.t,shop.u --exclude shop.u")?;
+    has(postgres, tables, &["t"]).await.with_context(|| mirror.said())?;
+    // An entry that was accepted once need not match any more.
+    mirror.stop(Signal::Interrupt).await?;
+    server.run("DROP TABLE shop.u; INSERT INTO shop.t VALUES (6, 0)").await?;
+    mirror.start()?;
+    has(postgres, "SELECT max(id) FROM shop.t", &["6"]).await.with_context(|| mirror.said())
 }
 
 async fn a_slow_copy_ends_and_a_reset_binlog_stops_the_feed(kind: Kind) -> Result<()> {

@@ -53,6 +53,11 @@ impl Job {
         Ok(())
     }
 
+    pub fn restart_with(&mut self, command: &[String], more: &str) -> Result<()> {
+        self.arguments = command.iter().cloned().chain(more.split(' ').map(str::to_owned)).collect();
+        self.start()
+    }
+
     /// Fails if it had ended by itself.
     pub async fn stop(&mut self, signal: Signal) -> Result<()> {
         let process = self.process.as_mut().context("not started")?;

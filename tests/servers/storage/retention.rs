@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use mysql_async::Row;
 use serde_json::Value;
-use tokio::io::AsyncBufReadExt;
 
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
@@ -180,7 +179,7 @@ async fn a_consumer_keeps_what_was_prepared_before_its_place(family: Family) -> 
     let tail = |more: &[&str]| {
         let mut tail = tokio::process::Command::new(PLIMSOLL);
         tail.args(["tail", "--consumer", "slow", "--agent", &source.agent.http]).args(more);
-        tail.stdout(std::process::Stdio::piped()).kill_on_drop(true);
+        tail.stdout(std::fs::File::create(play.dir().join("slow"))?).kill_on_drop(true);
         tail.spawn()
     };
     let opening = tail(&["--from", "latest", "--no-ack"])?;
@@ -234,10 +233,11 @@ async fn a_consumer_keeps_what_was_prepared_before_its_place(family: Family) -> 
         let first = first(&server).await?;
         ensure!(first <= prepared, "{}: its log begins with {first}", server.name);
     }
-    let mut tail = tail(&["--tables", "test.x"])?;
-    let mut lines = tokio::io::BufReader::new(tail.stdout.take().context("a pipe")?).lines();
-    let line = tokio::time::timeout(SOON, lines.next_line()).await.context("no line")??;
-    let line: Value = serde_json::from_str(&line.context("the feed has ended")?)?;
+    let _tail = tail(&["--tables", "test.x", "--change-filters"])?;
+    let line: Value = wait::until("the row is printed", SOON, async || {
+        Ok(serde_json::from_slice(&std::fs::read(play.dir().join("slow"))?)?)
+    })
+    .await?;
     ensure!(line["after"]["id"] == 7, "{line}");
     // It has seen it: now the log may go on without.
     for server in play.ready()?.servers {

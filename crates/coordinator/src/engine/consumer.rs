@@ -6,7 +6,7 @@
 
 use plimsoll_node::cluster::ConsumerName;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::report::{Consumer, ConsumerAsk, Reply};
+use plimsoll_replication::report::{Consumer, ConsumerAsk, Reply, Subscription};
 use wal::Lsn;
 
 use super::{Asker, Command, Engine, refused};
@@ -22,10 +22,12 @@ impl Engine {
                 return vec![Command::Answer(asker, Reply::Consumers(all))];
             }
             ConsumerAsk::Find { name } => (name, false),
-            ConsumerAsk::Open { name, behind } => match self.open(&name, behind, now) {
-                Ok(changed) => (name, changed),
-                Err(why) => return refused(asker, why),
-            },
+            ConsumerAsk::Open { name, behind, subscription } => {
+                match self.open(&name, behind, subscription, now) {
+                    Ok(changed) => (name, changed),
+                    Err(why) => return refused(asker, why),
+                }
+            }
             ConsumerAsk::Acknowledge { name, lsn, token } => {
                 let Some(known) = self.known(&name) else {
                     let text = format!("there is no consumer {name}; open its feed first");
@@ -58,10 +60,21 @@ impl Engine {
         self.state.consumers.iter_mut().find(|known| known.name == *name)
     }
 
-    /// `true` if it was made.
-    fn open(&mut self, name: &ConsumerName, behind: Option<Lsn>, now: i64) -> Result<bool, Coded> {
-        if self.known(name).is_some() {
-            return Ok(false);
+    /// Returns whether anything has changed.
+    fn open(
+        &mut self,
+        name: &ConsumerName,
+        behind: Option<Lsn>,
+        subscription: Option<Subscription>,
+        now: i64,
+    ) -> Result<bool, Coded> {
+        if let Some(known) = self.known(name) {
+            let before = known.clone();
+            if subscription.is_some() && behind < known.acknowledged {
+                (known.acknowledged, known.token) = (behind, None);
+            }
+            (known.subscription, known.since) = (subscription.or(known.subscription.take()), now);
+            return Ok(*known != before);
         }
         if self.state.consumers.len() >= CONSUMERS_MAX {
             let text = format!(
@@ -72,7 +85,7 @@ impl Engine {
         }
         let acknowledged = behind;
         let name = name.clone();
-        self.state.consumers.push(Consumer { name, acknowledged, token: None, since: now });
+        self.state.consumers.push(Consumer { name, acknowledged, token: None, since: now, subscription });
         Ok(true)
     }
 }

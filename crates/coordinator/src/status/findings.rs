@@ -16,6 +16,8 @@ use crate::observed::snapshot::Snapshot;
 
 /// A consumer acknowledges every few seconds, also where nothing happens.
 const CONSUMER_LATE_SECONDS: f64 = 300.0;
+/// `plimsoll tail` reports each minute that it runs, while its offset trails what a pipe's reader may have buffered.
+pub(super) const CONSUMER_SILENT_MICROS: i64 = 180_000_000;
 
 /// What the absence of a protected source's agent means for clients.
 const COMMITS_HANG: &str =
@@ -171,9 +173,9 @@ impl Findings {
         self.alarm(Code::QUORUM_DEGRADED, text);
     }
 
-    /// Whoever is late holds the log back, dead or alive.
-    pub(super) fn consumers(&mut self, consumers: &[ConsumerStatus]) {
-        for late in consumers.iter().filter(|known| known.lag_seconds > CONSUMER_LATE_SECONDS) {
+    /// A consumer that has stopped holds the log back.
+    pub(super) fn consumers<'c>(&mut self, silent: impl Iterator<Item = &'c ConsumerStatus>) {
+        for late in silent.filter(|known| known.lag_seconds > CONSUMER_LATE_SECONDS) {
             let text = format!(
                 "consumer {} has acknowledged nothing since {} and is {} records behind, the \
                  oldest {:.0} s old: every log retains them for it",

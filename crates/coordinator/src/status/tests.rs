@@ -177,11 +177,12 @@ fn bootstrap_names_who_is_missing() {
 fn a_consumer_that_is_late_is_named() {
     let mut rig = Rig::well();
     let consumer = ConsumerName::new("search").unwrap();
-    let ask = ConsumerAsk::Open { name: consumer, behind: Lsn::new(40) };
-    rig.engine.handle(Event::AsksConsumer { asker: Asker(0), ask, now: 1_000_000 });
+    let ask = ConsumerAsk::Open { name: consumer, behind: Lsn::new(40), subscription: None };
+    let open = |now| Event::AsksConsumer { asker: Asker(0), ask: ask.clone(), now };
+    rig.engine.handle(open(-400_000_000));
     let known = rig.status().consumers[0].clone();
     assert_eq!((known.acknowledged_lsn, known.lag_records), (Some(40), Some(60)));
-    assert_eq!(known.since, "1970-01-01T00:00:01.000000Z");
+    assert_eq!(known.since, "1969-12-31T23:53:20.000000Z");
     let late =
         |rig: &Rig| rig.status().alarms.iter().any(|alarm| alarm.code == Code::CONSUMER_LATE);
     assert!(!late(&rig));
@@ -189,6 +190,8 @@ fn a_consumer_that_is_late_is_named() {
     assert!(!late(&rig));
     rig.later(2_000);
     assert!(late(&rig));
+    rig.engine.handle(open(0));
+    assert!(!late(&rig), "its offset trails a pipe, but it is running");
 }
 
 #[test]

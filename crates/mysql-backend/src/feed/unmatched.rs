@@ -1,7 +1,7 @@
 //! Finds the entries of a feed's filters that match no table or column.
 //!
-//! A feed may start before its table exists, so such an entry is only a warning, unless it is almost certainly a
-//! mistake. An entry for something that was dropped after the feed's position does match.
+//! A new feed is refused, unless it is told that they will be created later. An entry for something that was dropped
+//! after the feed's position does match.
 
 use plimsoll_node::explain::Code;
 
@@ -24,7 +24,7 @@ pub struct Filters<'a> {
 }
 
 impl Filters<'_> {
-    /// Why a new feed must not start: a table's name differs only in case, or an excluded column does not exist.
+    /// Why a new feed must not start: an entry matches nothing. `db.*` may name an empty database.
     pub fn refusal(&self) -> Option<String> {
         self.findings(true).into_iter().next().map(|why| format!("{why}. {ALLOW}"))
     }
@@ -37,24 +37,25 @@ impl Filters<'_> {
             .collect()
     }
 
-    fn findings(&self, only_mistakes: bool) -> Vec<String> {
-        let tables = self.tables.0.iter().filter_map(|entry| self.table(entry, only_mistakes));
+    fn findings(&self, counts_databases: bool) -> Vec<String> {
+        let tables = self.tables.0.iter().filter_map(|entry| self.table(entry, counts_databases));
         let columns = self.excluded.0.iter();
         let columns = columns.filter_map(|(entry, column)| self.column(entry, column));
         tables.chain(columns).collect()
     }
 
-    fn table(&self, entry: &Entry, only_mistakes: bool) -> Option<String> {
+    fn table(&self, entry: &Entry, counts_databases: bool) -> Option<String> {
         let answer = self.definitions.ask(&Question::Tables)?;
         let names = || {
             let names = answer.rows.iter().filter_map(|row| row.first_chunk::<2>());
+            let names = names.filter(|[_, table]| counts_databases || !table.is_empty());
             names.map(|[one, other]| (&**one, &**other))
         };
         if names().any(|(database, table)| entry.matches(database, table)) {
             return None;
         }
-        let hint = hint(entry, names());
-        (!(only_mistakes && hint.is_empty() || self.existed(entry, &answer)))
+        let hint = hint(entry, names().filter(|(_, table)| !table.is_empty()));
+        (!self.existed(entry, &answer))
             .then(|| format!("the table filter {} matches no table{hint}", entry.text()))
     }
 
@@ -62,6 +63,7 @@ impl Filters<'_> {
         // In any case, as the entry is applied.
         let listed = self.definitions.ask(&Question::Tables)?;
         let tables = listed.rows.iter().filter_map(|row| row.first_chunk::<2>());
+        let tables = tables.filter(|[_, table]| !table.is_empty());
         let tables: Vec<_> =
             tables.filter(|[one, other]| entry.matches_in_any_case(one, other)).collect();
         let shared = |at: usize| {

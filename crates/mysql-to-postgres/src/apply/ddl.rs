@@ -258,7 +258,7 @@ impl Replica {
         }]
     }
 
-    /// Drops the tables that are excluded now, and withdraws those that are new or have other types.
+    /// Drops the tables that are excluded now by their names, and withdraws those that are new or have other types.
     pub(super) fn reconfigure(&mut self) {
         let (mut excluded, mut outdated) = (Vec::new(), Vec::<(TableName, &str)>::new());
         for (name, table) in &self.catalog.schema.tables {

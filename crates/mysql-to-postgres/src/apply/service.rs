@@ -158,6 +158,7 @@ impl Applier {
         catalog.counter = self.counter.clone();
         let mut selection = Selection::new(config);
         selection.collation.clone_from(&catalog.collation);
+        store::deselected::refuse(&session, &catalog, &selection).await?;
         let source = Source { identity: identity.clone(), locate: Arc::clone(source) };
         let around = Surroundings { selection: Arc::new(selection), log: log.clone(), source };
         let different = (findings::different(&session).await?, Instant::now());

@@ -100,6 +100,11 @@ impl Selection {
         (self.include.is_empty() || any(&self.include)) && !any(&self.exclude)
     }
 
+    /// Whether `exclude` has the table's own name, which is the request to drop its copy.
+    pub fn excludes_by_name(&self, name: &TableName) -> bool {
+        names(&name.database, &name.name).iter().any(|name| self.exclude.contains(name))
+    }
+
     /// Whether the table has a counterpart in PostgreSQL.
     pub fn replicates(&self, table: &Table) -> bool {
         table.without_rows.is_none() && self.wants(&table.name)

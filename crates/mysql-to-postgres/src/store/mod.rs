@@ -2,6 +2,7 @@
 
 mod catalog;
 mod checkpoint;
+pub mod deselected;
 pub mod detached;
 pub mod findings;
 pub(crate) mod latest;

@@ -70,7 +70,8 @@ pub(super) struct RawPostgres {
     /// The tables to replicate, as `database.table`, where `*` matches any text. Default: all.
     #[serde(default, deserialize_with = "tables")]
     include: Vec<String>,
-    /// The tables to leave out, in the same form. A table that was replicated before is dropped.
+    /// The tables to leave out, in the same form. The copy of a table that was replicated before is dropped
+    /// if this list has its full name. Otherwise the replica stops.
     #[serde(default, deserialize_with = "tables")]
     exclude: Vec<String>,
     /// A table of other types for columns, such as `"shop.orders.note" = "bytea"`. `*` matches any text, and the

@@ -16,6 +16,32 @@ pub struct Consumer {
     pub token: Option<String>,
     /// When it last acknowledged or was created, in Unix microseconds.
     pub since: i64,
+    /// What its offset belongs to. A consumer from release 0.3.0 or earlier gets it when its feed is next opened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subscription: Option<Subscription>,
+}
+
+/// The options with which a consumer reads the feed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Subscription {
+    /// Its filters, as options of `plimsoll tail`. A long list is shortened, and ends with its checksum.
+    pub filters: String,
+    /// Where it began.
+    pub start: FeedStart,
+}
+
+/// Where a feed is asked to begin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum FeedStart {
+    /// With the existing rows.
+    Snapshot,
+    /// At the oldest record.
+    Earliest,
+    /// At the next change.
+    Latest,
+    /// After a token or a timestamp.
+    Position,
 }
 
 impl Consumer {
@@ -36,12 +62,15 @@ pub enum ConsumerAsk {
         /// Whom.
         name: ConsumerName,
     },
-    /// This one, made if it is not there.
+    /// Creates it if necessary, and notes that it is running.
     Open {
         /// Whom.
         name: ConsumerName,
         /// Where a new one begins: behind this record.
         behind: Option<Lsn>,
+        /// Replaces the stored one. With it, an offset beyond `behind` moves back there.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        subscription: Option<Subscription>,
     },
     /// It has everything up to here. What lies before what it acknowledged already changes nothing.
     Acknowledge {

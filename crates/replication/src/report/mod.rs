@@ -26,7 +26,7 @@ pub mod phase;
 #[doc(hidden)]
 pub mod saved_coordinators;
 
-pub use consumer::{Consumer, ConsumerAsk};
+pub use consumer::{Consumer, ConsumerAsk, FeedStart, Subscription};
 #[doc(hidden)]
 pub use controls::{Controls, Durability, ViewMessage};
 #[doc(hidden)]

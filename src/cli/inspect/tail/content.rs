@@ -1,13 +1,14 @@
 //! The options of `plimsoll tail` that choose what the lines contain. The agent applies them.
 
-use crate::feed::{ExcludedColumns, Tables};
+use crate::feed::ExcludedColumns;
+use crate::setup::table_filter;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Content {
     /// Only these tables: `db.table`, separated by commas. `*` stands for any characters, as in
     /// `shop.*` or `tenant_*.orders`. Account statements and the DDL of other tables are left out.
     /// Default: all.
-    #[arg(long, value_name = "TABLES", value_parser = tables)]
+    #[arg(long, value_name = "TABLES", value_parser = table_filter)]
     pub tables: Option<String>,
     /// Leave out these columns: `db.table.column`, separated by commas. `*` stands for any
     /// characters.
@@ -16,6 +17,9 @@ pub(super) struct Content {
     /// Only warn about a table or column that does not exist, instead of refusing to start.
     #[arg(long)]
     allow_missing: bool,
+    /// Keep the stored position, although --tables or --exclude-columns differ from the last run's.
+    #[arg(long)]
+    change_filters: bool,
     /// Print text in sjis, gbk, cp1251 and other legacy character sets as strings instead of
     /// base64. No effect with --format sql.
     #[arg(long)]
@@ -36,10 +40,6 @@ pub(super) struct Content {
     report_statements: bool,
 }
 
-pub(super) fn tables(text: &str) -> Result<String, String> {
-    text.parse::<Tables>().map(|_| text.to_owned()).map_err(|error| error.to_string())
-}
-
 fn columns(text: &str) -> Result<String, String> {
     text.parse::<ExcludedColumns>().map(|_| text.to_owned())
 }
@@ -55,7 +55,9 @@ impl Content {
     /// Adds the query parameters. An older agent refuses those that it does not know.
     pub fn parameters(&self, has_started: bool, mut add: impl FnMut(&str, &str)) {
         let switches = [
-            ("allow_missing", self.allow_missing || has_started && self.exclude_columns.is_some()),
+            // A table or column that is dropped while the command runs does not end it.
+            ("allow_missing", self.allow_missing || has_started),
+            ("change_filters", self.change_filters),
             ("convert_charsets", self.convert_charsets),
             ("convert_types", self.convert_types),
             ("column_types", self.column_types),

@@ -10,18 +10,21 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use plimsoll_node::cut::{Cut, parse_timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::delivery::{self, Delivery};
 use super::inlet::Inlet;
 use super::merge::{Content, Item};
 use super::script::Script;
 use super::silence::{SILENCE_MAX, Watched};
 use super::snapshot::{self, Snapshot};
-use super::{Args, WITHIN, pipe};
+use super::{Args, WITHIN};
 use crate::explain::{Code, Coded};
 use crate::http::{Answer, Client};
 use crate::terminal::output::note;
 
 /// While lines come without a pause, they are acknowledged so often.
 const ACK_EVERY: Duration = Duration::from_millis(100);
+/// While the stored position trails, the coordinator is told so often that the consumer runs.
+pub(super) const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(60);
 /// Between attempts, at the next agent each time.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How often a resumable snapshot may fail at the same checkpoint.
@@ -59,7 +62,7 @@ struct Warning {
 
 #[derive(Serialize)]
 struct Acknowledge<'a> {
-    token: &'a str,
+    token: Option<&'a str>,
 }
 
 /// Why one feed is over.
@@ -85,6 +88,7 @@ pub(super) fn run(
         new: false,
         printed: None,
         whole: None,
+        delivery: Delivery::to_stdout()?,
         owed: None,
         args,
         acked_at: Instant::now(),
@@ -112,6 +116,10 @@ pub(super) fn run(
         let end = tail.follow(&agent)?;
         tail.inlet.as_mut().map_or(Ok(()), Inlet::flush)?;
         match end {
+            End::Refused(why) if why.code == Code::CONSUMER && tail.args.from_if_new.is_some() => {
+                tail.args.from = tail.args.from_if_new.take();
+                continue;
+            }
             End::Refused(why) => {
                 tail.snapshot.interrupted(&why.text)?;
                 return Err(why.into());
@@ -143,6 +151,7 @@ struct Tail {
     printed: Option<(u64, u64)>,
     /// Token of the last whole transaction, or progress.
     whole: Option<String>,
+    delivery: Delivery<String>,
     /// The one that is to be acknowledged.
     owed: Option<String>,
     acked_at: Instant,
@@ -160,7 +169,6 @@ struct Tail {
 impl Tail {
     /// One feed, until it ends. Errors are those of standard output.
     fn follow(&mut self, agent: &str) -> io::Result<End> {
-        // What is printed is acknowledged before the place is asked for.
         self.deliver()?;
         if let Err(why) = self.acknowledge(agent) {
             return Ok(End::Lost(why));
@@ -179,9 +187,13 @@ impl Tail {
         if status != 200 {
             return Ok(refusal(status, &mut lines));
         }
+        if self.whole.is_none() && self.acknowledges() {
+            // The reader has handled what lies before a token that it names.
+            self.owed = self.args.from.clone().filter(|from| is_token(from));
+        }
         let mut out: Box<dyn Write> =
             if self.inlet.is_some() { Box::new(io::sink()) } else { Box::new(io::stdout().lock()) };
-        let mut line = Vec::new();
+        let (mut line, mut delivered_at) = (Vec::new(), Instant::now());
         loop {
             line.clear();
             match (&mut lines).take(LINE_MAX).read_until(b'\n', &mut line) {
@@ -208,7 +220,8 @@ impl Tail {
             self.take(head, &line, &mut out)?;
             // Whoever waits for the next line has acknowledged the one before.
             let more = lines.buffer().contains(&b'\n');
-            if !more || self.owed.is_some() && self.acked_at.elapsed() >= ACK_EVERY {
+            if !more || delivered_at.elapsed() >= ACK_EVERY {
+                delivered_at = Instant::now();
                 out.flush()?;
                 self.deliver()?;
                 self.args.flushed.store(self.reached.unwrap_or(0), Ordering::Relaxed);
@@ -221,13 +234,18 @@ impl Tail {
         }
     }
 
+    /// Whether the position of the printed lines is stored.
+    fn acknowledges(&self) -> bool {
+        self.args.consumer.is_some() && !self.args.no_ack && self.script.is_none()
+    }
+
     /// Call it before an acknowledgement.
-    fn deliver(&self) -> io::Result<()> {
-        if self.owed.is_none() || self.script.is_some() {
-            return Ok(());
+    fn deliver(&mut self) -> io::Result<()> {
+        if self.acknowledges() {
+            io::stdout().flush()?;
+            self.owed = self.delivery.delivered()?.pop().or(self.owed.take());
         }
-        io::stdout().flush()?;
-        pipe::wait_until_read(io::stdout())
+        Ok(())
     }
 
     /// Gives up if a table changes during every attempt to read it.
@@ -254,15 +272,10 @@ impl Tail {
             let separator = if path.ends_with('?') { "" } else { "&" };
             path = format!("{path}{separator}{name}={}", encoded(value));
         };
-        // What one process has printed whole it does not ask for again, whether it is acknowledged
-        // or not; a named consumer's place is its own.
         let from = self.whole.as_ref().or(self.args.from.as_ref());
-        // A target's place is in the target: what the coordinator has noted may be behind it.
+        // The stored position may lie before what this process has printed, or what a script's target has.
         let placed = self.script.is_some() && from.is_some_and(|from| is_token(from)) && !self.new;
-        // With --no-ack, the consumer may still be marked as within its snapshot.
-        let placed = placed
-            || self.snapshot == Snapshot::Complete
-            || self.whole.as_deref().is_some_and(snapshot::is_checkpoint);
+        let placed = placed || self.script.is_none() && self.whole.is_some();
         if let Some(consumer) = self.args.consumer.as_ref().filter(|_| !placed) {
             add("consumer", consumer.as_str());
         }
@@ -291,7 +304,6 @@ impl Tail {
         {
             add("snapshot_tables", tables);
         }
-        // An excluded column that is dropped while the command runs does not end it.
         self.args.content.parameters(self.whole.is_some(), add);
         path
     }
@@ -336,26 +348,34 @@ impl Tail {
         match &mut self.script {
             Some(script) => script.write(line, out)?,
             // Without changes, no write would fail.
-            None if progress && pipe::closes_within(io::stdout(), Duration::ZERO)? => {
+            None if progress && delivery::is_closed(io::stdout())? => {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
             None if progress => {}
-            None => [&first, line].into_iter().try_for_each(|line| out.write_all(line))?,
+            None => {
+                [&first, line].into_iter().try_for_each(|line| out.write_all(line))?;
+                self.delivery.wrote(first.len() + line.len());
+            }
         }
         if !progress && !head.snapshot {
             self.printed = place;
         }
         if progress || head.last {
             self.whole = head.token.clone();
-            if self.args.consumer.is_some() && !self.args.no_ack && self.script.is_none() {
-                self.owed = head.token;
+            if let Some(token) = head.token.filter(|_| self.acknowledges()) {
+                self.delivery.reached(token);
             }
         }
         Ok(())
     }
 
     fn acknowledge(&mut self, agent: &str) -> Result<(), String> {
-        let (Some(token), Some(consumer)) = (&self.owed, &self.args.consumer) else {
+        let token = self.owed.as_deref();
+        let keeps_alive = self.acknowledges()
+            && self.whole.is_some()
+            && self.acked_at.elapsed() >= KEEP_ALIVE_EVERY;
+        let Some(consumer) = self.args.consumer.as_ref().filter(|_| token.is_some() || keeps_alive)
+        else {
             return Ok(());
         };
         let path = format!("/v1/consumers/{consumer}");

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use serde_json::json;
@@ -110,7 +110,7 @@ pub(super) fn start(
         label: label.clone(),
         client: cluster.discovery.client(ACK_WITHIN)?,
         agents: agents.clone(),
-        path: args.consumer.as_ref().map(|name| format!("/v1/consumers/{name}")),
+        path: args.consumer.as_ref().filter(|_| !args.no_ack).map(|name| format!("/v1/consumers/{name}")),
         heartbeats: cluster.heartbeats()?,
         shared: shared.clone(),
     };
@@ -149,6 +149,7 @@ struct Attendant {
 impl Attendant {
     fn run(mut self) {
         let (mut closed, mut owed, mut complained) = (0, None, false);
+        let mut kept_alive_at = Instant::now();
         for tick in 0_u64.. {
             let wanted = self.shared.wanted.load(Ordering::Relaxed);
             std::thread::sleep(TICK);
@@ -161,7 +162,7 @@ impl Attendant {
             // Each one is a write to the coordinator's store.
             if tick % 10 == 0 {
                 let newer = self.shared.owed.lock().unwrap_or_else(PoisonError::into_inner).take();
-                owed = newer.or(owed).filter(|token| !self.acknowledge(token));
+                owed = newer.or(owed).filter(|token| !self.acknowledge(Some(token)));
                 if owed.is_some() && !complained {
                     note(format!(
                         "plimsoll tail: {}: cannot acknowledge; trying again",
@@ -170,10 +171,14 @@ impl Attendant {
                 }
                 complained = owed.is_some();
             }
+            if kept_alive_at.elapsed() >= follower::KEEP_ALIVE_EVERY {
+                self.acknowledge(None);
+                kept_alive_at = Instant::now();
+            }
         }
     }
 
-    fn acknowledge(&mut self, token: &str) -> bool {
+    fn acknowledge(&mut self, token: Option<&str>) -> bool {
         let (Some(path), Some(agent)) = (&self.path, self.agents.first()) else { return true };
         let answer = self.client.post(agent, path, Some(&json!({ "token": token })));
         let is_stored = answer.is_ok_and(|answer| answer.status == 200);

@@ -11,9 +11,10 @@ use plimsoll_node::cut::Cut;
 use plimsoll_node::explain::MysqlOnly;
 use serde_json::json;
 
+use super::Args;
+use super::delivery::Delivery;
 use super::inlet::{self, Batch, Shared};
 use super::merge::{Item, Merge, Next};
-use super::{Args, pipe};
 use crate::client::agents::require_mysql;
 use crate::client::clusters::{self, Cluster, in_parallel};
 use crate::explain::{Code, Coded};
@@ -42,7 +43,9 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         note(format!("plimsoll tail: warning: {warning}"));
     }
     if args.from.as_deref() == Some("latest") {
-        args.from = Some(now(&clusters)?.to_string());
+        let start = if args.consumer.is_some() { &mut args.from_if_new } else { &mut args.from };
+        *start = Some(now(&clusters)?.to_string());
+        args.from.take_if(|from| from == "latest");
     }
     let wanted = Arc::default();
     let feeds = clusters.iter().map(|cluster| {
@@ -53,6 +56,7 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         feeds: feeds.collect::<anyhow::Result<_>>()?,
         merge: Merge::new(clusters.len(), args.one_phase),
         out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
+        delivery: Delivery::to_stdout()?,
         acknowledges: args.consumer.is_some() && !args.no_ack,
         resolved_at: Instant::now(),
         unresolved_since: None,
@@ -85,6 +89,8 @@ struct Printer {
     feeds: Vec<Feed>,
     merge: Merge,
     out: BufWriter<io::StdoutLock<'static>>,
+    /// Of each `resolved` line, the clusters' new tokens.
+    delivery: Delivery<Vec<Option<String>>>,
     acknowledges: bool,
     resolved_at: Instant,
     /// When the first change after the last `resolved` line was printed.
@@ -98,6 +104,7 @@ impl Printer {
             match self.merge.step() {
                 Next::Print(line) => {
                     self.out.write_all(&line)?;
+                    self.delivery.wrote(line.len());
                     self.unresolved_since.get_or_insert_with(Instant::now);
                 }
                 Next::Skip => {}
@@ -164,15 +171,17 @@ impl Printer {
             return Ok(());
         };
         let line = json!({ "op": "resolved", "timestamp": timestamp.to_string(), "from": Cut(timestamp).to_string() });
-        writeln!(self.out, "{line}")?;
+        let line = format!("{line}\n");
+        self.out.write_all(line.as_bytes())?;
         self.out.flush()?;
-        if self.acknowledges {
-            pipe::wait_until_read(self.out.get_ref())?;
-        }
         (self.resolved_at, self.unresolved_since, self.named_xa) = (Instant::now(), None, false);
-        for (feed, token) in self.feeds.iter().zip(&mut self.merge.tokens) {
-            if let Some(token) = token.take().filter(|_| self.acknowledges) {
-                feed.shared.acknowledge(token);
+        if self.acknowledges {
+            self.delivery.wrote(line.len());
+            self.delivery.reached(self.merge.tokens.iter_mut().map(Option::take).collect());
+            for tokens in self.delivery.delivered()? {
+                for (feed, token) in self.feeds.iter().zip(tokens) {
+                    token.into_iter().for_each(|token| feed.shared.acknowledge(token));
+                }
             }
         }
         Ok(())

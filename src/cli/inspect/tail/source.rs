@@ -18,6 +18,7 @@ use crate::client::api::CoordinatorAddress;
 use crate::client::discovery::Discovery;
 use crate::cluster::ConsumerName;
 use crate::doctor::Verdict;
+use crate::explain::{Code, Coded};
 use crate::http::Credentials;
 use crate::setup::block_on;
 use crate::setup::external::Source;
@@ -35,9 +36,9 @@ struct AgentStatus {
     visible: Option<u64>,
 }
 
-/// The `--from` of a first run, once the log has the table definitions. Rows from before them could not be named if DDL
-/// came in between, and would stop the feed for good.
-fn first_known_position(log: &Path) -> Result<Option<String>, wal::Error> {
+/// The `--from` of a first run. With `needs_definitions`, there is none until the log has the table definitions. Rows from
+/// before them could not be named if DDL came in between, and would stop the feed for good.
+fn first_position(log: &Path, needs_definitions: bool) -> Result<Option<String>, wal::Error> {
     let log = LogReader::open(log)?;
     let Some(end) = log.written().filter(|_| log.first_lsn() == Some(Lsn::FIRST)) else {
         return Ok(Some("earliest".to_owned()));
@@ -45,13 +46,29 @@ fn first_known_position(log: &Path) -> Result<Option<String>, wal::Error> {
     let mut cursor = log.cursor(Lsn::FIRST)?;
     while let Some(frame) = cursor.next_frame(end.lsn)? {
         let records = frame.records_without_chunks()?;
-        let mut exports = records.iter().filter_map(|record| schema::from_record(&record.body));
-        if let Some(export) = exports.find(|it| it.tables.iter().all(|table| !table.changing)) {
+        let found = if needs_definitions {
+            let mut exports = records.iter().filter_map(|record| schema::from_record(&record.body));
+            exports.find(|it| it.tables.iter().all(|table| !table.changing)).map(|it| it.timestamp)
+        } else {
+            records.first().map(|record| record.timestamp)
+        };
+        if let Some(timestamp) = found {
             let (cluster, epoch) = (log.cluster(), frame.header().epoch);
-            return Ok(Some(Token { cluster, epoch, timestamp: export.timestamp }.to_string()));
+            return Ok(Some(Token { cluster, epoch, timestamp }.to_string()));
         }
     }
     Ok(None)
+}
+
+/// Adds the ways to another position, if the stored one does not fit the options.
+fn with_state_dir(mut error: anyhow::Error, path: &Path) -> anyhow::Error {
+    if let Some(Coded { code: Code::CONSUMER_OPTIONS, text }) = error.downcast_mut() {
+        *text += &format!(
+            ". For a separate feed, pass another --state-dir. To give this one up and start anew, delete {}",
+            path.display()
+        );
+    }
+    error
 }
 
 pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::Result<ExitCode> {
@@ -65,8 +82,8 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
         if script.is_some() {
             return Err(Usage("--format sql needs --from or --snapshot".to_owned()).into());
         }
-        // The log begins with the first run. A known consumer resumes instead.
-        args.from = Some("earliest".to_owned());
+        // The log begins with the first run.
+        args.from_if_new = Some("earliest".to_owned());
     }
     let source = block_on(Source::inspect(&url, args.embedded.password_file.as_deref()))?;
     source.warn(Verdict::Warning);
@@ -80,7 +97,7 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     args.agent = discovery.own_agent();
     let flushed = args.flushed.clone();
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
-    let needs_definitions = starts_now && !source.logs_column_names;
+    let needs_definitions = !source.logs_column_names;
     let (log, waits_until) = (state.log_dir(), Instant::now() + DEFINITIONS_WAIT);
     let mut feed = Some((discovery.client(WITHIN)?, args, script));
     Embedded::start(state, configs, past_gap)?.watch(|cluster, status| {
@@ -88,9 +105,9 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
             return Ok(());
         };
         let mut is_ready = status.commit_lsn.is_some();
-        if let Some((_, args, _)) = feed.as_mut().filter(|_| is_ready && needs_definitions) {
-            match first_known_position(&log) {
-                Ok(Some(start)) => args.from = Some(start),
+        if let Some((_, args, _)) = feed.as_mut().filter(|_| is_ready && starts_now) {
+            match first_position(&log, needs_definitions) {
+                Ok(Some(start)) => args.from_if_new = Some(start),
                 _ if Instant::now() < waits_until => is_ready = false,
                 found => note(format!(
                     "warning: the table definitions are not known yet ({}). If this feed stops at DDL, start anew with --snapshot",
@@ -105,7 +122,11 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
                 cluster.state.path.display()
             ));
             let end = cluster.end.clone();
-            let follow = move || end.send(follower::run(client, args, script, None).map(drop));
+            let path = cluster.state.path.clone();
+            let follow = move || {
+                let ended = follower::run(client, args, script, None).map(drop);
+                end.send(ended.map_err(|error| with_state_dir(error, &path)))
+            };
             std::thread::Builder::new().spawn(follow).context("cannot start a thread")?;
         }
         if let Some(position) = &member.position {

@@ -57,12 +57,13 @@ fn change_feed(api: &mut Routes<Engine>) {
     let behind = (503, "This member has not reached the token, or the archive is unreachable.");
     api.get("/v1/changes", feed::changes, "changes", "Stream the change feed")
         .query::<Asked>(&[
-            ("consumer", "Resume at this consumer's offset. A new one is created at `from`."),
-            ("from", "A token, `timestamp:TIME`, `earliest` or `latest`. Required except with `snapshot` or a known consumer."),
-            ("snapshot", "Start with the existing rows, in place of `from`. A consumer that has acknowledged a token resumes instead."),
+            ("consumer", "Resume at this consumer's offset, which belongs to its filters. A new one is created at `from`."),
+            ("from", "A token, `timestamp:TIME`, `earliest` or `latest`. Required except with `snapshot` or a known consumer. A token or timestamp wins over the consumer's offset."),
+            ("snapshot", "Start with the existing rows, in place of `from`. A consumer that has acknowledged its snapshot resumes instead."),
             ("tables", "Only these tables, such as `shop.orders,crm.*,tenant_*.invoices`."),
             ("exclude_columns", "In JSON: leave out these columns, such as `shop.users.password,*.*.ssn`."),
             ("allow_missing", "Only warn about a filter that matches no table or column."),
+            ("change_filters", "Store other `tables` or `exclude_columns` with the consumer, instead of refusing them."),
             ("resumable", "With `snapshot`, in JSON: add checkpoints, whose tokens resume the snapshot."),
             ("snapshot_tables", "In JSON: also deliver the existing rows of these tables, resumably."),
             ("convert_types", "In JSON: give MariaDB's UUID, INET4 and INET6 values as text."),
@@ -84,7 +85,7 @@ fn change_feed(api: &mut Routes<Engine>) {
         .errors(&[
             (404, "The consumer is new and `from` is missing, or a filter matches nothing."),
             COORDINATOR_REFUSED,
-            (409, "Or no snapshot is possible, or the consumer's snapshot is incomplete."),
+            (409, "Or the options do not fit the consumer, no snapshot is possible, or the consumer's snapshot is incomplete."),
             (410, "That position is no longer in the log."),
             LOG_FAILED,
             NO_COORDINATOR,

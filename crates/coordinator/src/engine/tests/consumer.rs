@@ -1,7 +1,7 @@
 //! Named consumers of the change feed.
 
 use plimsoll_node::cluster::ConsumerName;
-use plimsoll_replication::report::ConsumerAsk;
+use plimsoll_replication::report::{ConsumerAsk, FeedStart, Subscription};
 
 use super::*;
 
@@ -20,7 +20,7 @@ impl Rig {
 
     fn open(&mut self, name: &str, behind: Option<u64>) -> Vec<String> {
         let behind = behind.and_then(Lsn::new);
-        self.consumer(ConsumerAsk::Open { name: named(name), behind }, 1)
+        self.consumer(ConsumerAsk::Open { name: named(name), behind, subscription: None }, 1)
     }
 
     fn acknowledge(&mut self, name: &str, at: u64, now: i64) -> Vec<String> {
@@ -45,6 +45,22 @@ fn a_place_is_durable_before_it_is_answered_and_only_moves_forward() {
     assert_eq!((known[0].since, known[0].token.as_deref()), (5, Some("token 9")));
     let unknown = "refused: there is no consumer b; open its feed first";
     assert_eq!(rig.acknowledge("b", 1, 7), [unknown]);
+}
+
+#[test]
+fn a_feed_that_starts_earlier_moves_the_offset_back() {
+    let mut rig = Rig::new(3, 2);
+    rig.open("a", Some(7));
+    rig.acknowledge("a", 9, 5);
+    let subscription = Some(Subscription { filters: String::new(), start: FeedStart::Latest });
+    for (from, stored, token) in [(12, 9, Some("token 9")), (8, 8, None)] {
+        let (behind, sent) = (Lsn::new(from), subscription.clone());
+        rig.consumer(ConsumerAsk::Open { name: named("a"), behind, subscription: sent }, 6);
+        rig.restart();
+        let known = &rig.engine.state().consumers[0];
+        assert_eq!((known.acknowledged, known.token.as_deref()), (Lsn::new(stored), token));
+        assert_eq!(known.subscription, subscription);
+    }
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub struct Scope {
 pub enum Question {
     /// The kind and body of each stored program that may set a savepoint, itself or through a procedure.
     Programs,
-    /// Database and table, without views.
+    /// Database and table, without views. Each database also has a row with an empty table name.
     Tables,
     /// Database, table, column and type, in the columns' order.
     Columns(Scope),
@@ -97,7 +97,9 @@ impl Question {
                     .to_owned()
             }
             Question::Tables => {
-                "SELECT TABLE_SCHEMA,TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE<>'VIEW'".to_owned()
+                "SELECT TABLE_SCHEMA,TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE<>'VIEW' \
+                UNION ALL SELECT SCHEMA_NAME,'' FROM information_schema.SCHEMATA"
+                    .to_owned()
             }
             Question::Definition(Scope { database, table }) => {
                 let [database, table] = [database, table].map(|it| quoted(it.as_deref().unwrap_or_default()));

@@ -23,7 +23,7 @@ use plimsoll_node::explain::Code;
 use plimsoll_node::http::Busy;
 use plimsoll_node::token::Token;
 use plimsoll_replication::archive;
-use plimsoll_replication::report::{Consumer, ConsumerAsk};
+use plimsoll_replication::report::{Consumer, ConsumerAsk, FeedStart, Subscription};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
@@ -32,8 +32,9 @@ use tokio_util::io::ReaderStream;
 use wal::{Find, Lsn, Timestamp};
 
 use super::feed_query::Asked;
-use super::feed_request::{Refused, UNFINISHED, bad, broken_off, no_answer};
+use super::feed_request::{Refused, bad, broken_off, no_answer};
 use super::feed_snapshot::{self, Start};
+use super::feed_start::{Begin, UNFINISHED, decide};
 use crate::engine::mysql::parts::MysqlParts;
 
 /// Between the feed and the socket.
@@ -65,36 +66,38 @@ async fn begin(
     let Query(asked) = asked.map_err(|error| bad(error.body_text()))?;
     let request = asked.request()?;
     let Options { tables, added, sql, .. } = request.options.clone();
+    let wanted = asked.wanted();
     let name = asked.consumer.map(name).transpose()?;
     let known = match name.clone() {
-        Some(name) => {
-            parts.link.consumer(ConsumerAsk::Find { name }).await.map_err(no_answer)?.pop()
-        }
+        Some(name) => find(parts, name).await?,
         None => None,
     };
-    let token = known.as_ref().and_then(|known| known.token.as_deref());
-    // Only the target of a SQL feed knows what it has.
-    if asked.snapshot && (sql || token.is_none_or(|token| token == UNFINISHED)) {
-        let cursor = asked.resumable.then(|| Cursor::new(&tables, added.as_ref(), true));
-        let start = Start::New { consumer: name.map(|name| (name, known)), cursor };
-        return Box::pin(feed_snapshot::begin(parts, request, start)).await;
-    }
-    let (mut after, cursor) = match &known {
-        Some(known) => (known.acknowledged, goes_on(parts, known)?),
-        None => start_of_new(parts, name.as_ref(), asked.from.as_deref()).await?,
+    let (begin, subscription) = decide(known.as_ref(), &wanted)
+        .map_err(|why| Refused::new(StatusCode::CONFLICT, Code::CONSUMER_OPTIONS, why))?;
+    let (after, cursor) = match (begin, &known) {
+        (Begin::Snapshot, _) => {
+            let cursor = asked.resumable.then(|| Cursor::new(&tables, added.as_ref(), true));
+            let start = Start::New { consumer: name.map(|name| (name, subscription)), cursor };
+            return Box::pin(feed_snapshot::begin(parts, request, start)).await;
+        }
+        (Begin::Resume, Some(known)) => (known.acknowledged, goes_on(parts, known)?),
+        _ => position_of(parts, name.as_ref(), asked.from.as_deref()).await?,
     };
     if cursor.as_ref().is_some_and(|cursor| sql || !cursor.fits(&tables, added.as_ref())) {
         let text = "this position is within an unfinished snapshot: resume it in JSON, with the same \
                     --tables and --snapshot-tables (tables= and snapshot_tables=)";
         return Err(Refused::new(StatusCode::CONFLICT, Code::FEED_SNAPSHOT, text));
     }
-    if known.is_none() {
-        if cursor.is_none() {
-            request.check(parts, after).await?;
-        }
-        if let Some(name) = name {
-            after = create(parts, name, after, asked.from.filter(|_| cursor.is_some())).await?;
-        }
+    // A table that is dropped later does not stop a consumer.
+    let has_new_filters = known.as_ref().is_none_or(|known| {
+        known.subscription.as_ref().is_some_and(|old| old.filters != subscription.filters)
+    });
+    if has_new_filters && cursor.is_none() {
+        request.check(parts, after).await?;
+    }
+    if let Some(name) = name {
+        let is_token = |from: &String| wanted.start == Some(FeedStart::Position) && !Cut::is_meant(from);
+        store(parts, name, subscription, after, asked.from.filter(is_token)).await?;
     }
     let start = match (cursor, &added) {
         (Some(cursor), _) => Start::Resumed { after, cursor },
@@ -106,8 +109,12 @@ async fn begin(
     Box::pin(feed_snapshot::begin(parts, request, start)).await
 }
 
-/// The record after which a feed without a stored position begins, and its unfinished snapshot.
-async fn start_of_new(
+async fn find(parts: &MysqlParts, name: ConsumerName) -> Result<Option<Consumer>, Refused> {
+    Ok(parts.link.consumer(ConsumerAsk::Find { name }).await.map_err(no_answer)?.pop())
+}
+
+/// The record that `from` names, and its unfinished snapshot.
+async fn position_of(
     parts: &MysqlParts,
     name: Option<&ConsumerName>,
     from: Option<&str>,
@@ -124,19 +131,21 @@ async fn start_of_new(
     Ok((behind(parts, position).await?, cursor))
 }
 
-/// Returns the consumer's position. `unfinished` is its token, if that is within a snapshot.
-async fn create(
+/// Creates the consumer at `behind`, or moves its offset back there. Only an acknowledgement moves it forward.
+async fn store(
     parts: &MysqlParts,
     name: ConsumerName,
+    subscription: Subscription,
     behind: Option<Lsn>,
-    unfinished: Option<String>,
-) -> Result<Option<Lsn>, Refused> {
+    token: Option<String>,
+) -> Result<(), Refused> {
     let ask = async |ask| parts.link.consumer(ask).await.map_err(no_answer);
-    let made = ask(ConsumerAsk::Open { name: name.clone(), behind }).await?;
-    if let Some((lsn, token)) = behind.zip(unfinished) {
+    let open = ConsumerAsk::Open { name: name.clone(), behind, subscription: Some(subscription) };
+    let is_there = ask(open).await?.first().ok_or_else(broken_off)?.acknowledged == behind;
+    if let Some((lsn, token)) = behind.zip(token).filter(|_| is_there) {
         ask(ConsumerAsk::Acknowledge { name, lsn, token }).await?;
     }
-    made.first().map(|made| made.acknowledged).ok_or_else(broken_off)
+    Ok(())
 }
 
 /// The record behind which a feed begins.
@@ -215,7 +224,11 @@ async fn last_within(parts: &MysqlParts, wanted: Timestamp) -> Result<Option<Lsn
         }
         (Err(error), _) => {
             let code = plimsoll_node::explain::of_log(&error);
-            return Err(Refused::new(StatusCode::INTERNAL_SERVER_ERROR, code, causes(&error)));
+            let status = match error {
+                wal::Error::Gone { .. } => StatusCode::GONE,
+                _ => StatusCode::INTERNAL_SERVER_ERROR,
+            };
+            return Err(Refused::new(status, code, causes(&error)));
         }
     };
     let late = || {
@@ -264,8 +277,8 @@ async fn hand_on(mut feed: Feed, mut write: DuplexStream, _busy: Arc<Busy>) {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Offset")]
 pub(crate) struct Acknowledged {
-    /// The last processed change's token.
-    token: String,
+    /// The last processed change's token. Without it, the offset stays, and the consumer counts as running.
+    token: Option<String>,
 }
 
 /// Durable when it is answered.
@@ -277,11 +290,21 @@ pub(crate) async fn acknowledge(
     let done = async {
         let name = name(consumer)?;
         let Json(Acknowledged { token }) = body.map_err(|error| bad(error.body_text()))?;
-        let (position, cursor) = Cursor::split(&token).map_err(bad)?;
-        let (token, lsn) = covered(&parts, position).await?;
-        let token = cursor.map_or_else(|| token.to_string(), |cursor| cursor.token(&token));
-        let lsn = lsn.ok_or_else(|| bad("this token is older than the first record of the log"))?;
-        let ask = ConsumerAsk::Acknowledge { name, lsn, token };
+        let ask = match token {
+            Some(token) => {
+                let (position, cursor) = Cursor::split(&token).map_err(bad)?;
+                let (token, lsn) = covered(&parts, position).await?;
+                let token = cursor.map_or_else(|| token.to_string(), |cursor| cursor.token(&token));
+                let too_old = || bad("this token is older than the first record of the log");
+                ConsumerAsk::Acknowledge { name, lsn: lsn.ok_or_else(too_old)?, token }
+            }
+            None => {
+                let text = format!("there is no consumer {name}; open its feed first");
+                let known = find(&parts, name.clone()).await?;
+                let known = known.ok_or_else(|| Refused::new(StatusCode::CONFLICT, Code::CONSUMER, text))?;
+                ConsumerAsk::Open { name, behind: known.acknowledged, subscription: None }
+            }
+        };
         let now = parts.link.consumer(ask).await.map_err(no_answer)?;
         now.into_iter().next().ok_or_else(broken_off)
     };

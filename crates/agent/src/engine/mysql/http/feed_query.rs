@@ -3,10 +3,12 @@
 use plimsoll_mysql_backend::feed::snapshot::Options;
 use plimsoll_mysql_backend::feed::{Marks, Shape, Tables};
 use plimsoll_node::config::duration;
+use plimsoll_replication::report::FeedStart;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::feed_request::{Refused, Request, bad};
+use super::feed_start::{Wanted, filters};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -27,7 +29,7 @@ pub(crate) struct Asked {
     report_statements: bool,
     /// Start with the existing rows.
     #[serde(default)]
-    pub(super) snapshot: bool,
+    snapshot: bool,
     /// The snapshot has checkpoints, whose tokens resume it.
     #[serde(default)]
     pub(super) resumable: bool,
@@ -37,6 +39,9 @@ pub(crate) struct Asked {
     /// Only warn about filters that match nothing.
     #[serde(default)]
     allow_missing: bool,
+    /// The consumer's filters change.
+    #[serde(default)]
+    change_filters: bool,
     /// Give MariaDB's UUID, INET4 and INET6 values as text.
     #[serde(default)]
     convert_types: bool,
@@ -52,6 +57,21 @@ pub(crate) struct Asked {
 }
 
 impl Asked {
+    pub(super) fn wanted(&self) -> Wanted {
+        let start = match self.from.as_deref() {
+            None => self.snapshot.then_some(FeedStart::Snapshot),
+            Some("earliest") => Some(FeedStart::Earliest),
+            Some("latest") => Some(FeedStart::Latest),
+            Some(_) => Some(FeedStart::Position),
+        };
+        Wanted {
+            filters: filters(self.tables.as_deref(), self.exclude_columns.as_deref()),
+            start,
+            changes_filters: self.change_filters || self.snapshot_tables.is_some(),
+            sql: matches!(self.format, Format::Sql),
+        }
+    }
+
     pub(super) fn request(&self) -> Result<Request, Refused> {
         let &Asked { convert_types, column_types, describe_ddl, convert_charsets, .. } = self;
         let &Asked { without_triggers, report_statements, allow_missing, .. } = self;

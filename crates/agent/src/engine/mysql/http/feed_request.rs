@@ -16,9 +16,6 @@ use crate::engine::mysql::definitions;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::storage::archived::Archived;
 
-/// A consumer's token until it has acknowledged its snapshot. Older agents refuse it as malformed.
-pub(super) const UNFINISHED: &str = "snapshot";
-
 /// A feed's content and form.
 #[derive(Clone)]
 pub(super) struct Request {

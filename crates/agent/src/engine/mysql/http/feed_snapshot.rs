@@ -12,14 +12,15 @@ use plimsoll_mysql_backend::snapshot::{Contents, Error};
 use plimsoll_node::cluster::{ConsumerName, causes};
 use plimsoll_node::explain::Code;
 use plimsoll_node::token::Token;
-use plimsoll_replication::report::{Consumer, ConsumerAsk, MemberRole};
+use plimsoll_replication::report::{ConsumerAsk, MemberRole, Subscription};
 use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::task::spawn_blocking;
 use wal::{Body, LogReader, Lsn, Timestamp};
 
-use super::feed_request::{Refused, Request, UNFINISHED, broken_off, no_answer, unmatched};
+use super::feed_request::{Refused, Request, broken_off, no_answer, unmatched};
 use super::feed_rows::{Chunks, Rows};
+use super::feed_start::UNFINISHED;
 use crate::engine::mysql::definitions;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::snapshot::open::{Opened, open};
@@ -31,8 +32,8 @@ const COMMITTED_SOON: Duration = Duration::from_secs(10);
 
 /// What the reader has.
 pub(super) enum Start {
-    /// Nothing. `consumer` is the named consumer, and its state if it exists. A `cursor` makes the snapshot resumable.
-    New { consumer: Option<(ConsumerName, Option<Consumer>)>, cursor: Option<Cursor> },
+    /// Nothing. A `cursor` makes the snapshot resumable.
+    New { consumer: Option<(ConsumerName, Subscription)>, cursor: Option<Cursor> },
     /// All tables but those of `snapshot_tables`, as of the record `after`.
     Added { after: Option<Lsn>, cursor: Cursor },
     /// The rows before the cursor, as of the record `after`.
@@ -53,8 +54,8 @@ pub(super) async fn begin(
     let permit =
         permit.map_err(|_| unavailable(format!("{name} is already reading 4 snapshots")))?;
     let rows = Box::pin(prepare(parts, &request, &start, permit)).await?;
-    if let Start::New { consumer: Some((name, known)), .. } = start {
-        hold_log(parts, name, known, rows.lsn).await?;
+    if let Start::New { consumer: Some((name, subscription)), .. } = start {
+        hold_log(parts, name, subscription, rows.lsn).await?;
     }
     let (sender, chunks) = mpsc::channel(1);
     let (parts, is_resumable) = (parts.clone(), rows.is_resumable);
@@ -182,17 +183,16 @@ fn before_next_change(
 async fn hold_log(
     parts: &MysqlParts,
     name: ConsumerName,
-    known: Option<Consumer>,
+    subscription: Subscription,
     lsn: Lsn,
 ) -> Result<(), Refused> {
     let ask = async |ask| parts.link.consumer(ask).await.map_err(no_answer);
-    match known {
-        Some(known) if known.token.is_some() && known.acknowledged < Some(lsn) => return Ok(()),
-        Some(_) => drop(ask(ConsumerAsk::Remove { name: name.clone() }).await?),
-        None => {}
+    let (lsn, subscription) = (lsn.previous().unwrap_or(lsn), Some(subscription));
+    let open = ConsumerAsk::Open { name: name.clone(), behind: lsn.previous(), subscription };
+    // The target of a SQL feed may refuse this snapshot, and still need the log from an earlier offset.
+    if ask(open).await?.first().is_some_and(|known| known.token.is_some()) {
+        return Ok(());
     }
-    let lsn = lsn.previous().unwrap_or(lsn);
-    ask(ConsumerAsk::Open { name: name.clone(), behind: lsn.previous() }).await?;
     ask(ConsumerAsk::Acknowledge { name, lsn, token: UNFINISHED.to_owned() }).await.map(drop)
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod feed_query;
 mod feed_request;
 mod feed_rows;
 mod feed_snapshot;
+mod feed_start;
 pub(crate) mod rejoin;
 pub(crate) mod resync;
 pub(crate) mod rewind;

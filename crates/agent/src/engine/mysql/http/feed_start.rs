@@ -1,0 +1,159 @@
+//! Where a feed begins, given its options and its consumer's stored offset. An option is honored or refused. [pure]
+
+use plimsoll_replication::report::{Consumer, FeedStart, Subscription};
+
+/// A consumer's token until it has acknowledged its snapshot.
+pub(super) const UNFINISHED: &str = "snapshot";
+/// Of the filters that are stored with a consumer. All consumers are in every view.
+const FILTERS_MAX: usize = 300;
+
+/// The options of one request.
+pub(super) struct Wanted {
+    /// From [`filters`].
+    pub filters: String,
+    pub start: Option<FeedStart>,
+    /// The request says that the consumer's filters change.
+    pub changes_filters: bool,
+    pub sql: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Begin {
+    /// After the consumer's offset.
+    Resume,
+    /// Where `from` says.
+    From,
+    /// With the existing rows.
+    Snapshot,
+}
+
+/// The filters as they are stored and shown. The order of their entries does not matter.
+pub(super) fn filters(tables: Option<&str>, exclude_columns: Option<&str>) -> String {
+    let option = |(name, list): (&str, Option<&str>)| {
+        let mut entries: Vec<&str> = list?.split(',').collect();
+        entries.sort_unstable();
+        entries.dedup();
+        Some(format!("{name} {}", entries.join(",")))
+    };
+    let options = [("--tables", tables), ("--exclude-columns", exclude_columns)];
+    let text = options.into_iter().filter_map(option).collect::<Vec<_>>().join(" ");
+    if text.len() <= FILTERS_MAX {
+        return text;
+    }
+    let checksum = crc32fast::hash(text.as_bytes());
+    format!("{}… (checksum {checksum:08x})", &text[..text.floor_char_boundary(FILTERS_MAX)])
+}
+
+/// Also returns what to store with the consumer. An error says why the options do not fit the consumer.
+pub(super) fn decide(
+    known: Option<&Consumer>,
+    wanted: &Wanted,
+) -> Result<(Begin, Subscription), String> {
+    let stored = known.and_then(|known| known.subscription.as_ref());
+    let start = stored.map(|stored| stored.start).or(wanted.start).unwrap_or(FeedStart::Position);
+    let subscription = Subscription { filters: wanted.filters.clone(), start };
+    let anew = if wanted.start == Some(FeedStart::Snapshot) { Begin::Snapshot } else { Begin::From };
+    let Some(known) = known else { return Ok((anew, subscription)) };
+    if let Some(Subscription { filters, .. }) = stored
+        && *filters != wanted.filters
+        && !wanted.changes_filters
+    {
+        let filters = if filters.is_empty() { "no filters" } else { filters };
+        return Err(format!(
+            "the position of consumer {} belongs to a feed with {filters}, and other filters would take changes \
+             away from it. To change that feed's filters, pass --change-filters (change_filters=true)",
+            known.name
+        ));
+    }
+    let has_position = known.token.as_deref().is_some_and(|token| token != UNFINISHED);
+    let begin = match wanted.start {
+        None => Begin::Resume,
+        Some(FeedStart::Position) => anew,
+        // Only the target of a SQL feed knows what it has.
+        Some(_) if wanted.sql => anew,
+        Some(other) if other != start => {
+            let option = match other {
+                FeedStart::Snapshot => "--snapshot",
+                FeedStart::Earliest => "--from earliest",
+                _ => "--from latest",
+            };
+            return Err(format!(
+                "consumer {} has a position already, and did not begin with {option}. Omit that option to resume",
+                known.name
+            ));
+        }
+        Some(FeedStart::Snapshot) if !has_position => anew,
+        Some(_) => Begin::Resume,
+    };
+    Ok((begin, subscription))
+}
+
+#[cfg(test)]
+mod tests {
+    use FeedStart::*;
+    use plimsoll_node::cluster::ConsumerName;
+
+    use super::*;
+
+    const STARTS: [FeedStart; 4] = [Snapshot, Earliest, Latest, Position];
+
+    fn consumer(start: Option<FeedStart>, token: &str) -> Consumer {
+        Consumer {
+            name: ConsumerName::new("job").unwrap(),
+            acknowledged: wal::Lsn::new(7),
+            token: Some(token.to_owned()),
+            since: 0,
+            subscription: start.map(|start| Subscription { filters: "a".to_owned(), start }),
+        }
+    }
+
+    fn wanted(filters: &str, start: Option<FeedStart>) -> Wanted {
+        Wanted { filters: filters.to_owned(), start, changes_filters: false, sql: false }
+    }
+
+    fn begin(known: &Consumer, wanted: &Wanted) -> Option<Begin> {
+        decide(Some(known), wanted).ok().map(|(begin, _)| begin)
+    }
+
+    #[test]
+    fn only_the_same_command_or_a_bare_one_resumes() {
+        for (first, second) in STARTS.into_iter().flat_map(|one| STARTS.map(|other| (one, other))) {
+            let known = consumer(Some(first), "token");
+            let expected = match second {
+                Position => Some(Begin::From),
+                _ => (first == second).then_some(Begin::Resume),
+            };
+            assert_eq!(begin(&known, &wanted("a", Some(second))), expected, "{first:?} {second:?}");
+            assert_eq!(begin(&known, &wanted("a", None)), Some(Begin::Resume));
+            assert_eq!(begin(&known, &wanted("b", Some(second))), None);
+        }
+    }
+
+    #[test]
+    fn filters_change_on_request_and_the_start_is_kept() {
+        let changed = Wanted { changes_filters: true, ..wanted("b", Some(Position)) };
+        let (_, stored) = decide(Some(&consumer(Some(Snapshot), "token")), &changed).unwrap();
+        assert_eq!(stored, Subscription { filters: "b".to_owned(), start: Snapshot });
+    }
+
+    #[test]
+    fn an_unfinished_snapshot_starts_again() {
+        let known = consumer(Some(Snapshot), UNFINISHED);
+        assert_eq!(begin(&known, &wanted("a", Some(Snapshot))), Some(Begin::Snapshot));
+    }
+
+    #[test]
+    fn a_consumer_of_an_earlier_release_resumes_with_its_command() {
+        for start in [Snapshot, Earliest, Latest] {
+            let decided = decide(Some(&consumer(None, "token")), &wanted("b", Some(start)));
+            assert_eq!(decided, Ok((Begin::Resume, Subscription { filters: "b".to_owned(), start })));
+        }
+    }
+
+    #[test]
+    fn filters_are_equal_in_any_order_and_differ_at_any_length() {
+        assert_eq!(filters(Some("a.c,a.b,a.c"), None), "--tables a.b,a.c");
+        let long = |last: &str| filters(Some(&format!("a.{},{last}", "é".repeat(400))), None);
+        assert!(long("z.y") != long("z.z") && long("z.y").len() < FILTERS_MAX + 30);
+    }
+}

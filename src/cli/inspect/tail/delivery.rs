@@ -1,0 +1,125 @@
+//! When a line on standard output counts as delivered, so that its position may be stored. Lines may repeat, and never vanish.
+
+use std::collections::VecDeque;
+use std::io;
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FileType, fdatasync, fstat};
+use rustix::io::Errno;
+
+/// What a pipe (up to 1 MiB) and its reader may have buffered together.
+const PIPE_BYTES: u64 = 4 << 20;
+/// The kernel's buffers of a TCP connection grow to 10 MiB.
+const SOCKET_BYTES: u64 = 16 << 20;
+/// A reader that still runs has handled older lines. Without this, a quiet feed would hold the log for ever.
+const BUFFERED_FOR: Duration = Duration::from_secs(24 * 3600);
+
+/// The positions whose lines are written, but may still be lost with the reader or the page cache.
+pub(super) struct Delivery<P> {
+    is_file: bool,
+    /// Of the newest output that is not taken as handled.
+    trailing_bytes: u64,
+    written: u64,
+    written_at: Instant,
+    synced: u64,
+    /// Each with the `written` and `written_at` of its last line.
+    pending: VecDeque<(P, u64, Instant)>,
+}
+
+impl<P> Delivery<P> {
+    pub fn to_stdout() -> io::Result<Delivery<P>> {
+        Ok(Delivery::to(FileType::from_raw_mode(fstat(io::stdout())?.st_mode)))
+    }
+
+    fn to(output: FileType) -> Delivery<P> {
+        Delivery {
+            is_file: output == FileType::RegularFile,
+            trailing_bytes: match output {
+                FileType::Fifo => PIPE_BYTES,
+                FileType::Socket => SOCKET_BYTES,
+                _ => 0,
+            },
+            written: 0,
+            written_at: Instant::now(),
+            synced: 0,
+            pending: VecDeque::new(),
+        }
+    }
+
+    pub fn wrote(&mut self, bytes: usize) {
+        self.written += bytes as u64;
+        self.written_at = Instant::now();
+    }
+
+    /// A feed that starts after `position` has none of the lines so far.
+    pub fn reached(&mut self, position: P) {
+        self.pending.pop_back_if(|(_, end, _)| *end == self.written);
+        self.pending.push_back((position, self.written, self.written_at));
+    }
+
+    /// The positions that may be stored now, oldest first. Standard output must have been flushed.
+    pub fn delivered(&mut self) -> io::Result<Vec<P>> {
+        if self.is_file && !self.pending.is_empty() && self.synced < self.written {
+            fdatasync(io::stdout())?;
+            self.synced = self.written;
+        }
+        Ok(self.handled(Instant::now()))
+    }
+
+    fn handled(&mut self, now: Instant) -> Vec<P> {
+        let count = self.pending.partition_point(|(_, end, at)| {
+            *end == 0 || self.written - end >= self.trailing_bytes || now >= *at + BUFFERED_FOR
+        });
+        self.pending.drain(..count).map(|(position, ..)| position).collect()
+    }
+}
+
+/// Whether the reader has closed `out`.
+pub(super) fn is_closed(out: impl AsFd) -> io::Result<bool> {
+    match poll(&mut [PollFd::new(&out, PollFlags::empty())], Some(&Timespec::default())) {
+        Err(Errno::INTR) => Ok(false),
+        events => Ok(events? > 0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// A position is the number of bytes before it. A size of 0 is a progress line, which is not printed.
+        #[test]
+        fn the_stored_position_trails_by_the_buffers_and_no_further(
+            sizes in prop::collection::vec(prop_oneof![Just(0), 1..500_usize, 1..3_000_000_usize], 1..60),
+        ) {
+            let (mut delivery, mut ends, mut stored) = (Delivery::to(FileType::Fifo), vec![0], 0);
+            for size in sizes {
+                let end = ends[ends.len() - 1] + size as u64;
+                if size > 0 {
+                    delivery.wrote(size);
+                }
+                delivery.reached(end);
+                ends.push(end);
+                stored = delivery.handled(Instant::now()).pop().unwrap_or(stored);
+                let expected = ends.iter().rfind(|before| end - **before >= PIPE_BYTES);
+                prop_assert_eq!(stored, expected.copied().unwrap_or(0));
+            }
+        }
+    }
+
+    #[test]
+    fn progress_waits_for_the_lines_before_it() {
+        let mut delivery = Delivery::to(FileType::Socket);
+        delivery.reached("nothing printed");
+        assert_eq!(delivery.handled(Instant::now()), ["nothing printed"]);
+        delivery.wrote(100);
+        delivery.reached("line");
+        delivery.reached("progress");
+        assert!(delivery.handled(Instant::now() + BUFFERED_FOR / 2).is_empty());
+        assert_eq!(delivery.handled(Instant::now() + BUFFERED_FOR), ["progress"]);
+    }
+}
