@@ -126,6 +126,12 @@ CREATE TABLE IF NOT EXISTS plimsoll.released (
   released_at DATETIME(6) NOT NULL
 ) ENGINE=InnoDB;
 
+-- Whether the server starts read-only, as a replica and a protected source must. MariaDB's init_file reads it.
+CREATE TABLE IF NOT EXISTS plimsoll.startup (
+  server_id INT UNSIGNED NOT NULL PRIMARY KEY,
+  read_only BOOLEAN NOT NULL
+) ENGINE=InnoDB;
+
 -- With quorum durability, written before a server that writes a binlog relaxes its flushes, and deleted
 -- when all its writes are on disk again (docs/concepts/durability.md). One row.
 -- server_start  the Unix time at which that run of the server began

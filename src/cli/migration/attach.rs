@@ -54,9 +54,5 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     shipped?;
     ask(source, Ask::Hold)?;
-    // `detach` has made the source start writable.
-    if !status.log_format.is_postgres() {
-        startup::follow(agents.file.as_ref(), &status, status.mode == Mode::Protect);
-    }
     Ok(ExitCode::SUCCESS)
 }

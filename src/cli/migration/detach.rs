@@ -117,12 +117,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         ask(source, Ask::Leave)?;
         say(if agents.status.log_format.is_postgres() {
             "now stop the agents and coordinators"
-        } else if startup::follow(agents.file.as_ref(), &agents.status, false) {
-            "now stop Plimsoll on all hosts. From now on the source's server starts writable"
         } else {
-            "now stop the agents, coordinators and routers, and remove read_only from the source's \
-             option file: no agent will make it writable after a restart. After `init` or `join`, \
-             repeating this command as root on its host removes it"
+            "now stop Plimsoll on all hosts. No agent makes the source writable after a restart, so remove \
+             read_only from its option files if it is there"
         })?;
     }
     Ok(ExitCode::SUCCESS)

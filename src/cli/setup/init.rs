@@ -7,6 +7,7 @@ use plimsoll_node::config::Config;
 use crate::cluster::MemberName;
 use crate::doctor::Verdict;
 use crate::server;
+use crate::server::startup::Startup;
 use crate::setup::external::url::ExternalUrl;
 use crate::setup::external::{self, REPLICA_PASSWORD};
 use crate::setup::host::address::Address;
@@ -15,10 +16,10 @@ use crate::setup::host::config_text::{self, Host, Keys};
 use crate::setup::host::coordinator_table::{DEFAULT_PORT, Ports};
 use crate::setup::host::files::{Layout, PASSWORD, SECRET, TOKEN};
 use crate::setup::host::inherited::READ_TOKEN;
-use crate::setup::mysql::accounts;
 use crate::setup::mysql::login::{Admin, is_same_server};
 use crate::setup::mysql::prepare::{Member, Preparation};
 use crate::setup::mysql::url::ServerUrl;
+use crate::setup::mysql::{accounts, startup};
 use crate::setup::postgres_replica::url::PostgresUrl;
 use crate::setup::postgres_source;
 use crate::setup::postgres_source::local_server::LocalServer;
@@ -168,6 +169,8 @@ async fn init_mysql(
     server.apply(&mut admin, &layout.config).await?;
     let password = keep_secrets(layout)?;
     accounts::create(&mut admin, &server.connection, (accounts::USER, &password)).await?;
+    let as_before = Startup::AsConfigured { scheduler_was_off: false };
+    startup::install(&mut admin.session, &server.option_file.path, as_before, false).await?;
     admin.session.close().await;
     let table = config_text::server(
         &server.connection,

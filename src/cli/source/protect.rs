@@ -15,7 +15,6 @@ use crate::explain::{Code, Coded};
 use crate::quorum::explain::Explanation;
 use crate::report::Protection;
 use crate::setup::mysql::protection::ManagedServer;
-use crate::setup::mysql::startup;
 use crate::terminal::output::note;
 
 const POLL: Duration = Duration::from_millis(50);
@@ -24,13 +23,13 @@ const GROWTH: Duration = Duration::from_secs(20);
 /// What was corrected just before a command is still reported for a moment.
 const REPORT_LAG: Duration = Duration::from_secs(3);
 /// Reasons that only an operator can remove.
-const LASTING: [Code; 2] = [Code::POSTGRES_UNFIT, Code::POSTGRES_UNPROTECTED];
+const LASTING: [Code; 3] =
+    [Code::POSTGRES_UNFIT, Code::POSTGRES_UNPROTECTED, Code::UNPROTECTED_STARTUP];
 
 /// Make COMMITs wait for the quorum (on), or only observe the source (off).
 ///
-/// Clients keep writing during the switch. On a host set up with `plimsoll init` or `join`, it also
-/// sets whether a MySQL or MariaDB server starts read-only, and `on` gives the server the flush settings and
-/// GTIDs. So run it as root on the source's host.
+/// Clients keep writing during the switch. The agents set whether their servers start read-only. As root on
+/// the host of a MySQL source that `plimsoll init` or `join` set up, `on` also enables GTIDs.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Whether to protect commits.
@@ -56,28 +55,19 @@ enum Switch {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(args.coordinator)?;
     let on = args.switch == Switch::On;
-    let own =
-        if on { ManagedServer::on_this_host(api.discovery.file(), &api.status()?) } else { None };
-    if let Some(Err(error)) = own.as_ref().map(ManagedServer::set_flushes) {
-        note(format!("warning: the flush settings are not saved for a restart: {error:#}"));
-    }
+    let own = ManagedServer::on_this_host(api.discovery.file(), &api.status()?);
     api.post_json::<IgnoredAny>(if on { "/v1/protect/on" } else { "/v1/protect/off" })?;
-    let status = api.status()?;
-    // The agent of a PostgreSQL source writes and removes standby.signal itself.
-    let starts_right =
-        status.log_format.is_postgres() || startup::follow(api.discovery.file(), &status, on);
+    if let Some(own) = &own {
+        let saved = own.install_startup(&api.status()?, on);
+        if let Err(error) = saved.and_then(|()| if on { own.set_flushes() } else { Ok(()) }) {
+            note(format!("warning: this host's option file is unchanged: {error:#}"));
+        }
+    }
     let began = Instant::now();
     loop {
         let Status { source, protection, reasons, members, .. } = api.get_json("/v1/status")?;
         if on && protection == Protection::Protected {
-            let startup = match starts_right {
-                true => "From now on the server starts read-only, and its agent makes it writable",
-                false => {
-                    "So that the server starts read-only, repeat this as root on its host; if it was \
-                     set up by hand, run `plimsoll doctor --fix` there"
-                }
-            };
-            say(&format!("protection is on: COMMITs at {source} wait for the quorum. {startup}"))?;
+            say(&format!("protection is on: COMMITs at {source} wait for the quorum"))?;
             if let Some(Err(error)) = own.map(|own| own.enable_gtids(&api.status()?)) {
                 note(format!("warning: cannot enable GTIDs; run this command again: {error:#}"));
             }
@@ -87,15 +77,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         if !on && reasons.iter().any(|reason| reason.code == Code::OBSERVE_MODE) {
-            let startup = match starts_right {
-                true => "From now on the server starts writable",
-                false => {
-                    "So that the server starts writable, repeat this as root on its host; if it was \
-                     set up by hand, remove read_only from its options"
-                }
-            };
             return say(&format!(
-                "protection is off: COMMITs at {source} do not wait, and there is no automatic failover. {startup}"
+                "protection is off: COMMITs at {source} do not wait, and there is no automatic failover"
             ));
         }
         let is_lasting = |reason: &&Coded| LASTING.contains(&reason.code);

@@ -15,7 +15,9 @@ use plimsoll_node::config::{AgentPart, ConfigFile, ServerConfig};
 use self::check::claim_source;
 use crate::apply::Role;
 use crate::explain::{Code, Coded};
+use crate::server::startup::{self, Startup};
 use crate::server::{self, CommitGate, Session, scheduled_events};
+use crate::setup;
 use crate::terminal::confirm::confirmed;
 use crate::terminal::default_config;
 use crate::terminal::output::{note, say, say_lines};
@@ -98,7 +100,6 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         runtime.block_on(claim_source(&file, &agent, is_replica))?;
     }
     runtime.block_on(release(server, session, crate::agent::scheduler_ran(&agent.data_dir)))?;
-    crate::setup::mysql::startup::set_on_this_host(&file, false);
     say_lines(format!(
         "{name} is writable, and its COMMITs do not wait. When the cluster is back, it keeps this source and \
          catches up in observe mode; keep the binlogs until then.\n\
@@ -144,6 +145,16 @@ pub(in crate::cli) async fn release(
                 "COMMITs no longer wait, but plimsoll.relaxed was not emptied: run this again",
             )
         })?;
+    }
+    if server.manage_settings {
+        let wanted = Startup::AsConfigured { scheduler_was_off: scheduler_ran == Some(false) };
+        let stored = match &server.option_file {
+            Some(path) => setup::mysql::startup::install(&mut session, path, wanted, false).await,
+            None => startup::store(&mut session, wanted).await.map_err(Into::into),
+        };
+        if let Err(error) = stored {
+            note(format!("warning: the server may still start read-only: {error:#}"));
+        }
     }
     session.close().await;
     Ok(())

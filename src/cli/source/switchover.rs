@@ -47,18 +47,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let began = Instant::now();
     let Switchover { from, to } = api.post_json(&path)?;
     say(format!("{from} hands over to {to}"))?;
-    let opened = opens(&api, from.as_str(), to.as_str(), began, args.wait)?;
-    if let Ok(status) = api.status()
-        && status.mode == Mode::Observe
-        && !status.log_format.is_postgres()
-    {
-        crate::setup::mysql::startup::follow(api.discovery.file(), &status, false);
-        say(format!(
-            "the cluster is in observe mode: run `plimsoll protect off` on the hosts of {from} and \
-             {to}, so that only {to} starts writable, if they were set up with init or join"
-        ))?;
-    }
-    Ok(opened)
+    opens(&api, from.as_str(), to.as_str(), began, args.wait)
 }
 
 /// Waits until `to` takes writes; it goes on also if the seconds are over.

@@ -23,7 +23,7 @@ fn path(variables: &Variables) -> Option<PathBuf> {
 
 /// Returns whether they were saved.
 pub(crate) fn save(variables: &Variables, lines: &[String]) -> bool {
-    let lines = lines.iter().filter(|line| !super::startup::LINES.contains(&line.as_str()));
+    let lines = lines.iter().filter(|line| !super::startup::is_own_line(line));
     let text = lines.cloned().collect::<Vec<_>>().join("\n");
     let Some(path) = path(variables) else { return false };
     fs::create_dir_all(DIRECTORY).is_ok() && files::replace(&path, &text, 0o644, None).is_ok()

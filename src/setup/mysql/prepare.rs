@@ -146,6 +146,10 @@ impl Preparation {
         if let Some(main) = &option_file.include_in {
             list(&format!("Line to append to {}", main.display()), &[format!("!include {path}")])?;
         }
+        say_lines(
+            "\nThe agent will keep in the database plimsoll whether the server starts read-only. MariaDB gets an \
+             init_file that reads it.",
+        )?;
         if self.has_socket_unit {
             list(
                 "Command to run, so that Plimsoll's connections do not start a stopped server",

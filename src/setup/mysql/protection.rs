@@ -12,11 +12,12 @@ use plimsoll_node::config::{AgentPart, AgentServer, ConfigFile};
 
 use super::login::TIMEOUT;
 use super::plan::Plan;
-use super::{gtid_trial, option_file, prepare};
+use super::{gtid_trial, option_file, prepare, startup};
 use crate::setup::block_on;
 use crate::terminal::escape::clean;
 use crate::terminal::output::{note, say};
 
+use crate::server::startup::Startup;
 use crate::server::{Session, binlog_readers};
 
 /// A member's server with `manage_settings`.
@@ -24,6 +25,7 @@ pub(crate) struct ManagedServer {
     server: AgentServer,
     member: String,
     option_file: PathBuf,
+    scheduler_was_off: bool,
 }
 
 impl ManagedServer {
@@ -39,7 +41,24 @@ impl ManagedServer {
         let agent = agent.ok()?;
         let server = agent.server().filter(|own| own.connection.manage_settings)?.clone();
         let member = agent.name.to_string();
-        (agent.cluster.name == status.name).then_some(ManagedServer { server, member, option_file })
+        let scheduler_was_off = crate::agent::scheduler_ran(&agent.data_dir) == Some(false);
+        let own = ManagedServer { server, member, option_file, scheduler_was_off };
+        (agent.cluster.name == status.name).then_some(own)
+    }
+
+    /// Repairs an option file that does not obey the agent (PLM228).
+    pub fn install_startup(&self, status: &Status, protected: bool) -> anyhow::Result<()> {
+        let is_replica = self.member != status.source;
+        let wanted = match protected || is_replica {
+            true => Startup::ReadOnly,
+            false => Startup::AsConfigured { scheduler_was_off: self.scheduler_was_off },
+        };
+        block_on(async {
+            let mut session = Session::open(&self.server.connection, TIMEOUT).await?;
+            startup::install(&mut session, &self.option_file, wanted, is_replica).await?;
+            session.close().await;
+            Ok(())
+        })
     }
 
     /// Before protection begins.

@@ -8,6 +8,7 @@ use super::login::{Admin, TIMEOUT};
 use super::prepare::{Member, Preparation};
 use super::url::ServerUrl;
 use super::{accounts, startup};
+use crate::server::startup::Startup;
 use crate::server::{self, Session};
 use crate::setup::host::config_text;
 use crate::setup::host::files::{Layout, PASSWORD};
@@ -92,7 +93,6 @@ impl Replica {
         }
         server::set_read_only(&mut admin.session, true).await?;
         let data = user_data(&mut admin.session).await?;
-        admin.session.close().await;
         if let Some(new) = data.iter().find(|name| !confirmed.contains(name)) {
             return Err(server_refused(format!(
                 "the database {} appeared after the confirmation, and seeding would delete it. The \
@@ -101,7 +101,9 @@ impl Replica {
             ))
             .into());
         }
-        startup::set_read_only(&preparation.option_file.path, true)?;
+        let option_file = &preparation.option_file.path;
+        startup::install(&mut admin.session, option_file, Startup::ReadOnly, true).await?;
+        admin.session.close().await;
         layout.request_seed(confirmed, false)?;
         Ok(config_text::server(
             &connection,

@@ -1,43 +1,51 @@
-//! Whether a server starts read-only.
-//!
-//! A replica and a protected source must, or they would take writes that the quorum never sees. A source in
-//! observe mode must not, because it would depend on its agent after a restart.
+//! The part of a server's option file that lets its agent decide whether it starts read-only.
 
 use std::path::Path;
 
-use plimsoll_coordinator::Status;
-use plimsoll_node::config::ConfigFile;
+use plimsoll_mysql::server::startup::{self, READ_ONLY_OPTIONS, Startup};
 
 use super::option_file;
-use crate::cluster::causes;
-use crate::terminal::output::note;
+use crate::server::{Family, Session};
+use crate::setup::host::files;
 
-pub(crate) const LINES: [&str; 2] = ["read_only=ON", "event_scheduler=OFF"];
-
-/// Sets it in the option file that `init` or `join` wrote. The agent of a read-only source makes it
-/// writable, and starts its event scheduler if that ran before.
-pub(crate) fn set_read_only(option_file: &Path, read_only: bool) -> anyhow::Result<()> {
-    let lines = LINES.map(str::to_owned);
-    match read_only {
-        true => option_file::edit(option_file, &lines, &[]),
-        false => option_file::edit(option_file, &[], &lines),
+/// Stores `wanted`, and makes the option file obey what is stored. `is_replica`: a MariaDB that has lost it starts read-only.
+pub(crate) async fn install(
+    session: &mut Session,
+    option_file: &Path,
+    wanted: Startup,
+    is_replica: bool,
+) -> anyhow::Result<()> {
+    startup::store(session, wanted).await?;
+    let fixed = READ_ONLY_OPTIONS.map(str::to_owned);
+    if session.family() == Family::Mysql {
+        return option_file::edit(option_file, &[], &fixed);
     }
+    let own = startup::init_file(option_file);
+    let running = session.value("SELECT @@init_file").await?.unwrap_or_default();
+    if !running.is_empty() && Path::new(&running) != own {
+        // A server has only one, so this host must be told of each change.
+        return set_read_only(option_file, wanted == Startup::ReadOnly);
+    }
+    if !own.exists() {
+        files::replace(&own, &startup::init_file_text(is_replica), 0o644, None)?;
+    }
+    option_file::edit(option_file, &[startup::init_file_option(option_file)], &fixed)
 }
 
-/// Makes this host's server start as its role and the mode require. Returns whether that was done for the source.
-pub(crate) fn follow(file: Option<&ConfigFile>, status: &Status, protected: bool) -> bool {
-    let Some((file, Ok(agent))) = file.map(|file| (file, file.agent(&[]))) else { return false };
-    let is_source = agent.name.as_str() == status.source;
-    agent.cluster.name == status.name
-        && set_on_this_host(file, protected || !is_source)
-        && is_source
+/// Takes the decision away from the agent, for a server that leaves the cluster.
+pub(crate) fn set_read_only(option_file: &Path, read_only: bool) -> anyhow::Result<()> {
+    let (fixed, mut unset) =
+        (READ_ONLY_OPTIONS.map(str::to_owned), vec![startup::init_file_option(option_file)]);
+    if !read_only {
+        unset.extend(fixed.clone());
+    }
+    option_file::edit(option_file, if read_only { &fixed } else { &[] }, &unset)?;
+    // Only now: a server does not start without its `init_file`.
+    drop(std::fs::remove_file(startup::init_file(option_file)));
+    Ok(())
 }
 
-/// Does nothing unless `init` or `join` set the host up. A failure is only printed: the mode has changed regardless.
-pub(crate) fn set_on_this_host(file: &ConfigFile, read_only: bool) -> bool {
-    let Ok(Some(option_file)) = file.option_file() else { return false };
-    let warn = |error: &anyhow::Error| {
-        note(format!("warning: read_only at startup is unchanged: {}", causes(error.as_ref())));
-    };
-    set_read_only(&option_file, read_only).inspect_err(warn).is_ok()
+/// Whether this line of an option file is one of these.
+pub(crate) fn is_own_line(line: &str) -> bool {
+    READ_ONLY_OPTIONS.contains(&line) || line.starts_with("init_file=")
 }

@@ -33,7 +33,12 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    pub(super) fn start(play: &Playground, name: &str, agent: &str, arguments: &[&str]) -> Result<Tail> {
+    pub(super) fn start(
+        play: &Playground,
+        name: &str,
+        agent: &str,
+        arguments: &[&str],
+    ) -> Result<Tail> {
         let file = play.dir().join(format!("{name}.tail"));
         let said = File::create(play.dir().join(format!("{name}.said")))?;
         let mut command = Command::new(PLIMSOLL);
@@ -55,7 +60,11 @@ impl Tail {
         self.lines()
     }
 
-    pub(super) async fn until(&self, what: &str, enough: impl Fn(&[Value]) -> bool) -> Result<Vec<Value>> {
+    pub(super) async fn until(
+        &self,
+        what: &str,
+        enough: impl Fn(&[Value]) -> bool,
+    ) -> Result<Vec<Value>> {
         wait::until(what, SOON, async || {
             let lines = self.lines()?;
             ensure!(enough(&lines), "{} lines: {:?}", lines.len(), lines.last());

@@ -139,7 +139,8 @@ async fn ddl_warns_of_what_the_lines_lack(source: &Server) -> Result<()> {
         "CREATE VIEW w.report AS SELECT 1",
     ];
     sql::run(source, &tables).await?;
-    let flags = ["--tables=w.t*,w.report", "--exclude-columns=w.t.card, w.t.ssn", "--allow-missing"];
+    let flags =
+        ["--tables=w.t*,w.report", "--exclude-columns=w.t.card, w.t.ssn", "--allow-missing"];
     let mut feed = Feed::after(source, &http::token(&source.agent.http).await?, &flags)?;
     for (statement, expected) in [
         ("ALTER TABLE t COMMENT 'DROP PARTITION'", "PLM556"),

@@ -35,7 +35,9 @@ async fn lines_may_repeat_and_never_vanish(family: Family) -> Result<()> {
     let tables = ["CREATE TABLE d.t (id INT PRIMARY KEY, v LONGTEXT)", "CREATE TABLE d.u (id INT)"];
     sql::run(&source, &[&["CREATE DATABASE d"][..], &tables].concat()).await?;
     let inserts: Vec<String> = (0..ROWS)
-        .map(|id| format!("INSERT INTO d.t VALUES ({id}, REPEAT('x', 100000 * ({id} >= {FIRST_LARGE})))"))
+        .map(|id| {
+            format!("INSERT INTO d.t VALUES ({id}, REPEAT('x', 100000 * ({id} >= {FIRST_LARGE})))")
+        })
         .collect();
     sql::run(&source, &inserts.iter().map(String::as_str).collect::<Vec<_>>()).await?;
 
@@ -89,7 +91,8 @@ async fn crash_and_resume(name: &str, feed: [&str; 2], crashes: [u64; 3]) -> Res
 
 async fn options_are_honored_or_refused(play: &Playground) -> Result<()> {
     let source = play.source()?;
-    let insert = async |id: u64| sql::run(&source, &[&format!("INSERT INTO d.u VALUES ({id})")]).await;
+    let insert =
+        async |id: u64| sql::run(&source, &[&format!("INSERT INTO d.u VALUES ({id})")]).await;
     // The rows of a run, up to the one with the id `last`, once that is acknowledged.
     let run = async |options: &[&str], last: u64| {
         let arguments = [&["--consumer=job"], options].concat();
@@ -98,14 +101,18 @@ async fn options_are_honored_or_refused(play: &Playground) -> Result<()> {
         let mut lines = tail.until("the last row", ends).await?;
         lines.retain(|line| line["op"] == "insert");
         wait::until("it is acknowledged", SOON, async || {
-            ensure!(Some(acknowledged(play, "job").await?) >= lines[lines.len() - 1]["lsn"].as_u64());
+            ensure!(
+                Some(acknowledged(play, "job").await?) >= lines[lines.len() - 1]["lsn"].as_u64()
+            );
             Ok(())
         })
         .await?;
         tail.kill().await?;
         anyhow::Ok(lines)
     };
-    let ids = |lines: &[Value]| lines.iter().flat_map(|it| it["after"]["id"].as_u64()).collect::<Vec<_>>();
+    let ids = |lines: &[Value]| {
+        lines.iter().flat_map(|it| it["after"]["id"].as_u64()).collect::<Vec<_>>()
+    };
     let job = ["--tables=d.u", "--from=earliest"];
     insert(1).await?;
     let first = run(&job, 1).await?;

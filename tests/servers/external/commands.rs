@@ -124,7 +124,11 @@ async fn purged_binlogs_need_a_resync(kind: Kind) -> Result<()> {
 }
 
 /// `mirror` copies `shop.t`, which has a user's view.
-async fn only_a_named_table_is_dropped(server: &Server, postgres: &Standalone, mut mirror: Job) -> Result<()> {
+async fn only_a_named_table_is_dropped(
+    server: &Server,
+    postgres: &Standalone,
+    mut mirror: Job,
+) -> Result<()> {
     let tables = "SELECT tablename::text FROM pg_tables WHERE schemaname = 'shop' ORDER BY 1";
     server.run("CREATE TABLE shop.u (id INT PRIMARY KEY); CREATE TABLE shop.v LIKE shop.u").await?;
     has(postgres, tables, &["t", "u", "v"]).await?;

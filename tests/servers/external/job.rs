@@ -54,7 +54,8 @@ impl Job {
     }
 
     pub fn restart_with(&mut self, command: &[String], more: &str) -> Result<()> {
-        self.arguments = command.iter().cloned().chain(more.split(' ').map(str::to_owned)).collect();
+        self.arguments =
+            command.iter().cloned().chain(more.split(' ').map(str::to_owned)).collect();
         self.start()
     }
 

@@ -7,6 +7,7 @@ pub(super) mod host_loss;
 mod page;
 mod routine;
 mod settings;
+mod startup;
 pub(super) mod tls;
 pub(super) mod writer;
 
@@ -136,20 +137,20 @@ async fn one_host_is_useful(db1: &Host<'_>, writer: &Writer) -> Result<()> {
     })
     .await?;
     drop(tail);
-    let starts_read_only = || {
-        Ok::<_, anyhow::Error>(
-            files(db1, "mysql/conf.d")?["zz-plimsoll.cnf"].1.contains("read_only"),
-        )
-    };
-    ensure!(!starts_read_only()?);
+    ensure!(!starts_read_only(db1).await?);
     let warnings = db1.run("plimsoll protect on").await?.succeeded()?.err;
     ensure!(warnings.contains("with 1 member") && warnings.contains("no replica"), "{warnings}");
     ensure!(warnings.contains("the only coordinator runs on the host of the source db1"));
-    ensure!(starts_read_only()?);
+    ensure!(starts_read_only(db1).await?);
     writer.goes_on().await?;
     db1.run("plimsoll protect off").await?.succeeded()?;
-    ensure!(!starts_read_only()?);
+    ensure!(!starts_read_only(db1).await?);
     Ok(())
+}
+
+/// What is stored. `startup` restarts servers to see the effect.
+async fn starts_read_only(host: &Host<'_>) -> Result<bool> {
+    Ok(host.value("SELECT read_only FROM plimsoll.startup").await? == "1")
 }
 
 async fn refusals_leave_the_invitation_valid(
@@ -246,17 +247,13 @@ async fn up_supervises_its_roles(db1: &Host<'_>, writer: &Writer) -> Result<()> 
 }
 
 async fn a_detached_source_starts_writable(source: &Host<'_>, replica: &Host<'_>) -> Result<()> {
-    let starts_read_only = || -> Result<bool> {
-        let file = fs::read_dir(source.home.join("mysql/conf.d"))?.next().context("no file")??;
-        Ok(fs::read_to_string(file.path())?.contains("read_only=ON"))
-    };
     source
         .value("CREATE USER repl IDENTIFIED BY 'pw'; GRANT REPLICATION SLAVE ON *.* TO repl")
         .await?;
     fs::write(source.home.join("repl"), "pw")?;
-    ensure!(starts_read_only()?);
+    ensure!(starts_read_only(source).await?);
     source.run("plimsoll detach --user repl --password-file repl").await?.succeeded()?;
-    ensure!(!starts_read_only()?);
+    ensure!(!starts_read_only(source).await?);
     until_status(replica, "the source is detached", |status| {
         status.to_string().contains("handed back to native replication")
     })
@@ -266,7 +263,7 @@ async fn a_detached_source_starts_writable(source: &Host<'_>, replica: &Host<'_>
         ensure!(plan.contains("native replica") && !plan.contains("Remove the member"), "{plan}");
     }
     source.run("plimsoll attach").await?.succeeded()?;
-    ensure!(starts_read_only()?);
+    ensure!(starts_read_only(source).await?);
     until_status(source, "the cluster has its full strength again", is_at_full_strength).await
 }
 

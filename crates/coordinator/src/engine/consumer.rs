@@ -85,7 +85,13 @@ impl Engine {
         }
         let acknowledged = behind;
         let name = name.clone();
-        self.state.consumers.push(Consumer { name, acknowledged, token: None, since: now, subscription });
+        self.state.consumers.push(Consumer {
+            name,
+            acknowledged,
+            token: None,
+            since: now,
+            subscription,
+        });
         Ok(true)
     }
 }

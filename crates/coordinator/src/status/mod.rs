@@ -37,7 +37,8 @@ pub fn status(name: &str, observed: Observed<'_>, policy: &Policy) -> Status {
     let consumers: Vec<ConsumerStatus> =
         state.consumers.iter().map(|known| consumer(known, reports, now)).collect();
     let mut found = findings::look(observed, &members);
-    let is_silent = |known: &Consumer| observed.wall - known.since > findings::CONSUMER_SILENT_MICROS;
+    let is_silent =
+        |known: &Consumer| observed.wall - known.since > findings::CONSUMER_SILENT_MICROS;
     let silent = state.consumers.iter().zip(&consumers).filter(|(known, _)| is_silent(known));
     found.consumers(silent.map(|(_, status)| status));
     let timestamps = timestamps::status(snapshot, reports, now);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_mysql::server::startup::{self, Startup};
 use plimsoll_mysql::server::{self, Family, Session};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -70,6 +71,9 @@ impl Standing {
             Some(found) => found.replica_of(parts.reader.cluster())?,
         };
         server::make_replica(&mut session).await?;
+        if SERVER.manage_settings {
+            startup::store(&mut session, Startup::ReadOnly).await?;
+        }
         // Nobody acknowledges here, so any local statement that is logged, even FLUSH, would hang.
         match server::disable_semi_sync(&mut session).await {
             // That COMMIT must not hear OK (I3), and an applier without a binlog is not held up by it.

@@ -10,7 +10,11 @@ const NAMED_MAX: usize = 20;
 
 /// Refuses filters that leave out a copied table without naming it. Such a copy can neither stay, because it would look
 /// current, nor be dropped.
-pub async fn refuse(session: &Session, catalog: &Catalog, selection: &Selection) -> Result<(), Error> {
+pub async fn refuse(
+    session: &Session,
+    catalog: &Catalog,
+    selection: &Selection,
+) -> Result<(), Error> {
     let mut names = Vec::new();
     for (name, layout) in &catalog.layouts {
         if !selection.wants(name) && !selection.excludes_by_name(name) {

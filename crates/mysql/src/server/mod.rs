@@ -38,6 +38,7 @@ pub mod scheduled_events;
 mod schema;
 mod semi_sync;
 mod shared_settings;
+pub mod startup;
 mod variables;
 #[doc(hidden)]
 pub mod version;

@@ -3,7 +3,7 @@
 use super::{Error, Session, Variables};
 
 /// No such database; no such table.
-const MISSING: [u16; 2] = [1049, 1146];
+pub(super) const MISSING: [u16; 2] = [1049, 1146];
 
 /// The semi-sync timeout of a released server, 1 ms above the default. Unlike the mark, the routers' accounts can read it.
 const RELEASED_TIMEOUT: &str = "10001";

@@ -256,6 +256,7 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
         tls,
         external: raw.external,
         manage_settings: raw.manage_settings,
+        option_file: raw.option_file.map(|path| files.path(path)),
         ..ServerConfig::default()
     }
     .with_password_file(password_file);

@@ -226,10 +226,9 @@ pub(super) struct RawServer {
     /// after the agent has tried to close them. For a hung server, it should SIGKILL the server and restart
     /// it read-only.
     pub on_fenced: Option<String>,
-    /// The server's option file that `plimsoll init` or `join` wrote. `plimsoll protect on|off` sets in it
-    /// whether the server starts read-only.
+    /// The server's option file that `plimsoll init` or `join` wrote, and that `plimsoll leave` removes.
     pub option_file: Option<PathBuf>,
-    /// Plimsoll gives the server what protection needs when that begins: the flush settings and, on MySQL, GTIDs.
+    /// Plimsoll gives the server what protection needs when that begins: the flush settings, a read-only start and, on MySQL, GTIDs.
     /// Otherwise you set them. `plimsoll init` and `join` write true. Default: false.
     #[serde(default)]
     pub manage_settings: bool,

@@ -54,6 +54,8 @@ pub struct ServerConfig {
     pub external: bool,
     /// `agent.server.manage_settings`
     pub manage_settings: bool,
+    /// `agent.server.option_file`
+    pub option_file: Option<PathBuf>,
 }
 
 impl Default for ServerConfig {
@@ -73,6 +75,7 @@ impl Default for ServerConfig {
             bind_address: None,
             external: false,
             manage_settings: false,
+            option_file: None,
         }
     }
 }

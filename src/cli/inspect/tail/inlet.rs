@@ -110,7 +110,11 @@ pub(super) fn start(
         label: label.clone(),
         client: cluster.discovery.client(ACK_WITHIN)?,
         agents: agents.clone(),
-        path: args.consumer.as_ref().filter(|_| !args.no_ack).map(|name| format!("/v1/consumers/{name}")),
+        path: args
+            .consumer
+            .as_ref()
+            .filter(|_| !args.no_ack)
+            .map(|name| format!("/v1/consumers/{name}")),
         heartbeats: cluster.heartbeats()?,
         shared: shared.clone(),
     };

@@ -8,6 +8,7 @@ use plimsoll_node::config::{AgentConfig, ConfigFile, ServerConfig};
 
 use crate::apply::Role;
 use crate::cli::source::release;
+use crate::server::startup::Startup;
 use crate::server::{self, Family, Session, Variables, binlog_readers};
 use crate::setup::mysql::login::TIMEOUT;
 use crate::setup::mysql::{accounts, left_settings, option_file, startup};
@@ -161,6 +162,10 @@ impl Cleanup {
         let mut names: Vec<String> =
             self.settings.iter().flatten().filter_map(|line| variable(line)).collect();
         names.extend((!starts_read_only).then(|| "read_only".to_owned()));
+        if !starts_read_only && self.server.manage_settings {
+            let scheduler_was_off = crate::agent::scheduler_ran(&self.data_dir) == Some(false);
+            server::startup::store(session, Startup::AsConfigured { scheduler_was_off }).await?;
+        }
         // MySQL's persisted values override its option files. It does not start with gtid_mode=ON alone.
         names.sort_by_key(|name| name != "gtid_mode");
         for name in names.iter().filter(|_| session.family() == Family::Mysql).collect::<Vec<_>>() {
@@ -173,6 +178,7 @@ impl Cleanup {
                         "warning: restart the server before you run `plimsoll init` or `join` for it again",
                     );
                 }
+                startup::set_read_only(path, false)?;
                 option_file::remove(path)
             }
             (Some(path), None) => startup::set_read_only(path, starts_read_only),

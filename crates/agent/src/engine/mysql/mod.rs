@@ -33,6 +33,7 @@ pub(crate) mod semi_sync;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 pub(crate) mod source;
+mod startup;
 pub(crate) mod verify;
 
 use tokio_util::sync::CancellationToken;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::server::{Error, Family, Session, Variables, text};
+use plimsoll_mysql::server::{Error, Family, Session, Variables, startup, text};
 use plimsoll_node::config::ServerConfig;
 
 use super::super::facts::AfterRestart;
@@ -22,7 +22,7 @@ pub(super) async fn after_restart(
     let origins = origins(session).await?;
     let persisted = match session.family() {
         Family::Mysql => persisted(session).await?,
-        Family::Mariadb => BTreeMap::new(),
+        Family::Mariadb => set_by_init_file(session, server).await?,
     };
     let files = files_of(&origins, server);
     let known =
@@ -118,6 +118,19 @@ async fn persisted(session: &mut Session) -> Result<BTreeMap<String, String>, Er
         Err(error) if error.number().is_some() => Ok(BTreeMap::new()),
         Err(error) => Err(error),
     }
+}
+
+/// What Plimsoll's `init_file` sets at the next start.
+async fn set_by_init_file(
+    session: &mut Session,
+    server: &ServerConfig,
+) -> Result<BTreeMap<String, String>, Error> {
+    let is_read = server.option_file.as_ref().is_some_and(|path| {
+        std::fs::read_to_string(path)
+            .is_ok_and(|text| startup::starts_read_only_on_request(path, &text))
+    });
+    let read_only = is_read && startup::is_read_only(session).await? == Some(true);
+    Ok(read_only.then(|| ("read_only".to_owned(), "ON".to_owned())).into_iter().collect())
 }
 
 /// Another machine's file of the same name says nothing.

@@ -34,8 +34,11 @@ pub(crate) async fn set(
         let name = consumer_name(server_id.get());
         // The reader may be anywhere. Its dump moves the offset forward.
         let behind = parts.log.reader().first_lsn().and_then(Lsn::previous);
-        let ask =
-            if keep { ConsumerAsk::Open { name, behind, subscription: None } } else { ConsumerAsk::Remove { name } };
+        let ask = if keep {
+            ConsumerAsk::Open { name, behind, subscription: None }
+        } else {
+            ConsumerAsk::Remove { name }
+        };
         parts.link.consumer(ask).await.map_err(no_answer)
     };
     done.await.map_or_else(Refused::into_response, |consumers| {

@@ -96,7 +96,8 @@ async fn begin(
         request.check(parts, after).await?;
     }
     if let Some(name) = name {
-        let is_token = |from: &String| wanted.start == Some(FeedStart::Position) && !Cut::is_meant(from);
+        let is_token =
+            |from: &String| wanted.start == Some(FeedStart::Position) && !Cut::is_meant(from);
         store(parts, name, subscription, after, asked.from.filter(is_token)).await?;
     }
     let start = match (cursor, &added) {
@@ -301,7 +302,8 @@ pub(crate) async fn acknowledge(
             None => {
                 let text = format!("there is no consumer {name}; open its feed first");
                 let known = find(&parts, name.clone()).await?;
-                let known = known.ok_or_else(|| Refused::new(StatusCode::CONFLICT, Code::CONSUMER, text))?;
+                let known = known
+                    .ok_or_else(|| Refused::new(StatusCode::CONFLICT, Code::CONSUMER, text))?;
                 ConsumerAsk::Open { name, behind: known.acknowledged, subscription: None }
             }
         };

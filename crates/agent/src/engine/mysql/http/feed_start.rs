@@ -52,7 +52,8 @@ pub(super) fn decide(
     let stored = known.and_then(|known| known.subscription.as_ref());
     let start = stored.map(|stored| stored.start).or(wanted.start).unwrap_or(FeedStart::Position);
     let subscription = Subscription { filters: wanted.filters.clone(), start };
-    let anew = if wanted.start == Some(FeedStart::Snapshot) { Begin::Snapshot } else { Begin::From };
+    let anew =
+        if wanted.start == Some(FeedStart::Snapshot) { Begin::Snapshot } else { Begin::From };
     let Some(known) = known else { return Ok((anew, subscription)) };
     if let Some(Subscription { filters, .. }) = stored
         && *filters != wanted.filters
@@ -146,7 +147,10 @@ mod tests {
     fn a_consumer_of_an_earlier_release_resumes_with_its_command() {
         for start in [Snapshot, Earliest, Latest] {
             let decided = decide(Some(&consumer(None, "token")), &wanted("b", Some(start)));
-            assert_eq!(decided, Ok((Begin::Resume, Subscription { filters: "b".to_owned(), start })));
+            assert_eq!(
+                decided,
+                Ok((Begin::Resume, Subscription { filters: "b".to_owned(), start }))
+            );
         }
     }
 

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use plimsoll_mysql::server::startup::Startup;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::verify::{self, UpTo};
 use plimsoll_node::config::AgentServer;
 use tokio::time::{Instant, sleep};
 use wal::BinlogPosition;
 
+use crate::engine::mysql::startup;
 use crate::engine::native::NativeParts;
 use crate::engine::native::request::{Place, refused};
 use crate::engine::native::source::{appliers, begin_anew, held, is_shipped};
@@ -112,6 +114,8 @@ async fn waits(session: &mut Session) -> Result<bool, Error> {
 pub(crate) async fn leave(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     release(parts, server).await?;
     if parts.custody.grip() != Grip::Gone {
+        let scheduler_was_off = parts.shared.now().event_scheduler == Some(false);
+        startup::store(&server.connection, Startup::AsConfigured { scheduler_was_off }).await?;
         parts.custody.take(Grip::Gone)?;
     }
     Ok(format!("{} is detached", parts.config.name))

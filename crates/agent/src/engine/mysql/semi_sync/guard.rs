@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::protection::{Look, Memory};
 use super::rollover::{Detector, Sample};
 use crate::engine::mysql::monitor::Monitor;
+use crate::engine::mysql::startup;
 use crate::state::{Shared, Shield, Topic};
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -97,7 +98,12 @@ impl Guard {
             false => told.reasons.extend(self.rollover.check(&file, sample)),
         }
         metrics::counter!(plimsoll_node::metrics::UNACKNOWLEDGED_COMMITS).increment(told.passed);
-        shared.alarm(Topic::Protection, alarm(&told.reasons));
+        let family = session.family();
+        drop(session);
+        // No COMMIT has passed the quorum for that, so it does not prevent a failover.
+        let at_restart = if observing { None } else { startup::check(server, family).await };
+        let reasons: Vec<Coded> = told.reasons.iter().cloned().chain(at_restart).collect();
+        shared.alarm(Topic::Protection, alarm(&reasons));
         let bypassed = told.reasons.iter().any(|reason| BYPASSES.contains(&reason.code));
         shared.change(|state| {
             if std::mem::replace(&mut state.bypassed, bypassed) && !bypassed {
@@ -105,7 +111,10 @@ impl Guard {
                 state.commits = Some(Commits::Asynchronous);
             }
         });
-        shared.protect(|shield| record(shield, told.reasons));
+        shared.protect(|shield| {
+            record(shield, told.reasons);
+            shield.reasons = reasons;
+        });
         Ok(())
     }
 }

@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use plimsoll_mysql::server::startup::Startup;
 use plimsoll_mysql::server::{self, CommitGate, Family, Session, Variables};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
@@ -14,8 +15,8 @@ use plimsoll_replication::report::Commits;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::SemiSyncParts;
-use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::health::quiesced::{Control, server_has_quiesced};
+use crate::engine::mysql::{event_scheduler, startup};
 use crate::error::Error;
 use crate::state::{Mode, Topic};
 
@@ -165,7 +166,14 @@ async fn caught_up(parts: &SemiSyncParts) -> bool {
 /// Follows changes of the mode for as long as this member is the source.
 pub(crate) async fn watch(parts: SemiSyncParts, server: ServerConfig, control: Control) {
     let requests = parts.link.controls().protect_requests;
-    let mut watcher = Watcher { parts, requests, requested: None, answered: None };
+    let mut watcher = Watcher {
+        parts,
+        requests,
+        requested: None,
+        answered: None,
+        startup: None,
+        has_alarm: false,
+    };
     loop {
         sleep(POLL).await;
         let Err(error) = watcher.poll(&server).await;
@@ -189,6 +197,10 @@ struct Watcher {
     requested: Option<Instant>,
     /// The flavor, if the server has answered since the last error.
     answered: Option<Family>,
+    /// What was stored in the server since the last error.
+    startup: Option<Startup>,
+    /// That could not be stored.
+    has_alarm: bool,
 }
 
 impl Watcher {
@@ -200,6 +212,7 @@ impl Watcher {
             return Err(Error::RoleTask);
         }
         let mut samples = self.parts.monitor.samples.subscribe();
+        self.startup = None;
         loop {
             let (mode, gate) = self.follow(server).await?;
             if mode == Mode::Protect {
@@ -264,7 +277,23 @@ impl Watcher {
             shared.alarm(Topic::Source, alarm);
             installed?;
         }
+        // First, because `plimsoll protect` returns once the mode has switched. A failure must not keep COMMITs waiting.
+        let wanted = startup_in(parts, mode);
+        let stored = match self.startup == Some(wanted) {
+            true => Ok(()),
+            false => startup::store(server, wanted).await,
+        };
+        self.startup = stored.is_ok().then_some(wanted);
         switch_to(parts, session, mode, &gate).await?;
+        if mode == Mode::Protect {
+            let why = |error| format!("cannot make the server start read-only: {}", causes(error));
+            let alarm = stored.as_ref().err().map(|error| Coded::new(error.code(), why(error)));
+            if alarm.is_some() || self.has_alarm {
+                self.has_alarm = alarm.is_some();
+                shared.alarm(Topic::Source, alarm);
+            }
+            stored?;
+        }
         Ok((mode, gate))
     }
 
@@ -286,6 +315,15 @@ impl Watcher {
             confirm(parts).await;
         }
         Ok(())
+    }
+}
+
+/// How the source's server must start.
+fn startup_in(parts: &SemiSyncParts, mode: Mode) -> Startup {
+    let scheduler = parts.shared.now().event_scheduler.or(parts.link.controls().event_scheduler);
+    match mode {
+        Mode::Protect => Startup::ReadOnly,
+        _ => Startup::AsConfigured { scheduler_was_off: scheduler == Some(false) },
     }
 }
 
