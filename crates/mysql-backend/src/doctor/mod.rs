@@ -53,7 +53,7 @@ pub use fix::merged_option_file;
 pub use fix::{option_file, run, statements};
 #[doc(hidden)]
 pub use probe::lacking_privileges;
-pub use probe::{facts, inventory};
+pub use probe::{facts, inventory, writers};
 #[doc(hidden)]
 pub use waiting::read_only_source;
 

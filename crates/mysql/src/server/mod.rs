@@ -33,6 +33,7 @@ pub mod own_gtid;
 #[doc(hidden)]
 pub mod page_cache;
 mod release;
+pub mod router_lock;
 #[doc(hidden)]
 pub mod scheduled_events;
 mod schema;

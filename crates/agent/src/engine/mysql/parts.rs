@@ -67,6 +67,7 @@ impl MysqlParts {
                 identity: agent.identity.clone(),
                 power: power.clone(),
                 held_tail: Slot::default(),
+                closed_by: Arc::default(),
                 discarded: Discarded::new(&agent.config.data_dir, agent.shared.clone()),
             },
             semi_sync: SemiSyncParts {

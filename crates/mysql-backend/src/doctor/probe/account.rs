@@ -1,5 +1,6 @@
 //! Our account's privileges, and who else may write under `read_only`.
 
+use plimsoll_mysql::server::version::numbers;
 use plimsoll_mysql::server::{Error, Family, Session, quote, quote_name, text};
 
 use super::super::facts::Account;
@@ -35,10 +36,15 @@ fn add(account: &mut Account, line: &str) {
 
 /// Accounts whom `read_only` does not stop, besides `own` and the server's own locked ones: by
 /// themselves, or through a role that they may take.
-pub(super) async fn writers(session: &mut Session, own: &str) -> Result<Vec<String>, Error> {
+///
+/// # Errors
+/// As [`Session::rows`].
+pub async fn writers(session: &mut Session, own: &str) -> Result<Vec<String>, Error> {
     let privileges = match session.family() {
         Family::Mysql => "'SUPER', 'CONNECTION_ADMIN'",
-        // SUPER has not been enough since 10.11.
+        Family::Mariadb if numbers(session.version()) < Some((10, 11, 0)) => {
+            "'SUPER', 'READ_ONLY ADMIN'"
+        }
         Family::Mariadb => "'READ_ONLY ADMIN'",
     };
     let sql = format!(

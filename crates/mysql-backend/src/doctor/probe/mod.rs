@@ -8,6 +8,7 @@ mod replication;
 mod settings;
 mod tables;
 
+pub use account::writers;
 pub(super) use settings::in_option_files;
 
 use plimsoll_mysql::server::{Error, SemiSync, Session, Variables};

@@ -2,6 +2,7 @@
 
 use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::server::command::Command;
+use plimsoll_mysql::server::router_lock::{id_byte, read_id_byte};
 use ring::digest::{SHA256, digest};
 
 use super::activity::Running;
@@ -30,20 +31,9 @@ pub fn owner(id: u32, user: &str) -> String {
     format!("plimsoll.owner.{id}.{:x}", tag(user.as_bytes()))
 }
 
-/// Held by a session's source connection, once for each byte of the greeting id. Servers cannot list the locks of a
-/// thread, so this is how a thread id leads to its session. The locks end with the thread, and so never outlive a
-/// restart.
-fn id_byte(thread: u32, index: usize, value: u8) -> String {
-    format!("plimsoll.{thread}.{index}.{value}")
-}
-
 /// The query for the [`id_byte`] locks of a thread. Each column is one more than the byte, or 0 without a lock.
 pub fn session_of_thread(thread: u32) -> String {
-    let byte = |index| {
-        let holder = |value| format!(",IS_USED_LOCK('{}')", id_byte(thread, index, value));
-        format!("FIELD({thread}{})", (0..=u8::MAX).map(holder).collect::<String>())
-    };
-    format!("SELECT {} LIMIT 1", [0, 1, 2, 3].map(byte).join(","))
+    format!("SELECT {} LIMIT 1", [0, 1, 2, 3].map(|index| read_id_byte(thread, index)).join(","))
 }
 
 /// The greeting id in the row of [`session_of_thread`].

@@ -5,6 +5,8 @@
 //! to that record is in it, and nothing else. What is beyond, its tail, is on no other server: `undo` removes
 //! it or holds it for an operator, unless `plimsoll rewind` cut it before the server started.
 
+use std::sync::atomic::Ordering;
+
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql::tail::StartAt;
 use plimsoll_mysql_backend::apply::backup::Owner;
@@ -15,10 +17,10 @@ use plimsoll_node::explain::Code;
 use tokio::sync::watch;
 use wal::{Body, Epoch, EpochStart, LogReader, Lsn, SourceContext, Timestamp};
 
-use super::RejoinParts;
 use super::after_power_loss::{replica_may_have_more, source_may_have_more};
 use super::source_marker::Tenure;
 use super::undo::undo;
+use super::{RejoinParts, privileged};
 use crate::engine::mysql::capture::reader::{From, Reader, replica_uuid};
 use crate::engine::mysql::session::{CONNECT, prepared};
 use crate::error::Error;
@@ -90,6 +92,10 @@ pub(crate) async fn rejoin(
     let position = &end.context.position;
     // It may have been opened while that was decided; and its own events must not write any more.
     closed(&mut session).await?;
+    // While semi-sync still holds their COMMITs.
+    let before = parts.closed_by.load(Ordering::Relaxed);
+    privileged::disconnect(&mut session, &server.connection.user, before).await?;
+    parts.closed_by.store(0, Ordering::Relaxed);
     server::make_replica(&mut session).await?;
     let mut reader = Reader::new(server.clone(), identity.uuid, replica_uuid(&parts.log))
         .with_log(&parts.log, &parts.config.data_dir);

@@ -33,7 +33,7 @@ const SETTLE: Duration = Duration::from_secs(1);
 const DRAIN: Duration = Duration::from_secs(5);
 /// One packet, so that the server becomes read-only even if the agent dies meanwhile.
 const LOCK: &str = "SET SESSION lock_wait_timeout=86400; FLUSH LOCAL TABLES WITH READ LOCK; SET GLOBAL read_only=1";
-const UNKNOWN_THREAD: u16 = 1094;
+pub(super) const UNKNOWN_THREAD: u16 = 1094;
 const KILL_DENIED: u16 = 1095;
 
 /// Fences the server, then runs `hook` (`on_fenced`) and takes it. Leaves a released server alone.
@@ -85,8 +85,9 @@ struct Fence {
 }
 
 /// A row of the process list.
-struct Client {
-    id: u64,
+pub(super) struct Client {
+    pub id: u64,
+    pub user: String,
     waits_for_ack: bool,
     waits_for_space: bool,
     waits_for_lock: bool,
@@ -149,7 +150,7 @@ impl Fence {
     async fn settle(&mut self) -> Result<Option<Session>, Error> {
         let began = Instant::now();
         while !self.lock.is_finished() && began.elapsed() < DRAIN {
-            let all = self.clients().await?;
+            let all = clients(&mut self.control).await?;
             let request = all.iter().find(|one| one.id == self.lock_id && !one.idle);
             let blocked = all.iter().any(|client| client.waits_for_ack);
             if request.is_some_and(|own| own.waits_for_lock && blocked || began.elapsed() > SETTLE)
@@ -196,7 +197,10 @@ impl Fence {
     /// Returns the clients that hold up the others' COMMITs, in the order in which to kill them.
     async fn kill_all_but_waiting(&mut self) -> Result<Vec<Client>, server::Error> {
         let own = [self.lock_id, self.control.id().into()];
-        let clients = self.clients().await?.into_iter().filter(|client| !own.contains(&client.id));
+        let clients = clients(&mut self.control)
+            .await?
+            .into_iter()
+            .filter(|client| !own.contains(&client.id));
         let (mut waiting, others): (Vec<_>, Vec<_>) =
             clients.partition(|client| client.waits_for_ack || client.waits_for_space);
         waiting.sort_by_key(|client| client.waits_for_ack);
@@ -204,27 +208,6 @@ impl Fence {
             self.kill(client).await?;
         }
         Ok(waiting)
-    }
-
-    /// Not from `information_schema`: that needs a temporary table, and the server's disk may hang.
-    async fn clients(&mut self) -> Result<Vec<Client>, server::Error> {
-        let mut clients = Vec::new();
-        for row in self.control.rows("SHOW PROCESSLIST").await? {
-            let [id, user, command, state] = [0, 1, 4, 6].map(|column| text(&row, column));
-            let internal = command == "Daemon" || command.starts_with("Binlog Dump");
-            if internal || matches!(&*user, "system user" | "unauthenticated user") {
-                continue;
-            }
-            let unread = |_| server::Error::Answer { what: "SHOW PROCESSLIST", found: id.clone() };
-            clients.push(Client {
-                id: id.parse().map_err(unread)?,
-                waits_for_ack: state.contains("semi-sync ACK"),
-                waits_for_space: state.starts_with("Waiting for") && state.ends_with(" space"),
-                waits_for_lock: state.starts_with("Waiting for"),
-                idle: command == "Sleep",
-            });
-        }
-        Ok(clients)
     }
 
     /// An idle client without a transaction cannot commit before the lock is released.
@@ -250,6 +233,28 @@ impl Fence {
         }
         Ok(())
     }
+}
+
+/// Not from `information_schema`: that needs a temporary table, and the server's disk may hang.
+pub(super) async fn clients(session: &mut Session) -> Result<Vec<Client>, server::Error> {
+    let mut clients = Vec::new();
+    for row in session.rows("SHOW PROCESSLIST").await? {
+        let [id, user, command, state] = [0, 1, 4, 6].map(|column| text(&row, column));
+        let internal = command == "Daemon" || command.starts_with("Binlog Dump");
+        if internal || matches!(&*user, "system user" | "unauthenticated user") {
+            continue;
+        }
+        let unread = |_| server::Error::Answer { what: "SHOW PROCESSLIST", found: id.clone() };
+        clients.push(Client {
+            id: id.parse().map_err(unread)?,
+            waits_for_ack: state.contains("semi-sync ACK"),
+            waits_for_space: state.starts_with("Waiting for") && state.ends_with(" space"),
+            waits_for_lock: state.starts_with("Waiting for"),
+            idle: command == "Sleep",
+            user,
+        });
+    }
+    Ok(clients)
 }
 
 /// A full disk must not keep clients hanging. Without evidence the tail waits for an operator.

@@ -1,6 +1,6 @@
 //! Makes a former source a replica again (I8, I20).
 //!
-//! `fence` disconnects its clients, and `demote` compares its binlog with the log. `undo` removes extra
+//! `fence` disconnects its clients, or after a switchover the `privileged` ones, and `demote` compares its binlog with the log. `undo` removes extra
 //! transactions if the `evidence` shows that no client heard OK for them; otherwise they wait for an
 //! operator in `held_tail`, or after an automatic repair in `saved_tail`.
 //! `discarded` remembers their GTIDs, and which of the `binlog_readers` may hold them.
@@ -15,6 +15,7 @@ pub(crate) mod discarded;
 pub mod evidence;
 pub(crate) mod fence;
 pub mod held_tail;
+pub(crate) mod privileged;
 pub mod replay;
 pub(crate) mod saved_tail;
 pub(crate) mod source_marker;
@@ -22,6 +23,7 @@ mod tail_export;
 mod undo;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 use plimsoll_mysql_backend::power_loss::PowerWatch;
 use plimsoll_node::config::AgentConfig;
@@ -47,4 +49,6 @@ pub(crate) struct RejoinParts {
     pub held_tail: Slot,
     pub identity: Identity,
     pub discarded: Discarded,
+    /// The id of the session that has made the server read-only for a switchover, or 0.
+    pub closed_by: Arc<AtomicU32>,
 }

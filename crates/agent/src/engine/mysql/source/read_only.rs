@@ -3,9 +3,10 @@
 //! Here `read_only` may be asked for, as nowhere else at a source: the quorum is there, so every COMMIT
 //! that the server waits for returns. Where one does not in time, the request is taken back.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql::server::{self, CommitGate, Session};
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
@@ -15,6 +16,7 @@ use super::own_read_only;
 use super::prepare::inbound_channel;
 use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::rejoin::privileged;
 use crate::engine::mysql::session::{CONNECT, prepared};
 use crate::error::{Error, Failure};
 use crate::source::progress::Progress;
@@ -65,6 +67,11 @@ impl Writes for ReadOnly {
                 let _ = other.execute(format!("KILL QUERY {id}")).await;
             }
             return Err(error.into());
+        }
+        parts.rejoin.closed_by.store(id, Ordering::Relaxed);
+        // Protected COMMITs wait, so their sessions are closed once the server is no longer the source.
+        if !CommitGate::read(&mut session).await?.holds() {
+            privileged::disconnect(&mut session, &server.user, id).await?;
         }
         // Events with a privileged definer ignore read_only.
         event_scheduler::switch(&mut session, false).await;
