@@ -66,7 +66,7 @@ pub(crate) struct HostArgs {
     #[arg(long, value_name = "BOOL")]
     pub(crate) replica_binlog: Option<bool>,
     /// MySQL and MariaDB: the port on which the agent serves the log to native replicas and CDC tools, or 0 for none.
-    /// Default: 7306, moved along with --agent-port; none if it is taken, or if the first host has none.
+    /// Default: 7306, moved along with --agent-port; none if it is taken, if the first host has none, or with --external.
     #[arg(long, value_name = "PORT")]
     pub(crate) binlog_port: Option<u16>,
 }

@@ -189,8 +189,14 @@ async fn init_external(
 ) -> anyhow::Result<()> {
     let source = external::Source::inspect(url, args.host.password_file.as_deref()).await?;
     let ports = check_host(args, host, layout)?;
-    let binlog = binlog_port::choose(&args.host, host.address, true)?;
+    // Other hosts could log in through it at a server that they cannot reach otherwise.
+    let binlog = binlog_port::choose(&args.host, host.address, false)?;
     say(format!("Server:  {}. Nothing is changed there.", source.description))?;
+    if let Some(listen) = &binlog {
+        say(format!(
+            "Whoever reaches {listen} can log in to that server there, with any of its accounts."
+        ))?;
+    }
     source.warn(Verdict::Note);
 
     let _lock = layout.create(true)?;

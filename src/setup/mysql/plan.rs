@@ -1,5 +1,7 @@
 //! What must change on a server before it can be a member: doctor's fixes, and those of a new host. [pure]
 
+use std::net::IpAddr;
+
 use plimsoll_mysql::mysql_5_7::without_removed_modes;
 use plimsoll_mysql_backend::doctor::protection;
 use plimsoll_mysql_backend::gtids;
@@ -15,6 +17,7 @@ const ELSEWHERE: [&str; 6] =
     ["privileges", "read_only", "event_scheduler", "spare_port", "gtid_mode", "server_id"];
 /// With one of these, a replica would silently differ from the source.
 const BLOCKING: [&str; 3] = ["native_replication", "binlog_filter", "replication_filter"];
+const TRUST_CREATORS: &str = "loose-log_bin_trust_function_creators=ON";
 /// No server accepts a larger packet.
 const PACKET_MAX: u64 = 1 << 30;
 
@@ -94,8 +97,8 @@ pub(crate) struct Needs<'a> {
     pub server_id: u32,
     /// For a replica.
     pub source: Option<&'a SourceSettings>,
-    /// The server accepts connections at the member's address.
-    pub reachable: bool,
+    /// The member's address, unless the server accepts connections there already.
+    pub unbound: Option<IpAddr>,
     /// A free port for `extra_port` or `admin_port`.
     pub spare_port: Option<u16>,
 }
@@ -178,6 +181,8 @@ impl Plan {
     fn enable_binlog(&mut self, facts: &Facts) {
         // The default name would change with the host's.
         self.options.push("log_bin=binlog".to_owned());
+        // Otherwise an account would lose the right to create triggers and functions.
+        self.options.push(TRUST_CREATORS.to_owned());
         self.restart.push("log_bin");
         let expires = ["expire_logs_days", "binlog_expire_logs_seconds"].iter().any(|name| {
             facts.variables.get(name).and_then(|value| value.parse::<f64>().ok()) > Some(0.0)
@@ -273,20 +278,32 @@ impl Plan {
         }
     }
 
+    /// Adds the member's address to those at which the server listens, and no other.
+    fn bind(&mut self, facts: &Facts, address: IpAddr) {
+        let has_tcp = !facts.variables.is_on("skip_networking");
+        let bound = facts.variables.get("bind_address").filter(|_| has_tcp);
+        let takes_list =
+            facts.family == Family::Mysql || numbers(&facts.version) >= Some((10, 11, 1));
+        if bound.is_some_and(|bound| !takes_list || bound == "0.0.0.0") {
+            return self.blockers.push(format!(
+                "other hosts cannot reach the server at {address}, and that address cannot be added to its \
+                 bind_address: set one that includes it, and restart the server"
+            ));
+        }
+        self.reasons
+            .push(format!("other hosts cannot reach the server. It will also listen at {address}"));
+        let before = bound.map(|bound| format!("{bound},")).unwrap_or_default();
+        self.options.push(format!("bind_address={before}{address}"));
+        self.restart.push("bind_address");
+        if !has_tcp {
+            self.options.push("skip_networking=OFF".to_owned());
+        }
+    }
+
     fn network(&mut self, facts: &Facts, needs: &Needs) {
         let variables = &facts.variables;
-        if !needs.reachable {
-            self.reasons.push(
-                "other hosts cannot reach the server. It will listen on ALL network interfaces, so \
-                 check your firewall"
-                    .to_owned(),
-            );
-            // A fixed address would stop the server from starting before the network is up.
-            self.options.push("bind_address=*".to_owned());
-            self.restart.push("bind_address");
-            if variables.is_on("skip_networking") {
-                self.options.push("skip_networking=OFF".to_owned());
-            }
+        if let Some(address) = needs.unbound {
+            self.bind(facts, address);
         }
         // A spare port is not worth a restart of its own.
         let Some(port) = needs.spare_port.filter(|_| !self.restart.is_empty()) else { return };
@@ -322,7 +339,7 @@ mod tests {
     }
 
     fn plan(facts: &Facts) -> Plan {
-        let needs = Needs { server_id: 7, source: None, reachable: true, spare_port: Some(7003) };
+        let needs = Needs { server_id: 7, source: None, unbound: None, spare_port: Some(7003) };
         Plan::new(facts, &doctor::quick(facts), &needs)
     }
 
@@ -330,8 +347,33 @@ mod tests {
     fn a_new_binlog_expires_and_needs_a_restart() {
         let variables = [("log_bin", "OFF"), ("server_id", "1"), ("expire_logs_days", "0.000000")];
         let plan = plan(&facts(Role::Source, Family::Mariadb, &variables));
-        assert_eq!(plan.options, ["log_bin=binlog", "expire_logs_days=7"]);
+        assert_eq!(plan.options, ["log_bin=binlog", TRUST_CREATORS, "expire_logs_days=7"]);
         assert_eq!(plan.restart, ["log_bin"]);
+    }
+
+    #[test]
+    fn only_the_members_address_is_added() {
+        for (version, bound, skip_networking, expected) in [
+            ("10.11.14", "127.0.0.1", "OFF", Some("bind_address=127.0.0.1,10.0.0.1")),
+            (
+                "10.11.14",
+                "localhost,10.9.0.1",
+                "OFF",
+                Some("bind_address=localhost,10.9.0.1,10.0.0.1"),
+            ),
+            ("10.6.20", "", "ON", Some("bind_address=10.0.0.1")),
+            ("10.6.20", "127.0.0.1", "OFF", None),
+        ] {
+            let variables = [("bind_address", bound), ("skip_networking", skip_networking)];
+            let facts = Facts {
+                version: version.to_owned(),
+                ..facts(Role::Source, Family::Mariadb, &variables)
+            };
+            let mut plan = Plan::default();
+            plan.bind(&facts, [10, 0, 0, 1].into());
+            assert_eq!(plan.options.first().map(String::as_str), expected);
+            assert_eq!(plan.blockers.is_empty(), expected.is_some());
+        }
     }
 
     #[test]

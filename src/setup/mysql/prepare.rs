@@ -78,7 +78,7 @@ impl Preparation {
             // Derived from the names, so that a repeated run chooses the same.
             server_id: crc32fast::hash(seed.as_bytes()) / 2 + 2,
             source: member.source,
-            reachable: server_listens(&facts.variables, member.address.ip),
+            unbound: Some(member.address.ip).filter(|ip| !server_listens(&facts.variables, *ip)),
             spare_port: TcpListener::bind(("0.0.0.0", spare_port)).is_ok().then_some(spare_port),
         };
         let mut plan = Plan::new(&facts, &findings, &needs);

@@ -4,6 +4,7 @@
 //! `settings`, the lines for `pg_hba.conf` (`hba`), and the files for `systemd`. `primary` is what the coordinator
 //! sends a joining standby.
 
+pub(crate) mod altered;
 pub(crate) mod hba;
 pub(crate) mod local_server;
 mod login;

@@ -11,6 +11,7 @@ use plimsoll_postgres::admin::check_logins;
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::{Error, Kind, checks};
 
+use super::altered::Altered;
 use super::local_server::{LocalServer, listens};
 use super::settings::Change;
 use super::systemd::{self, Service};
@@ -118,6 +119,14 @@ impl Plan {
                     self.restart.extend(problem.refuses.then_some(change.name));
                     self.changes.push(change);
                 }
+                // Without a limit, our slot fills the disk while the agent is stopped.
+                None if problem.topic == "max_slot_wal_keep_size" && !server.state.in_recovery => {
+                    blockers.push(format!(
+                        "{}. The limit also applies to the server's other slots, so choose it yourself: ALTER \
+                         SYSTEM SET max_slot_wal_keep_size = '…GB'; SELECT pg_reload_conf()",
+                        problem.text
+                    ));
+                }
                 None if problem.refuses => blockers.push(problem.sentence()),
                 None => self.warnings.push(problem.sentence()),
             }
@@ -164,16 +173,15 @@ impl Plan {
             "listen_addresses is {setting:?}, so other hosts cannot connect at {}",
             address.host
         );
-        let Some(change) = Change::of("listen_addresses", &server.facts, None) else {
+        let Some(change) = Change::listen_at(address.ip, &server.facts) else {
             return Some(format!(
                 "{lack}: add that address on the server's command line, and restart"
             ));
         };
         self.restart.extend(loopback.is_none().then_some(change.name));
         self.changes.push(change);
-        self.warnings.push(format!(
-            "{lack}. Restart the server before another server joins or follows it; it then listens on all interfaces"
-        ));
+        self.warnings
+            .push(format!("{lack}. Restart the server before another server joins or follows it"));
         None
     }
 
@@ -199,6 +207,7 @@ impl Plan {
         self.hba.iter().try_for_each(hba::Addition::write)?;
         let changes: Vec<_> =
             self.changes.iter().map(|change| (change.name, Some(&*change.value))).collect();
+        Altered::record(&self.layout, &server.session, &self.changes).await?;
         server.session.alter_system(&changes).await?;
         if self.restart.is_empty() {
             return Ok(());

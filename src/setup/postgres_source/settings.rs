@@ -1,5 +1,7 @@
 //! The ALTER SYSTEM statements that fix what `plimsoll_postgres::checks` finds. [pure]
 
+use std::net::IpAddr;
+
 use plimsoll_postgres::facts::Facts;
 
 /// A new value for a setting.
@@ -15,22 +17,30 @@ pub(crate) struct Change {
 impl Change {
     /// The fix for the setting `name`. `None` if it needs a person. `free_bytes` is the space on the disk of `pg_wal`.
     pub fn of(name: &'static str, facts: &Facts, free_bytes: Option<u64>) -> Option<Change> {
-        let is_fixed = facts.settings.get(name).is_some_and(|one| one.source == "command line");
-        if is_fixed || facts.get("allow_alter_system") == "off" {
-            return None;
-        }
         let (value, at_restart) = match name {
             "wal_level" => ("replica".to_owned(), true),
             "max_wal_senders" => ("10".to_owned(), true),
             "max_replication_slots" => ((facts.other_slots + 10).to_string(), true),
             "hot_standby" | "wal_log_hints" => ("on".to_owned(), true),
-            "listen_addresses" => ("*".to_owned(), true),
             "full_page_writes" | "fsync" | "synchronous_commit" => ("on".to_owned(), false),
             // The limit would also invalidate the slots of others.
             "max_slot_wal_keep_size" if facts.other_slots == 0 => (slot_limit(free_bytes?)?, false),
             _ => return None,
         };
-        Some(Change { name, value, at_restart })
+        Change { name, value, at_restart }.if_possible(facts)
+    }
+
+    /// Adds one address to those at which the server listens.
+    pub fn listen_at(address: IpAddr, facts: &Facts) -> Option<Change> {
+        let name = "listen_addresses";
+        let value = format!("{},{address}", facts.get(name)).trim_start_matches(',').to_owned();
+        Change { name, value, at_restart: true }.if_possible(facts)
+    }
+
+    fn if_possible(self, facts: &Facts) -> Option<Change> {
+        let is_fixed =
+            facts.settings.get(self.name).is_some_and(|one| one.source == "command line");
+        (!is_fixed && facts.get("allow_alter_system") != "off").then_some(self)
     }
 
     pub fn statement(&self) -> String {

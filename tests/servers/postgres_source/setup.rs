@@ -139,7 +139,7 @@ async fn init(db1: &mut Stock<'_>) -> Result<()> {
     db1.run(&init.replace("nobody@", "other@")).await?.failed_with("Peer authentication failed")?;
     let plan = db1.run(&init).await?.failed_with("PLM141")?.out;
     for expected in [
-        "listen_addresses = '*'",
+        "listen_addresses = 'localhost,10.77.0.1'",
         "max_slot_wal_keep_size = '",
         "\"plimsoll\" samenet scram-sha-256",
     ] {

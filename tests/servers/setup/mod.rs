@@ -91,7 +91,11 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
 async fn create_the_cluster(db1: &mut Host<'_>, init: &str, writer: &Writer) -> Result<()> {
     db1.run(&init.replace("root@", "root:secret@")).await?.failed_with("--password-file")?;
     let listed = db1.run(init).await?.failed_with("PLM141")?.out;
-    ensure!(listed.contains("Address: 10.77.0.1") && listed.contains("bind_address=*"), "{listed}");
+    ensure!(
+        listed.contains("Address: 10.77.0.1")
+            && listed.contains("bind_address=127.0.0.1,10.77.0.1"),
+        "{listed}"
+    );
     ensure!(files(db1, "mysql/conf.d")?.is_empty() && !db1.home.join("etc").exists());
     ensure!(db1.value("SELECT User FROM mysql.user WHERE User = 'plimsoll'").await?.is_empty());
     set_up(db1, &format!("{init} --yes")).await?;

@@ -15,6 +15,7 @@ use crate::setup::external::REPLICA_PASSWORD;
 use crate::setup::host::files::{JOIN_KEY, PASSWORD, SECRET, TOKEN, cannot};
 use crate::setup::host::inherited;
 use crate::setup::mysql::socket_unit;
+use crate::setup::postgres_source::altered;
 use crate::setup::postgres_source::systemd::{self, systemctl};
 use crate::terminal::default_config;
 use crate::terminal::output::note;
@@ -56,10 +57,18 @@ impl HostFiles {
                 path.display()
             ));
         }
-        let names = [SECRET, TOKEN, PASSWORD, REPLICA_PASSWORD, JOIN_KEY, socket_unit::MARKER]
-            .into_iter()
-            .chain(inherited::FILES)
-            .map(str::to_owned);
+        let names = [
+            SECRET,
+            TOKEN,
+            PASSWORD,
+            REPLICA_PASSWORD,
+            JOIN_KEY,
+            socket_unit::MARKER,
+            altered::FILE,
+        ]
+        .into_iter()
+        .chain(inherited::FILES)
+        .map(str::to_owned);
         let names =
             names.chain(config.agent.iter().map(|agent| format!("plimsoll-{}.json", agent.name)));
         let beside = names.map(|name| directory.join(name)).filter(|path| path.exists());

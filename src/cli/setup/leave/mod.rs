@@ -33,7 +33,7 @@ pub struct Args {
     /// Run it on every host, best on the source's last.
     #[arg(long)]
     all: bool,
-    /// MySQL and MariaDB: keep the settings that `init` or `join` gave the server, such as the binlog. That is
+    /// Keep the settings that `init` or `join` gave the server, such as the binlog. That is
     /// the default if it uses native replication, or has an account for that.
     #[arg(long)]
     keep_settings: bool,
@@ -68,8 +68,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let unreachable = || refused("cannot inspect the server; start it, or pass --skip-server");
     let mysql = block_on(mysql::Cleanup::plan(with_server, &file, is_source, args.keep_settings));
     let mysql = mysql.with_context(unreachable)?;
-    let postgres =
-        block_on(postgres::Cleanup::plan(with_server, is_source)).with_context(unreachable)?;
+    let postgres = postgres::Cleanup::plan(with_server, file.path(), is_source, args.keep_settings);
+    let postgres = block_on(postgres).with_context(unreachable)?;
 
     check_writes(membership.as_ref(), mysql.as_ref(), postgres.as_ref())?;
 

@@ -80,6 +80,16 @@ pub(super) async fn adapt(
             directory.set_in("postgresql.conf", &address)?;
         }
         settings.extend(address);
+    } else if !own.is_member {
+        // The donor's postgresql.auto.conf may list the donor's own address.
+        let (listen, public) = (
+            directory.configured("listen_addresses").await,
+            reachable(&connection.host, own.listen),
+        );
+        let covers = |entry: &str| ["*", "0.0.0.0", "::", public].contains(&entry.trim());
+        if listen.is_some_and(|listen| !listen.split(',').any(covers)) {
+            settings.push(("listen_addresses", listen_addresses(&connection.host, own.listen)));
+        }
     }
     directory.set_offline(&settings)
 }
