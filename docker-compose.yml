@@ -194,6 +194,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
+      encryption = "off"    # the network is private, and its ports are published only on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"
@@ -219,6 +220,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
+      encryption = "off"    # the network is private, and its ports are published only on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"
@@ -234,6 +236,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
+      encryption = "off"    # the network is private, and its ports are published only on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"
@@ -260,6 +263,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
+      encryption = "off"    # the network is private, and its ports are published only on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"
@@ -286,6 +290,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
+      encryption = "off"    # the network is private, and its ports are published only on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"
@@ -312,6 +317,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
+      encryption = "off"    # the network is private, and its ports are published only on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"

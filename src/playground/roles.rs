@@ -38,6 +38,12 @@ pub fn agent(
     if let Some(binlog) = agent.binlog {
         text += &format!("binlog.listen = {}\n", quoted(&binlog.to_string()));
     }
+    for line in ["auto_repair = false", "keep_free = \"never\""] {
+        let key = line.split(' ').next().unwrap_or_default();
+        if !layout.agent_options.iter().any(|given| given.trim_start().starts_with(key)) {
+            text += &format!("{line}\n");
+        }
+    }
     for line in &layout.agent_options {
         text += &format!("{line}\n");
     }
@@ -46,7 +52,7 @@ pub fn agent(
     } else if let Some(server) = server {
         text += &format!(
             "\n[agent.server]\nhost = \"{host}\"\nport = {port}\nfallback_port = {fallback}\n\
-             user = {user}\npassword_file = \"{PASSWORD_FILE}\"\n",
+             user = {user}\npassword_file = \"{PASSWORD_FILE}\"\nmanage_settings = false\n",
             host = server.listen.ip(),
             port = server.listen.port(),
             fallback = server.fallback_port,
@@ -80,11 +86,6 @@ fn postgres_server(layout: &Layout, server: &Server, instance: &Instance) -> Str
     );
     if let Some(sockets) = &layout.sockets {
         text += &format!("socket_directory = {}\n", quoted_path(&sockets.join(&server.name)));
-    }
-    for key in ["start_after_crash", "failover_slots"] {
-        if !layout.postgres_agent_options.iter().any(|line| line.trim_start().starts_with(key)) {
-            text += &format!("{key} = true\n");
-        }
     }
     for line in &layout.postgres_agent_options {
         text += &format!("{line}\n");
@@ -129,7 +130,7 @@ pub fn coordinator(layout: &Layout, own: &Coordinator) -> String {
     format!(
         "{cluster}{OPEN}[coordinator]\n{store}\nlisten = {listen}\nhttp = {http}\n\
          source = {source}\ntolerate = 1\nack = \"{ack}\"\n{timestamps}{mode}\
-         promote = \"{promote}\"\nmembers = [\n{members}]\n",
+         promote = \"{promote}\"\nreplace_slow_source = false\nmembers = [\n{members}]\n",
         cluster = cluster(layout),
         promote = layout.promote,
         mode = if layout.observe { "initial_mode = \"observe\"\n" } else { "" },
@@ -146,7 +147,7 @@ pub fn router(layout: &Layout, index: usize) -> String {
         "{cluster}{OPEN}[router]\nlisten = {listen}\nhttp = {monitoring}\ncoordinators = [{coordinators}]\n\
          {level}users = [{{ name = {user}, password_file = \"{PLAYER_FILE}\" }}]\nquery = {{ http = {http} }}\n",
         cluster = cluster(layout),
-        level = if layout.strong_routers { "consistency = \"strong\"\n" } else { "" },
+        level = if layout.strong_routers { "" } else { "consistency = \"session\"\n" },
         listen = quoted(&layout.routers[index].listen.to_string()),
         http = quoted(&layout.routers[index].http.to_string()),
         monitoring = quoted(&layout.routers[index].monitoring.to_string()),
@@ -156,9 +157,9 @@ pub fn router(layout: &Layout, index: usize) -> String {
 }
 
 fn cluster(layout: &Layout) -> String {
-    let encryption = if layout.encrypt { "encryption = \"on\"\n" } else { "" };
+    let encryption = if layout.encrypt { "on" } else { "off" };
     format!(
-        "[cluster]\nname = {}\nsecret_file = \"{SECRET_FILE}\"\n{encryption}\n",
+        "[cluster]\nname = {}\nsecret_file = \"{SECRET_FILE}\"\nencryption = \"{encryption}\"\n\n",
         quoted(&layout.name)
     )
 }

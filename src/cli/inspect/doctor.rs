@@ -125,7 +125,7 @@ fn client_addresses(path: &Path, admits_any: bool) -> Finding {
     let what =
         format!("{router} admits clients from any address to an account that admits the router");
     Finding::new("match_client_address", Verdict::Warning, what).code(Code::ROUTER_LOGIN).by_hand(
-        "make sure that the accounts admit the clients' addresses too, then set match_client_address = true in [router] \
+        "make sure that the accounts admit the clients' addresses too, then remove match_client_address = false from [router] \
          and restart the router",
     )
 }

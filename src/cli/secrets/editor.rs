@@ -81,7 +81,7 @@ fn require_encryption(file: &ConfigFile, step: Step) -> anyhow::Result<Reply> {
     }
     if markers.is_empty() {
         let warning = format!(
-            "it has no data_dir, so its HTTP ports still take plain HTTP. Add encryption = \"required\" to [cluster] in {}, and reload",
+            "it has no data_dir, so its HTTP ports still take plain HTTP. Remove the key encryption from [cluster] in {}, and reload",
             file.path().display()
         );
         return Ok(Reply { warning: Some(warning), invitation: None });

@@ -65,9 +65,12 @@ pub(crate) fn step(
 ) -> anyhow::Result<Reply> {
     let plan = Plan::check(config, port.parse().context("the value is not a port")?)?;
     let table = written_table(file)?;
-    // `init` writes that one. A host without it only promotes less often, and status reports the difference.
-    let mut keys = SHARED_KEYS.iter().filter(|key| **key != "replace_slow_source");
-    if let Some(key) = keys.find(|key| table.as_ref().is_some_and(|own| own.get(**key).is_some())) {
+    // The files of release 0.3.0 spell out that default.
+    let is_set = |key: &str| {
+        let value = table.as_ref().and_then(|own| own.get(key));
+        value.is_some_and(|value| key != "replace_slow_source" || value.as_bool() != Some(true))
+    };
+    if let Some(key) = SHARED_KEYS.iter().find(|key| is_set(key)) {
         let why = format!(
             "coordinator.{key} is set here, and the other hosts would lack it: run `plimsoll coordinator enable` on each host, and copy the key"
         );

@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use plimsoll_node::config::{Config, Secret};
+use plimsoll_node::config::{Config, Encryption, Secret};
 
 use super::Source;
 use crate::setup::host::address::Address;
@@ -151,8 +151,9 @@ impl StateDir {
         format!(
             "# Written at each start of plimsoll tail --source or plimsoll mirror.\n\n{}\n\
              [agent]\nname = \"{name}\"\ndata_dir = {}\nlisten = {}\nhttp = {}\ncoordinators = [{}]\n\
-             auto_repair = true\nkeep_age = \"1h\"\nkeep_bytes = \"1GiB\"\n",
-            config_text::cluster_tables("plimsoll", &Keys::default()),
+             keep_age = \"1h\"\nkeep_bytes = \"1GiB\"\nkeep_free = \"never\"\n",
+            // It listens only on loopback.
+            config_text::cluster_tables("plimsoll", &Keys::new(Encryption::Off)),
             path(&layout.agent_dir()),
             self.port(offset),
             self.port(offset + 1),

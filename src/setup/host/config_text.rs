@@ -33,9 +33,9 @@ pub(crate) struct Keys {
 impl Keys {
     pub fn new(encryption: Encryption) -> Keys {
         let cluster = match encryption {
-            Encryption::Off => "",
+            Encryption::Off => "encryption = \"off\"\n",
             Encryption::On => "encryption = \"on\"\n",
-            Encryption::Required => "encryption = \"required\"\n",
+            Encryption::Required => "",
         };
         Keys { cluster: cluster.to_owned(), ..Keys::default() }
     }
@@ -51,7 +51,7 @@ impl Host<'_> {
         format!(
             "{cluster}\n[agent]\nname = {name}\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\n\
              coordinators = [{coordinators}]\n\
-             auto_repair = true\nkeep_age = \"7d\"\nkeep_bytes = \"100GiB\"\nkeep_free = \"1GiB\"\n{more_agent}",
+             keep_age = \"7d\"\nkeep_bytes = \"100GiB\"\n{more_agent}",
             cluster = cluster(self.cluster, more),
             more_agent = more.agent,
             name = string(self.name.as_str()),
@@ -88,7 +88,7 @@ pub(crate) fn router(
 ) -> String {
     format!(
         "\n[router]\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\ncoordinators = [{coordinators}]\n\
-         consistency = \"strong\"\nserver_accounts = true\nmatch_client_address = true\nself_signed_tls = true\n{tls}",
+         server_accounts = true\n{tls}",
         listen = string(listen),
         http = string(http),
         data_dir = path(data_dir),
@@ -121,7 +121,7 @@ pub(crate) fn server(
     let tls = tls_keys("tls", &connection.tls);
     format!(
         "\n[agent.server]\nhost = {host}\nport = {port}\n{socket}{fallback}{tls}user = {user}\n\
-         password_file = \"{PASSWORD}\"\noption_file = {option_file}\nmanage_settings = true\n\
+         password_file = \"{PASSWORD}\"\noption_file = {option_file}\n\
          replica_binlog = {replica_binlog}\n",
         host = string(&connection.host),
         port = connection.port,
@@ -189,8 +189,6 @@ pub(crate) fn postgres_server(config: &PostgresServerConfig) -> String {
         ("bin_directory", config.bin_directory.as_deref().map(path)),
         ("start_command", config.start_command.as_deref().map(string)),
         ("stop_command", config.stop_command.as_deref().map(string)),
-        ("start_after_crash", Some(config.start_after_crash.to_string())),
-        ("failover_slots", Some(config.failover_slots.to_string())),
     ];
     let optional = optional.map(|(key, value)| value.map(|value| format!("{key} = {value}\n")));
     format!(

@@ -80,7 +80,7 @@ impl Ports {
     /// For a new cluster whose source is this member.
     pub fn first_table(self, host: &Host<'_>, data_dir: &Path) -> String {
         format!(
-            "{}replace_slow_source = true\n\
+            "{}\
              # How the cluster began. `plimsoll status` shows what it is now.\n\
              source = {name}\ninitial_mode = \"observe\"\ntolerate = 0\n\
              members = [{{ name = {name}, listen = {agent} }}]\n",

@@ -30,7 +30,7 @@ async fn it_is_turned_on_under_load_and_a_failover_follows(family: Family) -> Re
     let registrations = || play.words("coordinator-1").matches("agent registered").count();
     for process in ["s1-agent", "s2-agent", "witness-1", "coordinator-1"] {
         let known = registrations();
-        operator::edit(&play, process, "[cluster]", "[cluster]\nencryption = 'required'")?;
+        operator::edit(&play, process, "encryption = \"off\"", "")?;
         play.signal(process, Signal::Hangup).await?;
         wait::until(&format!("{process} has reloaded and reconnected"), SOON, async || {
             ensure!(play.words(process).contains("secrets and certificates renewed"), "not yet");

@@ -38,7 +38,7 @@ async fn set_up(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
 
     let join = db1.run("plimsoll invite").await?.succeeded()?.out + " --yes";
     db2.run(&join).await?.succeeded()?;
-    ensure!(fs::read_to_string(db2.config())?.contains("encryption = \"required\""));
+    ensure!(!fs::read_to_string(db2.config())?.contains("encryption"), "the default is required");
     db2.stop_server(crate::support::Signal::Terminate).await?;
     db2.start_server().await?;
     db2.start_service()?;

@@ -137,9 +137,11 @@ async fn build_an_older_cluster(db1: &mut Host<'_>, db2: &mut Host<'_>) -> Resul
 
 fn remove_newer_keys(host: &Host<'_>) -> Result<()> {
     let text = fs::read_to_string(host.config())?;
-    let newer = ["encryption", "managed_etcd", "replace_slow_source", "auto_repair"];
-    let is_old = |line: &&str| !newer.iter().any(|key| line.starts_with(key));
-    Ok(fs::write(host.config(), text.split_inclusive('\n').filter(is_old).collect::<String>())?)
+    let is_old =
+        |line: &&str| !["encryption", "managed_etcd"].iter().any(|key| line.starts_with(key));
+    let text: String = text.split_inclusive('\n').filter(is_old).collect();
+    let text = text.replace("[cluster]", "[cluster]\nencryption = \"off\"");
+    Ok(fs::write(host.config(), text.replace("[agent]", "[agent]\nauto_repair = false"))?)
 }
 
 async fn until_settled(host: &Host<'_>) -> Result<()> {
@@ -233,7 +235,10 @@ async fn encryption_is_turned_on(
     outsider: &Host<'_>,
 ) -> Result<()> {
     db2.run("plimsoll join --router").await?.succeeded()?;
-    ensure!(std::fs::read_to_string(db2.config())?.contains("\nconsistency = \"strong\"\n"));
+    ensure!(
+        !std::fs::read_to_string(db2.config())?.contains("consistency"),
+        "the default is strong"
+    );
     db2.signal_service(Signal::Hangup)?;
     write_through_router(db2, 1_000_001).await?;
     until_routers(db1, 1).await?;
@@ -275,7 +280,7 @@ async fn a_router_host_joins(db1: &Host<'_>, app: &mut Host<'_>) -> Result<()> {
         .failed_with("already used")?;
     let written = files(app, "etc")?;
     ensure!(!written.contains_key("password"));
-    ensure!(written["plimsoll.toml"].1.contains("encryption = \"required\""));
+    ensure!(!written["plimsoll.toml"].1.contains("encryption"), "the default is required");
     app.start_service()?;
     write_through_router(app, 1_000_003).await?;
     until_routers(app, 2).await

@@ -95,7 +95,7 @@ async fn the_agent_sets_the_flushes_when_protection_begins_elsewhere(family: Fam
 
     // As on another host, or through the HTTP API: the command does not know this server.
     let config = fs::read_to_string(db1.config())?;
-    fs::write(db1.config(), config.replace("manage_settings = true\n", ""))?;
+    fs::write(db1.config(), config.replace("option_file", "# option_file"))?;
     db1.run("plimsoll protect on").await?.succeeded()?;
     ensure!(db1.value(FLUSHES).await? == "11");
     Ok(())

@@ -255,7 +255,7 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
         password,
         tls,
         external: raw.external,
-        manage_settings: raw.manage_settings,
+        manage_settings: raw.manage_settings && !raw.external,
         option_file: raw.option_file.map(|path| files.path(path)),
         ..ServerConfig::default()
     }

@@ -70,12 +70,12 @@ pub(super) struct RawPostgresServer {
     start_command: Option<String>,
     /// Shell command that stops the server in fast mode, for a switchover, a rewind or a rebuild. Default: pg_ctl stop.
     stop_command: Option<String>,
-    /// Start the server 5 s after its postmaster has died, unless failover is paused. `init` and `join` set it. Default: false.
-    #[serde(default)]
+    /// Start the server 5 s after its postmaster has died, unless failover is paused. Default: true.
+    #[serde(default = "super::raw::yes")]
     start_after_crash: bool,
     /// Keep logical replication slots through a failover (PostgreSQL 16 and later), and drop unused slots that a former
-    /// primary has left. `init` and `join` set it. Default: false.
-    #[serde(default)]
+    /// primary has left. Default: true.
+    #[serde(default = "super::raw::yes")]
     failover_slots: bool,
 }
 

@@ -49,9 +49,9 @@ pub(super) struct RawCluster {
     pub secret_env: Option<String>,
     /// TLS with the cluster's own CA, which is derived from the secret. `on` encrypts this host's connections
     /// to the cluster, and those of its subcommands. `required` also refuses plain HTTP from other hosts.
-    /// `plimsoll init` sets it, and so does the file that `plimsoll encrypt` leaves in `data_dir`. A reload applies
-    /// a change. Default: "off".
-    #[serde(default)]
+    /// The file that `plimsoll encrypt` leaves in `data_dir` overrides this key. A reload applies
+    /// a change. Default: "required".
+    #[serde(default = "encryption")]
     #[schemars(with = "Option<super::Encryption>", !default)]
     pub encryption: super::Encryption,
     /// Mutual TLS between the cluster's processes with your own certificates.
@@ -138,8 +138,8 @@ pub(super) struct RawAgent {
     #[serde(default)]
     pub promotion: Promotion,
     /// Repairs this member's server, log and timestamp state, and a lost coordinator store. Transactions that only a
-    /// former source has are saved first. `plimsoll init` and `join` turn it on. Default: false.
-    #[serde(default)]
+    /// former source has are saved first. Default: true.
+    #[serde(default = "yes")]
     pub auto_repair: bool,
     /// Age at which a sealed segment is recompressed in the background to save space. Default: "1h".
     #[serde(default = "recompress_after")]
@@ -153,8 +153,8 @@ pub(super) struct RawAgent {
     #[serde(default)]
     pub keep_bytes: OrOff<SizeText>,
     /// Minimum free space on the log's disk. Below it, segments are deleted early; as a last resort, even
-    /// those that a consumer or a lagging member needs. Default: "never".
-    #[serde(default)]
+    /// those that a consumer or a lagging member needs. Default: "1GiB".
+    #[serde(default = "keep_free")]
     pub keep_free: OrOff<SizeText>,
     /// Where sealed segments are archived and restored from: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`,
     /// `az://CONTAINER/PREFIX` or `file:///DIRECTORY`. Must be the same on every member.
@@ -229,8 +229,8 @@ pub(super) struct RawServer {
     /// The server's option file that `plimsoll init` or `join` wrote, and that `plimsoll leave` removes.
     pub option_file: Option<PathBuf>,
     /// Plimsoll gives the server what protection needs when that begins: the flush settings, a read-only start and, on MySQL, GTIDs.
-    /// Otherwise you set them. `plimsoll init` and `join` write true. Default: false.
-    #[serde(default)]
+    /// Otherwise you set them. An external source is never changed. Default: true.
+    #[serde(default = "yes")]
     pub manage_settings: bool,
 }
 
@@ -315,8 +315,8 @@ pub(super) struct RawCoordinator {
     #[serde(default)]
     pub rebalance: bool,
     /// Promotes a much faster replica when the source's commits keep taking a second or more, and load does not explain
-    /// that. Otherwise there is only the alarm PLM771. `plimsoll init` turns it on.
-    #[serde(default)]
+    /// that. Otherwise there is only the alarm PLM771. Default: true.
+    #[serde(default = "yes")]
     pub replace_slow_source: bool,
     /// Command for `sh -c`, run when a new source accepts writes. Its environment has `PLIMSOLL_SOURCE`,
     /// `PLIMSOLL_SOURCE_HOST`, `PLIMSOLL_SOURCE_PORT` and `PLIMSOLL_FORMER_SOURCE`.
@@ -380,7 +380,7 @@ pub(super) struct RawRouter {
     /// `host:port` for health, status and metrics. Needs `[http]`.
     pub http: Option<String>,
     /// The default consistency level of reads: "session", "strong", "bounded=DURATION" or "eventual".
-    /// Default: "session".
+    /// Default: "strong".
     pub consistency: Option<DefaultLevel>,
     /// Maximum number of client sessions. Default: 1000.
     #[serde(default = "connections")]
@@ -412,8 +412,8 @@ pub(super) struct RawRouter {
     #[serde(default)]
     pub server_accounts: bool,
     /// With `server_accounts`, admits a client only if the servers would admit it from its own address. Otherwise an
-    /// account that admits the router admits all its clients. `plimsoll join --router` sets it. Default: false.
-    #[serde(default)]
+    /// account that admits the router admits all its clients. Default: true.
+    #[serde(default = "yes")]
     pub match_client_address: bool,
     /// Logins with a password of their own. Required without `server_accounts`.
     #[serde(default)]
@@ -507,6 +507,18 @@ fn max_wait() -> DurationText {
 
 fn segment() -> SizeText {
     SizeText(64 << 20)
+}
+
+pub(super) fn yes() -> bool {
+    true
+}
+
+fn encryption() -> super::Encryption {
+    super::Encryption::Required
+}
+
+fn keep_free() -> OrOff<SizeText> {
+    OrOff(Some(SizeText(1 << 30)))
 }
 
 fn recompress_after() -> OrOff<DurationText> {

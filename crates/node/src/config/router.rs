@@ -162,7 +162,7 @@ pub(super) fn validate(
             )),
         );
     }
-    let consistency = raw.consistency.unwrap_or(DefaultLevel::Session);
+    let consistency = raw.consistency.unwrap_or(DefaultLevel::Strong);
     let shared =
         query::Shared { users: &users, tls: &server_tls, max_wait: raw.max_wait.0, consistency };
     let query = raw.query.map(|raw| query::validate(raw, shared, access)).transpose()?;
@@ -178,7 +178,7 @@ pub(super) fn validate(
         server_tls,
         data_dir: raw.data_dir.map(|path| files.path(path)),
         server_accounts: raw.server_accounts,
-        match_client_address: raw.match_client_address,
+        match_client_address: raw.match_client_address && raw.server_accounts,
         users,
         query,
         http,

@@ -272,6 +272,6 @@ async fn an_older_routers_accounts_keep_working(family: Family) -> Result<()> {
         doctor.args(["doctor", "--config"]).arg(play.dir().join("conf/router-1.toml")),
     )
     .await?;
-    ensure!(advice.contains("set match_client_address = true"), "{advice}");
+    ensure!(advice.contains("remove match_client_address = false"), "{advice}");
     play.end().await
 }

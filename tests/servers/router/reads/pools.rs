@@ -93,10 +93,8 @@ async fn defaults_are_configurable(play: &Playground) -> Result<()> {
     let users = text.lines().find(|line| line.starts_with("users = ")).context("no users")?;
     let first = users.trim_start_matches("users = [").trim_end_matches("}]");
     let second = first.replace("name = ", "name = \"other\", server_user = ");
-    let levels = format!(
-        "consistency = \"strong\"\nusers = [{first}, consistency = \"eventual\" }}, {second}}}]"
-    );
-    std::fs::write(&file, text.replace(users, &levels))?;
+    let levels = format!("users = [{first}, consistency = \"eventual\" }}, {second}}}]");
+    std::fs::write(&file, text.replace(users, &levels).replace("consistency = \"session\"\n", ""))?;
     play.signal("router-1", Signal::Kill).await?;
     play.restart("router-1").await?;
     let mut conn =
