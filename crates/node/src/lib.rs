@@ -35,6 +35,7 @@ pub mod wire;
 pub mod http;
 #[doc(hidden)]
 pub mod openapi;
+pub mod private;
 pub mod renewal;
 #[doc(hidden)]
 pub mod rotation;

@@ -19,7 +19,7 @@ const PORT_FREE_WITHIN: Duration = Duration::from_secs(5);
 /// Held until the result is dropped. Returns when `listen` is free, or will not become so.
 pub(super) fn take(managed: &ManagedEtcd, listen: &str) -> anyhow::Result<File> {
     let directory = &managed.data_dir;
-    let lock = std::fs::create_dir_all(directory).and_then(|()| File::open(directory));
+    let lock = plimsoll_node::private::create_dir(directory).and_then(|()| File::open(directory));
     let lock = lock.and_then(|file| file.lock().map(|()| file));
     let lock = lock.with_context(|| format!("cannot lock {}", directory.display()))?;
     let began = Instant::now();

@@ -196,8 +196,10 @@ fn cut(
         transactions(&head, &tail, end).into_iter().flatten().filter_map(|one| one.gtid).collect(),
     )?;
     let kept = folder.join(format!("{name}.cut-at-{}", end.offset));
-    let mut copy =
-        File::create(&kept).with_context(|| format!("cannot create {}", kept.display()))?;
+    let mut copy = plimsoll_node::private::file()
+        .truncate(true)
+        .open(&kept)
+        .with_context(|| format!("cannot create {}", kept.display()))?;
     copy.write_all(&tail)?;
     copy.sync_all()?;
     File::open(Path::new(".").join(folder))?.sync_all()?;

@@ -269,17 +269,19 @@ pub(crate) fn system_user(key: &str) -> Option<(String, Owner)> {
 
 /// An existing directory keeps its owner and mode, unless it is empty: an interrupted run may have left it.
 pub(crate) fn create_dir(path: &Path, owner: Option<Owner>) -> anyhow::Result<()> {
+    // The service reads root's configuration as a member of the group.
+    let mode = if owner.is_some_and(|owner| owner.user == 0) { 0o750 } else { 0o700 };
     let create = || {
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
         }
-        DirBuilder::new().recursive(true).mode(0o750).create(path)?;
+        DirBuilder::new().recursive(true).mode(mode).create(path)?;
         if let Some(Owner { user, group }) = owner
             && fs::read_dir(path)?.next().is_none()
         {
             lchown(path, Some(user), Some(group))?;
             if !path.is_symlink() {
-                fs::set_permissions(path, Permissions::from_mode(0o750))?;
+                fs::set_permissions(path, Permissions::from_mode(mode))?;
             }
         }
         io::Result::Ok(())

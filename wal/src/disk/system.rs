@@ -2,7 +2,7 @@
 
 use std::fs::{self, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -89,6 +89,8 @@ impl Names for System {
             .write(how != Open::Read)
             .create(matches!(how, Open::OrCreate | Open::Anew))
             .truncate(how == Open::Anew)
+            // A log has every row of its source.
+            .mode(0o600)
             .open(path)
     }
 
@@ -114,7 +116,7 @@ impl Names for System {
     }
 
     fn create_folder(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir(path)
+        fs::DirBuilder::new().mode(0o700).create(path)
     }
 
     fn remove_folder(&self, path: &Path) -> io::Result<()> {

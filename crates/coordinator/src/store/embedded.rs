@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use plimsoll_node::private;
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, TableDefinition};
 use tokio::time::Instant;
 
@@ -30,9 +31,12 @@ impl EmbeddedStore {
     /// # Errors
     /// [`Error::InUse`] if another process has it; folder and database errors.
     pub fn open(folder: &Path) -> Result<EmbeddedStore, Error> {
-        std::fs::create_dir_all(folder)
+        private::create_dir(folder)
             .map_err(|source| Error::Folder { path: folder.to_owned(), source })?;
         let path = folder.join(FILE);
+        private::file()
+            .open(&path)
+            .map_err(|source| Error::Folder { path: path.clone(), source })?;
         let database = match Database::create(&path) {
             Ok(database) => Arc::new(database),
             Err(DatabaseError::DatabaseAlreadyOpen) => return Err(Error::InUse { path }),

@@ -44,7 +44,7 @@ impl Configured {
 /// Writes a whole file, or leaves the old one.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
+    let mut file = plimsoll_node::private::file().truncate(true).open(&new)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     // On a full disk, the state needs the space that a partial file takes.
     written.and_then(|()| fs::rename(&new, path)).inspect_err(|_| drop(fs::remove_file(&new)))

@@ -57,7 +57,7 @@ impl Drop for Folder {
 impl Past {
     fn open(runtime: &Handle, archive: Archive, folder: &Path, from: Lsn) -> Result<Past, Error> {
         let failed = |source| wal::Error::Io { what: "create", path: folder.to_owned(), source };
-        fs::create_dir_all(folder).map_err(failed)?;
+        plimsoll_node::private::create_dir(folder).map_err(failed)?;
         let incarnation = Incarnation::from_bytes(rand::random());
         let folder = Folder(folder.join(incarnation.to_string()));
         let log = Log::create(&folder.0, archive.cluster(), incarnation, SEGMENT)?;

@@ -21,8 +21,7 @@ fn encode(reader: &LogReader, point: LogPoint) -> String {
 /// Notes that the log is committed up to `lsn`.
 pub fn store(reader: &LogReader, lsn: Lsn) -> io::Result<()> {
     let Some(point) = reader.point_at(lsn).map_err(io::Error::other)? else { return Ok(()) };
-    let mut options = OpenOptions::new();
-    let file = options.write(true).create(true).truncate(false).open(reader.dir().join(FILE))?;
+    let file = plimsoll_node::private::file().open(reader.dir().join(FILE))?;
     file.write_all_at(encode(reader, point).as_bytes(), 0)
 }
 

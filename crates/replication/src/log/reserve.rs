@@ -37,7 +37,7 @@ impl Reserve {
         if wanted == held {
             return Ok(());
         }
-        let file = File::options().write(true).create(true).truncate(false).open(&self.path)?;
+        let file = plimsoll_node::private::file().open(&self.path)?;
         if wanted < held { file.set_len(wanted) } else { allocate(&file, wanted) }
     }
 

@@ -13,6 +13,7 @@ use plimsoll_mysql::server::{self, Session, text};
 use plimsoll_mysql::tail::copy::RawDump;
 use plimsoll_mysql::tail::{StartAt, TailOptions};
 use plimsoll_node::config::AgentServer;
+use plimsoll_node::private;
 use tokio::sync::mpsc;
 use wal::BinlogPosition;
 
@@ -50,7 +51,7 @@ impl BinlogBackup {
         let names: Vec<String> = rows.iter().map(|row| text(row, 0)).collect();
         let sizes: Vec<u64> = rows.iter().map(|row| text(row, 1).parse().unwrap_or(0)).collect();
         let folder = parts.config.data_dir.join(format!("binlogs-{name}"));
-        DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(Error::Tenure)?;
+        private::create_dir(&folder).map_err(Error::Tenure)?;
         let free = wal::free_bytes(&folder).map_err(plimsoll_replication::log::Error::Log)?;
         let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
         let binlogs = read_directories(&server.connection, session)
@@ -155,7 +156,7 @@ fn write(folder: &Path, names: &[String], mut events: mpsc::Receiver<Event>) -> 
     for name in names {
         let name = Path::new(name).file_name().ok_or_else(changed)?;
         let first = next.take().ok_or_else(changed)?;
-        let mut file = BufWriter::new(File::create(folder.join(name))?);
+        let mut file = BufWriter::new(private::file().truncate(true).open(folder.join(name))?);
         file.write_all(MAGIC)?;
         file.write_all(&first.raw)?;
         while let Some(event) = events.blocking_recv() {
