@@ -178,7 +178,7 @@ async fn init_mysql(
         &server.option_file.path,
         server.replica_binlog,
     ) + &config_text::binlog(server.binlog.as_deref());
-    write_config(ports, host, layout, table, String::new())
+    write_config(ports, host, layout, table)
 }
 
 async fn init_external(
@@ -207,7 +207,7 @@ async fn init_external(
     source.write_ca(layout)?;
     let table = config_text::external(&source.connection, &config_text::password_file(), server_id)
         + &config_text::binlog(binlog.as_deref());
-    write_config(ports, host, layout, table, String::new())
+    write_config(ports, host, layout, table)
 }
 
 async fn init_postgres(
@@ -228,9 +228,7 @@ async fn init_postgres(
     let _lock = layout.create(true)?;
     source.apply().await?;
     let table = source.finish(&keep_secrets(layout)?).await?;
-    // Without a router, applications ask the agents for roles and timestamps.
-    layout.keep_secret(READ_TOKEN, random_secret)?;
-    write_config(ports, host, layout, table, format!("read_token_file = \"{READ_TOKEN}\"\n"))
+    write_config(ports, host, layout, table)
 }
 
 /// Checks the directories and ports, and prints who this member is.
@@ -252,21 +250,19 @@ fn keep_secrets(layout: &Layout) -> anyhow::Result<String> {
     layout.keep_secret(PASSWORD, accounts::new_password)
 }
 
-/// `server` is the table for the agent's server, and `http` has further lines for `[http]`.
+/// `server` is the table for the agent's server.
 fn write_config(
     ports: Ports,
     host: &Host<'_>,
     layout: &Layout,
     server: String,
-    http: String,
 ) -> anyhow::Result<()> {
+    // For monitoring, and for applications that ask the agents for roles and timestamps.
+    layout.keep_secret(READ_TOKEN, random_secret)?;
+    let http = format!("read_token_file = \"{READ_TOKEN}\"\n");
     let coordinator = host.address.with_port(ports.first);
     let text = [
-        host.agent(
-            &layout.agent_dir(),
-            &[coordinator],
-            &Keys { http, ..Keys::new(plimsoll_node::config::Encryption::Required) },
-        ),
+        host.agent(&layout.agent_dir(), &[coordinator], &Keys { http, ..Keys::default() }),
         server,
         ports.first_table(host, &layout.coordinator_dir()),
     ];

@@ -79,7 +79,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let own = (replicas - invitations.len(), witnesses + routers);
     invitations.extend(issue(&config, own, args.valid_for)?);
 
-    note(format!("Run each command as root on one new host. Each works once, within {valid}."));
+    note(format!(
+        "Run each command as root on one new host, in bash or zsh. Each works once, within {valid}."
+    ));
     if config.cluster.tls.is_some() || config.http.is_some_and(|http| http.tls.is_some()) {
         note(
             "The cluster uses your own certificates: add --cert and --key with that host's certificate.",
@@ -97,7 +99,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             _ if postgres_source => "--server postgres://postgres@localhost",
             _ => "--server mysql://root@localhost",
         };
-        writeln!(std::io::stdout(), "plimsoll join {role} --invitation {}", invitation.encode())?;
+        // An argument would be in the process list.
+        writeln!(std::io::stdout(), "plimsoll join {role} <<< {}", invitation.encode())?;
     }
     Ok(ExitCode::SUCCESS)
 }

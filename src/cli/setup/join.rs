@@ -3,6 +3,7 @@
 mod role;
 mod router;
 
+use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -72,7 +73,8 @@ pub struct Args {
     /// that is a member already needs no invitation.
     #[arg(long, conflicts_with_all = ["overwrite", "password_file", "option_file", "replace", "domain", "coordinator_port"])]
     router: bool,
-    /// The invitation. Default: $PLIMSOLL_INVITATION.
+    /// The invitation, which other users can then see in the process list. Default: $PLIMSOLL_INVITATION, or
+    /// standard input.
     #[arg(long, value_name = "TEXT")]
     invitation: Option<String>,
     /// File with the invitation, which keeps it out of the process list.
@@ -157,13 +159,29 @@ fn invitation(args: &Args) -> anyhow::Result<Invitation> {
             .with_context(|| cannot("read", file))?
             .reveal()
             .to_owned(),
-        (None, None) => std::env::var("PLIMSOLL_INVITATION").map_err(|_| {
-            let text = "pass --invitation or --invitation-file, or set PLIMSOLL_INVITATION; \
-                 `plimsoll invite` on a host with a coordinator prints one";
-            Usage(text.to_owned())
-        })?,
+        (None, None) => std::env::var("PLIMSOLL_INVITATION").or_else(|_| read_invitation())?,
     };
+    if text.trim().is_empty() {
+        let text = "give the invitation on standard input, with --invitation-file or in PLIMSOLL_INVITATION; \
+             `plimsoll invite` on a host with a coordinator prints one";
+        return Err(Usage(text.to_owned()).into());
+    }
     Ok(Invitation::parse(&text).map_err(invitation_refused)?)
+}
+
+/// From standard input. Later questions are asked on the terminal, if there is one.
+fn read_invitation() -> std::io::Result<String> {
+    if std::io::stdin().is_terminal() {
+        return rpassword::prompt_password("Invitation: ");
+    }
+    let mut text = String::new();
+    std::io::stdin().read_line(&mut text)?;
+    if let Ok(terminal) = std::fs::File::open("/dev/tty")
+        && std::io::stderr().is_terminal()
+    {
+        rustix::stdio::dup2_stdin(terminal)?;
+    }
+    Ok(text)
 }
 
 /// The member's server, before it is compared with the cluster's.

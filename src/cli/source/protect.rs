@@ -18,7 +18,7 @@ use crate::setup::mysql::protection::ManagedServer;
 use crate::terminal::output::note;
 
 const POLL: Duration = Duration::from_millis(50);
-/// How long members that have just joined get to become voters, before the cluster's limits are listed.
+/// How long members that have just joined get to become voters, before protection begins.
 const GROWTH: Duration = Duration::from_secs(20);
 /// What was corrected just before a command is still reported for a moment.
 const REPORT_LAG: Duration = Duration::from_secs(3);
@@ -35,6 +35,9 @@ pub struct Args {
     /// Whether to protect commits.
     #[arg(value_enum)]
     switch: Switch,
+    /// With `on`: also if the quorum tolerates the loss of no member, as with fewer than three.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     coordinator: CoordinatorAddress,
     /// How long to wait for the source to confirm, in seconds or as a duration such as 5m. The
@@ -55,8 +58,13 @@ enum Switch {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(args.coordinator)?;
     let on = args.switch == Switch::On;
-    let own = ManagedServer::on_this_host(api.discovery.file(), &api.status()?);
-    api.post_json::<IgnoredAny>(if on { "/v1/protect/on" } else { "/v1/protect/off" })?;
+    let status = if on { once_grown(&api)? } else { api.status()? };
+    let own = ManagedServer::on_this_host(api.discovery.file(), &status);
+    api.post_json::<IgnoredAny>(match (on, args.force) {
+        (true, true) => "/v1/protect/on?force=true",
+        (true, false) => "/v1/protect/on",
+        (false, _) => "/v1/protect/off",
+    })?;
     if let Some(own) = &own {
         let saved = own.install_startup(&api.status()?, on);
         if let Err(error) = saved.and_then(|()| if on { own.set_flushes() } else { Ok(()) }) {
@@ -106,13 +114,19 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 }
 
-fn warn_of_limits(api: &Api) -> anyhow::Result<()> {
+/// The status once members that have just joined are voters.
+fn once_grown(api: &Api) -> anyhow::Result<Status> {
     let began = Instant::now();
     let mut status = api.status()?;
     while limits::is_growing(&status) && began.elapsed() < GROWTH {
         std::thread::sleep(POLL);
         status = api.status()?;
     }
+    Ok(status)
+}
+
+fn warn_of_limits(api: &Api) -> anyhow::Result<()> {
+    let status = api.status()?;
     let tolerate = api.get_json::<Explanation>("/v1/quorum")?.may_be_lost;
     for warning in limits::warnings(&status, tolerate, &api.discovery.coordinator_addresses()) {
         note(format!("warning: {}: {warning}", Code::PROTECTION_LIMITED));

@@ -205,7 +205,8 @@ impl<'a> Stock<'a> {
     }
 
     pub fn command(&self, line: &str) -> Result<Command> {
-        let arguments = line.strip_prefix("plimsoll ").context(line.to_owned())?;
+        let line = crate::servers::setup::host::without_shell(line);
+        let arguments = line.strip_prefix("plimsoll ").context(line.clone())?;
         self.as_root(PLIMSOLL, arguments.split_whitespace())
     }
 

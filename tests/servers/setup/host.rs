@@ -207,7 +207,8 @@ impl<'a> Host<'a> {
 
     /// `line` starts with `plimsoll`. The environment stands in for the standard paths.
     pub fn command(&self, line: &str) -> Result<Command> {
-        let arguments = line.strip_prefix("plimsoll ").context(line.to_owned())?.split_whitespace();
+        let line = without_shell(line);
+        let arguments = line.strip_prefix("plimsoll ").context(line.clone())?.split_whitespace();
         let mut command = self.network.command(self.name)?;
         command.arg(&self.binary).args(arguments).current_dir(&self.home);
         command.env("PLIMSOLL_CONFIG", self.config()).env("MYSQL_UNIX_PORT", self.socket());
@@ -319,6 +320,11 @@ impl<'a> Host<'a> {
     pub fn log(&self) -> String {
         fs::read_to_string(self.home.join("plimsoll.log")).unwrap_or_default()
     }
+}
+
+/// A line from `plimsoll invite` without its redirection. The PostgreSQL procedures run that in a shell.
+pub fn without_shell(line: &str) -> String {
+    line.replace("<<<", "--invitation")
 }
 
 /// Stops `plimsoll up`, which would restart them, and kills its children.

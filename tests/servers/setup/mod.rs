@@ -142,7 +142,8 @@ async fn one_host_is_useful(db1: &Host<'_>, writer: &Writer) -> Result<()> {
     .await?;
     drop(tail);
     ensure!(!starts_read_only(db1).await?);
-    let warnings = db1.run("plimsoll protect on").await?.succeeded()?.err;
+    db1.run("plimsoll protect on").await?.failed_with("--force")?;
+    let warnings = db1.run("plimsoll protect on --force").await?.succeeded()?.err;
     ensure!(warnings.contains("with 1 member") && warnings.contains("no replica"), "{warnings}");
     ensure!(warnings.contains("the only coordinator runs on the host of the source db1"));
     ensure!(starts_read_only(db1).await?);

@@ -45,19 +45,19 @@ async fn flushes_plugin_and_gtids_wait_for_protection(family: Family) -> Result<
     db1.run("plimsoll verify").await?.succeeded()?;
     ensure!(db1.value(SETTINGS).await? == "OFF OFF 0 2 0");
 
-    let warnings = db1.run("plimsoll protect on").await?.succeeded()?.err;
+    let warnings = db1.run("plimsoll protect on --force").await?.succeeded()?.err;
     ensure!(warnings.contains("d.t is not a transactional table"), "{warnings}");
     ensure!(db1.value(SETTINGS).await? == "OFF OFF 1 1 1");
     ensure!(!fs::read_to_string(&own)?.contains("gtid"));
 
     db1.value("ALTER TABLE d.t ENGINE=InnoDB").await?;
     db1.value("CREATE USER stopped; GRANT REPLICATION SLAVE ON *.* TO stopped").await?;
-    let warnings = db1.run("plimsoll protect on").await?.succeeded()?.err;
+    let warnings = db1.run("plimsoll protect on --force").await?.succeeded()?.err;
     ensure!(warnings.contains("the account stopped"), "{warnings}");
     ensure!(db1.value(SETTINGS).await? == "OFF OFF 1 1 1");
 
     db1.value("DROP USER stopped").await?;
-    db1.run("plimsoll protect on").await?.succeeded()?;
+    db1.run("plimsoll protect on --force").await?.succeeded()?;
     ensure!(db1.value(SETTINGS).await? == "ON ON 1 1 1");
     wait::until("the replica enables GTIDs", PATIENCE, async || {
         ensure!(db2.value(SETTINGS).await? == "ON ON 1 1 1");
@@ -96,7 +96,7 @@ async fn the_agent_sets_the_flushes_when_protection_begins_elsewhere(family: Fam
     // As on another host, or through the HTTP API: the command does not know this server.
     let config = fs::read_to_string(db1.config())?;
     fs::write(db1.config(), config.replace("option_file", "# option_file"))?;
-    db1.run("plimsoll protect on").await?.succeeded()?;
+    db1.run("plimsoll protect on --force").await?.succeeded()?;
     ensure!(db1.value(FLUSHES).await? == "11");
     Ok(())
 }

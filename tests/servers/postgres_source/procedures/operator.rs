@@ -26,13 +26,13 @@ const SOURCE_AND_WITNESS: &str = "# on db1
     sudo systemctl start plimsoll
     sudo plimsoll invite --witnesses 1
     # on db3
-    sudo plimsoll join --witness --invitation plm1_...
+    sudo plimsoll join --witness <<< plm1_...
     sudo systemctl start plimsoll";
 const STANDBY: &str = "# on db1
     sudo plimsoll invite
     # on db2
     sudo systemctl start $UNIT
-    sudo plimsoll join --server postgres://postgres@localhost --invitation plm1_...
+    sudo plimsoll join --server postgres://postgres@localhost <<< plm1_...
     sudo systemctl start plimsoll
     sudo plimsoll protect on";
 

@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::refuse;
 use plimsoll_node::openapi::{Route, Routes};
+use plimsoll_replication::quorum::rule;
 use plimsoll_replication::report::{Controls, Durability};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -29,7 +30,9 @@ pub(super) fn routes(api: &mut Routes<Arc<Api>>) {
     let local = |api| control(api, |now| now.durability = Durability::Local);
     let pause = |api| control(api, |now| now.paused = true);
     let resume = |api| control(api, |now| now.paused = false);
-    stored(api.post("/v1/protect/on", protect_on, "protectOn", "Make COMMITs wait for the quorum"));
+    let summary = "Make COMMITs wait for the quorum";
+    parsed(stored(api.post("/v1/protect/on", protect_on, "protectOn", summary)))
+        .query::<Force>(&[("force", "Also if the quorum tolerates the loss of no member.")]);
     stored(api.post("/v1/protect/off", observe, "protectOff", "Switch to observe mode"));
     let summary = "Make every server flush at COMMIT";
     stored(api.post("/v1/durability/local", local, "localDurability", summary));
@@ -59,9 +62,23 @@ fn stored(route: Route<'_>) -> Route<'_> {
         .errors(&[(409, "The setting cannot be changed now."), STANDBY])
 }
 
-async fn protect_on(api: Leading) -> Response {
+#[derive(Deserialize, JsonSchema)]
+struct Force {
+    #[serde(default)]
+    force: bool,
+}
+
+async fn protect_on(api: Leading, Query(Force { force }): Query<Force>) -> Response {
     if let Err(why) = unless_external(&api) {
         return refuse(StatusCode::CONFLICT, why.code, why.text);
+    }
+    let snapshot = api.core.snapshot();
+    let is_alone = snapshot.state.commit().iter().all(|config| rule::may_be_lost(config) == 0);
+    if is_alone && snapshot.controls.observe && !force {
+        let text = "with tolerate = 0, a commit waits for one log only, and does not survive the loss of the \
+                    source's host. Add members until there are three, of which one can be a witness; with three, run \
+                    `plimsoll quorum set --tolerate 1`. To protect against a server crash only, pass --force (force=true)";
+        return refuse(StatusCode::CONFLICT, Code::PROTECTION_LIMITED, text);
     }
     // An agent that has just started registers here before the source has reconnected to it, and the source
     // reports that up to a second later. Clients wait 5 s for the answer.
