@@ -4,13 +4,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use plimsoll_coordinator::{MemberStatus, Mode};
+use plimsoll_coordinator::MemberStatus;
 
 use crate::agent::{NativeAsk as Ask, NativeDone as Done};
 use crate::client::agents::{Agents, has_server};
 use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
-use crate::setup::mysql::startup;
 use crate::terminal::output::say;
 
 /// A replica may have to wait for the log's first record, and each search reads the log.

@@ -15,7 +15,6 @@ use crate::client::api::CoordinatorAddress;
 use crate::cluster::reachable;
 use crate::explain::{Code, Coded};
 use crate::server::Upstream;
-use crate::setup::mysql::startup;
 use crate::terminal::output::{note, say};
 
 /// A replica ends what it applies, and the source is searched for its place.

@@ -5,8 +5,8 @@ mod slots;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use plimsoll_coordinator::Status;
 use plimsoll_coordinator::bodies::Switchover;
-use plimsoll_coordinator::{Mode, Status};
 
 use crate::client::api::{Api, CoordinatorAddress};
 use crate::cluster::MemberName;

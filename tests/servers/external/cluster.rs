@@ -17,7 +17,7 @@ use crate::support::{Context, Family, Result, ensure, on_both_families, wait};
 const DATA: &str = "CREATE DATABASE shop; CREATE TABLE shop.t (id INT PRIMARY KEY, n INT UNSIGNED); \
     INSERT INTO shop.t VALUES (1, 4294967295); CREATE USER reader IDENTIFIED BY 'secret' REQUIRE SSL; \
     GRANT SELECT, REPLICATION SLAVE ON *.* TO reader";
-const INIT: &str = "plimsoll init --external --source mysql://reader@10.77.0.1?ssl-mode=VERIFY_IDENTITY&ssl-ca=ca.pem --password-file reader";
+const INIT: &str = "plimsoll init --external --source mysql://reader@10.77.0.1?ssl-mode=VERIFY_IDENTITY&ssl-ca=ca.pem --password-file reader --binlog-port 7306";
 /// Arguments: the URL and the bearer token's file. Prints the body.
 const GET: &str = "import ssl, sys, http.client, urllib.parse
 url = urllib.parse.urlsplit(sys.argv[1])

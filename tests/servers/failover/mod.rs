@@ -9,6 +9,7 @@ pub mod interrupted_switchover;
 pub mod kill_loop;
 pub mod kills;
 pub mod preference;
+pub mod privileged;
 pub mod rehearsal;
 pub mod rejoin;
 pub mod store;

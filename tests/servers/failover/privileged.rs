@@ -42,14 +42,23 @@ async fn no_session_commits_at_a_former_source(family: Family) -> Result<()> {
             }
         }
         let mut reader = login("ordinary").await?;
-        wait::until("the switchover", SOON, async || order(&play, &["switchover", "--to", to]).await).await?;
+        wait::until("the switchover", SOON, async || {
+            order(&play, &["switchover", "--to", to]).await
+        })
+        .await?;
         // The former source applies again, so its COMMITs wait for nobody.
         sql::run(&play.server(to)?, &[&format!("CREATE TABLE d.after_{from} (id INT)")]).await?;
         compare::caught_up(&play).await?;
         for (mut conn, after) in open {
-            ensure!(conn.query_drop(&after).await.is_err(), "protection {mode}: {after} has succeeded");
+            ensure!(
+                conn.query_drop(&after).await.is_err(),
+                "protection {mode}: {after} has succeeded"
+            );
         }
-        ensure!(reader.query_first("SELECT COUNT(*) FROM d.t").await? == Some(0), "a row was committed");
+        ensure!(
+            reader.query_first("SELECT COUNT(*) FROM d.t").await? == Some(0),
+            "a row was committed"
+        );
     }
     play.end().await
 }

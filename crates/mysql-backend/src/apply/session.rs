@@ -71,7 +71,7 @@ impl Standing {
             Some(found) => found.replica_of(parts.reader.cluster())?,
         };
         server::make_replica(&mut session).await?;
-        if SERVER.manage_settings {
+        if options.server.manage_settings {
             startup::store(&mut session, Startup::ReadOnly).await?;
         }
         // Nobody acknowledges here, so any local statement that is logged, even FLUSH, would hang.

@@ -28,28 +28,35 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     );
     let config = layout.is_configured()?.then(|| Config::load(&layout.config)).transpose()?;
     let unchanged = format!("{file} has a router already; nothing was changed.");
-    let said = match (config, super::invitation(&args)) {
-        (None, invitation) => {
-            let join = Join { invitation: invitation?, layout, role: Role::Witness, args };
+    let said = match config {
+        None => {
+            let join =
+                Join { invitation: super::invitation(&args)?, layout, role: Role::Witness, args };
             block_on(set_up(&join, port))?;
             format!("Wrote {file}. Start Plimsoll with {start}.\n{connect}")
         }
-        (Some(config), _) if config.router.is_none() => {
+        Some(config) if config.router.is_none() => {
             add_to_member(&layout, config, port)?;
             format!("Added [router] to {file}. Start it with {reload}.\n{connect}")
         }
-        (Some(config), Ok(invitation)) if config.agent.is_none() => {
-            let join = Join { invitation, layout, role: Role::Witness, args };
-            if join.earlier_key()?.is_some() {
-                unchanged
-            } else {
-                block_on(renew_secrets(&join, &config))?;
-                format!(
-                    "This router has the cluster's current secrets again. Apply them with {reload}."
-                )
+        Some(config) => {
+            let invitation =
+                config.agent.is_none().then(|| super::invitation(&args).ok()).flatten();
+            match invitation.map(|invitation| Join {
+                invitation,
+                layout,
+                role: Role::Witness,
+                args,
+            }) {
+                Some(join) if join.earlier_key()?.is_none() => {
+                    block_on(renew_secrets(&join, &config))?;
+                    format!(
+                        "This router has the cluster's current secrets again. Apply them with {reload}."
+                    )
+                }
+                _ => unchanged,
             }
         }
-        (Some(_), _) => unchanged,
     };
     say_lines(said)?;
     Ok(ExitCode::SUCCESS)

@@ -7,6 +7,7 @@
 
 use std::sync::atomic::Ordering;
 
+use plimsoll_mysql::server::startup::Startup;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql::tail::StartAt;
 use plimsoll_mysql_backend::apply::backup::Owner;
@@ -23,6 +24,7 @@ use super::undo::undo;
 use super::{RejoinParts, privileged};
 use crate::engine::mysql::capture::reader::{From, Reader, replica_uuid};
 use crate::engine::mysql::session::{CONNECT, prepared};
+use crate::engine::mysql::startup;
 use crate::error::Error;
 
 /// Where a server's last reign ended.
@@ -97,6 +99,7 @@ pub(crate) async fn rejoin(
     privileged::disconnect(&mut session, &server.connection.user, before).await?;
     parts.closed_by.store(0, Ordering::Relaxed);
     server::make_replica(&mut session).await?;
+    startup::store(&server.connection, Startup::ReadOnly).await?;
     let mut reader = Reader::new(server.clone(), identity.uuid, replica_uuid(&parts.log))
         .with_log(&parts.log, &parts.config.data_dir);
     if lost_power {

@@ -197,8 +197,8 @@ struct Watcher {
     requested: Option<Instant>,
     /// The flavor, if the server has answered since the last error.
     answered: Option<Family>,
-    /// What was stored in the server since the last error.
-    startup: Option<Startup>,
+    /// What was stored in the server since the last error, and whether the source was open then.
+    startup: Option<(Startup, bool)>,
     /// That could not be stored.
     has_alarm: bool,
 }
@@ -242,7 +242,8 @@ impl Watcher {
             && !parts.shared.let_go().semi_sync_off;
         let same = state.writable != gate.read_only
             && event_scheduler::wanted(sample).is_none_or(|on| state.event_scheduler == Some(on));
-        wanted && !requested && protected && same
+        let is_stored = self.startup == Some((Startup::ReadOnly, state.serving));
+        wanted && !requested && protected && same && is_stored
     }
 
     /// Records what the server does now, and disables semi-sync in observe mode.
@@ -278,12 +279,13 @@ impl Watcher {
             installed?;
         }
         // First, because `plimsoll protect` returns once the mode has switched. A failure must not keep COMMITs waiting.
-        let wanted = startup_in(parts, mode);
-        let stored = match self.startup == Some(wanted) {
-            true => Ok(()),
-            false => startup::store(server, wanted).await,
-        };
-        self.startup = stored.is_ok().then_some(wanted);
+        // A promotion does not wait for it, and its applier may store another value until the source is open.
+        let wanted = (startup_in(parts, mode), serving);
+        let mut stored = Ok(());
+        if self.startup != Some(wanted) && (serving || !gate.read_only) {
+            stored = startup::store(server, wanted.0).await;
+            self.startup = stored.is_ok().then_some(wanted);
+        }
         switch_to(parts, session, mode, &gate).await?;
         if mode == Mode::Protect {
             let why = |error| format!("cannot make the server start read-only: {}", causes(error));
