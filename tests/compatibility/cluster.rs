@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::fixture::{AGENTS, FIRST, Fixture, SECOND, THIRD, includes};
+use super::fixture::{AGENTS, FIRST, FOURTH, Fixture, SECOND, THIRD, includes, unpack};
 use crate::servers::binlog_server::dump::{self, Event};
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
@@ -19,7 +19,8 @@ use crate::support::{
 on_both_families!(
     a_cluster_of_543ad4d_resumes,
     a_cluster_of_4017f12_resumes,
-    a_cluster_of_c0fcdae_resumes
+    a_cluster_of_c0fcdae_resumes,
+    a_cluster_of_f6488349_resumes
 );
 
 const REPLICAS: [&str; 2] = ["s2", "s3"];
@@ -40,14 +41,48 @@ async fn a_cluster_of_4017f12_resumes(family: Family) -> Result<()> {
 }
 
 async fn a_cluster_of_c0fcdae_resumes(family: Family) -> Result<()> {
-    let fixture = Fixture::unpack(THIRD, family)?;
+    Box::pin(resume_with_readers(family, THIRD)).await?.end().await
+}
+
+async fn a_cluster_of_f6488349_resumes(family: Family) -> Result<()> {
+    let play = Box::pin(resume_with_readers(family, FOURTH)).await?;
+    if family == Family::Mariadb {
+        a_saved_tail_is_replayed(&play).await?;
+    }
+    play.end().await
+}
+
+async fn resume_with_readers(family: Family, release: &str) -> Result<Playground> {
+    let fixture = Fixture::unpack(release, family)?;
     let commits: Vec<Commit> = serde_json::from_value(fixture.expected["binlog"].clone())?;
     let play = Box::pin(resume(family, fixture)).await?;
     if family == Family::Mariadb {
         postgres_resumes(&play).await?;
     }
     binlog_readers_resume(&play.server("s3")?.binlog_port(), &commits).await?;
-    play.end().await
+    Ok(play)
+}
+
+/// The files of an automatic repair still wait for an operator's decision.
+async fn a_saved_tail_is_replayed(play: &Playground) -> Result<()> {
+    let (saved, data_dir, source) =
+        (unpack(FOURTH, "repair")?, play.dir().join("s3-agent"), play.server("s2")?);
+    for file in std::fs::read_dir(saved.path())? {
+        let file = file?;
+        std::fs::copy(file.path(), data_dir.join(file.file_name()))?;
+    }
+    play.restart("s3-agent").await?;
+    operator::alarm(play, "PLM755", "s3").await?;
+    let password = play.dir().join("conf/player-password");
+    let login = ["--user", &source.user, "--password-file", password.to_str().context("a path")?];
+    operator::order(
+        play,
+        &[&["rejoin", "--replica", "s3", "--replay", "--yes"][..], &login].concat(),
+    )
+    .await?;
+    let count = "SELECT COUNT(*) FROM shop.events WHERE kind = 'saved'";
+    ensure!(sql::number(&source, count).await? == 1, "the saved transaction is not replayed");
+    Ok(())
 }
 
 /// The position after an XID event at the binlog port, and that event in hexadecimal.

@@ -29,7 +29,7 @@ fn config_check_accepts_every_file() {
     let files = RELEASES.map(|release| released(release, "config").read_dir().unwrap());
     let files = files.into_iter().flatten().map(|entry| entry.unwrap().path());
     let files: Vec<_> = files.filter(|file| file.extension() == Some("toml".as_ref())).collect();
-    assert_eq!(files.len(), 14);
+    assert_eq!(files.len(), 16);
     for file in files {
         let mut check = Command::new(PLIMSOLL);
         check.args(["config", "check"]).arg(&file);

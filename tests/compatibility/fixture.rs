@@ -16,7 +16,8 @@ pub const AGENTS: [&str; 4] = ["s1-agent", "s2-agent", "s3-agent", "witness-1"];
 pub const FIRST: &str = "543ad4d";
 pub const SECOND: &str = "4017f12";
 pub const THIRD: &str = "c0fcdae";
-pub const RELEASES: [&str; 3] = [FIRST, SECOND, THIRD];
+pub const FOURTH: &str = "f6488349";
+pub const RELEASES: [&str; 4] = [FIRST, SECOND, THIRD, FOURTH];
 
 /// A committed file of a release.
 pub fn released(release: &str, name: &str) -> PathBuf {

@@ -1,17 +1,13 @@
-//! The releases' command lines, error codes and metric names.
+//! The last release's command lines, error codes and metric names.
 
 use clap::Parser;
 use clap::error::ErrorKind;
 use plimsoll::cli::Cli;
 
-use super::{names_543ad4d, names_4017f12, names_c0fcdae};
+use super::names;
 
 /// A line with what a subcommand requires, then indented lines with one flag each.
-const COMMAND_LINES: &str = concat!(
-    include_str!("543ad4d/cli.txt"),
-    include_str!("4017f12/cli.txt"),
-    include_str!("c0fcdae/cli.txt")
-);
+const COMMAND_LINES: &str = include_str!("f6488349/cli.txt");
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(["plimsoll"].into_iter().chain(line.split_whitespace()))
@@ -37,18 +33,14 @@ fn every_flag_takes_its_values() {
 
 #[test]
 fn error_codes_keep_their_numbers() {
-    for (code, released) in
-        names_543ad4d::CODES.iter().chain(names_4017f12::CODES).chain(names_c0fcdae::CODES)
-    {
+    for (code, released) in names::CODES {
         assert_eq!(code.to_string(), *released);
     }
 }
 
 #[test]
 fn metrics_keep_their_names() {
-    for (name, released) in
-        names_543ad4d::METRICS.iter().chain(names_4017f12::METRICS).chain(names_c0fcdae::METRICS)
-    {
+    for (name, released) in names::METRICS {
         assert_eq!(name, released);
     }
 }

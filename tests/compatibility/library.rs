@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::net::{TcpStream, UnixListener};
 use tokio_util::sync::CancellationToken;
 
-use super::fixture::{Fixture, SECOND, THIRD, includes, released};
+use super::fixture::{FOURTH, Fixture, SECOND, THIRD, includes, released};
 use crate::roles::process::{Roles, SOON, free_ports};
 use crate::support::{Context, Playground, Result, bail, ensure, http, operator, sql, wait};
 
@@ -71,7 +71,7 @@ async fn a_coordinator_and_a_postgres_replica_run_with_every_key() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_coordinator_serves_the_stored_event_history() -> Result<()> {
-    for release in [SECOND, THIRD] {
+    for release in [SECOND, THIRD, FOURTH] {
         Box::pin(serves_the_event_history(release)).await.context(release)?;
     }
     Ok(())

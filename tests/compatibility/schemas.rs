@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::fixture::{THIRD, unpack};
+use super::fixture::{FOURTH, unpack};
 use crate::openapi::{entries, operations};
 use crate::support::{Result, ensure};
 
@@ -109,7 +109,7 @@ fn breaks(released: &Fields, now: &Fields, direction: Direction) -> Vec<String> 
 
 #[test]
 fn routes_status_changes_and_configuration_keep_their_fields() -> Result<()> {
-    let released = unpack(THIRD, "schemas")?;
+    let released = unpack(FOURTH, "schemas")?;
     let current = Path::new(env!("CARGO_MANIFEST_DIR")).join("schemas");
     for (name, direction) in [
         ("openapi.json", Direction::Input),

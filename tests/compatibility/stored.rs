@@ -9,14 +9,16 @@ use plimsoll::report::{Controls, View};
 use plimsoll::token::Token;
 use serde_json::{Value, json};
 
-use super::fixture::{AGENTS, Fixture, RELEASES, SECOND, THIRD, includes};
+use super::fixture::{AGENTS, Fixture, RELEASES, includes};
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Result, ensure};
 
 fn on_each_fixture(check: impl Fn(&Fixture) -> Result<()>) -> Result<()> {
     let mysql = RELEASES.map(|release| [(release, "mariadb"), (release, "mysql")]);
-    for (release, source) in
-        mysql.into_iter().flatten().chain([(SECOND, "postgresql"), (THIRD, "postgresql")])
+    for (release, source) in mysql
+        .into_iter()
+        .flatten()
+        .chain(RELEASES[1..].iter().map(|release| (*release, "postgresql")))
     {
         check(&Fixture::unpack(release, source)?).with_context(|| format!("{release} {source}"))?;
     }
@@ -122,7 +124,7 @@ fn the_configuration_files_of_the_cluster_load() -> Result<()> {
 
 #[test]
 fn a_postgres_member_knows_whether_it_was_the_primary() -> Result<()> {
-    for release in [SECOND, THIRD] {
+    for release in &RELEASES[1..] {
         let fixture = Fixture::unpack(release, "postgresql")?;
         let was_primary = |agent| plimsoll::agent::was_primary(&fixture.path(agent));
         ensure!(was_primary("s1-agent") && !was_primary("s3-agent"), "{release}");

@@ -8,10 +8,8 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cargo;
 
-/// The commit of each release, oldest first.
-pub const RELEASES: [&str; 3] = ["543ad4d", "4017f12", "c0fcdae"];
-/// The releases without managed etcd, the cluster's own CA, binlog ports and installable client packages.
-pub const EARLY: [&str; 2] = ["543ad4d", "4017f12"];
+/// The release from which a rolling upgrade can start.
+pub const LAST: &str = "f6488349";
 
 /// Returns the path of the released binary, building it on the first call. Its source tree is `source`, beside it.
 ///
@@ -32,8 +30,7 @@ pub fn build(commit: &str) -> Result<PathBuf> {
     fs::write(&manifest, with_profiles_of(&current, &fs::read_to_string(&manifest)?))?;
     // There are no examples. Asking for them selects the dependency features of a test build.
     let arguments = ["--workspace", "--bin", "plimsoll", "--examples"];
-    let units = 17 + RELEASES.iter().take_while(|earlier| **earlier != commit).count();
-    let settings = [&format!("codegen-units={units}"), "incremental=false"];
+    let settings = ["codegen-units=20", "incremental=false"];
     compile(&manifest, (&target, &output), &arguments, ("dev", &settings))?;
     fs::rename(output.join("debug/plimsoll"), &binary).context("move the released binary")?;
     Ok(binary)

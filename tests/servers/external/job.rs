@@ -34,8 +34,12 @@ impl Job {
     }
 
     pub fn new(line: &str) -> Result<Job> {
+        Job::in_home(line, directory()?)
+    }
+
+    pub fn in_home(line: &str, home: TempDir) -> Result<Job> {
         let arguments = line.split_whitespace().map(str::to_owned).collect();
-        let mut job = Job { arguments, home: directory()?, runs: 0, process: None };
+        let mut job = Job { arguments, home, runs: 0, process: None };
         job.start()?;
         Ok(job)
     }

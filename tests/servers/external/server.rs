@@ -118,6 +118,16 @@ impl Server {
         started.await.with_context(|| fs::read_to_string(log).unwrap_or_default())
     }
 
+    /// Restarts it with the binlog files in `directory`.
+    pub async fn replace_binlog(&mut self, directory: &Path) -> Result<()> {
+        self.kill();
+        for file in fs::read_dir(directory)? {
+            let file = file?;
+            fs::copy(file.path(), self.home.path().join("data").join(file.file_name()))?;
+        }
+        self.restart().await
+    }
+
     pub async fn root(&self) -> Result<Conn> {
         let socket = self.home.path().join("socket");
         let options = OptsBuilder::default().socket(socket.to_str()).user(Some("root"));

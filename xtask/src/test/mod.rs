@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 
 use self::scratch::Scratch;
-use self::selection::{ALL_DRIVERS, LATER_FEATURES, REAL_SERVERS, Selection, UPGRADE};
+use self::selection::{ALL_DRIVERS, REAL_SERVERS, Selection, UPGRADE};
 use self::skipped::Skip;
 use crate::servers::versions::{self, VERSIONS};
 use crate::servers::{self, Family};
@@ -38,10 +38,9 @@ pub struct Args {
     /// Without this, each version gets one short test.
     #[arg(long, conflicts_with_all = ["quick", "areas", "server"])]
     all_versions: bool,
-    /// Run only the rolling upgrade from each release, or from the one named. Releases are built from the git history.
-    #[arg(long, value_name = "RELEASE", num_args = 0..=1, value_parser = released::RELEASES)]
-    #[arg(conflicts_with_all = ["quick", "areas", "all_versions"])]
-    upgrade: Option<Option<String>>,
+    /// Run only the rolling upgrade from the last release, which is built from the git history.
+    #[arg(long, conflicts_with_all = ["quick", "areas", "all_versions"])]
+    upgrade: bool,
     /// Run only the tests with the PHP, Java and Go drivers and with Debezium, which this installs.
     #[arg(long, conflicts_with_all = ["quick", "areas", "all_versions", "upgrade"])]
     drivers: bool,
@@ -63,7 +62,7 @@ pub fn run(args: &Args) -> Result<()> {
 
 fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     let selection = Selection::new(&args.areas, args.server, &selection::packages()?)?;
-    let lints = args.areas.is_empty() && args.upgrade.is_none() && !args.drivers && !args.long;
+    let lints = args.areas.is_empty() && !args.upgrade && !args.drivers && !args.long;
     if lints {
         stages.run("format", || cargo::run(&["fmt", "--all", "--check"]))?;
     }
@@ -82,8 +81,8 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     if args.long {
         stages.run("fuzz/ and bench/ compile", check_other_workspaces)?;
     }
-    if let Some(only) = &args.upgrade {
-        return test_upgrades(&nextest, &selection, only.as_deref(), stages);
+    if args.upgrade {
+        return test_upgrade(&nextest, &selection, stages);
     }
     if args.drivers {
         return test_drivers(&nextest, &selection, stages);
@@ -112,28 +111,14 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     if args.all_versions { on_other_versions(&nextest, stages) } else { Ok(()) }
 }
 
-fn test_upgrades(
-    nextest: &Path,
-    selection: &Selection,
-    only: Option<&str>,
-    stages: &mut Stages,
-) -> Result<()> {
-    for commit in released::RELEASES.into_iter().filter(|one| only.is_none_or(|only| only == *one))
-    {
-        let binary = stages.run(&format!("build release {commit}"), || released::build(commit))?;
-        let mut filter = format!("{} & {UPGRADE}", selection.filter(&[]));
-        if released::EARLY.contains(&commit) {
-            filter += &format!(" & not {LATER_FEATURES}");
-        }
-        let source = binary.with_file_name("source").display().to_string();
-        let binary = binary.to_str().context("the target directory's name is not UTF-8")?;
-        stages.run(&format!("upgrade from {commit}"), || {
-            let paths =
-                [("PLIMSOLL_RELEASED", binary), ("PLIMSOLL_RELEASED_SOURCE", source.as_str())];
-            run_tests(nextest, &filter, &paths)
-        })?;
-    }
-    Ok(())
+fn test_upgrade(nextest: &Path, selection: &Selection, stages: &mut Stages) -> Result<()> {
+    let commit = released::LAST;
+    let binary = stages.run(&format!("build release {commit}"), || released::build(commit))?;
+    let filter = format!("{} & {UPGRADE}", selection.filter(&[]));
+    let source = binary.with_file_name("source").display().to_string();
+    let binary = binary.to_str().context("the target directory's name is not UTF-8")?;
+    let paths = [("PLIMSOLL_RELEASED", binary), ("PLIMSOLL_RELEASED_SOURCE", source.as_str())];
+    stages.run(&format!("upgrade from {commit}"), || run_tests(nextest, &filter, &paths))
 }
 
 fn test_drivers(nextest: &Path, selection: &Selection, stages: &mut Stages) -> Result<()> {

@@ -11,8 +11,6 @@ use crate::servers::Family;
 pub const REAL_SERVERS: &str = "test(/^(servers|compatibility::cluster)::/)";
 /// The tests that need the released binary.
 pub const UPGRADE: &str = "test(/^servers::upgrade::/)";
-/// Those of them that need what the early releases lack.
-pub const LATER_FEATURES: &str = "test(/^servers::upgrade::(hosts|packages)::/)";
 /// The tests that need PHP, Java and Go.
 pub const ALL_DRIVERS: &str = "test(/^servers::.*::all_drivers_/)";
 
@@ -70,7 +68,7 @@ const LONG: [&str; 19] = [
 
 /// The MySQL runs that take about 10 s of processor time or more. The default run has their MariaDB runs.
 const LONG_ON_MYSQL: [&str; 33] = [
-    "compatibility::cluster::mysql::a_cluster_of_c0fcdae",
+    "compatibility::cluster::mysql::a_cluster_of_(c0fcdae|f6488349)",
     "servers::storage::adopt::mysql::",
     "servers::apply::backlog::mysql::",
     "servers::binlog_server::(operating::mysql::|positions::mysql::(a_pos|a_reader|nothing))",

@@ -81,7 +81,7 @@ impl Tokens {
         let Some(fresh) = Token::parse(fresh) else { return self.add(fresh) };
         if unusable == UNKNOWN && std::mem::take(&mut self.has_unknown) {
             // The placeholder may have stood for a write in any cluster.
-            self.is_partial |= self.all.iter().any(|one| one.cluster != fresh.cluster);
+            self.is_partial = true;
             self.all.retain(|one| one.cluster == fresh.cluster);
         }
         self.all.retain(|one| one.cluster != fresh.cluster || one.text != unusable);
