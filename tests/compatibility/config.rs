@@ -83,12 +83,12 @@ fn values_and_units_mean_the_same() {
 }
 
 #[test]
-fn defaults_are_the_same() {
+fn defaults_are_the_same_unless_the_changelog_has_a_step() {
     let config = load("defaults.toml");
     let agent = config.agent.unwrap();
     assert_eq!(agent.log_dir(), released(FIRST, "config/s1/log"));
     assert_eq!((agent.segment_bytes, agent.recompress_after), (64 * MIB, Some(HOUR)));
-    assert_eq!(agent.keep, Keep { age: None, bytes: None, free: None });
+    assert_eq!(agent.keep, Keep { age: None, bytes: None, free: Some(1 << 30) });
     let server = agent.server.unwrap();
     assert_eq!((server.start, server.replica_binlog), (StartAt::Current, false));
     assert_eq!((server.heartbeat.as_millis(), server.max_transaction_bytes), (1000, 256 * MIB));

@@ -10,6 +10,8 @@ use super::fixture::{FOURTH, unpack};
 use crate::openapi::{entries, operations};
 use crate::support::{Result, ensure};
 
+const UPGRADING: &str = include_str!("../../CHANGELOG.md");
+
 #[derive(Clone, Copy, PartialEq)]
 enum Direction {
     Input,
@@ -122,7 +124,13 @@ fn routes_status_changes_and_configuration_keep_their_fields() -> Result<()> {
             let file: Value = serde_json::from_slice(&std::fs::read(directory.join(name))?)?;
             Ok(if name == "openapi.json" { of_routes(&file, direction) } else { of_schema(&file) })
         };
-        let (old, new) = (read(released.path())?, read(&current)?);
+        let (mut old, new) = (read(released.path())?, read(&current)?);
+        // The changelog's table of new defaults names the key.
+        for (path, field) in old.iter_mut().filter(|_| name == "config.schema.json") {
+            field.default.take_if(|_| {
+                UPGRADING.contains(&format!("| `{}` |", path.trim_start_matches('.')))
+            });
+        }
         ensure!(old.len() > 20, "{name}: the fixture has only {old:?}");
         let found = breaks(&old, &new, direction);
         ensure!(found.is_empty(), "{name}:\n{}", found.join("\n"));

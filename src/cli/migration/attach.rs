@@ -8,7 +8,7 @@ use plimsoll_coordinator::MemberStatus;
 
 use crate::agent::{NativeAsk as Ask, NativeDone as Done};
 use crate::client::agents::{Agents, has_server};
-use crate::client::api::{Api, CoordinatorAddress};
+use crate::client::api::CoordinatorAddress;
 use crate::explain::{Code, Coded};
 use crate::terminal::output::say;
 
@@ -31,8 +31,7 @@ pub struct Args {
 /// # Errors
 /// An agent does not answer or refuses: what was taken until then stays so, the rest replicates on.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let agents = Agents::of(args.coordinator.clone(), WITHIN)?;
-    let status = Api::new(args.coordinator)?.status()?;
+    let agents = Agents::of(args.coordinator, WITHIN)?;
     let source = agents.with_server(&agents.status.source)?;
     let ask = |member: &MemberStatus, ask: Ask| -> anyhow::Result<()> {
         let done: Done = agents

@@ -99,7 +99,7 @@ impl Source {
 
     /// `database.table` for each table, and `database.` for each database.
     pub async fn tables(&self) -> anyhow::Result<Vec<String>> {
-        let mut session = Session::connect(&self.connection, LOGIN_WITHIN).await?;
+        let mut session = Session::open(&self.connection, LOGIN_WITHIN).await?;
         let rows = Question::Tables.ask(&mut session).await?;
         session.close().await;
         Ok(rows.iter().map(|row| row.join(".")).collect())

@@ -96,7 +96,8 @@ def describe(binary, command):
         for line in (line for flag, lines in options.items() if flag != "--help" for line in lines):
             ask(binary, f"{command} {line}")
             print(f"  {command} {line}")
-    listed = re.search(r"Commands:\n(.*?)\n\n", text, re.S)
+    # The top level groups its subcommands under several headings.
+    listed = re.search(r"Commands:\n(.*?)\n\n" if command else r"<COMMAND>\n(.*?)\nOptions:", text, re.S)
     for name in re.findall(r"(?m)^  (\w[\w-]*)", listed[1]) if listed else []:
         if name != "help":
             describe(binary, f"{command} {name}".strip())

@@ -1,6 +1,6 @@
 //! Where the event history is stored: beside the state, never in its transactions.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 

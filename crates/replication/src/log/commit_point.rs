@@ -3,7 +3,7 @@
 //! The file is overwritten in place and never fsynced, so that no COMMIT waits for it. It may be too low or
 //! unreadable after a crash, but is never too high. Unlike `commit_mark`, it follows the commit point closely.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io;
 use std::os::unix::fs::FileExt;
 
