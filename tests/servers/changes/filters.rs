@@ -147,8 +147,6 @@ async fn ddl_warns_of_what_the_lines_lack(source: &Server) -> Result<()> {
         ("ALTER TABLE t TRUNCATE PARTITION p", "PLM555 t"),
         ("RENAME TABLE t TO old, stage TO t", "PLM555 t"),
         ("RENAME TABLE t TO swap, swap TO t", ""),
-        ("CREATE TABLE t2 LIKE t", "PLM556 t2 PLM556 t2"),
-        ("ALTER TABLE t CHANGE ssn number INT", "PLM556 t"),
     ] {
         sql::run(source, &["USE w", statement]).await?;
         let line = feed.next().await?.unwrap_or_default();
@@ -158,6 +156,23 @@ async fn ddl_warns_of_what_the_lines_lack(source: &Server) -> Result<()> {
         ensure!(line["op"] == "ddl" && found.join(" ") == expected, "{statement}: {line}");
     }
     ensure!(feed.stop().await?.contains("w.report matches no table"), "a view has no rows");
+    let mut excluded = "--exclude-columns=w.t.card,w.t.ssn".to_owned();
+    for (statement, table, exposed) in [
+        ("CREATE TABLE t2 LIKE t", "t2", "w.t2.card,w.t2.ssn"),
+        ("ALTER TABLE t CHANGE ssn number INT", "t", "w.t.number"),
+        ("RENAME TABLE t2 TO t3", "t3", "w.t3.card,w.t3.ssn"),
+    ] {
+        let token = http::token(&source.agent.http).await?;
+        sql::run(source, &["USE w", statement, &format!("INSERT INTO {table} VALUES (1, 2, 3)")])
+            .await?;
+        let said = Feed::after(source, &token, &[flags[0], &excluded, flags[2]])?.error().await?;
+        ensure!(said.contains("PLM556") && said.contains(&format!("as {exposed}.")), "{said}");
+        excluded += &format!(",{exposed}");
+        let mut feed = Feed::after(source, &token, &[flags[0], &excluded, flags[2]])?;
+        feed.next().await?;
+        let row = feed.next().await?.unwrap_or_default();
+        ensure!(row["after"] == json!({ "id": 1 }), "{statement}: {row}");
+    }
     Ok(())
 }
 

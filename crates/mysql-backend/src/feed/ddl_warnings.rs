@@ -1,13 +1,18 @@
-//! Warns of DDL after which a reader's copy of a table, or its list of excluded columns, is no longer right. Pure.
+//! Warns of DDL after which a reader's copy of a table is no longer right, and stops at DDL that would deliver an excluded column. Pure.
 
 use plimsoll_node::explain::Code;
 use wal::Lsn;
 
-use super::{ExcludedColumns, Tables, Warning};
+use super::{Error, ExcludedColumns, Tables, Warning};
 use crate::apply::sql::effect::{Ddl, Effect, TableName};
 
 /// For a JSON feed with these filters. The target of SQL output runs the statement itself.
-pub(super) fn of(ddl: &Ddl, lsn: Lsn, tables: &Tables, excluded: &ExcludedColumns) -> Vec<Warning> {
+pub(super) fn of(
+    ddl: &Ddl,
+    lsn: Lsn,
+    tables: &Tables,
+    excluded: &ExcludedColumns,
+) -> Result<Vec<Warning>, Error> {
     let selected = |table: &&TableName| tables.wants_name(&table.0, &table.1);
     let renames = match ddl.effect {
         Effect::Rename | Effect::Alter { renames: true, .. } => ddl.tables.as_chunks::<2>().0,
@@ -39,14 +44,9 @@ pub(super) fn of(ddl: &Ddl, lsn: Lsn, tables: &Tables, excluded: &ExcludedColumn
         warnings.push(Warning::new(Code::FEED_UNLOGGED, message, changed.into_iter().cloned()));
     }
 
-    let mut delivers = |table: &TableName, column: &str| {
-        let message = format!(
-            "after the DDL at LSN {lsn}, the values of an excluded column are delivered as {}.{column}. \
-             Add that to --exclude-columns",
-            text(table)
-        );
-        warnings.push(Warning::new(Code::FEED_FILTER, message, [table.clone()]));
-    };
+    let mut exposed = Vec::new();
+    let mut delivers =
+        |table: &TableName, column: &str| exposed.push(format!("{}.{column}", text(table)));
     let hides = |table: &TableName, column: &str| {
         excluded.of(&table.0, &table.1).iter().any(|pattern| pattern.matches_in_any_case(column))
     };
@@ -68,7 +68,11 @@ pub(super) fn of(ddl: &Ddl, lsn: Lsn, tables: &Tables, excluded: &ExcludedColumn
             }
         }
     }
-    warnings
+    if exposed.is_empty() {
+        Ok(warnings)
+    } else {
+        Err(Error::Exposed { lsn, columns: exposed.join(",") })
+    }
 }
 
 fn text((database, name): &TableName) -> String {

@@ -35,6 +35,17 @@ pub enum Error {
         #[source]
         what: Unsaid,
     },
+    /// DDL has given the values of excluded columns other names.
+    #[error(
+        "after the DDL at LSN {lsn}, the values of an excluded column would be delivered as {columns}. Add that to \
+         --exclude-columns, and pass --change-filters --allow-missing"
+    )]
+    Exposed {
+        /// Which.
+        lsn: Lsn,
+        /// As entries of the filter.
+        columns: String,
+    },
     /// An XA COMMIT without its XA PREPARE.
     #[error("LSN {lsn} commits the XA transaction {xid}, whose XA PREPARE is not in this log")]
     NotPrepared {
@@ -63,6 +74,7 @@ impl Error {
             Error::Log(_)
             | Error::Changes { .. }
             | Error::Unsaid { .. }
+            | Error::Exposed { .. }
             | Error::NotPrepared { .. }
             | Error::NoBeginning { .. } => ErrorClass::Fatal,
         }
@@ -75,6 +87,7 @@ impl Error {
             Error::Archive(error) => error.code(),
             Error::Changes { source, .. } => source.code(),
             Error::Unsaid { .. } => Code::UNSAID,
+            Error::Exposed { .. } => Code::FEED_FILTER,
             Error::NotPrepared { .. } | Error::NoBeginning { .. } => Code::LOG_GONE,
             Error::Ended(_) => Code::FEED_FULL,
         }

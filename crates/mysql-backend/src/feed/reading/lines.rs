@@ -58,7 +58,7 @@ impl Reading {
                 }
                 (Change::Statement { database, text, event }, Language::Json) => {
                     let ddl = Ddl::of(database, text, event);
-                    let warnings = ddl_warnings::of(&ddl, lsn, &self.tables, &self.excluded);
+                    let warnings = ddl_warnings::of(&ddl, lsn, &self.tables, &self.excluded)?;
                     self.out.warnings.extend(warnings);
                 }
                 _ => {}
