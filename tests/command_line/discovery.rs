@@ -93,16 +93,19 @@ fn the_coordinator_is_found_from_every_kind_of_host() -> Result<()> {
     let own = std::fs::read_to_string(cluster.roles.path("plimsoll.toml"))?;
     let no_secret = |text: &str| text.replace("\"secret\"", "\"missing\"");
     let listed = format!("{TOKEN}coordinators = [\"{DEAD}\", \"{http}\"]\n");
+    // In the first, this host's coordinator is down, and another one leads.
+    for host in [own.replace(http, DEAD), cluster.agent_host(TOKEN), cluster.router_host(TOKEN)] {
+        expect(&cluster.on_host(&host, &["status"])?, FOUND);
+    }
+    cluster.roles.write("ca.pem", &cluster.run("plimsoll.toml", &["config", "ca"])?)?;
+    let ca = cluster.roles.path("ca.pem");
     for host in [
         no_secret(&own),
         no_secret(&own.replace(http, &http.replace("127.0.0.1", "0.0.0.0"))),
-        // This host's coordinator is down, and another one leads.
-        own.replace(http, DEAD),
-        cluster.agent_host(TOKEN),
-        cluster.router_host(TOKEN),
         format!("[cluster]\nname = \"roles\"\n{listed}"),
     ] {
-        expect(&cluster.on_host(&host, &["status"])?, FOUND);
+        expect(&cluster.on_host(&host, &["status"])?, "pass --ca");
+        expect(&cluster.on_host(&host, &["status", "--ca", ca.to_str().context("UTF-8")?])?, FOUND);
     }
     let agent_host = cluster.agent_host(TOKEN);
     expect(&cluster.on_host(&agent_host, &["pause"])?, "automatic failover is paused");
@@ -154,7 +157,9 @@ fn the_default_token_goes_only_to_the_files_own_cluster() -> Result<()> {
     expect(&cluster.run("plimsoll.toml", &own)?, FOUND);
     expect(&cluster.on_host(&cluster.router_host(TOKEN), &own)?, FOUND);
 
-    let file = cluster.roles.path("plimsoll.toml");
+    // The mock has no TLS.
+    cluster.roles.write("plain.toml", &format!("{CLUSTER}encryption = \"off\"\n{TOKEN}"))?;
+    let file = cluster.roles.path("plain.toml");
     let explicit = ["status", "--config", file.to_str().context("UTF-8")?, "--coordinator"];
     for (arguments, sent) in [
         (&["status", "--coordinator"][..], false),

@@ -30,7 +30,7 @@ fn upload(folder: &Path, http: &str, more: &[&str]) -> Output {
     fs::create_dir(&archive).expect("a folder");
     fs::write(folder.join("secret"), "0123456789abcdef-0123456789").expect("a file");
     let text = format!(
-        "[cluster]\nname = 'c'\nsecret_file = 'secret'\n[http]\nopen = true\n[agent]\nname = 'w1'\n\
+        "[cluster]\nname = 'c'\nsecret_file = 'secret'\nencryption = 'off'\n[http]\nopen = true\n[agent]\nname = 'w1'\n\
          data_dir = '.'\nlisten = '127.0.0.1:1'\nhttp = '{http}'\ncoordinators = ['127.0.0.1:3']\n"
     );
     fs::write(&config, text).expect("a file");

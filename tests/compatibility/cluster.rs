@@ -47,7 +47,7 @@ async fn a_cluster_of_c0fcdae_resumes(family: Family) -> Result<()> {
 async fn a_cluster_of_f6488349_resumes(family: Family) -> Result<()> {
     let play = Box::pin(resume_with_readers(family, FOURTH)).await?;
     if family == Family::Mariadb {
-        a_saved_tail_is_replayed(&play).await?;
+        a_saved_tail_is_shown(&play).await?;
     }
     play.end().await
 }
@@ -64,25 +64,17 @@ async fn resume_with_readers(family: Family, release: &str) -> Result<Playground
 }
 
 /// The files of an automatic repair still wait for an operator's decision.
-async fn a_saved_tail_is_replayed(play: &Playground) -> Result<()> {
-    let (saved, data_dir, source) =
-        (unpack(FOURTH, "repair")?, play.dir().join("s3-agent"), play.server("s2")?);
+async fn a_saved_tail_is_shown(play: &Playground) -> Result<()> {
+    let (saved, data_dir) = (unpack(FOURTH, "repair")?, play.dir().join("s3-agent"));
     for file in std::fs::read_dir(saved.path())? {
         let file = file?;
         std::fs::copy(file.path(), data_dir.join(file.file_name()))?;
     }
     play.restart("s3-agent").await?;
     operator::alarm(play, "PLM755", "s3").await?;
-    let password = play.dir().join("conf/player-password");
-    let login = ["--user", &source.user, "--password-file", password.to_str().context("a path")?];
-    operator::order(
-        play,
-        &[&["rejoin", "--replica", "s3", "--replay", "--yes"][..], &login].concat(),
-    )
-    .await?;
-    let count = "SELECT COUNT(*) FROM shop.events WHERE kind = 'saved'";
-    ensure!(sql::number(&source, count).await? == 1, "the saved transaction is not replayed");
-    Ok(())
+    let shown = operator::order(play, &["rejoin", "--replica", "s3", "--drop", "--yes"]).await?;
+    ensure!(shown.contains("'saved'") && shown.contains("`shop`.`absent`"), "{shown}");
+    operator::status(play, "PLM755 ends", |now| !now.to_string().contains("PLM755")).await.map(drop)
 }
 
 /// The position after an XID event at the binlog port, and that event in hexadecimal.

@@ -217,6 +217,6 @@ fn struct_literals_get_the_defaults() -> Result<()> {
     .settings();
     assert!(router.self_signed_tls && router.transactions_on_replicas);
     assert!(router.users.is_empty() && router.http.is_none() && router.query.is_none());
-    assert_eq!(router.consistency, DefaultLevel::Session);
+    assert_eq!(router.consistency, DefaultLevel::Strong);
     Ok(())
 }

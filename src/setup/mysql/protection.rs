@@ -46,7 +46,7 @@ impl ManagedServer {
         (agent.cluster.name == status.name).then_some(own)
     }
 
-    /// Repairs an option file that does not obey the agent (PLM228).
+    /// Repairs an option file that does not obey the agent (PLM257).
     pub fn install_startup(&self, status: &Status, protected: bool) -> anyhow::Result<()> {
         let is_replica = self.member != status.source;
         let wanted = match protected || is_replica {

@@ -119,7 +119,8 @@ async fn new_streams_refuse_what_matches_nothing(source: &Server, agent: &str) -
     sql::run(source, &drops).await?;
     let excluded = "--exclude-columns=shop.gone.a,shop.orders.b";
     let mut feed = Feed::at(source, agent, &token, &["--tables=shop.gone,unused.*", excluded])?;
-    ensure!(feed.read().await?[0]["after"] == json!({ "id": 1 }), "the dropped table's past");
+    ensure!(feed.next().await?.unwrap_or_default()["after"] == json!({ "id": 1 }));
+    feed.stop().await?;
     let flags = ["--tables=shop.gone,shop.soon", excluded, "--allow-missing"];
     let mut feed = Feed::at(source, agent, &token, &flags)?;
     ensure!(feed.read().await?[0]["after"] == json!({ "id": 1 }), "the dropped table's past");

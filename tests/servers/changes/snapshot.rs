@@ -12,8 +12,8 @@ use super::model::Model;
 use crate::support::operator::{SOON, plimsoll, stop};
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, programs,
-    sql, wait,
+    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, programs, sql,
+    wait,
 };
 
 on_both_families!(a_snapshot_and_its_changes_give_the_tables);

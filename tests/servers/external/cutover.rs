@@ -100,8 +100,10 @@ async fn move_out(kind: Kind, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result
     managed.stop_server(Signal::Kill).await?;
     app.stop_service().await?;
     app.start_service()?;
-    wait::until("protection", PATIENCE, async || db2.run("plimsoll protect on").await?.succeeded())
-        .await?;
+    wait::until("protection", PATIENCE, async || {
+        db2.run("plimsoll protect on --force").await?.succeeded()
+    })
+    .await?;
     let mut client = Command::new("mariadb");
     client.args(["--no-defaults", "-uapp", "-papp", "-h10.77.0.3", "-Ne"]);
     client.arg("INSERT INTO shop.t (name) VALUES ('y'); SELECT shop.shout(tag, 0) FROM shop.t WHERE name = 'y'");

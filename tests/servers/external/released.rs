@@ -26,7 +26,8 @@ async fn the_commands_of_f6488349_resume(_: Family) -> Result<()> {
         .await?;
     server.replace_binlog(&stored.path().join("binlog")).await?;
     // A new copy would lose this change.
-    let target = read("target.sql")? + "UPDATE shop.t SET n = 7 WHERE id = 1";
+    let target = read("target.sql")?
+        + "UPDATE shop.t SET n = 7 WHERE id = 1; GRANT pg_read_all_data TO player";
     postgres.connect(Role::Superuser).await?.batch_execute(&target).await?;
     server.run("INSERT INTO shop.t VALUES ('new', 5, 5)").await?;
 

@@ -100,6 +100,9 @@ async fn build_on_postgres([db1, db2, db3]: &mut [Stock<'_>; 3]) -> Result<()> {
         let hba = server.host.home.join("pg/pg_hba.conf");
         std::fs::write(&hba, std::fs::read_to_string(&hba)? + "host all app all scram-sha-256\n")?;
     }
+    // For the clients, which come from another network than the members.
+    db1.sql(&["ALTER SYSTEM SET listen_addresses = '*'"]).await?;
+    db1.pg_ctl("restart").await?;
     db1.ok(&format!("plimsoll init --source {} --yes", stock::URL)).await?;
     db1.pg_ctl("restart").await?;
     db1.start_service()?;

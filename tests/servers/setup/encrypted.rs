@@ -62,7 +62,7 @@ async fn set_up(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
     db1.value("SET GLOBAL init_connect='INSERT INTO kept.t VALUES (CONNECTION_ID())'").await?;
     db2.stop_service().await?;
     db2.start_service()?;
-    db1.run("plimsoll protect on").await?.succeeded()?;
+    db1.run("plimsoll protect on --force").await?.succeeded()?;
     until_status(db1, "the failed login is a risk", |status| {
         let risk = &status["risks"][1];
         risk["failure"] == "the agent of db1 stops"

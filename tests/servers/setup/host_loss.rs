@@ -55,7 +55,7 @@ async fn build(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()
     }
     db2.start_service()?;
     until_status(db2, "db2 is seeded", |status| status["members"][1]["promotable"] == true).await?;
-    db1.run("plimsoll protect on").await?.succeeded()?;
+    db1.run("plimsoll protect on --force").await?.succeeded()?;
     let status = db2.run("plimsoll status").await?.out;
     ensure!(status.contains("not if the host of db1 is lost"), "{status}");
     ensure!(status.contains("db1 (leader), db2 (spare)"), "{status}");

@@ -80,6 +80,13 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
     ensure!(db2.value("SHOW DATABASES LIKE 'old'").await?.is_empty());
     db1.run("plimsoll doctor").await?.succeeded()?;
     db2.run("plimsoll doctor").await?.succeeded()?;
+    for host in [&*db1, &*db2, &*db3] {
+        let mut find = std::process::Command::new("find");
+        find.arg(host.home.join("etc/data"))
+            .args("-ignore_readdir_race ! -type l -perm /007".split(' '));
+        let open = outcome(find).await?.succeeded()?.out;
+        ensure!(open.is_empty(), "other users have access to {open}");
+    }
 
     a_host_that_never_starts_blocks_nothing(db1, db3, &writer).await?;
     up_supervises_its_roles(db1, &writer).await?;

@@ -132,7 +132,7 @@ async fn build_an_older_cluster(db1: &mut Host<'_>, db2: &mut Host<'_>) -> Resul
     remove_newer_keys(db2)?;
     db2.start_service()?;
     until_settled(db2).await?;
-    db1.run("plimsoll protect on").await?.succeeded().map(drop)
+    db1.run("plimsoll protect on --force").await?.succeeded().map(drop)
 }
 
 fn remove_newer_keys(host: &Host<'_>) -> Result<()> {
@@ -413,7 +413,7 @@ async fn every_host_leaves(family: Family, [db1, db2, app]: [&mut Host<'_>; 3]) 
     // In observe mode, the agent leaves that to the operator.
     db2.value("SET GLOBAL read_only = OFF").await?;
     until_settled(db2).await?;
-    db2.run("plimsoll protect on").await?.succeeded()?;
+    db2.run("plimsoll protect on --force").await?.succeeded()?;
 
     db2.value("CREATE USER reader; GRANT REPLICATION SLAVE ON *.* TO reader").await?;
     let plan = db2.run("plimsoll leave --all").await?.failed_with("--yes")?.out;

@@ -46,7 +46,7 @@ async fn change_modes_and_roles(family: Family, [db1, db2]: &mut [Host<'_>; 2]) 
     if family == Family::Mariadb {
         let file = db2.home.join("mysql/my-plimsoll.cnf");
         fs::write(&file, fs::read_to_string(&file)?.replace("init_file", "#init_file"))?;
-        db1.run("plimsoll protect on --force").await?.failed_with("PLM228")?;
+        db1.run("plimsoll protect on --force").await?.failed_with("PLM257")?;
         db2.run("plimsoll protect on").await?.succeeded()?;
         restarts(db2, READ_ONLY).await?;
     }

@@ -77,7 +77,7 @@ impl Scenario<'_> {
         host.run(&init)?;
         host.run("systemctl enable --now plimsoll")?;
         retry(|| host.run("plimsoll status").map(drop))?;
-        host.run("plimsoll protect on")?;
+        host.run("plimsoll protect on --force")?;
         self.check_protected()
     }
 

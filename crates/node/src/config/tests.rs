@@ -88,7 +88,7 @@ fn compressing_again_is_after_some_time_or_never() {
 fn an_open_port_is_on_loopback_and_said_so() {
     let open = whole().replace("token_env = \"TOKEN\"", "open = true");
     let access = parse(&open).unwrap().http.unwrap();
-    assert_eq!(access.scheme(), "http");
+    assert_eq!(access.scheme(), "https");
     assert_eq!(HttpAccess { own_https: None, ..access }, HttpAccess::default());
     for far in ["10.0.0.1:7002", "0.0.0.0:7002", "s1.example:7002", "[::]:7002"] {
         let error = parse(&open.replace("127.0.0.1:7002", far)).unwrap_err().to_string();

@@ -329,6 +329,16 @@ fn startup_in(parts: &SemiSyncParts, mode: Mode) -> Startup {
     }
 }
 
+/// In observe mode, a new source must start without its agent once its promotion is reported. After a failure, the watcher
+/// tries again.
+pub(crate) async fn store_startup_unless_protected(parts: &SemiSyncParts, server: &ServerConfig) {
+    let _switching = parts.custody.switches().await;
+    let wanted = startup_in(parts, mode(parts));
+    if wanted != Startup::ReadOnly {
+        drop(startup::store(server, wanted).await);
+    }
+}
+
 /// Whether semi-sync is ours to disable, as opposed to the operator's own native setup.
 fn waits_for_us(gate: &CommitGate, attached: bool) -> bool {
     let alone = gate.semi_sync.as_ref().is_some_and(|now| now.clients == 0);

@@ -55,6 +55,7 @@ pub(crate) async fn open(
         }
     }
     drop(reached);
+    switch::store_startup_unless_protected(&parts.semi_sync, &server).await;
     parts.shared.change(|state| (state.serving, state.cannot_start) = (true, false));
     parts.shared.phase(MemberRole::Source, "shipping");
     tokio::join!(
