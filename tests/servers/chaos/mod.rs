@@ -10,6 +10,7 @@
 mod dns;
 mod former_source;
 mod router_cut_off;
+mod source_cut_off;
 mod aging;
 mod bank;
 mod faults;

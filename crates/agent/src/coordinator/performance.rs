@@ -7,16 +7,19 @@ use std::time::Duration;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::wire::{self, PeerRole};
 use plimsoll_replication::performance::pressure::{Pressure, pressure};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::CoordinatorParts;
 
 /// What Linux says is an average over ten seconds, too.
 const EVERY: Duration = Duration::from_secs(10);
-/// While a member is unreachable, so that its return is noticed soon.
+/// While a member is unreachable or nothing is committed: a failover may depend on who reaches whom.
 const RETRY: Duration = Duration::from_secs(2);
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+/// Between the starts of two connections, so that one handshake does not add to the other's time.
+const APART: Duration = Duration::from_millis(50);
 /// A member farther away than this does not count as one to commit with.
 const TRIP: Duration = Duration::from_secs(1);
 /// A connection is made and both sides have proved themselves after two round trips; with TLS after three, for
@@ -36,35 +39,54 @@ pub(crate) async fn watch(parts: CoordinatorParts, stop: CancellationToken) {
     if !matches!(stop.run_until_cancelled(view.wait_for(Option::is_some)).await, Some(Ok(_))) {
         return;
     }
-    let mut every = interval(EVERY);
+    let mut every = interval(RETRY);
     every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut committed, mut due, mut reaches_all) = (None, Instant::now(), true);
     while stop.run_until_cancelled(every.tick()).await.is_some() {
-        parts.measured.with(|meter| meter.press(pressure_now()));
-        let Some(view) = parts.view.borrow().clone() else { continue };
-        let others = view.members.iter().filter(|member| member.member != parts.config.name);
-        let others: Vec<(MemberName, String)> =
-            others.map(|member| (member.member.clone(), member.listen.clone())).collect();
-        let names: Vec<MemberName> = others.iter().map(|(name, _)| name.clone()).collect();
-        parts.measured.with(|meter| meter.keep(&names));
-        let mut unreachable = Vec::new();
-        for (name, address) in others {
-            let began = Instant::now();
-            let met = wire::connect(&address, &parts.identity, PeerRole::Member, CONNECT_WITHIN);
-            if let Some(Ok(connection)) = stop.run_until_cancelled(met).await {
-                let took = began.elapsed() / TRIPS;
-                if began.elapsed() < TRIP {
-                    parts.measured.with(|meter| meter.trip(&name, took, Instant::now()));
-                }
-                connection.close().await;
-            } else {
-                unreachable.push(name);
-            }
+        // An idle source commits a heartbeat each second.
+        let before = std::mem::replace(&mut committed, *parts.log.visible().borrow());
+        if Instant::now() >= due {
+            due = Instant::now() + EVERY - RETRY / 2;
+            parts.measured.with(|meter| meter.press(pressure_now()));
+        } else if committed != before && reaches_all {
+            continue;
         }
-        if !unreachable.is_empty() {
-            every.reset_after(RETRY);
-        }
+        let Some(unreachable) = stop.run_until_cancelled(connect_to_all(&parts)).await else {
+            return;
+        };
+        reaches_all = unreachable.is_empty();
         parts.link.update(|report| report.unreachable = unreachable);
+        every.reset();
     }
+}
+
+/// Records the round trips, and returns the members that do not answer.
+async fn connect_to_all(parts: &CoordinatorParts) -> Vec<MemberName> {
+    let mut others =
+        parts.view.borrow().as_ref().map_or_else(Vec::new, |view| view.members.clone());
+    others.retain(|one| one.member != parts.config.name);
+    let mut unreachable: Vec<MemberName> = others.iter().map(|one| one.member.clone()).collect();
+    parts.measured.with(|meter| meter.keep(&unreachable));
+    let mut trips = JoinSet::new();
+    for (place, other) in (0..).zip(others) {
+        let identity = parts.identity.clone();
+        trips.spawn(async move {
+            sleep(APART * place).await;
+            let began = Instant::now();
+            let met = wire::connect(&other.listen, &identity, PeerRole::Member, CONNECT_WITHIN);
+            let connection = met.await.ok()?;
+            let took = began.elapsed();
+            connection.close().await;
+            Some((other.member, took))
+        });
+    }
+    for (name, took) in trips.join_all().await.into_iter().flatten() {
+        unreachable.retain(|one| *one != name);
+        if took < TRIP {
+            parts.measured.with(|meter| meter.trip(&name, took / TRIPS, Instant::now()));
+        }
+    }
+    unreachable
 }
 
 fn pressure_now() -> Option<Pressure> {

@@ -64,12 +64,19 @@ impl Analysis {
 pub fn analyze(observed: Observed<'_>, policy: &Policy, question: Question<'_>) -> Analysis {
     let Observed { snapshot, reports, now, wall } = observed;
     let mut ranking = choose::rank(snapshot, reports, now, wall);
-    if let Question::Failed(cause @ (Cause::CannotCommit | Cause::Slow)) = question {
-        for candidate in ranking.iter_mut().filter(|one| one.why_not.is_none()) {
-            candidate.why_not = would_be_no_better(observed, cause, candidate).map(str::to_owned);
-        }
-        ranking.sort_by_key(|one| one.why_not.is_some());
+    for candidate in ranking.iter_mut().filter(|one| one.why_not.is_none()) {
+        candidate.why_not = match question {
+            Question::Failed(cause @ (Cause::CannotCommit | Cause::CutOff | Cause::Slow)) => {
+                why_cut_off(observed, &candidate.member, None)
+                    .or_else(|| would_be_no_better(observed, cause, candidate).map(str::to_owned))
+            }
+            Question::Switchover { failed: Some(Cause::CutOff), .. } => {
+                why_cut_off(observed, &candidate.member, None)
+            }
+            _ => None,
+        };
     }
+    ranking.sort_by_key(|one| one.why_not.is_some());
     let (mut obstacles, target) = match question {
         Question::Failed(cause) => (
             against_failover(observed, policy, cause, &Evidence::of(observed)),
@@ -91,14 +98,15 @@ pub fn analyze(observed: Observed<'_>, policy: &Policy, question: Question<'_>) 
         obstacles.push(Obstacle::NoCoordinator);
     }
     let loses_agent = matches!(question, Question::Supposed(Cause::HostLost | Cause::AgentDown));
-    for obstacle in against_new_epoch(observed, loses_agent.then(|| observed.source())) {
+    let lost = loses_agent.then(|| observed.source());
+    for obstacle in against_new_epoch(observed, |member| Some(member) == lost) {
         for candidate in &mut ranking {
             candidate.why_not.get_or_insert_with(|| obstacle.refusal(observed.source()).text);
         }
         obstacles.push(obstacle);
     }
     if let (Question::Supposed(_), Ok(to), []) = (question, &target, &obstacles[..]) {
-        let why = choose::problem(to, reports).or_else(|| why_cut_off(observed, to, loses_agent));
+        let why = choose::problem(to, reports).or_else(|| why_cut_off(observed, to, lost));
         obstacles.extend(why.map(|why| {
             Obstacle::UnfitTarget(format!("{to} would be tried, but may take no writes: {why}"))
         }));
@@ -136,8 +144,8 @@ fn would_be_no_better(
     candidate: &Candidate,
 ) -> Option<&'static str> {
     let (health, reports, member) = (observed.source_health(), observed.reports, &candidate.member);
-    let is_new_problem =
-        cause == Cause::CannotCommit && health.is_some_and(|health| health.has_worked);
+    let is_new_problem = cause == Cause::CutOff
+        || cause == Cause::CannotCommit && health.is_some_and(|health| health.has_worked);
     if candidate.falls >= if is_new_problem { FAILED_REPEATEDLY } else { FAILED_RECENTLY } {
         return Some(
             "it has recently failed as the source too, so the cause may follow the role; `plimsoll switchover` promotes it anyway",
@@ -210,11 +218,14 @@ fn requested(
     }))
 }
 
-/// What a new epoch would wait for, if `without` were down too: a fence (I6), and then what every commit needs.
-fn against_new_epoch(observed: Observed<'_>, without: Option<&MemberName>) -> Vec<Obstacle> {
+/// What a new epoch would wait for, if each member that `is_lost` were down too: a fence (I6), and then what every commit needs.
+fn against_new_epoch(
+    observed: Observed<'_>,
+    is_lost: impl Fn(&MemberName) -> bool,
+) -> Vec<Obstacle> {
     let state = &observed.snapshot.state;
-    let is_up = |voter: &Voter| Some(&voter.member) != without && observed.can_vote(voter);
-    let mut found = against_commits(observed, |member| Some(member) == without);
+    let is_up = |voter: &Voter| !is_lost(&voter.member) && observed.can_vote(voter);
+    let mut found = against_commits(observed, &is_lost);
     let mut fences = state.fence.iter().chain(&state.config);
     if let Some(missing) = fences.find_map(|config| rule::missing_for_fence(config, is_up)) {
         found.retain(|obstacle| !matches!(obstacle, Obstacle::NoQuorum(_)));
@@ -223,21 +234,28 @@ fn against_new_epoch(observed: Observed<'_>, without: Option<&MemberName>) -> Ve
     found
 }
 
-/// Names the members that `member` cannot connect to, if the rest are too few for its fence.
-fn why_cut_off(
+/// Names the members that `member` cannot connect to, if it would be a working source with them, and is none without.
+/// `lost` counts as down.
+pub(super) fn why_cut_off(
     observed: Observed<'_>,
     member: &MemberName,
-    without_source: bool,
+    lost: Option<&MemberName>,
 ) -> Option<String> {
     let unreachable = &observed.live(member)?.report.unreachable;
-    let answers = |voter: &Voter| {
-        observed.can_vote(voter)
-            && !unreachable.contains(&voter.member)
-            && !(without_source && voter.member == *observed.source())
+    let granted = observed.snapshot.state.granted.as_ref();
+    let needs_no_fence = member == observed.source()
+        && granted.is_some_and(|granted| granted.complete && granted.voter.member == *member);
+    let works_without = |missing: &[MemberName]| {
+        let is_lost = |one: &MemberName| Some(one) == lost || missing.contains(one);
+        match needs_no_fence {
+            true => against_commits(observed, is_lost).is_empty(),
+            false => against_new_epoch(observed, is_lost).is_empty(),
+        }
     };
-    rule::missing_for_fence(observed.snapshot.state.config.as_ref()?, answers)?;
-    let names: Vec<&str> = unreachable.iter().map(MemberName::as_str).collect();
-    Some(format!("it cannot connect to {}", names.join(", ")))
+    (!unreachable.is_empty() && works_without(&[]) && !works_without(unreachable)).then(|| {
+        let names: Vec<&str> = unreachable.iter().map(MemberName::as_str).collect();
+        format!("it cannot connect to {}", names.join(", "))
+    })
 }
 
 /// What commits would wait for, if each member that `is_lost` were down too.

@@ -16,6 +16,8 @@ pub enum Cause {
     CannotStart,
     /// Its server runs, but has committed nothing for a cause on its own host.
     CannotCommit,
+    /// Its agent reports, but cannot connect to enough of the members that are up.
+    CutOff,
     /// Its commits take seconds, for a cause on its own host.
     Slow,
 }
@@ -27,6 +29,7 @@ impl fmt::Display for Cause {
                 "its server accepts no connections or commits nothing: it has crashed or hangs"
             }
             Cause::CannotCommit => "its server runs, but cannot commit",
+            Cause::CutOff => "its agent cannot reach a quorum of the members",
             Cause::Slow => "its commits are far slower than a replica's would be",
             Cause::HostLost => "its agent and its server are both unreachable",
             Cause::AgentDown => "its agent has been unreachable for too long",

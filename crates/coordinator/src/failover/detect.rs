@@ -29,6 +29,8 @@ pub struct Seen {
     pub stuck: bool,
     /// Its agent runs, and says that it cannot start an epoch.
     pub cannot_start: bool,
+    /// For long enough, nothing was committed and its agent could not connect to a quorum.
+    pub cut_off: bool,
 }
 
 /// What one thinks of the source.
@@ -59,6 +61,9 @@ pub fn detect(seen: &Seen, policy: &Policy) -> Sight {
     if seen.cannot_start {
         return Sight::Dead(Cause::CannotStart);
     }
+    if seen.cut_off {
+        return Sight::Dead(Cause::CutOff);
+    }
     if seen.silence < policy.silence {
         return Sight::Well;
     }
@@ -88,6 +93,7 @@ mod tests {
             reached,
             stuck: false,
             cannot_start: false,
+            cut_off: false,
         };
         for (seen, sight) in [
             (seen(false, ms(599), None), Sight::Well),

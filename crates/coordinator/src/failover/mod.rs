@@ -7,6 +7,7 @@
 pub mod analysis;
 pub mod cause;
 pub mod choose;
+mod cut_off;
 mod detect;
 pub(super) mod durability;
 pub(super) mod duration;
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 
 use self::analysis::{Action, Analysis, Question, analyze};
 use self::cause::Cause;
+use self::cut_off::CutOff;
 pub use self::detect::REGISTERS_WITHIN;
 use self::detect::{Seen, Sight};
 use self::policy::Policy;
@@ -80,6 +82,7 @@ pub struct Failover {
     doubted: Option<(String, Instant)>,
     told: Option<Coded>,
     rebalance: Rebalance,
+    cut_off: CutOff,
     /// The source's last `promotion_steps`, and when that changed, or it last waited for its quorum or to hand over.
     progress: (u64, Instant),
 }
@@ -95,6 +98,7 @@ impl Failover {
             doubted: None,
             told: None,
             rebalance,
+            cut_off: CutOff::default(),
             progress: (0, now),
         }
     }
@@ -114,6 +118,7 @@ impl Failover {
                 self.progress = (steps, now);
             }
         }
+        self.cut_off.look(observed);
         // Before anything was committed there is nothing to take over; and an old store does not know from whom.
         let begun = snapshot.registered.values().any(|known| known.tail.is_some());
         let nothing = !begun && snapshot.state.reached.is_empty() && reports.commit().is_none();
@@ -208,6 +213,7 @@ impl Failover {
             .map_or(OLDER_AGENT, |_| STALLED_FOR);
         let said = entry.map(|entry| &entry.report).filter(|_| connected);
         let was_up = entry.is_some() || reports.lost_hosts.contains(source);
+        let still = now.duration_since(reports.grew().unwrap_or(self.began));
         Seen {
             gone: said.is_some_and(|report| report.role == MemberRole::Source && report.gone),
             fault: said
@@ -215,7 +221,8 @@ impl Failover {
                 .map_or(ServerFault::None, |health| health.fault),
             // That a connection ended is a word of its own.
             silence: if connected { silence } else { silence.max(self.policy.silence) },
-            still: now.duration_since(reports.grew().unwrap_or(self.began)),
+            still,
+            cut_off: self.cut_off.is_confirmed(still, &self.policy, now),
             // A host that starts together with this coordinator gets the time to register.
             reached: asked
                 .filter(|_| was_up || self.took_over || self.has_heard_all(now))

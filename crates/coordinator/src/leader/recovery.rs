@@ -56,7 +56,7 @@ impl<S: DocumentStore> Core<S> {
                     if let Some(address) = address {
                         info!(
                             server = address,
-                            "the source's agent is not reporting; asking the members to probe its server"
+                            "the source may have failed; asking the members to probe its server"
                         );
                         let postgres = self.snapshot.borrow().state.log_format.is_postgres();
                         tokio::spawn(try_port(address, postgres, self.reports.clone()));
