@@ -130,7 +130,7 @@ pub enum Error {
     )]
     RuleGivenUp,
     /// The server was restarted under the agent: a new shipper start (I17).
-    #[error("the server was restarted")]
+    #[error("the server has stopped or restarted")]
     Restarted,
     /// What this server had beyond the log was undone in the reign that it began: the place where that
     /// began is no more (I17).

@@ -12,15 +12,14 @@ use crate::server::connection::external;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No connection, or it broke.
-    #[error("cannot connect to {}: {source}; check that the server is running at that address", address(host, *port))]
+    #[error("cannot connect to {}: {}; check that the server is running at that address", address(host, *port), driver_text(r#source))]
     Connect {
         /// Name or address that was tried.
         host: String,
         /// Port that was tried.
         port: u16,
         /// What the driver says.
-        #[source]
-        source: Box<mysql_async::Error>,
+        r#source: Box<mysql_async::Error>,
     },
     /// User or password are wrong, or the account may not come from here.
     #[error("{} refuses user {user:?}: {message}; check the user name and password", address(host, *port))]
@@ -48,11 +47,10 @@ pub enum Error {
         message: String,
     },
     /// The connection broke under a statement.
-    #[error("the connection to the server was lost: {source}")]
+    #[error("the connection to the server was lost: {}", driver_text(r#source))]
     Lost {
         /// What the driver says.
-        #[source]
-        source: Box<mysql_async::Error>,
+        r#source: Box<mysql_async::Error>,
     },
     /// No answer in time.
     #[error("no answer from the server within {waited:?} to {what}")]
@@ -155,6 +153,16 @@ pub enum Error {
         #[source]
         source: Box<mysql_async::Error>,
     },
+}
+
+/// The driver puts "Input/output error: " twice before any failure of a connection, which suggests a disk. Its errors are
+/// in fields spelled `r#source`, which thiserror leaves out of the chain of causes.
+fn driver_text(error: &mysql_async::Error) -> String {
+    match error {
+        mysql_async::Error::Io(mysql_async::IoError::Io(error)) => error.to_string(),
+        mysql_async::Error::Io(error) => error.to_string(),
+        _ => error.to_string(),
+    }
 }
 
 /// The text of [`Error::Answer`].
@@ -301,6 +309,20 @@ impl Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_connection_is_told_in_the_words_of_the_system() {
+        let reset = || std::io::Error::other("connection reset").into();
+        let told = |error: Error| plimsoll_node::cluster::causes(&error);
+        assert_eq!(
+            told(Error::from_driver(reset())),
+            "the connection to the server was lost: connection reset"
+        );
+        assert_eq!(
+            told(Error::Connect { host: "db1".into(), port: 3306, source: Box::new(reset()) }),
+            "cannot connect to db1:3306: connection reset; check that the server is running at that address"
+        );
+    }
 
     fn server(code: u16) -> Error {
         Error::Server { code, state: "HY000".into(), message: "words".into() }

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::Session;
 use plimsoll_mysql::server::external::expect_server;
+use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql::tail::{AckSender, Tail};
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, causes};
@@ -37,9 +37,10 @@ pub(crate) async fn open_tail(
         },
     }
     loop {
-        if control.ping().await.is_err() {
-            return Err(Error::Restarted);
-        }
+        control.ping().await.map_err(|error| match error {
+            server::Error::Deadline { .. } => error.into(),
+            _ => Error::Restarted,
+        })?;
         if control.is_external() {
             // The old server may still answer `control` after its address has moved.
             let mut new = Session::open(&reader.server.connection, CONNECT).await?;

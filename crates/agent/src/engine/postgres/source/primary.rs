@@ -410,7 +410,10 @@ async fn attach(
     feedback: watch::Receiver<Feedback>,
     (passive, stalled): (bool, bool),
 ) -> Result<(Capture, Acknowledger), Failure> {
-    let state = State::read(&control).await.map_err(|_| error::Error::Restarted)?;
+    let state = State::read(&control).await.map_err(|error| match error.kind {
+        Kind::Timeout => Failure::from(error),
+        _ => error::Error::Restarted.into(),
+    })?;
     if stalled {
         return Err(Error::new(
             Kind::Server,
