@@ -262,7 +262,7 @@ impl Failover {
                 ranking: choose::lines(&analysis.ranking),
             });
         }
-        analysis.obstacles().first().map(|obstacle| obstacle.alarm(source, cause))
+        obstacle::alarm(analysis.obstacles(), source, cause)
     }
 }
 

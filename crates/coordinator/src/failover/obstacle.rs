@@ -47,9 +47,22 @@ pub enum Doubt {
     ProbeRefused(String),
 }
 
+/// The alarm for a source that has failed. A pause hides nothing that makes a switchover unsafe or impossible.
+pub fn alarm(obstacles: &[Obstacle], source: &MemberName, cause: Cause) -> Option<Coded> {
+    let (first, others) = obstacles.split_first()?;
+    let worse =
+        others.iter().find(|one| !matches!(one, Obstacle::Manual | Obstacle::RecentPromotion(_)));
+    Some(match (first, worse) {
+        (Obstacle::Paused, Some(worse)) => {
+            let Coded { code, text } = worse.alarm(source, cause);
+            Coded::new(code, format!("{text}. Besides, {first}"))
+        }
+        _ => first.alarm(source, cause),
+    })
+}
+
 impl Obstacle {
-    /// The alarm for a source that has failed.
-    pub fn alarm(&self, source: &MemberName, cause: Cause) -> Coded {
+    fn alarm(&self, source: &MemberName, cause: Cause) -> Coded {
         let failed = format!("the source {source} is considered failed: {cause}");
         let text = match self {
             Obstacle::StillCommits { .. } => return self.refusal(source),
@@ -67,7 +80,7 @@ impl Obstacle {
                  server and run `plimsoll switchover`, or start its agent"
             ),
             Obstacle::Paused => format!(
-                "the source {source} has failed ({cause}), but {self}: unless it is being restarted, run `plimsoll resume` or `plimsoll switchover`"
+                "the source {source} has failed ({cause}), but {self}: unless it is being restarted, run `plimsoll resume` or `plimsoll switchover`. Neither loses an acknowledged write"
             ),
             Obstacle::Manual => format!(
                 "{failed}. promote = \"manual\": list the candidates with `plimsoll status \

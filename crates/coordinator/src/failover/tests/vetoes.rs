@@ -92,6 +92,26 @@ fn observe_mode_and_a_pause_rule_out_automatic_failover() {
 }
 
 #[test]
+fn a_pause_advises_a_switchover_only_if_that_works_and_loses_nothing() {
+    for (commits, has_replica, code, words) in [
+        (Commits::Protected, true, Code::NO_SUCCESSOR, "Neither loses"),
+        (Commits::Protected, false, Code::NO_SUCCESSOR, "no replica can be promoted"),
+        (Commits::Asynchronous, true, Code::SOURCE_MAY_COMMIT, "that the log lacks"),
+        (Commits::AgentStopped, true, Code::SOURCE_MAY_COMMIT, "that the log lacks"),
+    ] {
+        let mut rig = Rig::new(Policy::default());
+        rig.controls.paused = true;
+        rig.amend("s1", |report| (report.gone, report.commits) = (true, Some(commits)));
+        ["s2", "s3"].iter().for_each(|one| rig.amend(one, |report| report.serving = has_replica));
+        rig.look();
+        let alarm = rig.failover.told.clone().unwrap();
+        assert!(alarm.code == code && alarm.text.contains(words), "{alarm}");
+        assert!(alarm.text.contains("failover is paused"), "{alarm}");
+        assert_eq!(alarm.text.contains("plimsoll resume"), words == "Neither loses", "{alarm}");
+    }
+}
+
+#[test]
 fn a_release_mark_switches_to_observe_mode_once() {
     let mut rig = Rig::new(Policy::default());
     rig.amend("s1", |report| report.released = Some("noon".to_owned()));
