@@ -207,9 +207,12 @@ fn failover(status: &Status) -> Vec<(&'static str, String)> {
         }
     }
     lines.extend((!status.coordinators.is_empty()).then(|| ("coordinators", coordinators(status))));
-    let routers = status.routers.iter().map(|one| match &one.listen {
-        Some(listen) => crate::client::discovery::of_member(listen, &one.peer),
-        None => format!("one that connects from {}", one.peer),
+    let connected =
+        status.routers.iter().map(|one| (one, one.problem.as_ref().map_or("", |_| " (failing)")));
+    let missing = status.missing_routers.iter().map(|one| (one, " (not connected)"));
+    let routers = connected.chain(missing).map(|(one, state)| match &one.listen {
+        Some(listen) => crate::client::discovery::of_member(listen, &one.peer) + state,
+        None => format!("one that connects from {}{state}", one.peer),
     });
     let routers = routers.collect::<Vec<_>>().join(", ");
     lines.extend((!routers.is_empty()).then_some(("routers", routers)));
@@ -443,6 +446,9 @@ mod tests {
             commit_timestamp_text: None,
             coordinators: Vec::new(),
             routers: Vec::new(),
+            missing_routers: Vec::new(),
+            source_change: None,
+            failed_without_loss: false,
             risks: Vec::new(),
             epoch: Some(7),
             shipper: Some("s1".to_owned()),

@@ -7,7 +7,7 @@ use plimsoll_replication::report::{Controls, Durability};
 use serde::{Deserialize, Serialize};
 use wal::ClusterId;
 
-use super::HistoryEvent;
+use super::{Causes, HistoryEvent};
 use crate::engine::{Accession, State, Step};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,34 +61,26 @@ impl Facts {
         Facts { succession: None, ..self.clone() }
     }
 
-    pub fn changes(
-        &self,
-        now: &Facts,
-        cause: Option<&(i64, String)>,
-        time: Time,
-    ) -> Vec<HistoryEvent> {
-        let mut events = self.source_changes(now, cause, time);
+    pub fn changes(&self, now: &Facts, causes: &Causes, time: Time) -> Vec<HistoryEvent> {
+        let mut events = self.source_changes(now, causes, time);
         let changes = self.mode_changes(now).into_iter().chain(self.member_changes(now));
         events.extend(changes.map(|(kind, text)| HistoryEvent::new(time, kind, text)));
         events
     }
 
-    fn source_changes(
-        &self,
-        now: &Facts,
-        cause: Option<&(i64, String)>,
-        time: Time,
-    ) -> Vec<HistoryEvent> {
+    fn source_changes(&self, now: &Facts, causes: &Causes, time: Time) -> Vec<HistoryEvent> {
         let mut events = Vec::new();
         let (before, after) = (self.succession.as_ref(), now.succession.as_ref());
         let same = before.map(|change| change.at) == after.map(|change| change.at);
-        if let Some(Accession { from, to, step: Step::Closing, .. }) = before.filter(|_| !same) {
-            let text = format!("the switchover from {from} to {to} was canceled");
+        if let Some(Accession { from, to, step: Step::Closing, at }) = before.filter(|_| !same) {
+            let why = causes.canceled.as_ref().filter(|(canceled, _)| canceled == at);
+            let why = why.map_or_else(String::new, |(_, why)| format!(": {why}"));
+            let text = format!("the switchover from {from} to {to} was canceled{why}");
             events.push(HistoryEvent::new(time, "switchover", text));
         }
         let Some(Accession { from, to, step, at }) = after else { return events };
         // Known only to the leader that decided the change.
-        let cause = cause.filter(|(decided, _)| decided == at);
+        let cause = causes.decided.as_ref().filter(|(decided, _)| decided == at);
         if !same {
             let kind = if now.failed { "failover" } else { "switchover" };
             let cause = cause.map_or_else(String::new, |(_, cause)| format!(": {cause}"));

@@ -41,6 +41,15 @@ impl HistoryEvent {
     }
 }
 
+/// The reasons that only this leader knows, each with the `Accession::at` of its change of source.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Causes {
+    /// Why the last change was decided.
+    pub decided: Option<(i64, String)>,
+    /// Why the last switchover was canceled.
+    pub canceled: Option<(i64, String)>,
+}
+
 /// What is stored.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -67,15 +76,15 @@ impl History {
         self.events.push_back(event);
     }
 
-    /// Records the changes up to `now`; returns whether there were any. `cause`: see `Reports::cause`.
-    pub(crate) fn follow(&mut self, now: Facts, cause: Option<&(i64, String)>, time: Time) -> bool {
+    /// Records the changes up to `now`; returns whether there were any.
+    pub(crate) fn follow(&mut self, now: Facts, causes: &Causes, time: Time) -> bool {
         if self.seen == now {
             return false;
         }
         if self.seen.cluster != now.cluster {
             *self = History { seen: now.baseline(), events: VecDeque::new() };
         }
-        for event in self.seen.changes(&now, cause, time) {
+        for event in self.seen.changes(&now, causes, time) {
             self.push(event);
         }
         self.seen = now;

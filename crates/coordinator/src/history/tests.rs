@@ -24,7 +24,8 @@ fn change(step: Step, at: i64) -> Option<Accession> {
 fn follow(history: &mut History, state: &State, cause: Option<&(i64, String)>) -> Vec<String> {
     *history = serde_json::from_slice(&serde_json::to_vec(history).unwrap()).unwrap();
     let known = history.events.len();
-    history.follow(Facts::of(state, &Controls::default()), cause, Time::from_micros(3_000_000));
+    let causes = Causes { decided: cause.cloned(), canceled: cause.cloned() };
+    history.follow(Facts::of(state, &Controls::default()), &causes, Time::from_micros(3_000_000));
     history.events.iter().skip(known).map(|event| event.text.clone()).collect()
 }
 
@@ -60,6 +61,12 @@ fn a_canceled_switchover_and_members_are_recorded() {
     assert_eq!(follow(&mut history, &state, None), expected);
     state.members.clear();
     assert_eq!(follow(&mut history, &state, None), ["member s3 was removed"]);
+
+    state.succession = change(Step::Closing, 6);
+    follow(&mut history, &state, None);
+    state.succession = None;
+    let expected = ["the switchover from s1 to s2 was canceled: s2 lags"];
+    assert_eq!(follow(&mut history, &state, Some(&(6, "s2 lags".to_owned()))), expected);
 
     follow(&mut history, &self::state(2), None);
     assert!(history.events.is_empty(), "another cluster starts its own history");

@@ -87,9 +87,9 @@ async fn follow(term: &Term, mut history: History, current: &watch::Sender<Curre
     let mut leads = Some(format!("the coordinator at {} is the leader", term.http));
     loop {
         let snapshot = snapshots.borrow_and_update().clone();
-        let cause = term.reports.lock().cause.clone();
+        let causes = term.reports.lock().causes.clone();
         let facts = Facts::of(&snapshot.state, &snapshot.controls);
-        let mut changed = history.follow(facts, cause.as_ref(), Time::now());
+        let mut changed = history.follow(facts, &causes, Time::now());
         if let Some(text) = leads.take() {
             history.push(HistoryEvent::new(Time::now(), "coordinator", text));
             changed = true;

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use crate::engine::{Asker, Event, Switching};
+use crate::engine::{Asker, Event, Step, Switching};
 use crate::failover::analysis::{Action, only_choice};
 use crate::failover::{Act, durability, veto};
 use crate::leader::task::{Answering, Core, SharedReports};
@@ -66,7 +66,7 @@ impl<S: DocumentStore> Core<S> {
                 Act::Promote { to, why, cause, ranking } => {
                     warn!(code = %Code::PROMOTED, %to, why, ranking = ranking.join("; "),
                         "promoting another source");
-                    self.reports.lock().cause = Some((wall, cause));
+                    self.reports.lock().causes.decided = Some((wall, cause));
                     let event = Event::Succeeds { to, now: wall };
                     self.handle(event, Answering::Nobody).await?;
                 }
@@ -78,7 +78,7 @@ impl<S: DocumentStore> Core<S> {
                 }
                 Act::Move { to, why } => {
                     info!(%to, why, "starting a switchover");
-                    self.reports.lock().cause = Some((wall, why));
+                    self.reports.lock().causes.decided = Some((wall, why));
                     let event = Event::AsksSwitchover { asker: Asker(0), to, now: wall };
                     self.handle(event, Answering::Nobody).await?;
                 }
@@ -126,8 +126,17 @@ impl<S: DocumentStore> Core<S> {
             return Ok(());
         };
         info!(why, "the switchover is canceled");
+        self.note_canceled(&why);
         let event = Event::HandedOver { asker: Asker(0), shipper, why_not: Some(why) };
         self.handle(event, Answering::Nobody).await
+    }
+
+    /// Tells the event history why the pending switchover is about to be canceled.
+    pub(crate) fn note_canceled(&self, why: &str) {
+        let pending = self.engine.state().succession.as_ref();
+        if let Some(pending) = pending.filter(|change| change.step == Step::Closing) {
+            self.reports.lock().causes.canceled = Some((pending.at, why.to_owned()));
+        }
     }
 
     /// An operator's switchover, to the named member or to the best.
@@ -141,7 +150,8 @@ impl<S: DocumentStore> Core<S> {
         let action =
             self.failover.switchover(Observed::now(&snapshot, &self.reports.lock()), to.as_ref());
         if !matches!(action, Action::Stay(_)) {
-            self.reports.lock().cause = Some((wall, "requested by an operator".to_owned()));
+            self.reports.lock().causes.decided =
+                Some((wall, "requested by an operator".to_owned()));
         }
         let outcome = match action {
             Action::Stay(obstacles) => Switching::Refused(obstacles[0].refusal(&from)),

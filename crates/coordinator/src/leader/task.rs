@@ -378,6 +378,9 @@ impl<S: DocumentStore> Core<S> {
             Ask::HandedOver { shipper, why_not } => {
                 // The successor is told of every point that was ever reported (I16).
                 self.note_reached().await?;
+                if let Some(why) = &why_not {
+                    self.note_canceled(why);
+                }
                 Event::HandedOver { asker, shipper, why_not }
             }
         };

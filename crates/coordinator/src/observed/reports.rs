@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use wal::{Incarnation, LogPoint, Lsn};
 
 use crate::engine::Member;
+use crate::history::Causes;
 use crate::observed::activity::Activity;
 use crate::observed::coordinators::CoordinatorStatus;
 use crate::observed::routers::Routers;
@@ -83,8 +84,8 @@ pub struct Reports {
     trouble: Option<Coded>,
     /// When a source last reported that it is protected, or was promoted, unless a check has failed since.
     pub(crate) protected_at: Option<Instant>,
-    /// For the event history: when the last change of source was decided (`Accession::at`), and why.
-    pub(crate) cause: Option<(i64, String)>,
+    /// For the event history.
+    pub(crate) causes: Causes,
     /// Recent commit rate and latency.
     pub(crate) activity: Activity,
     /// With `coordinator.managed_etcd`: each host's coordinator, and what is wrong with them.

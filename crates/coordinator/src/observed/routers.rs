@@ -27,10 +27,10 @@ pub struct KnownRouter {
 pub struct Routers(BTreeMap<SocketAddr, Router>);
 
 #[derive(Debug)]
-struct Router {
-    ports: RouterPorts,
+pub struct Router {
+    pub ports: RouterPorts,
     heard: Instant,
-    connected: bool,
+    pub connected: bool,
 }
 
 impl Routers {
@@ -83,25 +83,22 @@ impl Routers {
         }
     }
 
-    pub fn connected(&self) -> impl Iterator<Item = (&SocketAddr, &RouterPorts)> {
-        self.0
-            .iter()
-            .filter(|(_, router)| router.connected)
-            .map(|(peer, router)| (peer, &router.ports))
+    pub fn all(&self) -> impl Iterator<Item = (&SocketAddr, &Router)> {
+        self.0.iter()
     }
 
     /// Each router through which new clients cannot write, and why.
     pub fn problems(&self, now: Instant) -> impl Iterator<Item = (&SocketAddr, &str)> {
-        self.0.iter().filter_map(move |(peer, router)| {
-            let silent = router
-                .is_silent(now)
-                .then_some("it does not report: it has crashed, hangs or is cut off");
-            Some((peer, silent.or(router.ports.problem.as_deref())?))
-        })
+        self.all().filter_map(move |(peer, router)| Some((peer, router.problem(now)?)))
     }
 }
 
 impl Router {
+    pub fn problem(&self, now: Instant) -> Option<&str> {
+        let silent = "it does not report: it has crashed, hangs or is cut off";
+        self.is_silent(now).then_some(silent).or(self.ports.problem.as_deref())
+    }
+
     fn is_silent(&self, now: Instant) -> bool {
         self.ports.in_service && now - self.heard >= SILENT_AFTER
     }

@@ -2,11 +2,13 @@
 
 use plimsoll_node::cluster::LogFormat;
 use plimsoll_node::config::duration_text;
+use plimsoll_node::explain::Code;
 use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::quorum::rule;
 use plimsoll_replication::report::Consumer;
 use tokio::time::Instant;
 
+use crate::engine::Step;
 use crate::failover::choose;
 use crate::failover::policy::Policy;
 use crate::observed::cluster::Observed;
@@ -26,7 +28,9 @@ mod timestamps;
 mod types;
 
 pub use timestamps::{TimestampServerStatus, TimestampStatus};
-pub use types::{ConsumerStatus, MemberStatus, Mode, RouterStatus, ServerStatus, Status, Voting};
+pub use types::{
+    ConsumerStatus, MemberStatus, Mode, RouterStatus, ServerStatus, SourceChange, Status, Voting,
+};
 
 /// The status of now.
 pub fn status(name: &str, observed: Observed<'_>, policy: &Policy) -> Status {
@@ -58,6 +62,9 @@ pub fn status(name: &str, observed: Observed<'_>, policy: &Policy) -> Status {
         complete: state.granted.as_ref().is_some_and(|granted| granted.complete),
         source: state.source.to_string(),
         handing_over: snapshot.view.handover.is_some(),
+        source_change: source_change(observed),
+        failed_without_loss: !state.loose
+            && reports.trouble().is_some_and(|alarm| alarm.code == Code::NO_SUCCESSOR),
         rule: words.join(", and "),
         generation: state.config.as_ref().map(|config| config.generation),
         joining_generation: state.incoming.as_ref().map(|config| config.generation),
@@ -83,11 +90,8 @@ pub fn status(name: &str, observed: Observed<'_>, policy: &Policy) -> Status {
             .and_then(|entry| entry.report.switchover_refused.clone()),
         commit_timestamp_text: commit.and_then(|mark| Some(mark.timestamp?.to_string())),
         coordinators: reports.coordinators.clone(),
-        routers: Vec::from_iter(reports.routers.connected().map(|(peer, ports)| RouterStatus {
-            peer: peer.to_string(),
-            listen: ports.listen.clone(),
-            http: ports.http.clone(),
-        })),
+        routers: routers(observed, true),
+        missing_routers: routers(observed, false),
         risks: risks::risks(observed, policy),
     }
 }
@@ -97,6 +101,27 @@ pub(crate) fn members(observed: Observed<'_>) -> Vec<MemberStatus> {
     let Observed { snapshot, reports, now, wall } = observed;
     let ranking = choose::rank(snapshot, reports, now, wall);
     snapshot.state.members.iter().map(|member| member::status(member, observed, &ranking)).collect()
+}
+
+fn source_change(observed: Observed<'_>) -> Option<SourceChange> {
+    let state = &observed.snapshot.state;
+    let change = state.succession.as_ref().filter(|change| change.step != Step::Open)?;
+    Some(SourceChange {
+        from: change.from.to_string(),
+        to: change.to.to_string(),
+        failover: state.falls.last().is_some_and(|fall| fall.at == change.at),
+        seconds: observed.wall.saturating_sub(change.at).max(0) as f64 / 1e6,
+    })
+}
+
+fn routers(observed: Observed<'_>, connected: bool) -> Vec<RouterStatus> {
+    let all = observed.reports.routers.all().filter(|(_, router)| router.connected == connected);
+    Vec::from_iter(all.map(|(peer, router)| RouterStatus {
+        peer: peer.to_string(),
+        listen: router.ports.listen.clone(),
+        http: router.ports.http.clone(),
+        problem: router.problem(observed.now).map(str::to_owned),
+    }))
 }
 
 fn consumer(known: &Consumer, reports: &Reports, now: Instant) -> ConsumerStatus {

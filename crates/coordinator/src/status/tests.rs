@@ -492,3 +492,22 @@ fn a_log_that_stays_behind_does_not_count_toward_surviving_a_failure() {
     assert!(at_risk_after(2000, 40));
     assert!(!at_risk_after(1000, 100));
 }
+
+#[test]
+fn a_change_of_source_is_shown_until_the_new_one_takes_writes() {
+    let change = |rig: &Rig| rig.status().source_change.map(|one| (one.to, one.failover));
+    let (mut rig, asker) = (Rig::well(), Asker(1));
+    assert_eq!(change(&rig), None);
+    rig.engine.handle(Event::AsksSwitchover { asker, to: name("s2"), now: 0 });
+    assert_eq!(change(&rig), Some(("s2".to_owned(), false)));
+    let shipper = Shipper { epoch: Epoch::FIRST, grant: GrantId(1) };
+    rig.engine.handle(Event::HandedOver { asker, shipper, why_not: None });
+    assert!(!rig.status().handing_over && !rig.status().healthy);
+    assert_eq!(change(&rig), Some(("s2".to_owned(), false)));
+    rig.engine.handle(Event::Succeeds { to: name("s3"), now: 1 });
+    assert_eq!(change(&rig), Some(("s3".to_owned(), true)));
+    let (member, fresh) = (name("s3"), GrantId(2));
+    rig.engine.handle(Event::AsksGrant { asker, member, incarnation: LIFE, fresh });
+    rig.engine.handle(Event::Opened(rig.engine.state().granted.as_ref().unwrap().shipper));
+    assert_eq!(change(&rig), None);
+}

@@ -40,6 +40,12 @@ pub struct Status {
     /// A switchover is in progress, and the source is making its server read-only.
     #[serde(default)]
     pub handing_over: bool,
+    /// The failover or switchover that is in progress, until the new source takes writes.
+    #[serde(default)]
+    pub source_change: Option<SourceChange>,
+    /// The source has failed and is not replaced (PLM742), but the log has all its acknowledged commits, so a switchover loses none.
+    #[serde(default)]
+    pub failed_without_loss: bool,
     /// The quorum policy as text; both the old and the new one during a change.
     pub rule: String,
     /// Number of the active configuration; `null` until every member has registered once.
@@ -104,6 +110,9 @@ pub struct Status {
     /// The routers that are connected to the leading coordinator.
     #[serde(default)]
     pub routers: Vec<RouterStatus>,
+    /// The routers that have lost their connection without being stopped.
+    #[serde(default)]
+    pub missing_routers: Vec<RouterStatus>,
     /// Each single failure after which writes would not resume by themselves, the source's first.
     #[serde(default)]
     pub risks: Vec<Risk>,
@@ -280,7 +289,21 @@ pub enum Mode {
     Observe,
 }
 
-/// A connected router.
+/// A failover or switchover in progress.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[doc(hidden)]
+pub struct SourceChange {
+    /// The member that was the source when it began.
+    pub from: String,
+    /// The new source.
+    pub to: String,
+    /// The old source has failed, and does not hand over.
+    pub failover: bool,
+    /// How long ago it began.
+    pub seconds: f64,
+}
+
+/// A router.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[doc(hidden)]
 pub struct RouterStatus {
@@ -290,4 +313,7 @@ pub struct RouterStatus {
     pub listen: Option<String>,
     /// Its `router.http`, if it has one.
     pub http: Option<String>,
+    /// Why new clients cannot write through it.
+    #[serde(default)]
+    pub problem: Option<String>,
 }
