@@ -2,7 +2,7 @@
 'use strict';
 
 const assert = require('node:assert/strict');
-const { once } = require('node:events');
+const { EventEmitter, once } = require('node:events');
 const fs = require('node:fs');
 const http = require('node:http');
 const path = require('node:path');
@@ -33,6 +33,22 @@ const sourceIs = (source) => shows('#topology .source b', source);
 async function signIn(token) {
   await page.getByLabel('HTTP token').fill(token);
   await page.keyboard.press('Enter');
+}
+
+/**
+ * Delays these requests, as a slow link does, until the returned function is called.
+ * @param {string} pattern
+ */
+async function hold(pattern) {
+  const link = new EventEmitter();
+  const released = once(link, 'open');
+  await page.route(pattern, (route) => released.then(() => route.continue()));
+  return () => link.emit('open');
+}
+
+/** @param {number} count */
+async function nextPolls(count) {
+  for (let done = 0; done < count; done += 1) await page.waitForResponse('**/v1/activity');
 }
 
 /** @type {Record<string, (...values: string[]) => Promise<void>>} */
@@ -118,7 +134,61 @@ const steps = {
 
   async openSwitchover() {
     await button('Switch over…').click();
-    await shows('#confirm-body', /^s1 becomes read-only/);
+    await shows('#confirm-body', /^s1 becomes read-only.*still open there fail/);
+  },
+
+  async cancelOnSlowLink() {
+    /** @type {string[]} */
+    const sent = [];
+    await page.route('**/v1/switchover*', (route) => (sent.push(route.request().url()), route.abort()));
+    await steps.openSwitchover();
+    const release = await hold('**/v1/status');
+    // In one turn, so that no timeout of the page comes between them.
+    await page.evaluate('["submit", "cancel"].forEach((name) => document.getElementById(`confirm-${name}`).click())');
+    release();
+    await nextPolls(2);
+    await page.unrouteAll({ behavior: 'wait' });
+    assert.deepEqual(sent, []);
+    assert.ok(await page.locator('#confirm').isHidden());
+  },
+
+  async canceledSwitchover(why) {
+    await steps.openSwitchover();
+    await button('Switch over').click();
+    await shows('#recent li', new RegExp(`The switchover from s1 to s\\d was canceled: .*${why}`));
+  },
+
+  async routerDown(address) {
+    await shows('#alarms summary', 'PLM772');
+    await shows('#verdict h2', /^Your data is protected, but 1 of 2 routers is failing$/);
+    await shows('#routers tbody tr', `${address}it does not report`);
+    await shows('#routers tbody tr', /\dconnected$/);
+    await steps.openSwitchover();
+    await button('Cancel').click();
+  },
+
+  async pause() {
+    await button('Pause failover…').click();
+    await button('Pause failover').click();
+    await shows('#verdict h2', 'failover is paused');
+  },
+
+  async frozen() {
+    await shows('#alarms summary', /PLM214|no answer from the server/);
+    assert.doesNotMatch((await page.locator('#alarms summary').allInnerTexts()).join(), /PLM214/);
+  },
+
+  async deadWhilePaused() {
+    await shows('#verdict h2', /^Writes are blocked; failover is paused$/);
+    await shows('#verdict code', /^plimsoll switchover$/);
+    await shows('#failover .outcome', 'lose no acknowledged write');
+    await shows('#alarms summary', 'cannot connect to');
+    assert.doesNotMatch(await page.locator('main').innerText(), /`|Input\/output/);
+    await button('Switch over…').click();
+    await shows('#confirm-body', /^s2 has failed.*No acknowledged write is lost/);
+    await button('Cancel').click();
+    await button('Resume failover…').click();
+    await button('Resume failover').click();
   },
 
   async protectionWentOff() {
@@ -135,6 +205,16 @@ const steps = {
   async editedStatus(markup) {
     const status = await page.evaluate('fetch("v1/status").then((response) => response.json())');
     await page.route('**/v1/status', (route) => route.fulfill({ json: status }));
+    const change = { from: 's2', to: 's1', failover: false, seconds: 1 };
+    Object.assign(status, { healthy: false, source_change: change });
+    await shows('#verdict h2', /^Switchover in progress$/);
+    change.seconds = 30;
+    await shows('#verdict h2', /^Writes are blocked: the switchover to s1 began 30 s ago$/);
+    Object.assign(status, { healthy: true, source_change: null, paused: true, alarms: [{ code: 'PLM539', text: 's2: slow' }] });
+    await shows('#verdict h2', /^Your data is protected, but failover is paused and there is an alarm$/);
+    status.alarms.push({ code: 'PLM531', text: 's3: errant' });
+    await shows('#verdict h2', /^s3 has writes that the cluster lacks; failover is paused$/);
+    Object.assign(status, { paused: false, alarms: [] });
     Object.assign(status, { protection: 'unprotected', reasons: [{ code: 'PLM222', text: 'bypassed' }] });
     await shows('#failover', 'If COMMITs bypass the quorum, no replica is promoted automatically');
     const error = { code: 'PLM544', text: markup };
@@ -152,12 +232,21 @@ const steps = {
     await shows('#failover .ranking', /writable in.*writable in/);
     await button('Switch over…').click();
     await page.getByRole('radio', { name: to }).check();
+    const release = await hold('**/v1/switchover*');
     await button('Switch over').click();
-    await shows('#history', `to ${to}: requested by an operator`);
+    await shows('#confirm-progress', 'can no longer be canceled');
+    assert.ok(await button('Cancel').isDisabled());
+    await page.keyboard.press('Escape');
+    await page.keyboard.press('Escape');
+    await page.locator('#confirm').waitFor();
+    release();
+    await shows('#recent li', `Switchover from s1 to ${to}: requested by an operator`);
+    await page.unrouteAll({ behavior: 'wait' });
   },
 
   async failedOver(from) {
     await shows('#history', new RegExp(`takes writes, after .*failover from ${from} to s\\d: its server`));
+    await shows('#recent li', `Failover from ${from} to`);
     await shows('#topology .source b', new RegExp(`^(?!${from})`));
     await shows('#verdict h2', 'Your data is protected, but there');
     await shows('#alarms summary', `${from}:`);
@@ -166,6 +255,7 @@ const steps = {
 
   async explainedAsText(code, markup) {
     await shows('#alarms summary', markup);
+    await shows('#verdict h2', 'no replica can take over');
     assert.equal(await page.locator('main img').count(), 0);
     assert.equal(await page.locator('code').filter({ hasText: 'echo a row' }).count(), 0);
     await page.locator('#alarms summary').filter({ hasText: code }).press('Enter');

@@ -61,7 +61,7 @@ impl Browser {
 #[test]
 fn it_follows_a_cluster_through_failures_on_mariadb() {
     run(Family::Mariadb, async |family| {
-        let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+        let play = Playground::start_with(family, &["--promote", "auto", "--routers", "2"]).await?;
         let (at, mut browser) = (play.coordinator()?, Browser::start()?);
         wait::until("the dashboard is announced", SOON, async || {
             let printed = play.words("../playground");
@@ -77,6 +77,8 @@ fn it_follows_a_cluster_through_failures_on_mariadb() {
         drop(reader);
         other_sites_cannot_act(&play, &mut browser).await?;
         risks_are_shown(&play, &mut browser).await?;
+        one_router_fails(&play, &mut browser).await?;
+        switchovers_are_canceled(&play, &mut browser).await?;
 
         std::fs::write(play.dir().join("conf/token"), TOKEN)?;
         std::fs::write(play.dir().join("conf/read-token"), READ_TOKEN)?;
@@ -88,7 +90,11 @@ fn it_follows_a_cluster_through_failures_on_mariadb() {
         browser.step("pauseAndResume", &[]).await?;
         browser.step("switchover", &["s2"]).await?;
         browser.step("healthy", &["s2"]).await?;
+        browser.step("pause", &[]).await?;
+        play.signal("s2", Signal::Stop).await?;
+        browser.step("frozen", &[]).await?;
         play.signal("s2", Signal::Kill).await?;
+        browser.step("deadWhilePaused", &[]).await?;
         browser.step("failedOver", &["s2"]).await?;
         ledger.stop().await?;
         server_messages_are_text(&play, &mut browser).await?;
@@ -130,6 +136,26 @@ async fn risks_are_shown(play: &Playground, browser: &mut Browser) -> Result<()>
     operator::order(play, &["protect", "off"]).await?;
     browser.step("protectionWentOff", &[]).await?;
     operator::order(play, &["protect", "on"]).await?;
+    browser.step("healthy", &["s1"]).await
+}
+
+async fn one_router_fails(play: &Playground, browser: &mut Browser) -> Result<()> {
+    let router = play.router()?;
+    play.signal("router-1", Signal::Kill).await?;
+    browser.step("routerDown", &[&format!("{}:{}", router.host, router.port)]).await?;
+    play.restart("router-1").await?;
+    browser.step("healthy", &["s1"]).await
+}
+
+/// By the operator, and by a source that has a prepared XA transaction.
+async fn switchovers_are_canceled(play: &Playground, browser: &mut Browser) -> Result<()> {
+    browser.step("cancelOnSlowLink", &[]).await?;
+    let source = play.source()?;
+    sql::run(&source, &["CREATE DATABASE xa", "CREATE TABLE xa.t (id INT PRIMARY KEY)"]).await?;
+    let prepare = ["XA START 'x'", "INSERT INTO xa.t VALUES (1)", "XA END 'x'", "XA PREPARE 'x'"];
+    sql::run(&source, &prepare).await?;
+    browser.step("canceledSwitchover", &["XA COMMIT"]).await?;
+    sql::run(&source, &["XA COMMIT 'x'"]).await?;
     browser.step("healthy", &["s1"]).await
 }
 

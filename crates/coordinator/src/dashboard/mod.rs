@@ -21,6 +21,7 @@ const FILES: &[(&str, &str)] = files![
     "main.js",
     "members.js",
     "panels.css",
+    "routers.js",
     "style.css",
     "topology.js",
     "verdict.js",

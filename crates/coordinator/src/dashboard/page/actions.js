@@ -3,8 +3,9 @@
 /** @import {ApiError, Candidate, Snapshot, Status} from './api.js' */
 /** @import {Child} from './dom.js' */
 import { get, post } from './api.js';
-import { byId, html, update } from './dom.js';
+import { byId, html, reported, update } from './dom.js';
 import { isProtected, merits, veto } from './failover.js';
+import { sourceWorks } from './routers.js';
 
 /**
  * `stillHolds`: whether the dialog's text is still true for a later status.
@@ -18,16 +19,22 @@ const form = /** @type {HTMLFormElement} */ (byId('confirm-form'));
 
 /** The current state; null while it is unknown. @type {Snapshot | null} */
 let current = null;
-/** The action in the dialog, and the source when it was opened. @type {{action: Action, source: string} | null} */
+/** The action in the open dialog, and the source when it was opened. @type {{action: Action, source: string} | null} */
 let pending = null;
+/** Its request is on the way, and cannot be taken back. */
+let isSent = false;
 
 /**
  * The coordinator does not ask a failed source to hand over: it promotes the replica at once.
  * @type {(status: Status) => Child[]}
  */
 function switchoverEffect(status) {
-  const { source, healthy } = status;
-  const handover = 'becomes read-only, finishes its transactions and becomes a replica. Writes pause until the new source is ready.';
+  const [source, healthy] = [status.source, sourceWorks(status)];
+  const handover = 'becomes read-only, and then a replica. Transactions that are still open there fail, and must be '
+    + 'repeated. Writes pause until the new source is ready.';
+  if (status.failed_without_loss) {
+    return [html('p', {}, `${source} has failed, so the replica is promoted at once. No acknowledged write is lost.`)];
+  }
   if (healthy && isProtected(status)) return [html('p', {}, `${source} ${handover}`)];
   const alarm = veto(status);
   return [
@@ -35,13 +42,14 @@ function switchoverEffect(status) {
       html('strong', {}, `The cluster is not ${healthy ? 'protected' : 'healthy'}. `),
       `If ${source} has failed, the replica is promoted at once, without a handover. `,
       `Writes that ${source} acknowledged without the quorum may be missing on the new source.`),
-    alarm && html('p', { class: 'error' }, `${alarm.code}: ${alarm.text}`),
+    alarm && html('p', { class: 'error' }, ...reported(`${alarm.code}: ${alarm.text}`)),
     html('p', {}, `If ${source} still works, it ${handover}`),
   ];
 }
 
 /** @param {Status} status */
-const condition = (status) => [status.healthy, isProtected(status), veto(status) !== undefined].join();
+const condition = (status) =>
+  [sourceWorks(status), isProtected(status), status.failed_without_loss, veto(status) !== undefined].join();
 
 /** @type {(snapshot: Snapshot) => Action} */
 function switchover({ status, candidates }) {
@@ -51,7 +59,7 @@ function switchover({ status, candidates }) {
     return html('label', {},
       html('input', { type: 'radio', name: 'to', value: candidate.member, required: true, disabled, checked: index === 0 }),
       html('b', {}, candidate.member),
-      html('span', { class: 'muted' }, merits(candidate)));
+      html('span', { class: 'muted' }, ...reported(merits(candidate))));
   };
   return {
     title: `Switch over from ${status.source}?`,
@@ -83,25 +91,33 @@ function confirmFirst(prepare) {
   update(byId('confirm-title'), action.title);
   update(byId('confirm-submit'), action.button);
   update(byId('confirm-error'));
+  showStep('asking');
   // Emptied first, so that an earlier choice is forgotten.
   update(byId('confirm-body'));
   update(byId('confirm-body'), ...action.body);
   dialog.showModal();
 }
 
-/** @returns {Promise<string | null>} what went wrong */
-async function carryOut() {
-  const unknown = 'Nothing was sent: the state of the cluster is unknown.';
-  if (!current || !pending) return unknown;
-  const { action, source } = pending;
-  const path = action.path(new FormData(form));
-  /** The last poll may be seconds old. @type {Status | null} */
-  const now = await get('v1/status').catch(() => null);
-  if (!now) return unknown;
-  if (now.source !== source) return `Nothing was sent: the source is now ${now.source}.`;
-  if (action.stillHolds?.(now) === false) {
-    return 'Nothing was sent: the health or protection of the cluster has changed. Cancel, and review its state.';
-  }
+/** @param {'asking' | 'checking' | 'sent'} step */
+function showStep(step) {
+  isSent = step === 'sent';
+  button('confirm-submit').disabled = step !== 'asking';
+  button('confirm-cancel').disabled = isSent;
+  const progress = { asking: '', checking: 'Checking the cluster. Nothing is sent yet.', sent: 'The request is sent, and can no longer be canceled.' };
+  update(byId('confirm-progress'), progress[step]);
+}
+
+/** @type {(action: Action, source: string, now: Status | null) => string | null} */
+function objection(action, source, now) {
+  if (!now) return 'the state of the cluster is unknown.';
+  if (now.source !== source) return `the source is now ${now.source}.`;
+  if (action.stillHolds?.(now) === false) return 'the health or protection of the cluster has changed. Cancel, and review its state.';
+  return null;
+}
+
+/** @type {(path: string) => Promise<string | null>} what went wrong */
+async function send(path) {
+  showStep('sent');
   try {
     await post(path);
     return null;
@@ -111,24 +127,34 @@ async function carryOut() {
   }
 }
 
+async function carryOut() {
+  const confirmed = pending;
+  if (!confirmed) return;
+  const path = confirmed.action.path(new FormData(form));
+  update(byId('confirm-error'));
+  showStep('checking');
+  /** The last poll may be seconds old. @type {Status | null} */
+  const now = current && (await get('v1/status').catch(() => null));
+  // Canceled meanwhile, and perhaps opened again.
+  if (!dialog.open || pending !== confirmed) return;
+  const why = objection(confirmed.action, confirmed.source, now);
+  const error = why === null ? await send(path) : `Nothing was sent: ${why}`;
+  showStep('asking');
+  if (error === null) dialog.close();
+  else update(byId('confirm-error'), ...reported(error));
+}
+
 /** @param {() => void} refresh called after each action */
 export function setUpActions(refresh) {
   byId('switchover').addEventListener('click', () => confirmFirst(switchover));
   byId('pause').addEventListener('click', () => confirmFirst(pauseOrResume));
   byId('confirm-cancel').addEventListener('click', () => dialog.close());
-  form.addEventListener('submit', async (event) => {
+  dialog.addEventListener('cancel', (event) => isSent && event.preventDefault());
+  // A browser closes the dialog at a second Escape all the same.
+  dialog.addEventListener('close', () => isSent && dialog.showModal());
+  form.addEventListener('submit', (event) => {
     event.preventDefault();
-    button('confirm-submit').disabled = true;
-    const error = await carryOut();
-    button('confirm-submit').disabled = false;
-    if (error === null) {
-      dialog.close();
-    } else {
-      update(byId('confirm-error'), error);
-      // Also if the user has closed it while waiting.
-      if (!dialog.open) dialog.showModal();
-    }
-    refresh();
+    carryOut().then(refresh);
   });
 }
 

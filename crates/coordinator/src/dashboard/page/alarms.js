@@ -3,7 +3,7 @@
 /** @import {Coded, Status} from './api.js' */
 /** @import {Verdict} from './verdict.js' */
 import { get } from './api.js';
-import { byId, hint, html, icon, message, update } from './dom.js';
+import { byId, hint, html, icon, message, reported, update } from './dom.js';
 
 /** The Markdown of each code's page; null while it is being fetched. @type {Map<string, string | null>} */
 const pages = new Map();
@@ -53,7 +53,7 @@ export function showAlarms(status, { level, problem }) {
     const first = alarms.find((alarm) => alarm.code === code)?.text === text;
     const key = first ? code : `${code} ${text}`;
     return html('details', { open: toggled.get(key) ?? (urgent && first), 'data-key': key },
-      html('summary', {}, icon(urgent ? 'bad' : 'warn'), html('b', {}, code), html('span', {}, text)),
+      html('summary', {}, icon(urgent ? 'bad' : 'warn'), html('b', {}, code), html('span', {}, ...reported(text))),
       explanation(code));
   };
   byId('alarms-panel').hidden = alarms.length === 0;

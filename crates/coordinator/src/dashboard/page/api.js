@@ -16,11 +16,14 @@
  */
 /** @typedef {{server_id: number, user: string, address: string, position: string, lag_records: number, lag_ms: number}} Reader */
 /** @typedef {{name: string, acknowledged_lsn: number | null, lag_records: number | null, lag_seconds: number}} Consumer */
+/** @typedef {{peer: string, listen: string | null, problem: string | null}} Router */
+/** @typedef {{from: string, to: string, failover: boolean, seconds: number}} SourceChange */
 /**
  * @typedef {{name: string, healthy: boolean, protection: string, reasons: Coded[], alarms: Coded[], source: string,
  *   epoch: number | null, generation: number | null, commit_lsn: number | null, handing_over: boolean,
- *   mode: string, paused: boolean, automatic_failover: boolean, switchover_refused: string | null,
- *   risks: {member: string, failure: string, reason: string}[],
+ *   mode: string, paused: boolean, automatic_failover: boolean,
+ *   complete: boolean, source_change: SourceChange | null, failed_without_loss: boolean,
+ *   routers: Router[], missing_routers: Router[], risks: {member: string, failure: string, reason: string}[],
  *   waiting_for: string[], rule: string, members: Member[], consumers: Consumer[]}} Status
  */
 /**

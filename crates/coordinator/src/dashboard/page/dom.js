@@ -71,7 +71,7 @@ export const icon = (level) =>
   svg('svg', { class: `icon ${level}`, viewBox: '0 0 16 16', 'aria-hidden': 'true' }, svg('path', { d: ICONS[level] }));
 
 /** @type {(level: Level, text: string) => Element} */
-export const state = (level, text) => html('span', { class: 'state' }, icon(level), text);
+export const state = (level, text) => html('span', { class: 'state' }, icon(level), html('span', {}, ...reported(text)));
 
 /**
  * Text of the page or the manual, with the parts between backticks as code. Not for text from the API, which can
@@ -83,6 +83,13 @@ export function message(text) {
   if (parts.length % 2 === 0) return [text];
   return parts.map((part, index) => (index % 2 ? html('code', {}, part) : part));
 }
+
+/**
+ * Text from the API, with the commands that it advises as code. Other backticks stay: they quote names or rows.
+ * @param {string} text
+ */
+export const reported = (text) =>
+  text.split(/`(plimsoll [^`]+)`/).map((part, index) => (index % 2 ? html('code', {}, part) : part));
 
 /**
  * A table whose rows become labeled cards on a narrow screen. The first cell names the row.
@@ -101,7 +108,7 @@ export function table(columns, rows) {
 }
 
 /** @param {string} text */
-export const note = (text) => html('p', { class: 'muted' }, text);
+export const note = (text) => html('p', { class: 'muted' }, ...reported(text));
 
 /** @type {(text: string) => Element} */
 export const hint = (text) => html('p', { class: 'muted' }, ...message(text));

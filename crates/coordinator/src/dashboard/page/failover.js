@@ -1,7 +1,7 @@
 // Who would be promoted, and why.
 
 /** @import {Candidate, Snapshot, Status} from './api.js' */
-import { html, note } from './dom.js';
+import { html, note, reported } from './dom.js';
 import { duration, plural } from './format.js';
 
 const SOURCE_MAY_COMMIT = 'PLM760';
@@ -28,6 +28,10 @@ export function merits({ why_not, backlog, seconds, doubt, falls, commit_us }) {
 /** @type {(snapshot: Snapshot, best: Candidate | undefined) => string} */
 function outcome({ status }, best) {
   if (!best) return 'No replica could be promoted.';
+  if (status.failed_without_loss) {
+    if (status.automatic_failover) return `${status.source} has failed, and is not replaced yet: see Alarms. No acknowledged write is lost.`;
+    return `${status.source} has failed. A switchover would promote ${best.member}, and lose no acknowledged write.`;
+  }
   const risk = `A switchover would promote ${best.member}, and could leave acknowledged writes behind.`;
   if (veto(status)) return `No replica is promoted automatically (${SOURCE_MAY_COMMIT}). ${risk}`;
   if (status.automatic_failover && !isProtected(status)) {
@@ -49,7 +53,7 @@ export function failoverView(snapshot) {
     html('li', { class: candidate === best ? 'best' : '' },
       html('span', { class: 'rank' }, candidate.why_not === null ? String(index + 1) : '–'),
       html('b', {}, candidate.member),
-      html('span', { class: 'muted' }, merits(candidate)));
+      html('span', { class: 'muted' }, ...reported(merits(candidate))));
   return [
     html('p', { class: 'outcome' }, outcome(snapshot, best)),
     html('ol', { class: 'ranking' }, ...candidates.map(item)),
@@ -60,6 +64,5 @@ export function failoverView(snapshot) {
       pending_restart.length > 0 && note(`${name} needs a restart for ${pending_restart.join(', ')}.`)),
     status.rule && note(`Quorum policy: ${status.rule}.`),
     ...(quorum?.warnings ?? []).map((warning) => note(`plimsoll quorum explain warns: ${warning}`)),
-    status.switchover_refused && note(`The last switchover was canceled: ${status.switchover_refused}`),
   ];
 }

@@ -9,8 +9,9 @@ import { LATENCY, RATE, chartView } from './charts.js';
 import { byId, update } from './dom.js';
 import { failoverView } from './failover.js';
 import { localTime } from './format.js';
-import { historyView } from './history.js';
+import { historyView, recentView } from './history.js';
 import { consumersView, membersView, readersView } from './members.js';
+import { allRouters, routersView } from './routers.js';
 import { topologyView } from './topology.js';
 import { factsView, judge, judgeFailure, verdictView } from './verdict.js';
 
@@ -37,6 +38,7 @@ function show(verdict, stale) {
   update(byId('connection'), stale ? 'No current data' : 'Live');
   update(byId('verdict'), ...verdictView(verdict));
   update(byId('facts'), ...(last && !stale ? factsView(last.status) : []));
+  update(byId('recent'), ...(last && !stale ? recentView(last.events, last.received) : []));
   showActions(stale ? null : last);
   if (!last) return;
   const { status, activity, events, received } = last;
@@ -48,6 +50,8 @@ function show(verdict, stale) {
   update(byId('rate'), ...chartView(activity, RATE));
   update(byId('latency'), ...chartView(activity, LATENCY));
   update(byId('members'), membersView(status, stale));
+  byId('routers-panel').hidden = allRouters(status).length === 0;
+  update(byId('routers'), routersView(status, stale));
   byId('readers-panel').hidden = !status.members.some(({ binlog }) => binlog);
   update(byId('readers'), readersView(status.members));
   update(byId('history'), historyView(events));

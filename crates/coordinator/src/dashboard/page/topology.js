@@ -1,7 +1,7 @@
 // The source, and the members that it ships its log to.
 
 /** @import {Member, Seeding, Status} from './api.js' */
-import { html, state } from './dom.js';
+import { html, reported, state } from './dom.js';
 import { bytes, count, duration } from './format.js';
 import { health, knowsLag, roleName } from './members.js';
 
@@ -14,7 +14,7 @@ function seedingView(name, seeding) {
   return html('div', { class: 'seeding' },
     html('progress', { max: Math.max(seeding.bytes_total, 1), value: seeding.bytes, 'aria-label': `Seeding of ${name}` }),
     `${seeding.phase}${from}: ${amount}, ${tables}${left}`,
-    seeding.error && html('p', { class: 'error' }, `${seeding.error.code}: ${seeding.error.text}`));
+    seeding.error && html('p', { class: 'error' }, ...reported(`${seeding.error.code}: ${seeding.error.text}`)));
 }
 
 /** @param {Member} member */
