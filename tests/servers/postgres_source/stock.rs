@@ -170,6 +170,9 @@ impl<'a> Stock<'a> {
             )?;
             chown(home.join(name), Some(NOBODY), Some(NOBODY))?;
         }
+        // The copy has the primary's address.
+        let altered = self.data.join("postgresql.auto.conf");
+        fs::write(&altered, fs::read_to_string(&altered)? + "listen_addresses='*'\n")?;
         self.pg_ctl("start").await
     }
 
