@@ -34,6 +34,7 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
     // It is left at the former source.
     let s2 = promote(&play, "s2").await?;
     insert(&s2, [1]).await?;
+    stops_at_the_marker(&native, family, &[]).await?;
     alarm(&play, "PLM271", "server_id 900").await?;
     let config = operator::config(&play, "s1-agent");
     let said = operator::plimsoll(&["doctor", "--config", &config.to_string_lossy()]).await?;
@@ -41,7 +42,8 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
     // That server's binlog then continues after a gap.
     promote(&play, "s1").await?;
     insert(&s1, [2]).await?;
-    stops_at_the_gap(&native, family, &[]).await?;
+    native.follow(&s1).await?;
+    stops_at_the_marker(&native, family, &[]).await?;
     no_alarm(&play, "PLM271").await?;
     for (server, rows) in [(&s2, &[1][..]), (&s1, &[1, 2])] {
         native.follow(server).await?;
@@ -61,8 +63,9 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
     insert(&promote(&play, "s2").await?, [5]).await?;
     native.follow(&s2).await?;
     stops_at_the_gap(&native, family, &[1, 2]).await?;
+    // The former source still sends what it has logged.
     native.follow(&s1).await?;
-    native.shows(IDS, &[1, 2, 3, 4]).await?;
+    stops_at_the_marker(&native, family, &[1, 2, 3, 4]).await?;
     open_xa_survives_a_failover(&play, &native, "s1").await?;
     tokio::try_join!(native.play.end(), play.end()).map(drop)
 }
@@ -150,6 +153,16 @@ async fn stops_at_the_gap(native: &NativeReplica, family: Family, rows: &[u64]) 
     let error = native.stopped().await?;
     ensure!(error.contains(if family == Family::Mysql { "1236" } else { "PLM271" }), "{error}");
     ensure!(sql::rows::<u64>(&native.server, IDS).await? == rows, "it has passed the gap");
+    Ok(())
+}
+
+/// MySQL's parallel replica names the failed statement only in the Performance Schema.
+async fn stops_at_the_marker(native: &NativeReplica, family: Family, rows: &[u64]) -> Result<()> {
+    let error = native.stopped().await?;
+    let words = if family == Family::Mysql { "failed executing transaction" } else { "PLM271" };
+    ensure!(error.contains(words), "{error}");
+    let found = sql::rows::<u64>(&native.server, IDS).await?;
+    ensure!(found == rows, "it has stopped with {found:?}");
     Ok(())
 }
 

@@ -64,6 +64,8 @@ pub use position::checkpoint::{Checkpoint, Role, mark_source, place, read as rea
 pub use position::lock::APPLIER_IS_FREE;
 #[doc(hidden)]
 pub use position::names::applied_gtids;
+#[doc(hidden)]
+pub use position::names::missed_by_readers;
 pub use position::names::name_applied;
 pub(crate) use position::names::{add_gtids_through, remove_gtids};
 pub(crate) use position::parked::gtid_at;

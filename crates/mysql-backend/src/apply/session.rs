@@ -42,6 +42,8 @@ const FIXED_SESSIONS: &str = "PLIMSOLL_APPLY_SESSIONS";
 pub(crate) struct Standing {
     session: Session,
     limit: PacketLimit,
+    /// Semi-sync is off, so a logged statement returns.
+    may_log: bool,
     pub intent: Option<Intent>,
     /// The last applied record, by the checkpoint.
     pub applied: Option<(Lsn, Timestamp)>,
@@ -75,11 +77,11 @@ impl Standing {
             startup::store(&mut session, Startup::ReadOnly).await?;
         }
         // Nobody acknowledges here, so any local statement that is logged, even FLUSH, would hang.
-        match server::disable_semi_sync(&mut session).await {
+        let may_log = match server::disable_semi_sync(&mut session).await {
             // That COMMIT must not hear OK (I3), and an applier without a binlog is not held up by it.
-            Err(server::Error::Waiting { .. }) if !parts.options.replica_binlog => {}
-            done => done?,
-        }
+            Err(server::Error::Waiting { .. }) if !parts.options.replica_binlog => false,
+            done => done.map(|()| true)?,
+        };
         super::execute::prepared_xa::roll_back_prepared(&mut session).await?;
         session.execute(context::ROWS).await?;
         if session.family() == Family::Mysql {
@@ -89,7 +91,7 @@ impl Standing {
             session.execute(server::session_state::NO_STATEMENT_TEXT).await?;
         }
         let intent = intent::read(&mut session).await?;
-        Ok(Standing { session, limit, intent, applied })
+        Ok(Standing { session, limit, may_log, intent, applied })
     }
 
     /// Applies until cancelled (`Ok`) or something is wrong; up to `singly` in server transactions of
@@ -113,6 +115,15 @@ impl Standing {
                 // It may have applied without a binlog until now, or come from a backup.
                 super::add_gtids_through(&mut self.session, &parts.reader, applied.0).await?;
                 crate::gtids::server::forget_native_position(&mut self.session).await?;
+            } else if self.may_log {
+                let (agent, log) = (&parts.options.server, &parts.reader);
+                Box::pin(super::position::names::stop_readers(
+                    &mut self.session,
+                    agent,
+                    log,
+                    applied.0,
+                ))
+                .await?;
             }
         }
         if !self.sees(next, None, &mut visible, cancel).await? {

@@ -8,6 +8,9 @@ use wal::Gtid;
 
 /// MariaDB logs no empty transaction. This changes nothing on any server.
 pub(super) const NO_OP: &str = "DROP TABLE IF EXISTS plimsoll.no_op";
+/// It exists only while its call is logged. A call is logged only if the function writes.
+const GAP_FUNCTION: &str = "FUNCTION binlog_gap(message TEXT) RETURNS INT \
+                            DETERMINISTIC BEGIN UPDATE plimsoll.checkpoint SET id=id; RETURN 0; END";
 /// `gtid_strict_mode` refuses a sequence number that a local statement has used.
 const OUT_OF_ORDER: u16 = 1950;
 /// `gtid_strict_mode` refuses a `gtid_slave_pos` that lacks a domain in which the server wrote last.
@@ -152,8 +155,7 @@ pub async fn add_purged(session: &mut Session, gtids: &MysqlGtidSet) -> Result<(
 /// It is a function call, because table filters do not apply to one. DDL would not do: a replica whose own GTID is in the
 /// gap advances its position before it runs that.
 async fn mark_gap(session: &mut Session, last: &Gtid) -> Result<(), Error> {
-    let create = "SET sql_log_bin=0;USE plimsoll;CREATE OR REPLACE FUNCTION binlog_gap(message TEXT) RETURNS INT \
-                  DETERMINISTIC BEGIN UPDATE plimsoll.checkpoint SET id=id; RETURN 0; END";
+    let create = format!("SET sql_log_bin=0;USE plimsoll;CREATE OR REPLACE {GAP_FUNCTION}");
     match session.execute_unbounded(create).await {
         // As before mariadb-upgrade has run. That must not prevent a failover.
         Err(error) if error.number().is_some() => {
@@ -180,6 +182,35 @@ async fn mark_gap(session: &mut Session, last: &Gtid) -> Result<(), Error> {
         done => done?,
     };
     session.execute_unbounded("DROP FUNCTION binlog_gap").await.map(drop)
+}
+
+/// Stops the native replicas of a server whose binlog lacks `missing`, once they have read all that it has.
+///
+/// On MySQL, `gtid_purged` would refuse them that rest too, and mean nothing to one that reads by file and position. So
+/// the call of [`mark_gap`] is logged there as well: under one missing GTID, or under none if the server has no GTIDs.
+pub(crate) async fn stop_readers(session: &mut Session, missing: &GtidState) -> Result<(), Error> {
+    if session.family() == Family::Mariadb {
+        return add_unlogged(session, missing).await;
+    }
+    let last = missing.mysql().iter().find_map(|(uuid, tag, intervals)| {
+        Some(Gtid::Mysql { uuid: *uuid, tag: tag.to_owned(), number: intervals.last()?.end - 1 })
+    });
+    let format = session.value("SELECT @@SESSION.binlog_format").await?.unwrap_or_default();
+    let create = format!(
+        "SET sql_log_bin=0;USE plimsoll;DROP FUNCTION IF EXISTS binlog_gap;CREATE {GAP_FUNCTION}"
+    );
+    session.execute_unbounded(create).await?;
+    let marker = format!(
+        "SET binlog_format=STATEMENT;{};SET TRANSACTION ISOLATION LEVEL REPEATABLE READ;\
+         DO binlog_gap('PLM271: this server is a replica now, and its binlog lacks what it applies. Do not skip this error')",
+        log_as(last.as_ref()).join(";")
+    );
+    let marked = session.execute_unbounded(marker).await;
+    let restore = format!(
+        "ROLLBACK;SET gtid_next='AUTOMATIC';SET sql_log_bin=0;SET binlog_format={format};DROP FUNCTION binlog_gap"
+    );
+    session.execute_unbounded(restore).await?;
+    marked.map(drop)
 }
 
 /// Keeps a server that is about to take writes from generating any of `issued` again.

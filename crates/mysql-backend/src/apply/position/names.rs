@@ -1,7 +1,9 @@
 //! Gives a replica's server the GTIDs of what it has applied without a binlog (I24).
 
 use plimsoll_mysql::binlog::GtidState;
-use plimsoll_mysql::server::{Family, Session, reset_binlog};
+use plimsoll_mysql::server::{Family, Session, binlog_readers, reset_binlog};
+use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::Code;
 use wal::{LogReader, Lsn};
 
 use super::checkpoint::unless_missing;
@@ -51,6 +53,50 @@ pub(crate) async fn add_gtids_through(
 ) -> Result<(), Error> {
     let Some(applied) = gtids_through(session, reader, lsn).await? else { return Ok(()) };
     add(session, reader, &applied).await
+}
+
+/// What the readers of a replica's binlog miss, if that replica has applied the log up to `lsn` without a binlog. `None`
+/// if they have everything so far. Empty on MySQL without GTIDs, where that is not known.
+///
+/// # Errors
+/// [`Error::Server`]; [`Error::Log`].
+pub async fn missed_by_readers(
+    session: &mut Session,
+    reader: &LogReader,
+    lsn: Lsn,
+) -> Result<Option<GtidState>, Error> {
+    if session.family() == Family::Mysql
+        && session.value("SELECT @@GLOBAL.gtid_mode LIKE 'OFF%'").await?.as_deref() == Some("1")
+    {
+        return Ok(Some(GtidState::default()));
+    }
+    let Some(applied) = gtids_through(session, reader, lsn).await? else { return Ok(None) };
+    let missing = server::missing(&applied, &server::ServerGtids::read(session).await?.executed);
+    Ok((!missing.is_empty()).then_some(missing))
+}
+
+/// Makes the native replicas of such a server stop with an error. A refusal does not keep the applier from running.
+pub(crate) async fn stop_readers(
+    session: &mut Session,
+    agent: &ServerConfig,
+    reader: &LogReader,
+    lsn: Lsn,
+) -> Result<(), Error> {
+    let stopped = async {
+        if !binlog_readers::list(session, agent).await?.is_empty()
+            && let Some(missing) = missed_by_readers(session, reader, lsn).await?
+        {
+            server::stop_readers(session, &missing).await?;
+        }
+        Ok(())
+    };
+    match stopped.await {
+        Err(Error::Server(error)) if error.number().is_some() => {
+            tracing::warn!(code = %Code::READER_LEFT, %error, "cannot mark the gap in the binlog");
+            Ok(session.without_binlog().await?)
+        }
+        done => done,
+    }
 }
 
 /// A dump that is loaded over a server's data leaves its binlog as it was. This resets that binlog to `lsn` if it has

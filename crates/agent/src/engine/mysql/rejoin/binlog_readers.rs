@@ -53,6 +53,7 @@ async fn poll(parts: &RejoinParts, server: &AgentServer) -> Result<Infallible, E
         let began = Instant::now();
         let readers = known.list(&mut session, &server.connection).await?;
         drop(session);
+        parts.readers.send_replace(readers.clone());
         let state = parts.shared.now();
         let period = if state.role == MemberRole::Source { PERIOD_AT_SOURCE } else { PERIOD };
         let pause = (began.elapsed() * PAUSE_FACTOR).clamp(period, PERIOD_MAX);

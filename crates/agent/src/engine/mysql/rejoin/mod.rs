@@ -48,6 +48,8 @@ pub(crate) struct RejoinParts {
     pub power: PowerWatch,
     pub held_tail: Slot,
     pub identity: Identity,
+    /// The other clients that read the server's binlog now.
+    pub readers: watch::Sender<std::collections::BTreeSet<String>>,
     pub discarded: Discarded,
     /// The id of the session that has made the server read-only for a switchover, or 0.
     pub closed_by: Arc<AtomicU32>,

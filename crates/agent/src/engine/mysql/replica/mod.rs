@@ -3,6 +3,7 @@
 //! `role` runs the applier. The other files check whether the server could take over as the source.
 
 mod blocked;
+mod left_readers;
 mod load;
 mod promotion_check;
 pub(crate) mod readiness;

@@ -1,5 +1,6 @@
 //! The replica's agent: the applier, and what it tells.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use plimsoll_replication::report::{Durability, MemberRole};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{blocked, load, promotion_check, repair};
+use super::{blocked, left_readers, load, promotion_check, repair};
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
@@ -50,24 +51,32 @@ pub(crate) async fn run(
     tokio::spawn(promotion_check::look(parts.clone(), server.connection.clone()));
     tokio::spawn(load::watch(parts.clone()));
     tokio::spawn(blocked::watch(parts.clone(), server.connection.clone()));
+    let mut stopped_readers = BTreeSet::new();
     while !stop.is_cancelled() {
         if parts.seed_requests.pending().is_some() {
             parts.applier.stop().await;
             stop.run_until_cancelled(Box::pin(supervise::run(&parts.seed(), &server))).await;
         }
         let term = stop.child_token();
+        let mut restarts = false;
         let until_copy_is_due = async {
             let _ends_following = term.clone().drop_guard();
             Ok(tokio::select! {
                 () = term.cancelled() => None,
                 () = parts.seed_requests.other_than(None) => None,
                 finding = repair::lasting_finding(&parts) => Some(finding),
+                () = left_readers::due(&parts, &server, &mut stopped_readers) => {
+                    restarts = true;
+                    None
+                }
             })
         };
         let ((), finding) =
             tokio::try_join!(Box::pin(follow(&parts, &server, &term)), until_copy_is_due)?;
-        if let Some(finding) = finding {
+        if restarts || finding.is_some() {
             parts.applier.stop().await;
+        }
+        if let Some(finding) = finding {
             stop.run_until_cancelled(repair::of_finding(&parts, &server, finding)).await;
         }
     }
