@@ -1,6 +1,7 @@
 //! What the router's two sides send: clients their logins and commands, servers their answers.
 
 use bytes::{Bytes, BytesMut};
+use plimsoll_mysql::protocol::server::compressed::Compression;
 
 use crate::protocol::server::answer::{Answer, Expected, Seen};
 use crate::protocol::server::ok::{OkPacket, Wants};
@@ -13,6 +14,9 @@ use crate::router::mysql::prepared::statements::{ConnectionNumber, Statements};
 /// query with attributes, the execution of a prepared statement.
 pub fn command(bytes: &[u8]) {
     let _ = handshake::read_login(bytes);
+    for compression in [Compression::Zlib, Compression::Zstd] {
+        drop(compression.decode(&mut bytes.into()));
+    }
     let _ = login::read_change(bytes);
     if let Ok((attributes, sql)) = attributes::split(bytes) {
         let taken: usize = attributes.iter().map(|(name, value)| name.len() + value.len()).sum();

@@ -1,6 +1,7 @@
 //! The binlog port, with real readers.
 
 mod access;
+mod compression;
 mod debezium;
 pub mod dump;
 mod failovers;

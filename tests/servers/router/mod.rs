@@ -5,6 +5,7 @@ mod cancel;
 pub mod changes;
 pub mod clients;
 mod commits;
+mod compression;
 mod defaults;
 pub mod header;
 mod held_state;

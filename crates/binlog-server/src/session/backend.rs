@@ -95,7 +95,9 @@ impl Backend {
                 Kind::End(status) => self.status = status.lasting(),
                 Kind::WantsFile => {
                     client.flush().await?;
-                    command::pass_file(client, &mut self.pipe).await.map_err(|_| lost())?;
+                    command::pass_file(client, &mut self.pipe, stop.sequence)
+                        .await
+                        .map_err(|_| lost())?;
                 }
                 Kind::Prepared(_) | Kind::Row | Kind::Failed => {}
             }

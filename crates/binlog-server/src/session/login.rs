@@ -38,6 +38,7 @@ pub async fn log_in(
 ) -> io::Result<Option<(Backend, Hello)>> {
     let logged_in = timeout(LOGIN_WITHIN, Box::pin(exchange(server, slot, client))).await??;
     client.flush().await?;
+    client.compress(logged_in.as_ref().and_then(|(_, hello)| hello.compression));
     Ok(logged_in)
 }
 
@@ -110,10 +111,11 @@ async fn authenticate(
     let is_native = accounts.takes_native(&addresses, is_mariadb);
     let proof = trial.proof(is_native, hello.proof.clone()).await?;
     let credential = match proof[..] {
-        [] | [0] => Credential::Password(Secret::new("")),
-        _ if is_native => trial.password_sha1(&proof, &accounts),
-        _ => trial.password(&server.rsa_key).await?.ok_or_else(|| denied(""))?,
+        [] | [0] => Some(Credential::Password(Secret::new(""))),
+        _ if is_native => trial.after_native(&proof, &accounts, &server.rsa_key).await?,
+        _ => trial.password(&server.rsa_key).await?,
     };
+    let credential = credential.ok_or_else(|| denied(""))?;
     let client = Client { address, is_secure: trial.is_secure(), credential: &credential };
     let (from, admission) = choose(&accounts, &client, &own).map_err(|refusal| {
         tracing::info!(%address, user = ?name, reason = %refusal.reason, "a binlog reader's account does not admit it");

@@ -30,6 +30,8 @@ pub struct Accounts {
     pub native_hashes: Vec<[u8; 20]>,
     /// One has another plugin that takes a password.
     pub needs_password: bool,
+    /// One has both, so a password that fails the first may be right for the second.
+    pub has_second_method: bool,
     /// `None` from a 0.2.0 agent, and if no address was asked about.
     pub list: Option<AccountList>,
 }
@@ -62,6 +64,8 @@ struct Account {
     plugin: String,
     /// In hex. MySQL keeps up to two.
     hashes: Vec<String>,
+    /// MariaDB's `IDENTIFIED VIA ... OR ...`: the plugin and the hash of each further method.
+    other_methods: Vec<(String, String)>,
     is_locked: bool,
     is_expired: bool,
     /// The server locks it after failed logins.
@@ -142,7 +146,7 @@ pub fn fuzz(bytes: &[u8]) {
         for list in accounts
             .list
             .iter()
-            .filter(|list| list.accounts.iter().all(|one| one.hashes.is_empty()))
+            .filter(|list| list.accounts.iter().all(|one| one.methods().next().is_none()))
         {
             drop((
                 list.admit(&client, [10, 0, 0, 2].into()),
@@ -160,4 +164,5 @@ pub fn fuzz(bytes: &[u8]) {
         );
     }
     let _ = (password::Salted::parse(bytes), read::without_grantee(&text, "u", "h"));
+    drop(read::other_methods(&text));
 }

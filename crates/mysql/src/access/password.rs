@@ -17,36 +17,56 @@ const SALTED: [&str; 2] = ["caching_sha2_password", "sha256_password"];
 /// The servers' limit. The cost of a salted hash grows with the square of the length.
 const PASSWORD_MAX: usize = 256;
 
+/// A login with this plugin can be repeated only with the password itself.
+fn takes_password(plugin: &str) -> bool {
+    plugin == ED25519 || SALTED.contains(&plugin)
+}
+
 impl Account {
+    /// Each plugin and hash that admits to it.
+    pub(super) fn methods(&self) -> impl Iterator<Item = (&str, &String)> {
+        let first = self.hashes.iter().map(|hash| (self.plugin.as_str(), hash));
+        first.chain(self.other_methods.iter().map(|(plugin, hash)| (plugin.as_str(), hash)))
+    }
+
+    pub(super) fn has_native(&self) -> bool {
+        self.methods().any(|(plugin, _)| plugin == NATIVE)
+    }
+
+    pub(super) fn has_other_password(&self) -> bool {
+        self.methods().any(|(plugin, _)| takes_password(plugin))
+    }
+
     /// A login can be repeated only with the password itself.
     pub(super) fn needs_password(&self) -> bool {
-        self.plugin == ED25519 || SALTED.contains(&self.plugin.as_str())
+        self.has_other_password() && !self.has_native()
     }
 
     pub(super) fn has_known_plugin(&self) -> bool {
-        self.plugin == NATIVE || self.needs_password()
+        self.has_native() || self.has_other_password()
     }
 
     pub(super) fn native_hashes(&self) -> impl Iterator<Item = [u8; 20]> {
-        let hashes = self.hashes.iter().filter(|_| self.plugin == NATIVE);
-        hashes.filter_map(|hash| native_hash(&hex::decode(hash).ok()?))
+        let hashes = self.methods().filter(|(plugin, _)| *plugin == NATIVE);
+        hashes.filter_map(|(_, hash)| native_hash(&hex::decode(hash).ok()?))
     }
 }
 
 impl AccountList {
     pub(super) fn has_password(&self, account: &Account, credential: &Credential) -> bool {
         let mut matched = self.matched.lock().unwrap_or_else(PoisonError::into_inner);
-        account.has_known_plugin()
-            && account.hashes.iter().any(|hash| {
-                let pair = (hash.clone(), credential.clone());
-                if matched.contains(&pair) {
-                    return true;
-                }
-                let is_right = hex::decode(hash)
-                    .is_ok_and(|hash| is_hash_of(&account.plugin, &hash, credential));
-                matched.extend(is_right.then_some(pair));
-                is_right
-            })
+        let mut known =
+            account.methods().filter(|(plugin, _)| *plugin == NATIVE || takes_password(plugin));
+        known.any(|(plugin, hash)| {
+            let pair = (hash.clone(), credential.clone());
+            if matched.contains(&pair) {
+                return true;
+            }
+            let is_right =
+                hex::decode(hash).is_ok_and(|hash| is_hash_of(plugin, &hash, credential));
+            matched.extend(is_right.then_some(pair));
+            is_right
+        })
     }
 }
 

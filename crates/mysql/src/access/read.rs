@@ -17,7 +17,8 @@ const NATIVE_HASHES_MAX: usize = 256;
 const ROWS_MAX: usize = 100_000;
 
 /// Each query gives these columns: host, is anonymous, plugin, two hashes, `ssl_type`, is locked, is expired, counts
-/// failures, the limits and roles that `SHOW GRANTS` leaves out, and `skip_name_resolve`.
+/// failures, the limits and roles that `SHOW GRANTS` leaves out, and `skip_name_resolve`; for MariaDB also the
+/// account's list of methods.
 const MARIADB: &str = "SELECT Host, User = '', COALESCE(NULLIF(JSON_VALUE(Priv, '$.plugin'), ''), 'mysql_native_password'), \
     COALESCE(JSON_VALUE(Priv, '$.authentication_string'), ''), NULL, \
     ELT(JSON_VALUE(Priv, '$.ssl_type'), 'ANY', 'X509', 'SPECIFIED'), JSON_VALUE(Priv, '$.account_locked') IN ('1', 'true'), \
@@ -27,7 +28,7 @@ const MARIADB: &str = "SELECT Host, User = '', COALESCE(NULLIF(JSON_VALUE(Priv, 
     CONCAT_WS(',', COALESCE(JSON_VALUE(Priv, '$.max_questions'), 0), COALESCE(JSON_VALUE(Priv, '$.max_updates'), 0), \
     COALESCE(JSON_VALUE(Priv, '$.max_connections'), 0), COALESCE(JSON_VALUE(Priv, '$.max_user_connections'), 0), \
     0 + COALESCE(JSON_VALUE(Priv, '$.max_statement_time'), 0), COALESCE(JSON_VALUE(Priv, '$.default_role'), '')), \
-    @@skip_name_resolve + 0 FROM mysql.global_priv WHERE (Host <> '' OR COALESCE(JSON_VALUE(Priv, '$.is_role'), '0') IN ('0', 'false')) AND";
+    @@skip_name_resolve + 0, JSON_EXTRACT(Priv, '$.auth_or') FROM mysql.global_priv WHERE (Host <> '' OR COALESCE(JSON_VALUE(Priv, '$.is_role'), '0') IN ('0', 'false')) AND";
 const MARIADB_10_3: &str = "SELECT Host, User = '', IF(plugin = '', 'mysql_native_password', plugin), \
     IF(authentication_string = '', Password, authentication_string), NULL, ssl_type, 0, 0, 0, \
     CONCAT_WS(',', max_questions, max_updates, max_connections, max_user_connections, max_statement_time, default_role), \
@@ -107,6 +108,7 @@ pub async fn read(
     Ok(Accounts {
         native_hashes: named().flat_map(Account::native_hashes).take(NATIVE_HASHES_MAX).collect(),
         needs_password: named().any(Account::needs_password),
+        has_second_method: named().any(|one| one.has_native() && one.has_other_password()),
         list: has_list.then_some(list),
     })
 }
@@ -119,6 +121,7 @@ fn account(row: &Row, rules: Rules) -> Account {
         rank: 0,
         plugin: text(row, 2),
         hashes: row.iter().skip(3).take(2).flatten().map(hex::encode).collect(),
+        other_methods: other_methods(&text(row, 11)),
         ssl_type: text(row, 5),
         is_locked: is(6),
         is_expired: is(7),
@@ -126,6 +129,16 @@ fn account(row: &Row, rules: Rules) -> Account {
         global_grants: text(row, 9),
         object_grants: String::new(),
     }
+}
+
+/// From `auth_or`, in which `{}` stands for the method that the other columns give.
+pub(super) fn other_methods(json: &str) -> Vec<(String, String)> {
+    let all: Vec<serde_json::Value> = serde_json::from_str(json).unwrap_or_default();
+    let method = |one: &serde_json::Value| {
+        let hash = one["authentication_string"].as_str().unwrap_or_default();
+        Some((one["plugin"].as_str()?.to_owned(), hex::encode(hash)))
+    };
+    all.iter().filter_map(method).collect()
 }
 
 fn ranked(mut accounts: Vec<Account>, rules: Rules) -> Vec<Account> {

@@ -28,8 +28,8 @@ const COLLATION_UTF8MB4: u8 = 45;
 /// Behind the capabilities and the largest packet.
 const COLLATION_AT: usize = 8;
 const SSL_REQUEST_BYTES: usize = 32;
-/// Rounds of an authentication: a switch, a key, an answer, and some to spare.
-const MAX_ROUNDS: usize = 8;
+/// Rounds of an authentication: a switch, a key and an answer, for each of an account's methods.
+const MAX_ROUNDS: usize = 32;
 const ER_ACCESS_DENIED: u16 = 1045;
 const NATIVE: &[u8] = b"mysql_native_password";
 const PLUGINS: [&[u8]; 4] =

@@ -17,7 +17,7 @@ use plimsoll_mysql::sql::Cursor;
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::config::TlsMode;
 use plimsoll_node::explain::Code;
-use tokio::io::BufReader;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::backend::{Backend, LOGIN_WITHIN};
@@ -99,10 +99,19 @@ impl Session {
         agent.put(client.received());
         agent.flush().await?;
         let (mut from_client, mut to_client) = client.into_stream().halves();
-        let (from_agent, mut to_agent) = agent.into_stream().halves();
-        let mut from_agent = BufReader::with_capacity(COPY_BYTES, from_agent);
+        let (mut from_agent, mut to_agent) = agent.into_stream().halves();
+        // `copy_buf` would leave the last events in the buffer of a compressed connection.
+        let dump = async {
+            let mut bytes = Vec::with_capacity(COPY_BYTES);
+            while from_agent.read_buf(&mut bytes).await? > 0 {
+                to_client.write_all(&bytes).await?;
+                to_client.flush().await?;
+                bytes.clear();
+            }
+            Ok(())
+        };
         tokio::select! {
-            copied = tokio::io::copy_buf(&mut from_agent, &mut to_client) => copied.map(drop),
+            copied = dump => copied,
             copied = tokio::io::copy(&mut from_client, &mut to_agent) => copied.map(drop),
             () = better_member(&self.shared.fleet, &port.server) => Ok(()),
         }

@@ -187,7 +187,7 @@ async fn enter(
     };
     shared.sessions.is(id, &guest.user.name);
     let sequence = guest.sequence.wrapping_add(1);
-    let message = guest.message.clone();
+    let (message, compression) = (guest.message.clone(), guest.compression);
     let facts = face.facts(&guest.manner);
     let client = Client::new(pipe, seat, from, guest, shared.fleet.clone());
     let mut session = Session::new(shared.clone(), client, facts, face.status);
@@ -198,5 +198,6 @@ async fn enter(
     let refused = told.first() != Some(&0);
     session.client.pipe.put_packet(sequence, &told);
     session.client.pipe.flush().await?;
+    session.client.pipe.compress(compression);
     Ok((!refused).then_some(session))
 }

@@ -6,7 +6,10 @@ use mysql_async::{ChangeUserOpts, Conn, Error};
 use super::tls::{mariadb_11, restart_with};
 use crate::servers::router::clients::{mysql, run};
 use crate::support::operator::{self, SOON};
-use crate::support::{Family, Playground, Result, compare, ensure, on_both_families, sql, wait};
+use crate::support::playground::Server;
+use crate::support::{
+    Family, Playground, Result, compare, ensure, on_both_families, programs, sql, wait,
+};
 
 on_both_families!(the_servers_decide_who_logs_in, a_changed_password_locks_no_account);
 
@@ -31,6 +34,9 @@ async fn the_servers_decide_who_logs_in(family: Family) -> Result<()> {
     }
     ensure!(current_user(&mut log_in(&play, "nobody", "").await?).await? == "nobody@%");
     the_command_line_client_logs_in(&play, family).await?;
+    if family == Family::Mariadb {
+        Box::pin(each_of_several_methods_admits(&play)).await?;
+    }
 
     let mut changed = log_in(&play, "ann", "first pässword").await?;
     let bob = ChangeUserOpts::new().with_user(Some("bob".into())).with_pass(Some("bob".into()));
@@ -138,6 +144,33 @@ fn refused<T>(outcome: Result<T, Error>, codes: &[u16]) -> Result<()> {
 }
 
 /// On MySQL, a new account's password travels under TLS or RSA.
+/// `IDENTIFIED VIA ... OR ...`: the router admits the passwords that the server admits.
+async fn each_of_several_methods_admits(play: &Playground) -> Result<()> {
+    let (source, router) = (play.source()?, play.router()?);
+    sql::run(&source, &["INSTALL SONAME 'auth_ed25519'"]).await?;
+    let methods =
+        ["mysql_native_password USING PASSWORD('?')", "ed25519 USING PASSWORD('?')", "unix_socket"];
+    let pairs = methods.iter().flat_map(|first| methods.map(|second| (*first, second)));
+    for (number, (first, second)) in pairs.take(8).enumerate() {
+        let how = format!("{} OR {}", first.replace('?', "one"), second.replace('?', "two"));
+        let create = format!("CREATE USER several{number} IDENTIFIED VIA {how}");
+        sql::run(&source, &["SET sql_log_bin=0", &create]).await?;
+        for (password, is_right) in
+            [("one", first.contains('?')), ("two", second.contains('?')), ("wrong", false)]
+        {
+            for port in [source.port, router.port] {
+                let (user, password) = (format!("several{number}"), password.to_owned());
+                let mut client =
+                    programs::client(&Server { port, user, password, ..source.clone() })?;
+                let said = programs::run(client.args(["-e", "SELECT CURRENT_USER()"])).await;
+                ensure!(said.is_ok() == is_right, "{how}, port {port}: {said:?}");
+            }
+        }
+        sql::run(&source, &["SET sql_log_bin=0", &format!("DROP USER several{number}")]).await?;
+    }
+    Ok(())
+}
+
 async fn the_command_line_client_logs_in(play: &Playground, family: Family) -> Result<()> {
     let router = play.router()?;
     for (user, tls) in [("with_tls", true), ("without_tls", false)] {

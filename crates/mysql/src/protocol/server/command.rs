@@ -246,15 +246,18 @@ pub enum Side {
     Server(io::Error),
 }
 
-/// Passes a file on that the server has asked for: packets up to an empty one.
+/// Passes a file on that the server has asked for: packets up to an empty one. `sequence` is that of the request.
 ///
 /// # Errors
 /// Which side broke. A server that speaks before the file has ended has given the session up.
-pub async fn pass_file(client: &mut Pipe, server: &mut Pipe) -> Result<(), Side> {
+pub async fn pass_file(client: &mut Pipe, server: &mut Pipe, mut sequence: u8) -> Result<(), Side> {
     let mut continues = false;
     loop {
         next_of_file(client, server, HEAD).await?;
         let Some(head) = client.head(0) else { continue };
+        // A client that compresses goes on from the number of the last compressed frame.
+        sequence = sequence.wrapping_add(1);
+        client.received_mut()[HEAD - 1] = sequence;
         server.pass(client, HEAD).await.map_err(Side::Server)?;
         let mut left = head.len;
         while left > 0 {

@@ -9,6 +9,7 @@ use mysql_common::proto::MySerialize;
 use plimsoll_node::config::{PasswordSha1, Secret, ServerConfig};
 use rand::RngExt;
 
+use super::compressed::Compression;
 use super::pipe::Pipe;
 use super::rsa_key::LazyRsaKey;
 use super::tls::Tls;
@@ -31,7 +32,7 @@ pub const SHA2: &[u8] = b"caching_sha2_password";
 pub const NATIVE: &[u8] = b"mysql_native_password";
 
 /// What a client may ask for: whatever changes only how packets look is the server's
-/// affair. Not compression, expired passwords, more than one factor, results without their columns.
+/// affair. Not expired passwords, more than one factor, results without their columns.
 const RELAYED: CapabilityFlags = CapabilityFlags::CLIENT_LONG_PASSWORD
     .union(CapabilityFlags::CLIENT_FOUND_ROWS)
     .union(CapabilityFlags::CLIENT_LONG_FLAG)
@@ -109,6 +110,8 @@ pub struct Hello {
     /// Present if it was made for the greeting's plugin.
     pub proof: Option<Vec<u8>>,
     pub manner: Manner,
+    /// It begins after the login's OK, and is not passed on to a server.
+    pub compression: Option<Compression>,
 }
 
 /// Sends the greeting, starts TLS if the client asks for it, and reads the client's answer.
@@ -117,7 +120,7 @@ pub async fn greet<'a>(
     offer: Offer<'_>,
 ) -> Result<(Hello, Trial<'a>), Failure> {
     let (nonce, plugin) = (nonce(), usual_plugin(offer.server));
-    let mut offered = offer.server.capabilities & RELAYED;
+    let mut offered = offer.server.capabilities & (RELAYED | Compression::FLAGS);
     offered.set(CapabilityFlags::CLIENT_SSL, offer.tls.is_some());
     let mariadb = offer.server.mariadb_capabilities & RELAYED_MARIADB;
     let (start, end) = nonce.split_first_chunk::<8>().expect("a nonce is longer");
@@ -151,14 +154,22 @@ pub async fn greet<'a>(
         let what = "the client uses a protocol older than MySQL 4.1";
         return Err(invalid(sequence, what));
     }
+    let compression = Compression::of(capabilities);
+    if compression.is_none() && response.capabilities().contains(CapabilityFlags::CLIENT_COMPRESS) {
+        return Err(invalid(
+            sequence,
+            "the client requested compression, which the server does not offer",
+        ));
+    }
     let named = response.auth_plugin().map(|plugin| plugin.as_bytes().to_vec());
     let hello = Hello {
         user: response.user().to_vec(),
         proof: (named.as_deref().unwrap_or(NATIVE) == plugin)
             .then(|| response.scramble_buf().to_vec()),
         plugin: named,
+        compression,
         manner: Manner {
-            capabilities,
+            capabilities: capabilities - Compression::FLAGS,
             mariadb_capabilities: response.mariadb_ext_capabilities() & mariadb,
             collation: response.collation(),
             database: response.db_name().filter(|name| !name.is_empty()).map(<[u8]>::to_vec),
@@ -241,12 +252,22 @@ impl Trial<'_> {
         Ok(packet.to_vec())
     }
 
-    /// The password's SHA-1, from a native proof. A wrong proof gives a random one, so that the server counts the
-    /// failed login.
-    pub fn password_sha1(&self, proof: &[u8], accounts: &Accounts) -> Credential {
+    /// The password's SHA-1, from a native proof. After a wrong proof it goes on to an account's next method, as MariaDB
+    /// does. Without one it gives a random SHA-1, so that the server counts the failed login. `None` is as for
+    /// [`Trial::password`].
+    pub async fn after_native(
+        &mut self,
+        proof: &[u8],
+        accounts: &Accounts,
+        rsa_key: &LazyRsaKey,
+    ) -> Result<Option<Credential>, Failure> {
         let found =
             accounts.native_hashes.iter().find_map(|hash| recover(proof, &self.nonce, hash));
-        Credential::Sha1(found.unwrap_or_else(|| PasswordSha1(rand::random())))
+        if found.is_none() && accounts.has_second_method {
+            self.proof(false, None).await?;
+            return self.password(rsa_key).await;
+        }
+        Ok(Some(Credential::Sha1(found.unwrap_or_else(|| PasswordSha1(rand::random())))))
     }
 
     /// Asks for the password itself, under TLS or RSA. `None` if the answer cannot be decrypted, or is not UTF-8.

@@ -4,6 +4,7 @@
 pub mod answer;
 pub mod attributes;
 pub mod command;
+pub mod compressed;
 pub mod handshake;
 pub mod ok;
 pub mod pipe;

@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
+use super::compressed::{Compressed, Compression};
 use crate::protocol::packets::{HEAD, frame};
 use crate::protocol::transport::Stream;
 
@@ -217,6 +218,14 @@ impl Pipe {
         self.stream = Box::new(acceptor.accept(plain).await?);
         self.secure = true;
         Ok(())
+    }
+
+    /// The same connection with the compressed protocol from here on, if the client has chosen one. Flush it first.
+    pub fn compress(&mut self, compression: Option<Compression>) {
+        if let Some(compression) = compression {
+            let plain = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
+            self.stream = Box::new(Compressed::new(plain, compression, self.received.split()));
+        }
     }
 
     /// The packet that the other side sent before it broke the connection.

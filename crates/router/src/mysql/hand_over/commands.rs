@@ -156,7 +156,7 @@ impl Session {
                 Kind::End(status) => self.status = status.lasting(),
                 Kind::WantsFile => {
                     client.flush().await?;
-                    pass_file(client, agent).await.map_err(lost)?;
+                    pass_file(client, agent, stop.sequence).await.map_err(lost)?;
                 }
                 Kind::Prepared(_) | Kind::Row | Kind::Failed => {}
             }

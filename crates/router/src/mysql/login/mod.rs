@@ -16,6 +16,7 @@ use std::net::IpAddr;
 use mysql_common::constants::StatusFlags;
 use plimsoll_mysql::binlog::reader::Reader;
 use plimsoll_mysql::protocol::login::Manner;
+use plimsoll_mysql::protocol::server::compressed::Compression;
 use plimsoll_mysql::protocol::server::handshake::{
     Failure, Hello, NATIVE, NONCE, Offer, SHA2, Trial, greet, usual_plugin,
 };
@@ -56,6 +57,8 @@ pub struct Guest {
     pub nonce: [u8; NONCE],
     /// The message of the OK packet.
     pub message: String,
+    /// What begins after that packet.
+    pub compression: Option<Compression>,
 }
 
 /// One login.
@@ -75,9 +78,9 @@ impl Door<'_> {
     pub async fn admit(&self, pipe: &mut Pipe, status: StatusFlags) -> Result<Guest, Refused> {
         let (server, tls) = (&self.face.greeting, self.shared.tls.as_ref());
         let (hello, mut trial) = greet(pipe, Offer { server, id: self.id, status, tls }).await?;
-        let Hello { user, plugin, proof, manner } = hello;
+        let Hello { user, plugin, proof, manner, compression } = hello;
         let user = self.check(&mut trial, &user, plugin.as_deref(), proof).await?;
-        Ok(self.guest(user, manner, &trial))
+        Ok(Guest { compression, ..self.guest(user, manner, &trial) })
     }
 
     /// Lets somebody else in on a connection that is there: `COM_CHANGE_USER`, whose payload follows the
@@ -106,7 +109,14 @@ impl Door<'_> {
 
     fn guest(&self, user: User, manner: Manner, trial: &Trial<'_>) -> Guest {
         let message = trial.certificate_proof(self.shared.tls.as_ref(), &user.credential());
-        Guest { user, manner, sequence: trial.sequence, nonce: trial.nonce, message }
+        Guest {
+            user,
+            manner,
+            sequence: trial.sequence,
+            nonce: trial.nonce,
+            message,
+            compression: None,
+        }
     }
 
     /// `proof` is one that was made for the greeting's plugin.

@@ -67,7 +67,7 @@ impl Door<'_> {
             _ if is_native => {
                 let accounts =
                     self.accounts(name, began).await.ok_or(told(trial.sequence, NO_AGENT))?;
-                Some(trial.password_sha1(&proof, &accounts))
+                trial.after_native(&proof, &accounts, &self.shared.rsa_key).await?
             }
             _ => trial.password(&self.shared.rsa_key).await?,
         };

@@ -220,7 +220,9 @@ impl Exchange<'_> {
             Kind::WantsFile => {
                 self.client.pipe.put_packet(sequence, &packet);
                 self.client.pipe.flush().await.map_err(|_| Failure::Client)?;
-                let file = command::pass_file(&mut self.client.pipe, &mut self.server.pipe).await;
+                let file =
+                    command::pass_file(&mut self.client.pipe, &mut self.server.pipe, sequence)
+                        .await;
                 return file.map_err(|side| match side {
                     Side::Client => Failure::Client,
                     Side::Server(_) => Failure::Lost { next: None, silent: false },
