@@ -55,6 +55,10 @@ pub enum Inquiry {
     SourceLog,
     /// From a replica that would leave service for a repair. Answer: whether a copy is requested or running.
     IsSeeding,
+    /// To the source. Answer: the rows of its time zone tables, or `null`.
+    TimeZones,
+    /// From a router. Answer: the name and definition of each of the server's views, or `null` without a server.
+    Views,
     /// From a change feed. Answer: the server's definitions once it has applied `applied`, or `null`.
     Definitions { question: serde_json::Value, applied: Option<Lsn> },
 }

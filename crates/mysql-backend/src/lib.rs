@@ -5,6 +5,8 @@
 
 pub mod doctor;
 pub mod apply;
+#[doc(hidden)]
+pub mod time_zones;
 pub mod verify;
 pub mod feed;
 pub mod compat;

@@ -205,6 +205,7 @@ fn one_round(
     }
     for (replica, differences) in &catalogs.differences {
         ledger.definitions(replica, differences, &catalogs.tables);
+        ledger.unseen.clone_from(&catalogs.unseen);
     }
     let pace = Pace { chunk: args.chunk, pause: Duration::from_millis(args.pause) };
     progress.expect(catalogs.tables.iter().map(|table| table.estimate).sum());

@@ -134,7 +134,7 @@ fn check_source(server: &ServerConfig) -> anyhow::Result<()> {
     anyhow::ensure!(!is_replica, refused(text));
     let text = format!(
         "the source's account {} cannot see all views, triggers and events, so the replica may lack some. \
-         Grant it {} ON *.*",
+         Grant it {} ON *.*, without partial revokes on the schemas that hold data",
         server.user,
         missing.join(", ")
     );

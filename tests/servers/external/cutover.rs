@@ -54,14 +54,16 @@ async fn move_out(kind: Kind, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result
         _ => (version.as_deref(), version.as_deref()),
     };
     let general_log = managed.home.join("general.log");
+    let ready =
+        if kind == Kind::Mysql { format!("{READY}\npartial_revokes=ON") } else { READY.to_owned() };
     let options = format!(
-        "{READY}\n{}\nserver_id=1\nevent_scheduler=ON\nsql_mode=NO_ENGINE_SUBSTITUTION\nbinlog_format=ROW\ngeneral_log=ON\ngeneral_log_file={}",
+        "{ready}\n{}\nserver_id=1\nevent_scheduler=ON\nsql_mode=NO_ENGINE_SUBSTITUTION\nbinlog_format=ROW\ngeneral_log=ON\ngeneral_log_file={}",
         kind.gtids(),
         general_log.display()
     );
     tokio::try_join!(
         managed.install_version((family, old), false, &options),
-        db2.install_version((family, new), true, READY)
+        db2.install_version((family, new), true, &ready)
     )?;
     for statements in DATA {
         managed.value(statements).await?;
@@ -76,10 +78,7 @@ async fn move_out(kind: Kind, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result
     db2.start_service()?;
     db2.logs("db2 is seeded and replicating").await?;
 
-    app.run("plimsoll verify").await?.succeeded()?;
-    app.run(CUTOVER).await?.failed_with("SHOW VIEW, TRIGGER, EVENT ON *.*")?;
-    ensure!(!db2.log().contains("PLM533"), "a view that cannot be copied excludes the replica");
-    managed.value("GRANT SHOW VIEW, TRIGGER, EVENT ON *.* TO reader").await?;
+    Box::pin(privileges_are_needed(kind, managed, app, db2)).await?;
     Box::pin(a_read_replica_is_refused(kind, managed, app)).await?;
     let differs = app.run(CUTOVER).await?.failed_with("plimsoll member rebuild db2")?;
     ensure!(differs.out.contains("trigger shop.tagged is missing"), "{differs:?}");
@@ -166,4 +165,34 @@ async fn beside(
         failed = repeat => failed,
         ended = host.run(&line) => ended,
     }
+}
+
+/// Ends with an account that sees everything.
+async fn privileges_are_needed(
+    kind: Kind,
+    managed: &Host<'_>,
+    app: &Host<'_>,
+    db2: &Host<'_>,
+) -> Result<()> {
+    let unseen = app.run("plimsoll verify").await?;
+    ensure!(
+        unseen.code != Some(0) && unseen.out.contains("NOT PROVEN the source has views"),
+        "{unseen:?}"
+    );
+    app.run(CUTOVER).await?.failed_with("SHOW VIEW, TRIGGER, EVENT ON *.*")?;
+    ensure!(!db2.log().contains("PLM533"), "a view that cannot be copied excludes the replica");
+    managed.value("GRANT SHOW VIEW, TRIGGER, EVENT ON *.* TO reader").await?;
+    if kind == Kind::Mysql {
+        // As at a managed service. Only a schema with objects of the application can hide any.
+        managed.value("CREATE DATABASE service").await?;
+        for schema in ["mysql", "sys", "service", "shop"] {
+            let revoke = format!("REVOKE SHOW VIEW, TRIGGER, EVENT ON {schema}.* FROM reader");
+            managed.value(&format!("SET sql_log_bin=0; {revoke}")).await?;
+        }
+        app.run(CUTOVER).await?.failed_with("SHOW VIEW, TRIGGER, EVENT ON *.*")?;
+        managed
+            .value("SET sql_log_bin=0; GRANT SHOW VIEW, TRIGGER, EVENT ON shop.* TO reader")
+            .await?;
+    }
+    Ok(())
 }

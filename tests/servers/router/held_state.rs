@@ -86,11 +86,12 @@ const SCHEMA: &[&str] = &[
     "CREATE PROCEDURE h.makes() CREATE TEMPORARY TABLE made (a INT)",
     "CREATE FUNCTION h.takes_lock() RETURNS INT NO SQL RETURN GET_LOCK(CONCAT(UUID()), 0)",
     "CREATE ROLE clerk",
-    // A view can show a replica's session to a plain read.
     "CREATE FUNCTION h.f() RETURNS BLOB NO SQL RETURN CONCAT_WS(' ', @@time_zone, @@wait_timeout, \
      @@optimizer_switch, @@ISOLATION_VARIABLE, HEX(CAST(@a AS BINARY)), CAST(@b AS BINARY))",
-    "CREATE VIEW h.v AS SELECT h.f() AS session",
+    "CREATE VIEW h.v AS SELECT 1 AS session",
 ];
+/// The router follows only the DDL in the log. After this, a plain read shows a replica's session.
+const SHOW_SESSION: [&str; 2] = ["SET sql_log_bin=0", "ALTER VIEW h.v AS SELECT h.f() AS session"];
 const AT_REPLICA: &str = "SELECT session, COLLATION(''), 1 || 0 FROM v";
 const AT_SOURCE: &str = "SELECT @@sql_mode, @@time_zone, @@wait_timeout, @@optimizer_switch, \
     @@ISOLATION_VARIABLE, @@READ_ONLY_VARIABLE, @@character_set_client, @@character_set_results, \
@@ -137,6 +138,10 @@ pub async fn before_switchover(play: &Playground, family: Family) -> Result<Sess
     }
     admin.query_drop(format!("GRANT clerk TO '{}'@'%'", source.user)).await?;
     compare::caught_up(play).await?;
+    read_at_replica(&mut connect(&router).await?, &source, "SELECT * FROM h.v", family).await?;
+    for server in [source.clone(), play.server("s2")?] {
+        sql::run(&server, &SHOW_SESSION).await?;
+    }
 
     let mut sessions = Sessions { family, free: Vec::new(), bound: Vec::new() };
     for script in FREE.iter().chain(FREE_IF_ASKED) {

@@ -6,6 +6,7 @@ mod data;
 mod exact;
 mod failover;
 mod repair;
+mod time_zones;
 
 use std::time::Duration;
 

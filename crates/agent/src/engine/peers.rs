@@ -56,6 +56,7 @@ impl LocalServer for Engine {
             (Inquiry::Inventory { known }, _) => {
                 to_vec(&mysql::inquiries::inventory(parts, known).await.as_deref())
             }
+            (Inquiry::TimeZones, _) => to_vec(&mysql::inquiries::time_zones(parts).await),
             (Inquiry::Definitions { question, applied }, _) => {
                 let question = serde_json::from_value(question)?;
                 to_vec(&mysql::definitions::at_own_server(parts, &question, applied).await)
@@ -63,6 +64,7 @@ impl LocalServer for Engine {
             (
                 inquiry @ (Inquiry::Gtids
                 | Inquiry::BinlogReaders
+                | Inquiry::Views
                 | Inquiry::Accounts { .. }
                 | Inquiry::HasPosition { .. }),
                 _,

@@ -149,15 +149,28 @@ impl Telling {
         let binlog = parts.shared.watch().borrow().binlog_port.clone();
         let description =
             Description { server: self.at.clone(), commits: Some(commit_mode(parts)), binlog };
-        let announcement = Announcement { description, pause: Some(pause), votes: true };
-        if self.announced.as_ref() != Some(&announcement) {
-            self.to.send_json(kind::SERVER, &announcement).await?;
-            (self.announced, self.said) = (Some(announcement), None);
-        }
+        let announcement =
+            Announcement { description, pause: Some(pause), votes: true, views: None };
+        self.announce(parts, announcement).await?;
         self.commits(parts).await?;
         if self.said != Some(standing) {
             self.said = Some(standing);
             self.to.send(kind::STANDING, &[&standing.encode()]).await?;
+        }
+        Ok(())
+    }
+
+    /// Call it between taking a standing and sending it, so that the router knows of each view that this shows.
+    async fn announce(
+        &mut self,
+        parts: &PeerParts,
+        announcement: Announcement,
+    ) -> Result<(), Error> {
+        let views = Some(parts.freshness.shown.views_version());
+        let announcement = Announcement { views, ..announcement };
+        if self.announced.as_ref() != Some(&announcement) {
+            self.to.send_json(kind::SERVER, &announcement).await?;
+            (self.announced, self.said) = (Some(announcement), None);
         }
         Ok(())
     }
@@ -173,6 +186,9 @@ impl Telling {
         match (which, number, decode_find(&message.body)) {
             (kind::ASK, Some(number), _) => {
                 let standing = standing(parts, number).encode();
+                if let Some(last) = self.announced.clone() {
+                    self.announce(parts, last).await?;
+                }
                 return self.to.send(kind::STANDING, &[&standing]).await;
             }
             (kind::CLOSE, Some(number), _) if source => {

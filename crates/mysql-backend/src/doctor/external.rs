@@ -9,7 +9,7 @@ use plimsoll_node::explain::Code;
 use super::facts::{Account, Facts, Role};
 use super::finding::{Finding, Mend, Verdict};
 use super::{checks, filters, probe};
-use crate::snapshot::has_everywhere;
+use crate::snapshot::hides_objects;
 
 /// Those of an ordinary source's checks that apply.
 const TOPICS: [&str; 7] = [
@@ -68,7 +68,7 @@ pub async fn examine_external(session: &mut Session) -> Result<Vec<Finding>, Err
 pub async fn missing_to_see_all(session: &mut Session) -> Result<Vec<&'static str>, Error> {
     let mut missing = Vec::new();
     for name in OPTIONAL.map(|(name, _)| name).into_iter().chain(["SELECT"]) {
-        if !has_everywhere(session, &[name]).await? {
+        if hides_objects(session, name).await? {
             missing.push(name);
         }
     }

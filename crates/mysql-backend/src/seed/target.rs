@@ -18,6 +18,7 @@ use crate::apply::{self, Role, UNFINISHED_SEED, prepared_xids};
 use crate::snapshot::{
     Catalog, Error, Later, ProgramKind, SYSTEM_DATABASES, Storage, Table, quoted,
 };
+use crate::time_zones;
 
 /// The databases whose contents seeding would destroy: those with a table, view, routine or event.
 ///
@@ -272,6 +273,11 @@ impl Target {
                 &format!("roll back the XA transaction {xid}"),
             )
             .await?;
+        }
+        // First, because a definition may name a time zone.
+        if let Some(zones) = &catalog.time_zones {
+            time_zones::lock(session).await?;
+            zones.replace(session).await?;
         }
         objects::lift_read_only(session).await?;
         let kept = Kept::find(session, catalog, may_keep).await?;

@@ -2,13 +2,15 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use plimsoll_mysql::server::{self, Row, Session, text};
+use plimsoll_mysql::server::{Row, Session, text};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::accounts::GrantTable;
+use super::privileges::Grants;
 use super::programs::Program;
 use super::table::Table;
 use super::{Error, SYSTEM_DATABASES, quoted};
+use crate::time_zones::TimeZones;
 
 /// Releases the metadata locks that the snapshot's transaction has taken.
 pub(super) const RELEASE: &str = "ROLLBACK TO SAVEPOINT plimsoll_snapshot";
@@ -20,7 +22,7 @@ pub enum Contents {
     Tables,
     /// The same while DDL may run. A table that it names may be missing, or have any of its definitions.
     ChangingTables,
-    /// Also views, stored programs and accounts.
+    /// Also views, stored programs, accounts and time zones.
     Everything,
 }
 
@@ -35,6 +37,9 @@ pub struct Catalog {
     pub programs: Vec<Program>,
     /// Accounts, roles and grants.
     pub accounts: Vec<GrantTable>,
+    /// `None` from an older donor, or one that may not read them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zones: Option<TimeZones>,
     /// The definitions are MySQL 5.7's.
     #[serde(default)]
     pub is_mysql_5_7: bool,
@@ -133,30 +138,17 @@ pub(super) async fn check_privileges(
         Contents::Tables | Contents::ChangingTables => &["SELECT", "PROCESS"],
         Contents::Everything => &["SELECT", "PROCESS", "SHOW VIEW", "TRIGGER", "EVENT"],
     };
-    if !has_everywhere(session, needed).await? {
+    let grants = Grants::read(session).await?;
+    // A managed service revokes the right to write to its own schemas.
+    let is_revoked = match session.is_external() {
+        true => !grants.revoked_in("SELECT").is_empty(),
+        false => grants.has_revokes(),
+    };
+    if is_revoked || !needed.iter().all(|privilege| grants.is_global(privilege)) {
         return Err(Error::Refused(format!(
             "to read a snapshot, the agent's account needs {} on *.*, without partial revokes",
             needed.join(", ")
         )));
     }
     Ok(())
-}
-
-/// Whether the account has these privileges on `*.*`, without partial revokes.
-pub(crate) async fn has_everywhere(
-    session: &mut Session,
-    needed: &[&str],
-) -> Result<bool, server::Error> {
-    let grants: Vec<String> =
-        session.rows("SHOW GRANTS").await?.iter().map(|row| text(row, 0)).collect();
-    let global =
-        grants.iter().filter_map(|line| line.strip_prefix("GRANT ")?.split_once(" ON *.* TO "));
-    let held: Vec<&str> = global.flat_map(|(list, _)| list.split(',')).map(str::trim).collect();
-    let has = |name: &&str| held.contains(name) || held.contains(&"ALL PRIVILEGES");
-    // A managed service revokes the right to write to its own schemas.
-    let is_revoked = |line: &String| {
-        line.starts_with("REVOKE ")
-            && (!session.is_external() || needed.iter().any(|name| line.contains(name)))
-    };
-    Ok(needed.iter().all(has) && !grants.iter().any(is_revoked))
 }

@@ -17,6 +17,7 @@ use wal::{Body, Gtid, LogReader, Lsn, Record, Transaction, TransactionClass};
 
 use super::table::{Storage, Table};
 use super::{Error, grant_tables};
+use crate::time_zones;
 
 /// The largest event that a server sends.
 const EXPANDED_MAX: u64 = 1 << 30;
@@ -31,6 +32,8 @@ pub struct Later {
     statement: Option<String>,
     /// Some change is in statement format, or ends an XA transaction whose rows came earlier.
     has_unnamed_writes: bool,
+    /// A change in statement format may be to a time zone table.
+    names_time_zones: bool,
     /// The ids of the prepared XA transactions whose rows were read.
     prepared: BTreeSet<Vec<u8>>,
     /// While a transaction is read: whether it is known to be transactional, and its first statement.
@@ -57,6 +60,11 @@ fn head(sql: &[u8]) -> String {
     let tokens = Cursor::new(Lexer::logged(sql)).upcoming();
     // The server logs a view's definition with its options first.
     tokens.map_while(word).take(2).collect::<Vec<_>>().join(" ").replace(" ALGORITHM", " VIEW")
+}
+
+fn names_time_zones(query: &QueryEvent<'_>) -> bool {
+    words(query.text).any(|word| time_zones::tables().any(|table| table == word))
+        && words(query.database).chain(words(query.text)).any(|word| word == "mysql")
 }
 
 /// The id in an XA statement, which the server logs in one form.
@@ -252,7 +260,10 @@ impl Later {
                     let event = expand_compressed(&event, checksum, EXPANDED_MAX)?;
                     let query = QueryEvent::decode(event.body(checksum)?)?;
                     match query.role() {
-                        QueryRole::Other if !is_ddl => self.current.1 = Some(head(query.text)),
+                        QueryRole::Other if !is_ddl => {
+                            self.current.1 = Some(head(query.text));
+                            self.names_time_zones |= names_time_zones(&query);
+                        }
                         QueryRole::Other | QueryRole::CreateTable | QueryRole::CreateTableStart => {
                             self.ddl.push(Ddl::new(query.text, query.database));
                         }
@@ -283,6 +294,15 @@ impl Later {
             }
             None => Ok(()),
         }
+    }
+
+    /// Whether these records may change the time zone tables. The writes must have been read.
+    pub fn changes_time_zones(&self) -> bool {
+        self.names_time_zones
+            || time_zones::tables().any(|table| {
+                self.written.contains(&(b"mysql".to_vec(), table.as_bytes().to_vec()))
+                    || self.ddl.iter().any(|ddl| ddl.names("mysql", table))
+            })
     }
 
     /// Whether the table may have had another definition, or none, before these records.

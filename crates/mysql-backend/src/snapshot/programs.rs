@@ -7,7 +7,8 @@ use plimsoll_mysql::server::version::is_mysql_5_7;
 use plimsoll_mysql::server::{Row, Session, quote, text};
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{Blob, RELEASE, has_everywhere, show_create};
+use super::catalog::{Blob, RELEASE, show_create};
+use super::privileges::unreadable_views;
 use super::{Error, SYSTEM_DATABASES, quoted};
 
 /// The kind of a [`Program`].
@@ -146,9 +147,10 @@ async fn listed_view(
 
 pub(super) async fn read(session: &mut Session) -> Result<Vec<Program>, Error> {
     let (mut programs, mut tables) = (Vec::new(), trigger_tables(session).await?);
-    let sees_views = !session.is_external() || has_everywhere(session, &["SHOW VIEW"]).await?;
+    let unreadable = unreadable_views(session).await?;
     for (kind, [database, bare_name, keyword]) in list(session).await? {
-        if kind == ProgramKind::View && !sees_views {
+        if kind == ProgramKind::View && unreadable.contains(&[database.clone(), bare_name.clone()])
+        {
             continue;
         }
         let name = format!("{}.{}", quoted(&database), quoted(&bare_name));

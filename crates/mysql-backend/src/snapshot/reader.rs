@@ -15,6 +15,7 @@ use super::kept_locks::KeptLocks;
 use super::table::{self, Storage, Table};
 use super::{Checks, Digest, Error, Writer, accounts, labels, programs, watchdog, writers};
 use crate::apply::prepared_xids;
+use crate::time_zones::TimeZones;
 use crate::verify::{Key, KeyKind, Range, key};
 
 /// For each statement of the second session.
@@ -272,6 +273,7 @@ impl Snapshot {
             table::check_time_zone(session, &catalog.tables).await?;
             catalog.programs = programs::read(session).await?;
             catalog.accounts = accounts::read(second).await?;
+            catalog.time_zones = TimeZones::read(second).await?;
             session.execute(RELEASE).await?;
             for table in &mut catalog.tables {
                 table.checks = Checks::of(table, catalog.is_mysql_5_7);

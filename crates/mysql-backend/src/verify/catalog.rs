@@ -10,6 +10,7 @@ use super::column::quoted;
 use super::key::{KeyColumn, KeyKind};
 use super::message::{Catalog, Column, Object, ObjectKind, Table, TableName};
 use crate::doctor::missing_to_see_all;
+use crate::snapshot::unreadable_views;
 
 /// Not compared: each server's own.
 const SYSTEM: &str = "('mysql','sys','information_schema','performance_schema','plimsoll')";
@@ -75,8 +76,11 @@ struct Listed {
 pub(super) async fn read(session: &mut Session, only: &[TableName]) -> Result<Catalog, Error> {
     let is_old = is_mysql_5_7(session.family(), session.version());
     let mut objects = Vec::from_iter(is_old.then(super::across_versions::marker));
-    let missing =
+    let mut missing =
         if session.is_external() { missing_to_see_all(session).await? } else { Vec::new() };
+    if missing.contains(&"SHOW VIEW") && unreadable_views(session).await?.is_empty() {
+        missing.retain(|privilege| *privilege != "SHOW VIEW");
+    }
     for (kind, query) in OTHERS.iter().copied().filter(|_| only.is_empty()) {
         if NEEDS.iter().any(|(needy, privilege)| *needy == kind && missing.contains(privilege)) {
             objects.push(super::compare::hidden(kind));

@@ -42,12 +42,16 @@ pub(super) fn hidden(kind: ObjectKind) -> Object {
     Object { kind, name: String::new(), definition: "hidden".to_owned() }
 }
 
+/// The kinds of objects that [`compare`] leaves out, because the source's account may not see them.
+pub fn unseen(source: &Catalog) -> Vec<ObjectKind> {
+    source.objects.iter().filter(|one| **one == hidden(one.kind)).map(|one| one.kind).collect()
+}
+
 /// Every difference of definition, in the order of kinds and names.
 pub fn compare(source: &Catalog, replica: &Catalog) -> Vec<ObjectDifference> {
     let marker = across_versions::marker();
     let is_old = source.objects.contains(&marker);
-    let unseen = source.objects.iter().filter(|one| **one == hidden(one.kind));
-    let unseen: Vec<ObjectKind> = unseen.map(|one| one.kind).collect();
+    let unseen = unseen(source);
     let is_compared = |&(kind, name): &(ObjectKind, &str), _: &mut &str| {
         !name.is_empty() && !unseen.contains(&kind)
     };

@@ -38,7 +38,7 @@ pub mod xa_commit;
 
 #[doc(hidden)]
 pub use across_versions::fuzz_definition;
-pub use compare::{ObjectDifference, Presence, compare};
+pub use compare::{ObjectDifference, Presence, compare, unseen};
 pub use error::Error;
 pub use key::{Key, KeyColumn, KeyKind, Range, Shown, shown};
 pub use locate::{Difference, Reader, RowDifference, locate};

@@ -66,6 +66,9 @@ pub struct Announcement {
     /// It answers [`kind::POLL`]. An older agent would close the connection.
     #[serde(default)]
     pub votes: bool,
+    /// [`super::Shown::views_version`]. `None` from an older agent, which does not list its views.
+    #[serde(default)]
+    pub views: Option<u64>,
 }
 
 /// A member's server, and how it commits.

@@ -21,6 +21,7 @@ pub struct Shown {
     shows: watch::Sender<Shows>,
     wanted: watch::Sender<Option<Timestamp>>,
     ceiling: Arc<AtomicU64>,
+    view_changes: Arc<AtomicU64>,
 }
 
 impl Shown {
@@ -51,6 +52,16 @@ impl Shown {
     /// Nothing later is shown; `None` while that is not known. Never falls.
     pub fn ceiling(&self) -> Option<Timestamp> {
         Timestamp::from_bits(self.ceiling.load(Ordering::SeqCst))
+    }
+
+    /// To be called after DDL that may have changed a view, and before that is shown.
+    pub fn views_changed(&self) {
+        self.view_changes.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Another number whenever a replica's views may have changed.
+    pub fn views_version(&self) -> u64 {
+        self.now().life.wrapping_add(self.view_changes.load(Ordering::SeqCst))
     }
 
     /// Somebody wants to read at the source what is committed up to `timestamp`: it is to be found out

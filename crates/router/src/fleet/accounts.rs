@@ -20,7 +20,7 @@ const LOOKUPS_MAX: usize = 2;
 
 #[derive(Debug)]
 pub(super) struct Lookups {
-    identity: Identity,
+    pub identity: Identity,
     turns: Semaphore,
     /// With the agent's address.
     spare: Spare<(String, (Sender, Receiver))>,

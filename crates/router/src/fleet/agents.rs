@@ -178,11 +178,16 @@ impl Link {
         let bad = || format!("invalid message of kind {which}");
         match *which {
             kind::SERVER => {
-                let Announcement { description, pause, votes } =
+                let Announcement { description, pause, votes, views } =
                     message.json().map_err(|error| error.to_string())?;
                 writes.announced(pause);
                 self.votes = votes;
-                self.shared.change(|state, _| state.picture.described(&self.name, &description));
+                self.shared.change(|state, _| {
+                    state.picture.described(&self.name, &description);
+                    if let Some(known) = state.picture.servers.get_mut(&self.name) {
+                        known.views.announced(views);
+                    }
+                });
             }
             kind::STANDING => {
                 let standing = Standing::decode(body.clone()).ok_or_else(bad)?;

@@ -71,6 +71,7 @@ mod server;
 #[cfg(test)]
 mod sim;
 mod status;
+mod views;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -56,6 +56,7 @@ pub(super) struct Known {
     /// `None` while an older agent is connected, or was last.
     commits: Option<CommitMode>,
     delay: ApplyDelay,
+    pub views: super::views::Cached,
 }
 
 impl Known {
@@ -72,6 +73,7 @@ impl Known {
             binlog: None,
             commits: Some(CommitMode::default()),
             delay: ApplyDelay::default(),
+            views: Default::default(),
         }
     }
 

@@ -32,6 +32,8 @@ pub fn session_state(bytes: &[u8], facts: &Facts) {
         assert!(held.binds() || !held.pins_reads(), "what pins reads is lost with the connection");
     }
     replication(bytes, facts);
+    let view = ("v".to_owned(), String::from_utf8_lossy(bytes).into_owned());
+    let _ = crate::statement::views::Views::of(&[view], facts.family).named_in(bytes, facts);
     super::hand_over::replay::Replay::default().note(
         &[plimsoll_mysql::protocol::server::command::QUERY],
         bytes,

@@ -9,10 +9,9 @@
 //! ([`words`]), never by the absence of a known write. White space and comments make no read of what is none. A hint
 //! that is not understood is an error.
 //!
-//! Does not: know what a name stands for. A view may call a function that writes: a replica is read-only
-//! and refuses it (error 1290), having changed nothing, and the caller repeats it at the source ([`cannot_write`] says
-//! which reads are beyond doubt). A view may
-//! also tell of the server it is read at (`CONNECTION_ID()`, `performance_schema`): that cannot be seen here.
+//! A verdict does not know what a name stands for. Before a read goes to a replica, `views` looks its names up among
+//! that server's views. One that writes all the same is refused there (error 1290), having changed nothing, and the caller
+//! repeats it at the source ([`cannot_write`] says which reads are beyond doubt).
 
 pub(crate) mod changes;
 mod expressions;
@@ -28,6 +27,7 @@ mod tests;
 pub(crate) mod tokens;
 mod user_variables;
 mod version_comments;
+pub(crate) mod views;
 mod words;
 
 use std::fmt;

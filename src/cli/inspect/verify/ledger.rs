@@ -8,7 +8,7 @@ use wal::Lsn;
 use super::member::Failure;
 use super::report::{DefinitionReport, Report, TableReport};
 use crate::agent::Verified;
-use crate::verify::{ObjectDifference, Table, TableName};
+use crate::verify::{ObjectDifference, ObjectKind, Table, TableName};
 
 /// What is known of a table at a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -72,6 +72,8 @@ pub(super) struct Ledger {
     replicas: BTreeMap<String, AtReplica>,
     /// A round that came to nothing, and why.
     broken: Option<String>,
+    /// The kinds of objects that the source's account may not see.
+    pub unseen: Vec<ObjectKind>,
 }
 
 #[derive(Default)]
@@ -95,7 +97,7 @@ impl AtReplica {
 impl Ledger {
     pub fn new<'a>(replicas: impl Iterator<Item = &'a str>) -> Ledger {
         let replicas = replicas.map(|name| (name.to_owned(), AtReplica::default())).collect();
-        Ledger { at: Vec::new(), replicas, broken: None }
+        Ledger { at: Vec::new(), replicas, broken: None, unseen: Vec::new() }
     }
 
     /// A round begins with snapshots at `at`.
@@ -188,7 +190,14 @@ impl Ledger {
             tables: Vec::new(),
             unproven: Vec::new(),
             postgres: Vec::new(),
+            unseen: self.unseen.clone(),
         };
+        // Only views are known to exist.
+        if self.unseen.contains(&ObjectKind::View) {
+            let why = "the source has views that its account may not read, so the replicas may lack them: \
+                       grant it SHOW VIEW ON *.*, and rebuild them";
+            report.unproven.push(why.to_owned());
+        }
         let lost = "nothing was verified";
         for (replica, at) in &self.replicas {
             if let Some(why) = at.lost.as_ref().or(self.broken.as_ref()) {
@@ -219,7 +228,7 @@ mod tests {
     use super::*;
     use crate::cli::inspect::verify::report::Outcome;
     use crate::explain::Code;
-    use crate::verify::{ObjectKind, Presence};
+    use crate::verify::Presence;
 
     fn name() -> TableName {
         TableName { schema: "a".into(), name: "t".into() }

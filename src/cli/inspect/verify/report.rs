@@ -9,7 +9,7 @@ use wal::Lsn;
 use super::ledger::Verdict;
 use crate::explain::Code;
 use crate::terminal::escape;
-use crate::verify::{ObjectDifference, Presence};
+use crate::verify::{ObjectDifference, ObjectKind, Presence};
 
 /// What all of it comes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -54,6 +54,9 @@ pub(super) struct Report {
     /// Those of `replicas` that are PostgreSQL.
     #[serde(skip)]
     pub postgres: Vec<String>,
+    /// The kinds of objects that the source's account may not see.
+    #[serde(skip)]
+    pub unseen: Vec<ObjectKind>,
 }
 
 const NOT_COMPARED: &str = "not compared: accounts and grants, the servers' own schemas and plimsoll, \
@@ -103,6 +106,9 @@ impl Report {
         }
         if self.postgres.len() < self.replicas.len() {
             out.push_str(NOT_COMPARED);
+        }
+        for kind in &self.unseen {
+            let _ = writeln!(out, "not compared: {kind}s, which the source's account may not see");
         }
         if !self.postgres.is_empty() {
             let names = self.postgres.join(", ");

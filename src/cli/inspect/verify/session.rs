@@ -34,6 +34,8 @@ pub(super) struct Opened {
 
 /// What exists, and what of it is the same.
 pub(super) struct Catalogs {
+    /// What the source's account may not see.
+    pub unseen: Vec<ObjectKind>,
     /// The source's tables that are meant.
     pub tables: Vec<Table>,
     /// By replica, what is defined otherwise.
@@ -72,6 +74,7 @@ impl Opened {
         let source = meant(source?, only);
         let mut catalogs = Catalogs {
             tables: source.tables.clone(),
+            unseen: plimsoll_mysql_backend::verify::unseen(&source),
             differences: Vec::new(),
             failed: Vec::new(),
             unlike: BTreeMap::new(),

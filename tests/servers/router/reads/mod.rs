@@ -7,3 +7,4 @@ pub mod read_only;
 pub mod request_token;
 pub mod statements;
 pub mod tokens;
+pub mod views;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Error, binlog_readers, had_position};
+use plimsoll_mysql::server::{Error, binlog_readers, had_position, text};
 use plimsoll_mysql_backend::gtids::recovery::Replica;
 use plimsoll_mysql_backend::gtids::server::ServerGtids;
 use serde_json::{Value, json};
@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::capture::gtid_baseline;
 use super::eligibility::inventory::Inventory;
+use super::eligibility::time_zones::{AtSource, at_source};
 use super::locks::yielding_session;
 use super::parts::MysqlParts;
 use crate::inquiry::Inquiry;
@@ -21,11 +22,21 @@ const LONG_POLL: Duration = Duration::from_secs(5);
 /// A router asks about a client's address and its own. Each may cost a DNS lookup.
 const ADDRESSES_MAX: usize = 2;
 
+/// A router sends reads that name a system schema to the source anyway.
+const VIEWS: &str = "SELECT TABLE_NAME, VIEW_DEFINITION FROM information_schema.VIEWS \
+                     WHERE TABLE_SCHEMA NOT IN ('mysql','sys','information_schema','performance_schema')";
+/// MariaDB opens the definition of every table for that.
+const VIEWS_WITHIN: Duration = Duration::from_secs(120);
+
 /// An inventory with another id than `known`.
 pub(crate) async fn inventory(parts: &MysqlParts, known: Option<u32>) -> Option<Arc<Inventory>> {
     let mut published = parts.eligibility.published();
     let new = published.wait_for(|now| now.as_ref().is_some_and(|now| Some(now.id) != known));
     timeout(LONG_POLL, new).await.ok()?.ok()?.clone()
+}
+
+pub(crate) async fn time_zones(parts: &MysqlParts) -> Option<AtSource> {
+    at_source(&parts.shared, &parts.catch_up, &parts.config.server()?.connection).await
 }
 
 pub(crate) async fn ask_server(parts: &MysqlParts, inquiry: Inquiry) -> Result<Value, Error> {
@@ -47,6 +58,11 @@ pub(crate) async fn ask_server(parts: &MysqlParts, inquiry: Inquiry) -> Result<V
         }
         Inquiry::HasPosition { file, offset } => {
             json!(had_position(&mut session, &file, offset).await?)
+        }
+        Inquiry::Views => {
+            session.set_deadline(VIEWS_WITHIN);
+            let rows = session.rows(VIEWS).await?;
+            json!(rows.iter().map(|row| [text(row, 0), text(row, 1)]).collect::<Vec<_>>())
         }
         _ => json!(binlog_readers::list(&mut session, &server.connection).await?),
     };

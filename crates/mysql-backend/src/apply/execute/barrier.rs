@@ -66,6 +66,11 @@ impl Worker<'_> {
             self.after_temporary_tables(mark.lsn, changes).await
         };
         let done = Box::pin(done).await;
+        let ddl = changes.statement.as_ref().and_then(|event| self.read(event).ok());
+        let names_view = |word: String| word == "view" || word == "rename";
+        if ddl.is_some_and(|ddl| plimsoll_mysql::sql::words(ddl.query.text).any(names_view)) {
+            self.parts.shown.views_changed();
+        }
         // A DDL may have made any table another one.
         self.engines.forget();
         self.keys.forget();

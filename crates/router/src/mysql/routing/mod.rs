@@ -10,3 +10,4 @@ pub(super) mod release_probe;
 pub(super) mod exchange;
 pub(super) mod commits;
 pub(super) mod attributes;
+mod views;

@@ -43,6 +43,10 @@ impl Session {
             };
             let target = reading.target.clone();
             let failed = |source| Error::Server { server: target.name.to_string(), source }.into();
+            if let Some(hidden) = self.hidden_at(&reading, command, errand).await {
+                drop(reading);
+                return Box::pin(self.read_views_at_home(hidden, command, errand, wish)).await;
+            }
             self.leave_former_source(&reading).await?;
             // Also at the source, until the session writes: then what is lost can be read again.
             let to_read = !reading.source || self.home.is_none();
@@ -87,16 +91,22 @@ impl Session {
                     if silent && harmless && command.held && lost < ATTEMPTS {
                         continue;
                     }
-                    let next = next.ok_or(Stopped::Gone)?;
-                    if !harmless {
-                        // Whoever looks whether it has written should see it.
-                        self.reads.saw_at_source(fleet.may_have_written(&target));
-                    }
-                    let server = target.name.to_string();
-                    return Err(Stopped::Told(Error::Uncertain { server }, Some(next)));
+                    return Err(self.lost_at_reader(&target, next, harmless));
                 }
             }
         }
+    }
+
+    /// The error for a read that is not repeated. `next` is as in [`Failure::Lost`].
+    fn lost_at_reader(&mut self, target: &Target, next: Option<u8>, harmless: bool) -> Stopped {
+        if next.is_none() {
+            return Stopped::Gone;
+        }
+        if !harmless {
+            // Whoever looks whether it has written should see it.
+            self.reads.saw_at_source(self.shared.fleet.may_have_written(target));
+        }
+        Stopped::Told(Error::Uncertain { server: target.name.to_string() }, next)
     }
 
     /// The session may not have noticed yet that its source has become the replica that it is about to read.

@@ -199,7 +199,7 @@ impl Session {
         }
     }
 
-    async fn read_insert_id(&mut self) -> Result<bool, Lost> {
+    pub(in crate::mysql) async fn read_insert_id(&mut self) -> Result<bool, Lost> {
         let id = self.select_number("LAST_INSERT_ID()").await?.ok().flatten();
         self.last_insert_id = id.or(self.last_insert_id);
         Ok(id.is_some())

@@ -340,7 +340,7 @@ impl Session {
         &mut self,
         command: &Command,
         errand: &Errand,
-        is: fn(&[u8], &Facts) -> T,
+        is: impl FnOnce(&[u8], &Facts) -> T,
     ) -> Option<T> {
         if let Some(id) = errand.statement {
             return self.statements.get(id, "").ok().map(|known| is(&known.sql, &self.facts));

@@ -28,6 +28,7 @@ use super::fetch::{Fetched, fetch_inventories};
 use super::findings::{Findings, Start};
 use super::handle::{Event, Request};
 use super::inventory::{Inventory, Listing, Object, Objects};
+use super::time_zones;
 use crate::error::Error;
 use crate::state::Topic;
 
@@ -42,7 +43,7 @@ const RETRY: Duration = Duration::from_secs(1);
 const STORE_POSITION: Duration = Duration::from_secs(10);
 /// A replica that lags by more records is compared when it has come nearer, to bound the search for DDL.
 /// Also more than an applier can be ahead of the position that it last reported.
-const NEAR: u64 = 20_000;
+pub(super) const NEAR: u64 = 20_000;
 /// Events come from operators and role changes, one at a time.
 const QUEUE: usize = 16;
 
@@ -74,6 +75,8 @@ pub(crate) fn start(
     let (sender, requests) = mpsc::channel(QUEUE);
     parts.eligibility.checker.get_or_init(|| sender);
     let (fetches, fetched) = watch::channel(Fetched::Nothing);
+    let zones = time_zones::follow(parts.clone(), server.connection.clone(), fetched.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(zones)));
     let checker = Checker {
         parts: parts.clone(),
         server,
@@ -158,6 +161,7 @@ impl Checker {
         match event {
             Event::Check => {}
             Event::Adopting => (self.now.findings.unverified, self.verifying) = (true, None),
+            Event::TimeZones(differs_from) => self.now.findings.time_zones = differs_from,
             Event::Adopted => self.now.findings.restored(),
             Event::Seeded => {
                 self.now = Stored { findings: Findings::none(), binlog: None, ..self.now };
@@ -357,6 +361,6 @@ impl Checker {
 }
 
 /// Whether only our applier should write to the server.
-async fn is_replica(session: &mut Session) -> Result<bool, Error> {
+pub(super) async fn is_replica(session: &mut Session) -> Result<bool, Error> {
     Ok(apply::checkpoint_if_any(session).await?.is_some_and(|found| found.role == Role::Replica))
 }

@@ -66,6 +66,12 @@ pub(super) struct Findings {
     missing: Objects,
     /// Missing objects that the operator has accepted.
     accepted: Objects,
+    /// The checksum of the source's time zone tables, if the replica's differ.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_zones: Option<String>,
+    /// The same, when the operator accepted that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    accepted_time_zones: Option<String>,
 }
 
 impl Findings {
@@ -112,15 +118,16 @@ impl Findings {
     /// The data was replaced. Objects that are still missing stay on record, and so do the skips
     /// that the server still lists and the need to verify.
     pub fn restored(&mut self) {
-        let Findings { missing, skipped, unverified, .. } = std::mem::take(self);
-        *self = Findings { missing, skipped, unverified, ..Findings::none() };
+        let Findings { missing, skipped, unverified, time_zones, .. } = std::mem::take(self);
+        *self = Findings { missing, skipped, unverified, time_zones, ..Findings::none() };
     }
 
     /// Skips stay until they are cleared in the server.
     pub fn accept(&mut self) {
         let accepted = &self.accepted | &self.missing;
         let skipped = std::mem::take(&mut self.skipped);
-        *self = Findings { accepted, skipped, ..Findings::none() };
+        let accepted_time_zones = self.time_zones.take().or(self.accepted_time_zones.take());
+        *self = Findings { accepted, skipped, accepted_time_zones, ..Findings::none() };
     }
 
     pub fn decide(&self) -> Decision {
@@ -167,6 +174,13 @@ impl Findings {
         let unlogged = self.unlogged_at.as_ref().map(|source| {
 format!("the replica lacks whatever {source} committed while its binlog was off: restart that server, then {RESTORE}")
 });
+        let differs = self.time_zones.is_some() && self.time_zones != self.accepted_time_zones;
+        let time_zones = differs.then(|| {
+            format!(
+                "the replica's time zone tables differ from the source's: unless the agent copies \
+                 them within a minute, {RESTORE}"
+            )
+        });
         let reasons = [
             (Code::UNLOGGED_COMMITS, unlogged),
             (Code::NOT_SEEDED, unseeded),
@@ -174,6 +188,7 @@ format!("the replica lacks whatever {source} committed while its binlog was off:
             (Code::FOUND_DIFFERENT, different),
             (Code::TRANSACTION_SKIPPED, skipped),
             (Code::SCHEMAS_MISSING, schemas),
+            (Code::TIME_ZONES_DIFFER, time_zones),
             (Code::ACCOUNTS_MISSING, accounts),
             (Code::NOT_VERIFIED, unverified),
             (Code::NOT_COMPARED, pending),
@@ -263,6 +278,17 @@ mod tests {
         assert_eq!(codes(&findings), [Code::NOT_VERIFIED]);
         findings.verified(all_equal(), true);
         assert_eq!(codes(&findings), []);
+    }
+
+    #[test]
+    fn other_time_zones_are_accepted_only_until_the_source_changes_its_own() {
+        let mut findings = Findings { time_zones: Some("a".into()), ..Findings::none() };
+        assert_eq!(findings.decide().unreadable().unwrap().code, Code::TIME_ZONES_DIFFER);
+        findings.accept();
+        for (checksum, found) in [("a", 0), ("b", 1)] {
+            findings.time_zones = Some(checksum.into());
+            assert_eq!(codes(&findings).len(), found);
+        }
     }
 
     #[test]

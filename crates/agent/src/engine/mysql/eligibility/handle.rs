@@ -31,6 +31,8 @@ pub(crate) enum Event {
     Verified(Verified),
     /// The operator skipped this transaction.
     Skipped(SkippedTransaction),
+    /// The time zone tables differ from the source's, which have this checksum. `None`: they are equal.
+    TimeZones(Option<String>),
     /// The operator overrides all current findings.
     Accepted,
 }

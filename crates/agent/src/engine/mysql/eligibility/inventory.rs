@@ -73,6 +73,9 @@ pub struct Inventory {
     pub(super) objects: Objects,
     /// Objects for which these bounds may not hold, because running DDL named them.
     pub(super) changing: Objects,
+    /// A recent checksum of the time zone tables, to which the bounds do not apply. `None` from an older agent.
+    #[serde(default)]
+    pub(super) time_zones: Option<String>,
 }
 
 /// One server's objects.

@@ -3,7 +3,8 @@
 //! The replica's own agent decides and stores the findings, so they need neither the source nor the
 //! coordinator. `findings` is the decision and `checker` the task that feeds it: `errant` looks for local
 //! writes, and `inventory` lists schemas, tables and accounts. The source lists its own in `publish`, and
-//! `ddl` tells a missing object from one whose DDL is still being replicated.
+//! `ddl` tells a missing object from one whose DDL is still being replicated. `time_zones` compares and
+//! copies the time zone tables.
 
 pub(crate) mod checker;
 mod ddl;
@@ -13,6 +14,7 @@ pub(crate) mod findings;
 pub(crate) mod handle;
 pub(crate) mod inventory;
 pub(crate) mod publish;
+pub(crate) mod time_zones;
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Session, text};
-use plimsoll_mysql_backend::doctor::missing_to_see_all;
+use plimsoll_mysql_backend::snapshot::unreadable_views;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use tokio::time::{sleep, timeout};
@@ -14,6 +14,7 @@ use wal::LogPoint;
 use super::ddl::Ddl;
 use super::handle::Eligibility;
 use super::inventory::{Inventory, Listing, Object, Objects};
+use super::time_zones::Checksum;
 use crate::engine::mysql::monitor::{Monitor, Turn};
 use crate::error::Error;
 use crate::state::{CatchUp, Shared};
@@ -48,9 +49,11 @@ pub(crate) async fn publish(parts: PublishParts, server: ServerConfig) -> Result
 async fn poll(parts: &PublishParts, server: &ServerConfig) -> Result<Infallible, server::Error> {
     let hostname = parts.monitor.slow.lock(server).await?.value("SELECT @@hostname").await?;
     let hostname = hostname.unwrap_or_default();
+    let mut checksum = Checksum::default();
     loop {
-        let session = parts.monitor.slow.lock(server).await?;
-        sleep(take(parts, session, &server.user, &hostname).await?).await;
+        let mut session = parts.monitor.slow.lock(server).await?;
+        let time_zones = checksum.get(&mut session).await?;
+        sleep(take(parts, session, &server.user, &hostname, time_zones).await?).await;
     }
 }
 
@@ -60,6 +63,7 @@ async fn take(
     mut session: Turn<'_>,
     agent: &str,
     hostname: &str,
+    time_zones: Option<String>,
 ) -> Result<Duration, server::Error> {
     let Some(from) = parts.shared.let_go().released else { return Ok(RETRY) };
     // DDL reaches the dictionary and the binlog at different moments, but both while it is running.
@@ -67,7 +71,9 @@ async fn take(
     add_running(&mut session, &mut running).await?;
     let listing = Listing::read(&mut session).await?;
     add_running(&mut session, &mut running).await?;
-    let uncopied = unreadable_views(&mut session).await?;
+    // An external source lists its views also for an account that may not copy them.
+    let uncopied = unreadable_views(&mut session).await?.into_iter();
+    let uncopied: Objects = uncopied.map(|[schema, name]| Object::Table(schema, name)).collect();
     drop(session);
     let pause = listing.pause();
     let caught_up = timeout(CAPTURE_TIMEOUT, parts.catch_up.wait()).await.is_ok();
@@ -78,22 +84,17 @@ async fn take(
         let may_lack = |one: &&Object| running.may_change(one) || uncopied.contains(one);
         let changing = objects.iter().filter(may_lack).cloned().collect();
         let through = LogPoint { epoch: released.epoch, lsn: released.lsn };
-        let inventory =
-            Inventory { id: rand::random(), from: from.lsn, through, objects, changing };
+        let inventory = Inventory {
+            id: rand::random(),
+            from: from.lsn,
+            through,
+            objects,
+            changing,
+            time_zones,
+        };
         parts.eligibility.published.send_replace(Some(Arc::new(inventory)));
     }
     Ok(pause)
-}
-
-/// An external source lists its views also for an account that may not copy them.
-async fn unreadable_views(session: &mut Session) -> Result<Objects, server::Error> {
-    if !session.is_external() || !missing_to_see_all(session).await?.contains(&"SHOW VIEW") {
-        return Ok(Objects::new());
-    }
-    let sql =
-        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE='VIEW'";
-    let rows = session.rows(sql).await?;
-    Ok(rows.iter().map(|row| Object::Table(server::text(row, 0), server::text(row, 1))).collect())
 }
 
 async fn add_running(session: &mut Session, ddl: &mut Ddl) -> Result<(), server::Error> {

@@ -50,6 +50,8 @@ const REPAIRED: [Code; 9] = [
 
 /// The findings that say that a replica lacks tables. With any other, it may be the best copy that is left.
 const LACKS_TABLES: [Code; 2] = [Code::NOT_SEEDED, Code::SCHEMAS_MISSING];
+/// The findings that the copy of those tables resolves as well.
+const COPIED_TOO: [Code; 2] = [Code::ACCOUNTS_MISSING, Code::TIME_ZONES_DIFFER];
 /// A tool may be rebuilding a table outside the binlog.
 const FINDING_LASTS: Duration = Duration::from_secs(30);
 /// Between the times at which two replicas would begin.
@@ -107,9 +109,8 @@ pub(super) async fn lasting_finding(parts: &MysqlParts) -> Code {
         tokio::time::sleep(RETRY).await;
         let state = parts.shared.now();
         let mut codes = state.eligibility.reasons.iter().map(|one| one.code);
-        let is_only_that = codes
-            .clone()
-            .all(|code| LACKS_TABLES.contains(&code) || code == Code::ACCOUNTS_MISSING);
+        let is_only_that =
+            codes.clone().all(|code| LACKS_TABLES.contains(&code) || COPIED_TOO.contains(&code));
         match codes
             .find(|code| LACKS_TABLES.contains(code))
             .filter(|_| parts.config.auto_repair && state.serving && is_only_that)

@@ -90,6 +90,10 @@ async fn attempt(parts: &VerifyParts, contents: Contents) -> Result<Opened, Erro
         later.check_catalog(family)?;
     }
     if contents == Contents::Everything {
+        if later.changes_time_zones() {
+            let why = "the time zone tables were written while they were read";
+            return Err(Error::Changed(why.to_owned()));
+        }
         // A table that is written all the time is found here, before the target is emptied.
         let mut exposed =
             catalog.tables.iter().filter(|table| !held.iter().any(|one| one.is_of(table)));

@@ -53,6 +53,13 @@ impl Session {
         if !self.open_at_replica(next.isolation, all.isolation, wish).await? {
             return Ok(None);
         }
+        if matches!(usage, Usage::Read { .. })
+            && let Some(replica) = self.read_only.open.as_ref().map(|open| open.replica.clone())
+            && self.hidden_by_views(&replica, command, errand).await.is_some()
+        {
+            self.end_read_only(false).await;
+            return Ok(None);
+        }
         match self.at_replica(command, errand, usage, wish).await {
             Ok(Ok(outcome)) => {
                 // The source connection must not apply SET TRANSACTION to a later transaction.

@@ -151,8 +151,13 @@ impl Session {
             };
         };
         let wish = wish.clone().or(open.wish.clone());
+        let replica = open.replica.clone();
         let at_replica = match usage {
-            Usage::Read { .. } => self.may_read_at_replica(usage, &wish).await?,
+            Usage::Read { .. } if !self.may_read_at_replica(usage, &wish).await? => false,
+            Usage::Read { .. } => match self.hidden_by_views(&replica, command, errand).await {
+                Some(hidden) => !self.move_or_fail(hidden.usage(), &wish).await?,
+                None => true,
+            },
             _ if prepares => false,
             Usage::Last | Usage::Next(_) | Usage::Independent => false,
             Usage::Begin(_) | Usage::LockTables => {

@@ -131,6 +131,7 @@ impl Session {
             && keeps_snapshot
             && !self.is_pinned().await
             && !(user_variables && (self.held.binds() || self.held.ran_stored_code()))
+            && self.bring_insert_id().await
         {
             return Ok(false);
         }
@@ -146,6 +147,19 @@ impl Session {
         let (during, state) = ("moving a transaction", "40001".to_owned());
         let source = protocol::Error::Server { during, code: 1213, state, message };
         Err(Error::Server { server, source }.into())
+    }
+
+    /// Sets `LAST_INSERT_ID()` in the transaction on the replica, for a stored function that reads it. `false`: that failed.
+    async fn bring_insert_id(&mut self) -> bool {
+        if self.last_insert_id.is_none() {
+            return true;
+        }
+        // An OK packet also reports an id that the INSERT gave explicitly. Without a source connection, that is all we have.
+        let _ = self.read_insert_id().await;
+        let (Some(id), Some(replica)) = (self.last_insert_id, self.read_only.connection()) else {
+            return true;
+        };
+        self.run_quietly(replica, &[format!("SET last_insert_id={id}").into()]).await
     }
 
     /// Ends the transaction on the replica, and at the source if `both`.

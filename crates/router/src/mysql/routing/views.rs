@@ -1,0 +1,70 @@
+//! Keeps a read off a replica if a view in it depends on the session or on the server.
+
+use plimsoll_mysql::protocol::server::answer::Expected;
+use plimsoll_mysql::protocol::server::command::Command;
+
+use super::exchange::Outcome;
+use super::places::Errand;
+use crate::fleet::{Reading, Target};
+use crate::level::Wish;
+use crate::mysql::session::{Session, Stopped};
+use crate::statement::cannot_write;
+use crate::statement::views::Hidden;
+
+impl Session {
+    /// Why a plain read cannot simply be sent to the server that was chosen for it.
+    pub(in crate::mysql) async fn hidden_at(
+        &mut self,
+        reading: &Reading,
+        command: &Command,
+        errand: &Errand,
+    ) -> Option<Hidden> {
+        if !reading.source {
+            return self.hidden_by_views(&reading.target, command, errand).await;
+        }
+        // A new source gets `LAST_INSERT_ID()` only when the session moves there.
+        let has_moved = self.home.as_ref().is_some_and(|(home, _)| *home != reading.target);
+        let may_ask = errand.expected == Expected::Results && self.last_insert_id.is_some();
+        (has_moved && may_ask && self.sql(command, errand, cannot_write) == Some(false))
+            .then_some(Hidden::UNKNOWN)
+    }
+
+    /// What the views in a read keep from running at `replica`, if anything.
+    pub(in crate::mysql) async fn hidden_by_views(
+        &mut self,
+        replica: &Target,
+        command: &Command,
+        errand: &Errand,
+    ) -> Option<Hidden> {
+        if errand.expected != Expected::Results {
+            return None;
+        }
+        let views = self.shared.fleet.views(replica, self.facts.family).await;
+        if views.as_ref().is_some_and(|views| views.is_empty())
+            || self.sql(command, errand, cannot_write) != Some(false)
+        {
+            return None;
+        }
+        let Some(views) = views else { return Some(Hidden::UNKNOWN) };
+        self.sql(command, errand, |sql, facts| views.named_in(sql, facts))?
+    }
+
+    /// Runs such a read at the source, as if it had the views' definitions in its text.
+    pub(in crate::mysql) async fn read_views_at_home(
+        &mut self,
+        hidden: Hidden,
+        command: &mut Command,
+        errand: &Errand,
+        wish: &Wish,
+    ) -> Result<Outcome, Stopped> {
+        let place = hidden.place();
+        let changes = match errand.statement {
+            Some(_) => self.changes_of_execution(command, errand, &place)?,
+            None => self.changes_of_query(command, &place)?,
+        };
+        self.fresh_at_home(&Errand { may_write: false, ..*errand }, wish).await?;
+        let outcome = self.at_home(command, &errand.judged(&place)).await?;
+        self.record(changes, &outcome).await;
+        Ok(outcome)
+    }
+}
