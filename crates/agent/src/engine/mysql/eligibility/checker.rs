@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Context;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::apply::skip::history::{self, SkippedTransaction};
-use plimsoll_mysql_backend::apply::{self, Role};
 use plimsoll_mysql_backend::restore;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
@@ -23,11 +22,11 @@ use wal::Disk;
 
 use super::EligibilityParts;
 use super::ddl::Ddl;
-use super::errant::{self, Checked};
+use super::errant::{self, Checked, is_replica};
 use super::fetch::{Fetched, fetch_inventories};
 use super::findings::{Findings, Start};
 use super::handle::{Event, Request};
-use super::inventory::{Inventory, Listing, Object, Objects};
+use super::inventory::{Inventory, Listing, NEAR, Object, Objects};
 use super::time_zones;
 use crate::error::Error;
 use crate::state::Topic;
@@ -41,9 +40,6 @@ const SKIPS_PERIOD: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_secs(1);
 /// The checked binlog position alone is stored this seldom: an older one only repeats work.
 const STORE_POSITION: Duration = Duration::from_secs(10);
-/// A replica that lags by more records is compared when it has come nearer, to bound the search for DDL.
-/// Also more than an applier can be ahead of the position that it last reported.
-pub(super) const NEAR: u64 = 20_000;
 /// Events come from operators and role changes, one at a time.
 const QUEUE: usize = 16;
 
@@ -358,9 +354,4 @@ impl Checker {
         self.now.findings.compared(&inventory.objects, missing);
         Ok(())
     }
-}
-
-/// Whether only our applier should write to the server.
-pub(super) async fn is_replica(session: &mut Session) -> Result<bool, Error> {
-    Ok(apply::checkpoint_if_any(session).await?.is_some_and(|found| found.role == Role::Replica))
 }

@@ -2,7 +2,7 @@
 
 use plimsoll_mysql::server::{Error, Family, Row, Session, quote, text};
 use plimsoll_mysql::sql::words;
-use plimsoll_mysql_backend::apply::APPLIER_COMMENT;
+use plimsoll_mysql_backend::apply::{self, APPLIER_COMMENT, Role};
 use serde::{Deserialize, Serialize};
 use wal::{BinlogPosition, Body, Find, Gtid, LogReader, TransactionClass};
 
@@ -20,6 +20,11 @@ pub(super) struct Checked {
     /// The applier was writing to the binlog.
     #[serde(default)]
     pub replica_binlog: bool,
+}
+
+/// Whether only our applier should write to the server.
+pub(super) async fn is_replica(session: &mut Session) -> Result<bool, apply::Error> {
+    Ok(apply::checkpoint_if_any(session).await?.is_some_and(|found| found.role == Role::Replica))
 }
 
 /// The GTIDs that the server has generated itself, including those that are still committing.

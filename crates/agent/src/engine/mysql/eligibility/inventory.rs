@@ -9,6 +9,9 @@ use plimsoll_mysql_backend::seed::is_installation_account;
 use serde::{Deserialize, Serialize};
 use wal::{LogPoint, Lsn};
 
+/// A replica that lags by more records is compared when it has come nearer, to bound the search for DDL.
+/// Also more than an applier can be ahead of the position that it last reported.
+pub(super) const NEAR: u64 = 20_000;
 /// Objects of each kind that are listed (I14). A kind with more is left out of the comparison.
 const KIND_MAX: usize = 100_000;
 const SYSTEM_SCHEMAS: &str = "('mysql','sys','information_schema','performance_schema','plimsoll')";

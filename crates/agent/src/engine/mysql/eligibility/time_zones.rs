@@ -19,9 +19,10 @@ use tokio::time::{Instant, sleep, timeout};
 use wal::{LogPoint, Lsn};
 
 use super::EligibilityParts;
-use super::checker::{NEAR, is_replica};
+use super::errant::is_replica;
 use super::fetch::Fetched;
 use super::handle::Event;
+use super::inventory::NEAR;
 use crate::inquiry::{Inquiry, Peer};
 use crate::state::{CatchUp, Shared};
 
