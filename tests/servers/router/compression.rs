@@ -47,10 +47,12 @@ async fn a_client_may_compress(family: Family) -> Result<()> {
             said.push(programs::run(client.arg(&script)).await?);
         }
         ensure!(said[0].contains("6172835000") && said[0] == said[1], "{option}: {:.300}", said[1]);
-        let at = Server { port: router.port, ..source.clone() };
-        let mut client = programs::tool(&at, "usr/bin/mysql", "mariadb")?;
-        let status = programs::run(client.args([option, "-e", "status"])).await?;
-        ensure!(status.contains("Compressed"), "{option}: {status}");
+    }
+    // MySQL's client refuses to connect without zstd. MariaDB's would go on without compression.
+    if family == Family::Mariadb {
+        let mut client = programs::tool(&Server { port: router.port, ..source }, "", "mariadb")?;
+        let status = programs::run(client.args(["--compress", "-e", "status"])).await?;
+        ensure!(status.contains("Compressed"), "{status}");
     }
     play.end().await
 }
