@@ -3,10 +3,8 @@
 use std::ops::Deref;
 use std::time::Duration;
 
-use plimsoll_node::cluster::causes;
 use plimsoll_node::config::PostgresConfig;
-use plimsoll_node::server_tls;
-use plimsoll_postgres::login::{OLDEST, SETTINGS, log_in};
+use plimsoll_postgres::login::{OLDEST, log_in};
 use tokio_postgres::Client;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -44,12 +42,7 @@ impl Session {
     }
 
     async fn open(config: &PostgresConfig) -> Result<Session, Error> {
-        let server = &config.connection;
-        let tls =
-            server_tls::connector(&server.tls).map_err(|error| Error::Refused(causes(&error)))?;
-        let (client, connection) =
-            log_in(server, &config.database, None, tls.as_ref().map(|tls| &**tls.config())).await?;
-        client.batch_execute(SETTINGS).await?;
+        let (client, connection) = log_in(&config.connection, &config.database, None).await?;
         let version = check(&client, &config.database).await?;
         Ok(Session {
             client,

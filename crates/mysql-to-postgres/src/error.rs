@@ -3,6 +3,7 @@
 use plimsoll_mysql_backend::feed;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_postgres::login::Failure;
 
 use crate::schema::TableName;
 
@@ -60,6 +61,16 @@ impl From<tokio_postgres::Error> for Error {
         let fix =
             if state.starts_with("54") { "; add the table to agent.postgres.exclude" } else { "" };
         Error::Server { text: text + fix, state }
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Error {
+        match failure {
+            Failure::Driver(error) => error.into(),
+            Failure::Socket(error) => Error::Server { text: causes(&error), state: String::new() },
+            Failure::Unfit(why) => Error::Refused(why),
+        }
     }
 }
 

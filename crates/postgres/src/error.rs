@@ -6,6 +6,8 @@ use std::io;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::explain::{Code, Coded, of_log};
 
+use crate::login::Failure;
+
 /// SQLSTATE `cannot_connect_now`: the server starts, recovers from a crash or shuts down.
 const CANNOT_CONNECT_NOW: &str = "57P03";
 const INVALID_CATALOG_NAME: &str = "3D000";
@@ -141,6 +143,16 @@ impl From<tokio_postgres::Error> for Error {
         let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
         let refused = cause.is_some_and(|cause| cause.kind() == io::ErrorKind::ConnectionRefused);
         Error::new(if refused { Kind::Down } else { Kind::Server }, causes(&error))
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Error {
+        match failure {
+            Failure::Driver(error) => error.into(),
+            Failure::Socket(error) => error.into(),
+            Failure::Unfit(why) => Error::new(Kind::Unfit, why),
+        }
     }
 }
 

@@ -1,13 +1,18 @@
-//! Logs in, with the settings that every session needs whatever the server, database and role have as defaults.
+//! Opens every SQL session, with the settings that every session needs whatever the server, database and role have as defaults.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
+use plimsoll_node::server_tls;
+use tokio::net::UnixStream;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::{NAME, pooler};
 
 /// A server whose host has answered nothing for so long is gone.
 const SILENCE: Duration = Duration::from_secs(10);
@@ -16,7 +21,7 @@ pub const OLDEST: i32 = 150_000;
 
 /// Values are read and written as text, in these formats. Users' objects cannot hide the system's.
 /// The statements share one transaction, which has begun with the default isolation level.
-pub const SETTINGS: &str = "SET statement_timeout=0; SET transaction_isolation='read committed'; \
+const SETTINGS: &str = "SET statement_timeout=0; SET transaction_isolation='read committed'; \
     SET exit_on_error=off; SET quote_all_identifiers=off; SET array_nulls=on; SET transform_null_equals=off; \
     SET search_path=pg_catalog; SET TimeZone='UTC'; SET DateStyle='ISO, YMD'; \
     SET IntervalStyle=postgres; SET extra_float_digits=3; SET bytea_output=hex; SET standard_conforming_strings=on; \
@@ -47,14 +52,67 @@ pub fn expect_major(major: u32) {
     HAS_LOGIN_TRIGGERS.store(major >= 17, Ordering::Relaxed);
 }
 
-/// Returns the client, and the task that runs its connection.
+/// A client, and the task that runs its connection.
+pub type Connection = (Client, AbortOnDropHandle<()>);
+
+/// Why there is no session.
+#[derive(Debug, thiserror::Error)]
+pub enum Failure {
+    /// The server or the connection.
+    #[error(transparent)]
+    Driver(#[from] tokio_postgres::Error),
+    /// The Unix socket.
+    #[error(transparent)]
+    Socket(#[from] std::io::Error),
+    /// It cannot work until an operator changes something.
+    #[error("{0}")]
+    Unfit(String),
+}
+
+/// Opens a session at the server's host and port.
 pub async fn log_in(
     server: &ServerConfig,
     database: &str,
     options: Option<&str>,
-    tls: Option<&rustls::ClientConfig>,
-) -> Result<(Client, AbortOnDropHandle<()>), tokio_postgres::Error> {
+) -> Result<Connection, Failure> {
+    prepared(|| Box::pin(connect(server, database, options))).await
+}
+
+/// Opens a session through the Unix socket that `open` connects to.
+pub(crate) async fn log_in_over(
+    open: &(dyn Fn() -> std::io::Result<UnixStream> + Sync),
+    server: &ServerConfig,
+    database: &str,
+) -> Result<Connection, Failure> {
+    let login = &account(server, database, Some(OPTIONS));
+    prepared(|| async move { Ok(run(login.connect_raw(open()?, NoTls).await?)) }).await
+}
+
+async fn prepared<F: Future<Output = Result<Connection, Failure>>>(
+    connect: impl Fn() -> F,
+) -> Result<Connection, Failure> {
+    let (client, connection) = connect().await?;
+    Box::pin(pooler::admit(&client, connect)).await?;
+    client.batch_execute(SETTINGS).await?;
+    Ok((client, connection))
+}
+
+fn account(server: &ServerConfig, database: &str, options: Option<&str>) -> Config {
     let mut login = Config::new();
+    login.user(&server.user).password(server.last_password().reveal());
+    login.dbname(database).application_name(NAME);
+    if let Some(options) = options {
+        login.options(options);
+    }
+    login
+}
+
+async fn connect(
+    server: &ServerConfig,
+    database: &str,
+    options: Option<&str>,
+) -> Result<Connection, Failure> {
+    let mut login = account(server, database, options);
     if !server.host.starts_with('/') {
         for address in plimsoll_node::dns::resolve(&server.host).await.unwrap_or_default() {
             login.host(&server.host).hostaddr(address);
@@ -64,22 +122,16 @@ pub async fn log_in(
         // A socket directory, or a name for which the driver reports the error.
         login.host(&server.host);
     }
-    login.port(server.port).dbname(database);
-    login.user(&server.user).password(server.password.reveal()).application_name("plimsoll");
-    if let Some(options) = options {
-        login.options(options);
-    }
+    login.port(server.port);
     login.keepalives_idle(SILENCE).keepalives_interval(SILENCE / 2).keepalives_retries(3);
-    let (client, connection) = match tls {
-        Some(tls) => {
-            let tls = MakeRustlsConnect::new(tls.clone());
-            let (client, connection) = login.ssl_mode(SslMode::Require).connect(tls).await?;
-            (client, tokio::spawn(async move { drop(connection.await) }))
-        }
-        None => {
-            let (client, connection) = login.ssl_mode(SslMode::Disable).connect(NoTls).await?;
-            (client, tokio::spawn(async move { drop(connection.await) }))
-        }
-    };
-    Ok((client, AbortOnDropHandle::new(connection)))
+    let tls = server_tls::connector(&server.tls).map_err(|error| Failure::Unfit(causes(&error)))?;
+    if let Some(tls) = tls {
+        let tls = MakeRustlsConnect::new((**tls.config()).clone());
+        return Ok(run(login.ssl_mode(SslMode::Require).connect(tls).await?));
+    }
+    Ok(run(login.ssl_mode(SslMode::Disable).connect(NoTls).await?))
+}
+
+fn run((client, connection): (Client, impl Future + Send + 'static)) -> Connection {
+    (client, AbortOnDropHandle::new(tokio::spawn(async move { drop(connection.await) })))
 }

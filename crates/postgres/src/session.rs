@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{PostgresServerConfig, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_node::server_tls;
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
@@ -18,7 +16,7 @@ use wal::postgres::{lsn_text, parse_lsn, position};
 use super::error::{Error, Kind, within};
 use super::{NAME, REWIND_SLOT, SLOT, TEMPLATE_SLOT};
 use crate::directory::programs::major_of;
-use crate::login::{OPTIONS, SETTINGS, expect_major, log_in, superuser_options};
+use crate::login::{Failure, OPTIONS, expect_major, log_in, log_in_over, superuser_options};
 
 const ANSWER: Duration = Duration::from_secs(5);
 /// For statements that wait for the disk.
@@ -80,42 +78,34 @@ impl Session {
 
     async fn connect_once(server: &ServerConfig, database: &str) -> Result<Session, Error> {
         let login = Box::pin(async {
-            let tls = server_tls::connector(&server.tls)
-                .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
-            let (tls, all) = (tls.as_ref().map(|tls| &**tls.config()), superuser_options());
-            let (client, connection) = match log_in(server, database, Some(&all), tls).await {
+            let all = superuser_options();
+            let (client, connection) = match log_in(server, database, Some(&all)).await {
                 // The caller explains best that it needs a superuser, or another version.
-                Err(error)
+                Err(Failure::Driver(error))
                     if error.code().is_some_and(|code| {
                         [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::UNDEFINED_OBJECT]
                             .contains(code)
                     }) =>
                 {
-                    log_in(server, database, Some(OPTIONS), tls).await?
+                    log_in(server, database, Some(OPTIONS)).await?
                 }
                 logged_in => logged_in?,
             };
-            client.batch_execute(SETTINGS).await?;
             Ok(Session { client, _connection: connection })
         });
         let action = format!("connect to PostgreSQL at {}:{}", server.host, server.port);
         within(ANSWER, login).await.map_err(|error| error.during(action))
     }
 
-    /// Logs in through a Unix socket that is already open. Only the user and password of `login` count.
+    /// Logs in through the Unix socket that `open` connects to, in place of the host and port of `login`.
     pub async fn connect_over(
-        socket: tokio::net::UnixStream,
+        open: &(dyn Fn() -> std::io::Result<tokio::net::UnixStream> + Sync),
         login: &ServerConfig,
         database: &str,
     ) -> Result<Session, Error> {
-        let mut config = tokio_postgres::Config::new();
-        config.user(&login.user).password(login.last_password().reveal());
-        config.dbname(database).application_name(NAME).options(OPTIONS);
         let login = Box::pin(async {
-            let (client, connection) = config.connect_raw(socket, tokio_postgres::NoTls).await?;
-            let connection = tokio::spawn(async move { drop(connection.await) });
-            client.batch_execute(SETTINGS).await?;
-            Ok(Session { client, _connection: AbortOnDropHandle::new(connection) })
+            let (client, connection) = log_in_over(open, login, database).await?;
+            Ok(Session { client, _connection: connection })
         });
         within(ANSWER, login).await
     }

@@ -89,12 +89,12 @@ impl Login {
         let Some(path) = &self.socket else {
             return Box::pin(Session::connect_exactly(&self.server, database)).await;
         };
-        let session = async {
+        let open = || {
             let socket = connect(path, &self.server.user)?;
             socket.set_nonblocking(true)?;
-            Session::connect_over(tokio::net::UnixStream::from_std(socket)?, &self.server, database)
-                .await
+            tokio::net::UnixStream::from_std(socket)
         };
+        let session = Session::connect_over(&open, &self.server, database);
         let action = format!("connect to PostgreSQL at {}", path.display());
         Box::pin(session).await.map_err(|error| error.during(action))
     }

@@ -5,6 +5,7 @@ mod commands;
 mod cutover;
 mod failovers;
 mod job;
+mod pooler;
 mod released;
 mod server;
 mod workload;

@@ -90,6 +90,7 @@ const PACKAGES: &[&str] = &[
     "mariadb-backup",
     POSTGRESQL,
     "pgbackrest",
+    "pgbouncer",
     "sysbench",
     "percona-toolkit",
     // The store of several coordinators.
