@@ -138,6 +138,30 @@ pub fn run(cli: Cli) -> Result<ExitCode, Coded> {
     }
 }
 
+impl Cli {
+    /// Parses the process's arguments, or exits with a message that repeats no URL's password.
+    pub fn of_this_process() -> Cli {
+        use clap::Parser;
+        Cli::try_parse().unwrap_or_else(|error| {
+            let (mut text, mut has_password) = (error.to_string(), false);
+            for argument in std::env::args_os() {
+                // clap shows the two halves of `--name=value` separately.
+                let argument = argument.to_string_lossy();
+                let named = argument.split_once('=').filter(|(name, _)| name.starts_with('-'));
+                let value = named.map_or(&*argument, |(_, value)| value);
+                let hidden = crate::setup::url::without_password(value);
+                has_password |= hidden != value && text.contains(value);
+                text = text.replace(value, &hidden);
+            }
+            if has_password {
+                clap::Error::raw(error.kind(), text.trim_start_matches("error: ")).exit()
+            } else {
+                error.exit()
+            }
+        })
+    }
+}
+
 fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Init(args) => setup::init::run(args),

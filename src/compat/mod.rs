@@ -55,11 +55,6 @@ pub mod router {
 /// SQL sessions on a MySQL or MariaDB server.
 pub mod server {
     pub use plimsoll_mysql::server::*;
-
-    /// The driver's options for a login at `port`.
-    pub fn options(config: &crate::config::ServerConfig, port: u16) -> mysql_async::OptsBuilder {
-        plimsoll_mysql::server::options(&config.settings(), port)
-    }
 }
 
 /// Reads a server's binlog as a replica.

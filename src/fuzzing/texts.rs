@@ -16,11 +16,8 @@ use crate::log::promise::{decode, encode};
 use crate::router::mysql::builtin::parse::{self, Request};
 use crate::router::statement::{Charset, Facts, Place, Setting, SqlMode, classify, read_only};
 use crate::server::Family;
-use crate::setup::external::url::ExternalUrl;
 use crate::setup::invitations::invitation::Invitation;
-use crate::setup::mysql::url::ServerUrl;
-use crate::setup::postgres_replica::url::PostgresUrl;
-use crate::setup::postgres_source::url::AdminUrl;
+use crate::setup::url::{AdminUrl, ExternalUrl, PostgresUrl, ServerUrl};
 use crate::token::Token;
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);

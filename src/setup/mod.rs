@@ -11,8 +11,10 @@ pub(crate) mod external;
 pub(crate) mod host;
 pub(crate) mod invitations;
 pub(crate) mod mysql;
+pub(crate) mod password;
 pub(crate) mod postgres_replica;
 pub(crate) mod postgres_source;
+pub(crate) mod url;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;

@@ -94,7 +94,7 @@ fn defaults_are_the_same_unless_the_changelog_has_a_step() {
     assert_eq!((server.heartbeat.as_millis(), server.max_transaction_bytes), (1000, 256 * MIB));
     let login = server.connection;
     assert_eq!((&*login.host, login.port, &*login.user), ("127.0.0.1", 3306, "plimsoll"));
-    assert_eq!(login.tls, TlsMode::Disabled);
+    assert_eq!(login.tls, TlsMode::Auto);
 
     let coordinator = config.coordinator.unwrap();
     assert_eq!((coordinator.tolerate, coordinator.domains, coordinator.timestamps), (1, 1, 3));

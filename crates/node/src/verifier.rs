@@ -1,4 +1,6 @@
-//! Ways to accept a TLS server's certificate without checking its name.
+//! Ways to accept a TLS server's certificate.
+
+mod x509;
 
 use std::sync::Arc;
 
@@ -11,17 +13,33 @@ use rustls::{CertificateError, DigitallySignedStruct, SignatureScheme};
 
 #[derive(Debug)]
 pub(crate) enum Verifier {
-    /// verify-ca: the chain must be valid, and the name may differ. The certificates that MySQL makes for itself have
-    /// none, and between our own processes the name is not the identity (`schemas/wire.md`).
+    /// The chain must be valid. Between our own processes, the name is not the identity (`schemas/wire.md`).
     Chain(Arc<WebPkiServerVerifier>),
+    /// A database server's, as its stock client verifies it.
+    Database {
+        chain: Arc<WebPkiServerVerifier>,
+        roots: Vec<CertificateDer<'static>>,
+        checks_name: bool,
+    },
     /// Only the certificate with this SHA-256.
     Pinned([u8; 32]),
-    /// Signatures are not checked either: they prove nothing then, and rustls cannot parse a version 1 certificate.
+    /// Any certificate whose key the server holds, as channel binding needs.
+    AnyOwned,
+    /// Signatures are not checked either: they prove nothing then.
     Any,
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
     rustls::crypto::ring::default_provider().signature_verification_algorithms
+}
+
+/// The name is checked last, so the chain is valid.
+fn is_only_the_name(error: &rustls::Error) -> bool {
+    use CertificateError::{NotValidForName, NotValidForNameContext};
+    matches!(
+        error,
+        rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })
+    )
 }
 
 impl ServerCertVerifier for Verifier {
@@ -33,21 +51,32 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        use CertificateError::{NotValidForName, NotValidForNameContext};
+        let accepted = Ok(ServerCertVerified::assertion());
         match self {
             Verifier::Chain(chain) => {
                 match chain.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-                    // The name is checked last, so the chain is valid.
-                    Err(rustls::Error::InvalidCertificate(
-                        NotValidForName | NotValidForNameContext { .. },
-                    )) => Ok(ServerCertVerified::assertion()),
+                    Err(error) if is_only_the_name(&error) => accepted,
                     other => other,
                 }
+            }
+            Verifier::Database { chain, roots, checks_name } => {
+                match chain.verify_server_cert(certificate, intermediates, name, ocsp, now) {
+                    Ok(verified) => return Ok(verified),
+                    Err(error) if is_only_the_name(&error) => {}
+                    Err(_) if x509::is_version_1_or_ca(certificate) => {
+                        x509::verify_chain(certificate, intermediates, roots, now)?;
+                    }
+                    Err(error) => return Err(error),
+                }
+                if *checks_name {
+                    x509::verify_name(certificate, intermediates.iter().chain(roots), name)?;
+                }
+                accepted
             }
             Verifier::Pinned(pinned) if pinned != digest(&SHA256, certificate).as_ref() => {
                 Err(CertificateError::ApplicationVerificationFailure.into())
             }
-            Verifier::Pinned(_) | Verifier::Any => Ok(ServerCertVerified::assertion()),
+            Verifier::Pinned(_) | Verifier::AnyOwned | Verifier::Any => accepted,
         }
     }
 
@@ -59,6 +88,11 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         match self {
             Verifier::Any => Ok(HandshakeSignatureValid::assertion()),
+            Verifier::Database { .. } | Verifier::AnyOwned
+                if x509::is_version_1_or_ca(certificate) =>
+            {
+                x509::verify_tls12_signature(message, certificate, signature)
+            }
             _ => verify_tls12_signature(message, certificate, signature, &algorithms()),
         }
     }
@@ -71,6 +105,11 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         match self {
             Verifier::Any => Ok(HandshakeSignatureValid::assertion()),
+            Verifier::Database { .. } | Verifier::AnyOwned
+                if x509::is_version_1_or_ca(certificate) =>
+            {
+                x509::verify_tls13_signature(message, certificate, signature)
+            }
             _ => verify_tls13_signature(message, certificate, signature, &algorithms()),
         }
     }

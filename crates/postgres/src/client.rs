@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use plimsoll_node::cluster::causes;
-use plimsoll_node::config::ServerConfig;
+use plimsoll_node::config::{ServerConfig, TlsMode};
 use plimsoll_node::server_tls;
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
@@ -107,8 +107,18 @@ impl Client {
 
     async fn connect_with(server: &ServerConfig, mode: &[(&str, &str)]) -> Result<Client, Error> {
         let attempt = |server: ServerConfig| async move {
-            let mut client = Client::open(&server).await?;
-            client.log_in(&server, mode).await.map(|()| client)
+            let (mut client, is_encrypted) = Client::open(&server).await?;
+            match client.log_in(&server, mode).await {
+                // As for libpq, a `hostnossl` line of pg_hba.conf may admit the login.
+                Err(error)
+                    if error.kind == Kind::Login && is_encrypted && !server.requires_tls() =>
+                {
+                    let server = ServerConfig { tls: TlsMode::Disabled, ..server };
+                    let (mut client, _) = Client::open(&server).await?;
+                    client.log_in(&server, mode).await.map(|()| client).map_err(|_| error)
+                }
+                done => done.map(|()| client),
+            }
         };
         let login = Box::pin(server.log_in(|error: &Error| error.kind == Kind::Login, attempt));
         let action = format!("open a replication connection to {}:{}", server.host, server.port);
@@ -124,22 +134,24 @@ impl Client {
         within(ANSWER, ask).await.is_ok()
     }
 
-    async fn open(server: &ServerConfig) -> Result<Client, Error> {
-        let tls = server_tls::connector(&server.tls)
-            .map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
+    /// Also returns whether it uses TLS.
+    async fn open(server: &ServerConfig) -> Result<(Client, bool), Error> {
+        let tls = server_tls::connector(server).await;
+        let tls = tls.map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
         let mut stream = plimsoll_node::dns::connect_to(&server.host, server.port).await?;
         stream.set_nodelay(true)?;
-        let Some(tls) = tls else {
+        let is_offered = tls.is_some() && request_tls(&mut stream).await?;
+        let Some(tls) = tls.filter(|_| is_offered) else {
+            if server.requires_tls() {
+                return Err(Error::new(Kind::Login, "the server does not offer TLS"));
+            }
             let (reader, writer) = stream.into_split();
-            return Ok(Client { reader: Reader::new(reader), writer: Box::new(writer) });
+            return Ok((Client { reader: Reader::new(reader), writer: Box::new(writer) }, false));
         };
-        if !request_tls(&mut stream).await? {
-            return Err(Error::new(Kind::Login, "the server does not offer TLS"));
-        }
         let name = ServerName::try_from(server.host.clone())
             .map_err(|error| Error::new(Kind::Unfit, error.to_string()))?;
         let (reader, writer) = tokio::io::split(tls.connect(name, stream).await?);
-        Ok(Client { reader: Reader::new(reader), writer: Box::new(writer) })
+        Ok((Client { reader: Reader::new(reader), writer: Box::new(writer) }, true))
     }
 
     async fn send(

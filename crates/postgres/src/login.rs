@@ -7,7 +7,8 @@ use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::server_tls;
 use tokio::net::UnixStream;
-use tokio_postgres::config::SslMode;
+use tokio_postgres::config::{ChannelBinding, SslMode};
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_util::task::AbortOnDropHandle;
@@ -101,8 +102,12 @@ fn account(server: &ServerConfig, database: &str, options: Option<&str>) -> Conf
     let mut login = Config::new();
     login.user(&server.user).password(server.last_password().reveal());
     login.dbname(database).application_name(NAME);
-    if let Some(options) = options {
-        login.options(options);
+    let options: Vec<&str> = server.startup_options.as_deref().into_iter().chain(options).collect();
+    if !options.is_empty() {
+        login.options(options.join(" "));
+    }
+    if server.requires_channel_binding {
+        login.channel_binding(ChannelBinding::Require);
     }
     login
 }
@@ -124,12 +129,23 @@ async fn connect(
     }
     login.port(server.port);
     login.keepalives_idle(SILENCE).keepalives_interval(SILENCE / 2).keepalives_retries(3);
-    let tls = server_tls::connector(&server.tls).map_err(|error| Failure::Unfit(causes(&error)))?;
-    if let Some(tls) = tls {
-        let tls = MakeRustlsConnect::new((**tls.config()).clone());
-        return Ok(run(login.ssl_mode(SslMode::Require).connect(tls).await?));
+    let tls =
+        server_tls::connector(server).await.map_err(|error| Failure::Unfit(causes(&error)))?;
+    let Some(tls) = tls.filter(|_| !server.host.starts_with('/')) else {
+        return Ok(run(login.ssl_mode(SslMode::Disable).connect(NoTls).await?));
+    };
+    login.ssl_mode(if server.requires_tls() { SslMode::Require } else { SslMode::Prefer });
+    let is_hba = |error: &tokio_postgres::Error| {
+        error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
+    };
+    match login.connect(MakeRustlsConnect::new((**tls.config()).clone())).await {
+        // As for libpq, a `hostnossl` line of pg_hba.conf may admit the login.
+        Err(refusal) if is_hba(&refusal) && !server.requires_tls() => {
+            let plain = login.ssl_mode(SslMode::Disable).connect(NoTls).await;
+            Ok(run(plain.map_err(|error| if is_hba(&error) { refusal } else { error })?))
+        }
+        done => Ok(run(done?)),
     }
-    Ok(run(login.ssl_mode(SslMode::Disable).connect(NoTls).await?))
 }
 
 fn run((client, connection): (Client, impl Future + Send + 'static)) -> Connection {

@@ -1,8 +1,8 @@
 //! Applies a server's TLS requirements to a client without TLS. [pure]
 //!
-//! A server judges the router's connection, which `router.server_tls` encrypts whatever the client uses. The router
-//! therefore reads the requirements on that connection. A trial login without TLS would expose the password, and
-//! count toward locking the account.
+//! A server judges the router's connection, which `router.server_tls` may encrypt whatever the client uses. The router
+//! therefore reads the requirements on that connection. A refused login without TLS would count toward locking the
+//! account, so one is tried only if they cannot be read, and TLS is optional.
 
 /// Every account may run these. A proxy user's own account cannot be shown.
 pub const QUERIES: [&str; 2] = [

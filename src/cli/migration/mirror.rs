@@ -17,10 +17,9 @@ use crate::doctor::Verdict;
 use crate::explain::{Code, Coded};
 use crate::setup::external::Source;
 use crate::setup::external::state_dir::{SOURCE, StateDir, TARGET};
-use crate::setup::external::url::ExternalUrl;
-use crate::setup::mysql::login::GivenPassword;
+use crate::setup::password::GivenPassword;
 use crate::setup::postgres_replica::database::{Database, Tables};
-use crate::setup::postgres_replica::url::PostgresUrl;
+use crate::setup::url::{ExternalUrl, PostgresUrl};
 use crate::setup::{block_on, server_refused};
 use crate::terminal::escape::clean;
 use crate::terminal::failure::Usage;
@@ -38,13 +37,13 @@ pub struct Args {
     /// database, all are copied.
     #[arg(value_name = "SOURCE")]
     source: String,
-    /// `postgres://USER@HOST:PORT/DATABASE`, with a role that has CREATE on the database. For TLS, add
-    /// `?sslmode=verify-full&sslrootcert=FILE`.
+    /// `postgres://USER@HOST:PORT/DATABASE`, with a role that has CREATE on the database. libpq's
+    /// parameters and variables apply (docs/reference/server-urls.md).
     #[arg(value_name = "TARGET")]
     target: String,
     #[command(flatten)]
     embedded: embedded::Options,
-    /// File with the password of the target's role. Default: $PGPASSWORD, or a prompt.
+    /// File with the password of the target's role. Default: the URL's, $PGPASSWORD, ~/.pgpass, or a prompt.
     #[arg(long, value_name = "FILE")]
     target_password_file: Option<PathBuf>,
     /// If the source has purged or lost transactions, copy the tables again in place.
@@ -85,7 +84,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let (database, prefix) = (url.database.unwrap_or_default(), &target.config.schema_prefix);
     let job = format!(
         "{}\n{database}\n{}:{}\n{}\n{prefix}",
-        source.address, to.host, to.port, to.database
+        source.address, to.login.host, to.login.port, to.database
     );
     let path =
         args.embedded.state_dir.map_or_else(|| StateDir::default_path("mirror", &job), Ok)?;

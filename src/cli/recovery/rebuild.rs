@@ -15,7 +15,7 @@ use crate::client::api::CoordinatorAddress;
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
 use crate::setup::mysql::lost_server;
-use crate::setup::mysql::url::ServerUrl;
+use crate::setup::url::ServerUrl;
 use crate::terminal::confirm::confirmed;
 use crate::terminal::escape::clean;
 use crate::terminal::failure::Usage;

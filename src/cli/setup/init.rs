@@ -8,7 +8,6 @@ use crate::cluster::MemberName;
 use crate::doctor::Verdict;
 use crate::server;
 use crate::server::startup::Startup;
-use crate::setup::external::url::ExternalUrl;
 use crate::setup::external::{self, REPLICA_PASSWORD};
 use crate::setup::host::address::Address;
 use crate::setup::host::binlog_port;
@@ -18,13 +17,11 @@ use crate::setup::host::files::{Layout, PASSWORD, SECRET, TOKEN};
 use crate::setup::host::inherited::READ_TOKEN;
 use crate::setup::mysql::login::{Admin, is_same_server};
 use crate::setup::mysql::prepare::{Member, Preparation};
-use crate::setup::mysql::url::ServerUrl;
 use crate::setup::mysql::{accounts, startup};
-use crate::setup::postgres_replica::url::PostgresUrl;
 use crate::setup::postgres_source;
 use crate::setup::postgres_source::local_server::LocalServer;
 use crate::setup::postgres_source::source::{self, NewSource};
-use crate::setup::postgres_source::url::AdminUrl;
+use crate::setup::url::{AdminUrl, ExternalUrl, PostgresUrl, ServerUrl};
 use crate::setup::{HostArgs, confirm, first_port, host_refused, random_secret, server_refused};
 use crate::terminal::failure::Usage;
 use crate::terminal::output::{say, say_lines};
@@ -44,7 +41,7 @@ pub struct Args {
     source: String,
     /// The source is a MySQL or MariaDB server that others administer, on any host. Plimsoll changes nothing
     /// there, and keeps the URL's account, which needs SELECT, REPLICATION SLAVE and REPLICATION CLIENT. For
-    /// TLS, add `?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE` to the URL.
+    /// TLS with a verified certificate, add `?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE` to the URL.
     #[arg(long, conflicts_with_all = ["option_file", "replica_binlog"])]
     external: bool,
     /// The cluster's name.

@@ -22,10 +22,11 @@ use crate::setup::host::files::{JOIN_KEY, Layout, SECRET, TOKEN, cannot};
 use crate::setup::host::inherited::Inherited;
 use crate::setup::invitations::channel::{self, Channel, Offer, Request};
 use crate::setup::invitations::invitation::Invitation;
-use crate::setup::mysql::login::{Admin, GivenPassword, is_same_server};
+use crate::setup::mysql::login::{Admin, is_same_server};
 use crate::setup::mysql::lost_server;
 use crate::setup::mysql::prepare::Member;
 use crate::setup::mysql::replica::{self, Replica};
+use crate::setup::password::GivenPassword;
 use crate::setup::postgres_replica::database::{self, Database, Tables};
 use crate::setup::postgres_source;
 use crate::setup::postgres_source::standby::Standby;
@@ -55,7 +56,7 @@ use crate::terminal::output::{note, say, say_lines};
 pub struct Args {
     /// The server on this host and an administrator's account, as for `plimsoll init --source`. For a
     /// PostgreSQL replica of a MySQL source, `postgres://USER@HOST:PORT/DATABASE` with the agent's own role, which needs only CREATE on the
-    /// database; for TLS, add `?sslmode=verify-full&sslrootcert=FILE`.
+    /// database.
     #[arg(long, value_name = "URL")]
     server: Option<String>,
     /// For a PostgreSQL source: create a standby in this empty or missing directory.
@@ -385,7 +386,7 @@ impl Join {
             }
             Found::Mysql(admin) => {
                 let (user, source) = offer.server.as_ref().context(lacking)?;
-                let server_tls = *tls != TlsMode::Disabled;
+                let server_tls = tls.is_required();
                 let member = Member { cluster, name, address, source: Some(source), server_tls };
                 let replica = Replica::confirm(*admin, (user, &member), flags, layout).await?;
                 Confirmed::Replica(Box::new(replica))

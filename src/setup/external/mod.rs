@@ -1,7 +1,6 @@
 //! Set-up beside a source that others administer. It only reads there (I31).
 
 pub(crate) mod state_dir;
-pub(crate) mod url;
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,12 +8,10 @@ use std::time::Duration;
 use anyhow::Context;
 use plimsoll_mysql_backend::feed::Question;
 use plimsoll_mysql_backend::feed::snapshot::export::logs_column_names;
-use plimsoll_node::config::{Config, Secret, ServerConfig, TlsMode};
+use plimsoll_node::config::{Config, Secret, ServerConfig};
 
-use self::url::ExternalUrl;
-use super::host::certificates::read_ca;
 use super::host::files::{Layout, cannot};
-use super::host::inherited::SERVER_CA;
+use super::host::server_certificates::ServerCertificates;
 use super::mysql::accounts;
 use super::mysql::login::{Admin, any_host};
 use super::postgres_replica::database::missing_settings;
@@ -22,6 +19,7 @@ use super::server_refused;
 use crate::doctor::{Finding, Verdict};
 use crate::explain::{Code, Coded};
 use crate::server::{self, Session, Variables, text};
+use crate::setup::url::ExternalUrl;
 use crate::terminal::escape::clean;
 use crate::terminal::output::note;
 
@@ -44,8 +42,7 @@ pub(crate) struct Source {
     pub logs_column_names: bool,
     /// Warnings and notes.
     pub findings: Vec<Finding>,
-    /// The content of `ssl-ca`.
-    ca: Option<String>,
+    certificates: ServerCertificates,
 }
 
 impl Source {
@@ -54,13 +51,8 @@ impl Source {
         url: &ExternalUrl,
         password_file: Option<&Path>,
     ) -> anyhow::Result<Source> {
-        let ca = match &url.tls {
-            TlsMode::Disabled => None,
-            TlsMode::VerifyCa { ca } | TlsMode::VerifyFull { ca } => {
-                Some(read_ca(ca).context("ssl-ca")?)
-            }
-        };
-        let login = ServerConfig { external: true, tls: url.tls.clone(), ..any_host(&url.server)? };
+        let login = ServerConfig { external: true, ..any_host(&url.server)? };
+        let certificates = ServerCertificates::read(&login)?;
         let Admin { mut session, config } = Admin::log_in_at(login, password_file).await?;
         let mut findings = plimsoll_mysql_backend::doctor::examine_external(&mut session).await?;
         findings.retain(|finding| finding.verdict != Verdict::Good);
@@ -93,7 +85,7 @@ impl Source {
             missing_settings,
             logs_column_names,
             findings,
-            ca,
+            certificates,
         })
     }
 
@@ -114,7 +106,7 @@ impl Source {
     }
 
     pub(crate) fn write_ca(&self, layout: &Layout) -> anyhow::Result<()> {
-        self.ca.iter().try_for_each(|ca| layout.write_secret(SERVER_CA, ca.trim_end()))
+        self.certificates.write(layout)
     }
 }
 

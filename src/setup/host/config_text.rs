@@ -8,7 +8,7 @@ use plimsoll_node::config::{
 
 use super::address::Address;
 use super::files::{PASSWORD, SECRET, TOKEN};
-use super::inherited::SERVER_CA;
+use super::server_certificates::{copied_keys, mode_keys};
 use crate::cluster::MemberName;
 
 /// How each such file begins.
@@ -93,16 +93,8 @@ pub(crate) fn router(
         http = string(http),
         data_dir = path(data_dir),
         coordinators = strings(coordinators),
-        tls = tls_keys("server_tls", tls),
+        tls = mode_keys("server_tls", tls),
     )
-}
-
-fn tls_keys(key: &str, tls: &TlsMode) -> String {
-    match tls {
-        TlsMode::Disabled => String::new(),
-        TlsMode::VerifyCa { ca } => format!("{key} = \"verify-ca\"\n{key}_ca = {}\n", path(ca)),
-        TlsMode::VerifyFull { ca } => format!("{key} = \"verify-full\"\n{key}_ca = {}\n", path(ca)),
-    }
 }
 
 fn strings(all: &[String]) -> String {
@@ -118,7 +110,7 @@ pub(crate) fn server(
 ) -> String {
     let socket = connection.socket().map(|socket| format!("socket = {}\n", path(socket)));
     let fallback = connection.fallback_port.map(|port| format!("fallback_port = {port}\n"));
-    let tls = tls_keys("tls", &connection.tls);
+    let tls = mode_keys("tls", &connection.tls);
     format!(
         "\n[agent.server]\nhost = {host}\nport = {port}\n{socket}{fallback}{tls}user = {user}\n\
          password_file = \"{PASSWORD}\"\noption_file = {option_file}\n\
@@ -146,7 +138,7 @@ pub(crate) fn external(connection: &ServerConfig, password: &str, server_id: u32
         host = string(&connection.host),
         port = connection.port,
         socket = socket.unwrap_or_default(),
-        tls = copied_ca(&connection.tls),
+        tls = copied_keys(connection),
         user = string(&connection.user),
     )
 }
@@ -177,7 +169,7 @@ pub(crate) fn postgres(config: &PostgresConfig, password: &str) -> String {
         host = string(&connection.host),
         port = connection.port,
         database = string(database),
-        tls = copied_ca(&connection.tls),
+        tls = copied_keys(connection),
         user = string(&connection.user),
         tables = tables.concat(),
     )
@@ -197,20 +189,11 @@ pub(crate) fn postgres_server(config: &PostgresServerConfig) -> String {
         host = string(&config.connection.host),
         port = config.connection.port,
         database = string(&config.database),
-        tls = copied_ca(&config.connection.tls),
+        tls = copied_keys(&config.connection),
         user = string(&config.connection.user),
         directory = path(&config.data_directory),
         optional = optional.into_iter().flatten().collect::<String>(),
     )
-}
-
-fn copied_ca(tls: &TlsMode) -> String {
-    let mode = match tls {
-        TlsMode::Disabled => return String::new(),
-        TlsMode::VerifyCa { .. } => "verify-ca",
-        TlsMode::VerifyFull { .. } => "verify-full",
-    };
-    format!("tls = \"{mode}\"\ntls_ca = \"{SERVER_CA}\"\n")
 }
 
 pub(crate) fn string(text: &str) -> String {

@@ -1,11 +1,13 @@
 //! The optional settings that a joining host takes over from the coordinator's: TLS, the read-only token and the archive.
 
 use plimsoll_node::config::{Config, Encryption, ServerConfig, TlsMode};
+use plimsoll_node::server_tls::system_roots;
 use serde::{Deserialize, Serialize};
 
 use super::certificates::{CertificateArgs, Identity, read_ca};
 use super::config_text::{Keys, string};
 use super::files::Layout;
+use super::server_certificates::{CLIENT, SERVER_CA, trusts_the_system};
 use crate::terminal::escape::clean;
 use crate::terminal::output::note;
 
@@ -14,11 +16,10 @@ const HTTP_FILES: [&str; 2] = ["tls-http.pem", "tls-http.key"];
 const CLUSTER_CA: &str = "tls-cluster-ca.pem";
 const HTTP_CA: &str = "tls-http-ca.pem";
 const CLIENT_CA: &str = "tls-http-client-ca.pem";
-pub(crate) const SERVER_CA: &str = "tls-server-ca.pem";
 pub(crate) const READ_TOKEN: &str = "http-read-token";
 const ARCHIVE_CREDENTIALS: &str = "archive-credentials";
 /// All that may be written beside the configuration.
-pub(crate) const FILES: [&str; 10] = [
+pub(crate) const FILES: [&str; 11] = [
     CLUSTER_FILES[0],
     CLUSTER_FILES[1],
     HTTP_FILES[0],
@@ -27,6 +28,7 @@ pub(crate) const FILES: [&str; 10] = [
     HTTP_CA,
     CLIENT_CA,
     SERVER_CA,
+    CLIENT,
     READ_TOKEN,
     ARCHIVE_CREDENTIALS,
 ];
@@ -39,6 +41,8 @@ pub(crate) struct ClusterSettings {
     cluster_ca: Option<String>,
     https: Option<Https>,
     server_tls: Option<ServerTls>,
+    /// Replaces `server_tls`.
+    server_tls_without_ca: Option<WithoutCa>,
     /// `agent.archive`.
     archive: Option<String>,
 }
@@ -55,6 +59,36 @@ struct ServerTls {
     checks_name: bool,
 }
 
+/// The TLS modes for servers, other than the default, that need no file.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum WithoutCa {
+    Disabled,
+    Preferred,
+    Required,
+    SystemRoots,
+}
+
+impl WithoutCa {
+    fn of(mode: &TlsMode) -> Option<WithoutCa> {
+        match mode {
+            TlsMode::Disabled => Some(WithoutCa::Disabled),
+            TlsMode::Preferred => Some(WithoutCa::Preferred),
+            TlsMode::Required => Some(WithoutCa::Required),
+            other => trusts_the_system(other).then_some(WithoutCa::SystemRoots),
+        }
+    }
+
+    fn mode(self) -> TlsMode {
+        match self {
+            WithoutCa::Disabled => TlsMode::Disabled,
+            WithoutCa::Preferred => TlsMode::Preferred,
+            WithoutCa::Required => TlsMode::Required,
+            WithoutCa::SystemRoots => TlsMode::VerifyFull { ca: system_roots() },
+        }
+    }
+}
+
 impl ClusterSettings {
     /// `server` is the agents' login, unless a witness joins.
     pub fn of(config: &Config, server: Option<&ServerConfig>) -> anyhow::Result<ClusterSettings> {
@@ -65,12 +99,14 @@ impl ClusterSettings {
             }),
             None => None,
         };
+        let server_tls_without_ca = server.and_then(|server| WithoutCa::of(&server.tls));
         let server_tls = match server.map(|server| &server.tls) {
-            None | Some(TlsMode::Disabled) => None,
+            _ if server_tls_without_ca.is_some() => None,
             Some(mode @ (TlsMode::VerifyCa { ca } | TlsMode::VerifyFull { ca })) => {
                 let checks_name = matches!(mode, TlsMode::VerifyFull { .. });
                 Some(ServerTls { ca: read_ca(ca)?, checks_name })
             }
+            _ => None,
         };
         let archive = config.agent.as_ref().and_then(|agent| agent.archive.as_ref());
         Ok(ClusterSettings {
@@ -78,6 +114,7 @@ impl ClusterSettings {
             cluster_ca: config.cluster.tls.as_ref().map(|tls| read_ca(&tls.ca)).transpose()?,
             https,
             server_tls,
+            server_tls_without_ca,
             archive: archive.map(|archive| archive.url.clone()),
         })
     }
@@ -118,7 +155,9 @@ impl Inherited {
                 [("ca", HTTP_CA, ca.as_ref()), ("client_ca", CLIENT_CA, client_ca.as_ref())];
             all.keys.http = all.tls(HTTP_FILES, &own.for_https(ca.as_deref(), host)?, &authorities);
         }
-        if let Some(ServerTls { ca, checks_name }) = &settings.server_tls {
+        if let Some(mode) = settings.server_tls_without_ca {
+            all.server_tls = mode.mode();
+        } else if let Some(ServerTls { ca, checks_name }) = &settings.server_tls {
             all.files.push((SERVER_CA, ca.clone()));
             let ca = layout.beside_config(SERVER_CA);
             all.server_tls =

@@ -8,3 +8,4 @@ pub(crate) mod coordinator_table;
 pub(crate) mod files;
 pub(crate) mod inherited;
 pub(crate) mod replacement;
+pub(crate) mod server_certificates;

@@ -131,7 +131,7 @@ impl Channel {
         let address = &invitation.address;
         let stream = connect(address).await?;
         let local_ip = stream.local_addr()?.ip();
-        let connector = plimsoll_node::server_tls::pinned_connector(Some(invitation.pin))?;
+        let connector = plimsoll_node::server_tls::pinned_connector(invitation.pin);
         let handshake = connector.connect(tls::NAME.try_into()?, stream);
         let error = match timeout(CONNECT_TIMEOUT, Box::pin(handshake)).await {
             Ok(Ok(stream)) => return Ok(Channel { stream: Box::new(stream), local_ip }),

@@ -80,12 +80,17 @@ pub(crate) fn agent_connection(
     server_tls: bool,
 ) -> ServerConfig {
     let port = |name| variables.get(name)?.parse().ok().filter(|port: &u16| *port != 0);
-    let loopback = server_listens(variables, IpAddr::from([127, 0, 0, 1]))
-        && !server_tls
-        && !variables.is_on("require_secure_transport");
+    let refuses_plain = variables.is_on("require_secure_transport");
+    let loopback =
+        server_listens(variables, IpAddr::from([127, 0, 0, 1])) && !server_tls && !refuses_plain;
     let mut config = ServerConfig {
         password: Secret::new(""),
-        tls: TlsMode::Disabled,
+        tls: if refuses_plain && admin.socket().is_none() {
+            TlsMode::Preferred
+        } else {
+            TlsMode::Auto
+        },
+        client_certificate: None,
         socket: None,
         ..admin.clone()
     };

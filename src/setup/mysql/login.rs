@@ -1,25 +1,20 @@
 //! The administrator's session on the server that a URL names.
 
-use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context;
-use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
+use plimsoll_node::config::{Secret, ServerConfig};
 
-use super::url::{Endpoint, ServerUrl};
 use crate::server::{self, Session, text};
 use crate::setup::host::address::local_ip;
-use crate::setup::host::files::cannot;
+use crate::setup::password::{Fallbacks, GivenPassword, PROMPTS, ask_password};
 use crate::setup::server_refused;
+use crate::setup::url::{Endpoint, ServerUrl};
 use crate::terminal::escape::clean;
 use crate::terminal::output::note;
 
 /// For a login or a statement. Listing the tables of a large server takes time.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// How often the password is asked for.
-pub(crate) const PROMPTS: u32 = 3;
 
 /// Where Debian's and Red Hat's packages put the socket.
 const SOCKETS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
@@ -34,13 +29,15 @@ impl Admin {
         Admin::log_in_at(connection(url)?, password_file).await
     }
 
-    /// `config` has no password yet.
+    /// `config` has the URL's password, or none.
     pub async fn log_in_at(
         mut config: ServerConfig,
         password_file: Option<&Path>,
     ) -> anyhow::Result<Admin> {
         let given = GivenPassword::of(password_file);
-        let (password, prompts) = given.read()?;
+        let in_url = Some(&config.password).filter(|password| !password.reveal().is_empty());
+        let stock = Box::new(|| std::env::var("MYSQL_PWD").ok().map(Secret::new));
+        let (password, prompts) = given.read(Fallbacks { in_url, stock })?;
         config.password = password;
         let mut login = Session::open(&config, TIMEOUT).await;
         for attempt in 0..if prompts { PROMPTS } else { 0 } {
@@ -65,50 +62,7 @@ impl Admin {
     }
 }
 
-/// Where the user can give a password without a prompt.
-pub(crate) struct GivenPassword<'a> {
-    pub file: Option<&'a Path>,
-    /// The option that names the file.
-    pub flag: &'static str,
-    pub variable: &'static str,
-}
-
-impl GivenPassword<'_> {
-    /// `--password-file`, or else `PLIMSOLL_PASSWORD`.
-    pub fn of(file: Option<&Path>) -> GivenPassword<'_> {
-        GivenPassword { file, flag: "--password-file", variable: "PLIMSOLL_PASSWORD" }
-    }
-
-    /// The password to try first, and whether to prompt for another if it is refused.
-    pub fn read(&self) -> anyhow::Result<(Secret, bool)> {
-        let given = match self.file {
-            Some(file) => {
-                Some(Secret::from_password_file(file).with_context(|| cannot("read", file))?)
-            }
-            None => std::env::var(self.variable).ok().map(Secret::new),
-        };
-        let prompts = given.is_none() && std::io::stdin().is_terminal();
-        Ok((given.unwrap_or(Secret::new("")), prompts))
-    }
-
-    /// What to do about a refused password.
-    pub fn hint(&self, prompted: bool) -> String {
-        match prompted {
-            true => "Check the user name and the password".to_owned(),
-            false => format!(
-                "Give the right password on a terminal, with {} or in {}",
-                self.flag, self.variable
-            ),
-        }
-    }
-}
-
-pub(crate) fn ask_password(user: &str) -> anyhow::Result<Secret> {
-    let typed = rpassword::prompt_password(format!("Password of {user}: "));
-    Ok(Secret::new(typed.context("cannot read the password")?))
-}
-
-/// How to reach the URL's server, which must be on this host. The password is empty.
+/// How to reach the URL's server, which must be on this host.
 fn connection(url: &ServerUrl) -> anyhow::Result<ServerConfig> {
     match &url.endpoint {
         Endpoint::Tcp(host, _) if local_ip(host).is_none() => Err(server_refused(format!(
@@ -131,8 +85,9 @@ pub(crate) fn any_host(url: &ServerUrl) -> anyhow::Result<ServerConfig> {
         host: host.to_owned(),
         port,
         user: url.user.clone(),
-        password: Secret::new(""),
-        tls: TlsMode::Disabled,
+        password: url.password.clone().unwrap_or_else(|| Secret::new("")),
+        tls: url.tls.clone(),
+        client_certificate: url.client_certificate.clone(),
         ..Default::default()
     };
     if let Some(socket) = socket {

@@ -6,8 +6,8 @@ use plimsoll_node::config::{AgentPart, ConfigFile};
 
 use super::accounts;
 use super::login::{Admin, TIMEOUT};
-use super::url::ServerUrl;
 use crate::server::{self, Session};
+use crate::setup::url::ServerUrl;
 use crate::setup::{confirm, server_refused};
 use crate::terminal::output::say;
 

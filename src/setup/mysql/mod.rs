@@ -13,4 +13,3 @@ pub(crate) mod protection;
 pub(crate) mod replica;
 pub(crate) mod socket_unit;
 pub(crate) mod startup;
-pub(crate) mod url;

@@ -6,12 +6,12 @@ use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
 
 use super::login::{Admin, TIMEOUT};
 use super::prepare::{Member, Preparation};
-use super::url::ServerUrl;
 use super::{accounts, startup};
 use crate::server::startup::Startup;
 use crate::server::{self, Session};
 use crate::setup::host::config_text;
 use crate::setup::host::files::{Layout, PASSWORD};
+use crate::setup::url::ServerUrl;
 use crate::setup::{HostArgs, confirm, server_refused};
 use crate::terminal::escape::clean;
 use crate::terminal::output::{say, say_lines};
@@ -83,10 +83,11 @@ impl Replica {
         layout: &Layout,
     ) -> anyhow::Result<String> {
         let Replica { mut admin, preparation, user, confirmed } = self;
+        let tls = if tls == TlsMode::Auto { preparation.connection.tls.clone() } else { tls };
         let connection = ServerConfig { tls, ..preparation.connection };
         layout.write_secret(PASSWORD, password)?;
         accounts::create(&mut admin, &connection, (&user, password)).await?;
-        if connection.tls != TlsMode::Disabled {
+        if connection.tls.is_required() {
             let (host, user, password) = (host.to_owned(), user.clone(), Secret::new(password));
             check_tls(&ServerConfig { host, user, password, socket: None, ..connection.clone() })
                 .await?;

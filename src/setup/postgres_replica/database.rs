@@ -1,22 +1,20 @@
 //! The part of `plimsoll join` that concerns a PostgreSQL database. It only reads there: the agent creates all it needs.
 
-use anyhow::Context;
 use plimsoll_mysql_backend::feed::snapshot::export::required;
 use plimsoll_mysql_to_postgres::connect::Session;
 use plimsoll_mysql_to_postgres::layout::Selection;
 use plimsoll_mysql_to_postgres::store::{self, Catalog, Owner};
-use plimsoll_node::config::{PostgresConfig, Secret, ServerConfig, TlsMode};
+use plimsoll_node::config::{PostgresConfig, ServerConfig, TlsMode};
 use serde::{Deserialize, Serialize};
 
-use super::url::PostgresUrl;
 use crate::cluster::MemberName;
 use crate::server::{Family, Variables};
 use crate::setup::host::address::{Address, local_ip};
-use crate::setup::host::certificates::read_ca;
 use crate::setup::host::config_text;
 use crate::setup::host::files::{Layout, PASSWORD};
-use crate::setup::host::inherited::SERVER_CA;
-use crate::setup::mysql::login::{GivenPassword, PROMPTS, ask_password};
+use crate::setup::host::server_certificates::ServerCertificates;
+use crate::setup::password::{GivenPassword, PROMPTS, ask_password};
+use crate::setup::url::PostgresUrl;
 use crate::setup::{server_refused, table_filter};
 use crate::terminal::escape::clean;
 use crate::terminal::output::{note, say, say_lines};
@@ -70,8 +68,7 @@ pub(crate) struct Database {
     pub owner: Option<Owner>,
     is_superuser: bool,
     listen_addresses: String,
-    /// The content of `sslrootcert`.
-    ca: Option<String>,
+    certificates: ServerCertificates,
 }
 
 impl Database {
@@ -80,23 +77,10 @@ impl Database {
         tables: &Tables,
         password: &GivenPassword<'_>,
     ) -> anyhow::Result<Database> {
-        let PostgresUrl { user, host, port, database, tls } = url.clone();
-        let ca = match &tls {
-            TlsMode::Disabled => None,
-            TlsMode::VerifyCa { ca } | TlsMode::VerifyFull { ca } => {
-                Some(read_ca(ca).context("sslrootcert")?)
-            }
-        };
+        let certificates = ServerCertificates::read(&url.login)?;
         let mut config = PostgresConfig {
-            connection: ServerConfig {
-                host,
-                port,
-                user,
-                password: Secret::new(""),
-                tls,
-                ..Default::default()
-            },
-            database,
+            connection: (*url.login).clone(),
+            database: url.database.clone(),
             schema_prefix: tables.schema_prefix.clone().unwrap_or_default(),
             include: tables.include.clone(),
             exclude: tables.exclude.clone(),
@@ -105,7 +89,7 @@ impl Database {
             unfit_values: plimsoll_node::config::UnfitValues::Stop,
             max_copy_rate: None,
         };
-        let session = log_in(&mut config, password).await?;
+        let session = log_in(&mut config, url, password).await?;
         let facts = "SELECT has_database_privilege(current_database(), 'CREATE'), \
             format('GRANT CREATE ON DATABASE %I TO %I', current_database(), current_user), \
             current_setting('is_superuser')::bool, current_setting('listen_addresses')";
@@ -126,7 +110,7 @@ impl Database {
             owner,
             is_superuser,
             listen_addresses,
-            ca,
+            certificates,
         })
     }
 
@@ -200,7 +184,7 @@ impl Database {
     }
 
     pub(crate) fn write_ca(&self, layout: &Layout) -> anyhow::Result<()> {
-        self.ca.iter().try_for_each(|ca| layout.write_secret(SERVER_CA, ca.trim_end()))
+        self.certificates.write(layout)
     }
 }
 
@@ -211,15 +195,21 @@ pub(crate) fn is_configured_as(
     tables: &Tables,
 ) -> bool {
     let ServerConfig { host, port, user, tls, .. } = &config.connection;
-    (host, *port, user, &config.database) == (&url.host, url.port, &url.user, &url.database)
-        && std::mem::discriminant(tls) == std::mem::discriminant(&url.tls)
+    let named = &url.login;
+    (host, *port, user, &config.database) == (&named.host, named.port, &named.user, &url.database)
+        && (std::mem::discriminant(tls) == std::mem::discriminant(&named.tls)
+            || (tls, &named.tls) == (&TlsMode::Auto, &TlsMode::Preferred))
         && (&config.include, &config.exclude) == (&tables.include, &tables.exclude)
         && config.schema_prefix == tables.schema_prefix.as_deref().unwrap_or_default()
 }
 
 /// Leaves the accepted password in `config`.
-async fn log_in(config: &mut PostgresConfig, given: &GivenPassword<'_>) -> anyhow::Result<Session> {
-    let (password, prompts) = given.read()?;
+async fn log_in(
+    config: &mut PostgresConfig,
+    url: &PostgresUrl,
+    given: &GivenPassword<'_>,
+) -> anyhow::Result<Session> {
+    let (password, prompts) = given.read(url.passwords())?;
     config.connection.password = password;
     let mut asked = 0;
     loop {

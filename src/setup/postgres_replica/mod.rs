@@ -1,4 +1,3 @@
 //! A PostgreSQL database that is to follow a MySQL or MariaDB source.
 
 pub(crate) mod database;
-pub(crate) mod url;

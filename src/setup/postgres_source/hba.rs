@@ -30,9 +30,14 @@ pub(crate) fn network(text: &str) -> Result<String, &'static str> {
     Ok(format!("{address}/{}", bits.ok_or(bad)?))
 }
 
-/// The line that admits `login` from `network`, to all databases and for replication.
+/// The line that admits `login` from `network`, to all databases and for replication. Set-up gives the agents
+/// [`TlsMode::Preferred`] where a server's file demands TLS.
 pub(crate) fn line(login: &ServerConfig, network: &str) -> String {
-    let kind = if login.tls == TlsMode::Disabled { "host" } else { "hostssl" };
+    line_with(!matches!(login.tls, TlsMode::Auto | TlsMode::Disabled), login, network)
+}
+
+pub(super) fn line_with(tls: bool, login: &ServerConfig, network: &str) -> String {
+    let kind = if tls { "hostssl" } else { "host" };
     format!(
         "{kind} all,replication \"{}\" {network} scram-sha-256",
         login.user.replace('"', "\"\"")

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use plimsoll_node::config::{PostgresServerConfig, Secret, ServerConfig, TlsMode};
+use plimsoll_node::config::{PostgresServerConfig, Secret, ServerConfig};
 use plimsoll_postgres::SOCKET_PORT;
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::facts::{Facts, State};
@@ -11,10 +11,10 @@ use plimsoll_postgres::session::Session;
 
 use super::Options;
 pub(crate) use super::login::Login;
-use super::url::AdminUrl;
 use crate::setup::host::address::resolve;
 use crate::setup::mysql::accounts::USER;
 use crate::setup::server_refused;
+use crate::setup::url::AdminUrl;
 use crate::terminal::escape::clean;
 
 /// The major versions whose WAL and protocol are known.
@@ -50,7 +50,7 @@ impl LocalServer {
         // The agent's sessions would keep an application's database from being dropped or copied.
         let sql =
             "SELECT EXISTS(SELECT FROM pg_database WHERE datname='postgres' AND datallowconn)";
-        let database = if session.holds(sql).await? { "postgres" } else { &url.database };
+        let database = if session.holds(sql).await? { "postgres" } else { &url.0.database };
         let port = session.value("SHOW port").await?.parse()?;
         let config = PostgresServerConfig {
             database: database.to_owned(),
@@ -100,7 +100,6 @@ pub(crate) fn agent_config(data_directory: PathBuf, port: u16) -> PostgresServer
             port,
             user: USER.to_owned(),
             password: Secret::new(""),
-            tls: TlsMode::Disabled,
             ..Default::default()
         },
         database: "postgres".to_owned(),

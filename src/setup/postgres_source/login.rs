@@ -8,15 +8,12 @@ use plimsoll_node::config::{PostgresServerConfig, ServerConfig};
 use plimsoll_postgres::session::Session;
 use plimsoll_postgres::{Error, Kind};
 
-use super::url::{AdminUrl, Endpoint};
 use crate::setup::host::address::local_ip;
-use crate::setup::mysql::login::{GivenPassword, PROMPTS, ask_password};
+use crate::setup::password::{GivenPassword, PROMPTS, ask_password};
 use crate::setup::server_refused;
+use crate::setup::url::{AdminUrl, Place};
 use crate::terminal::escape::clean;
 use crate::terminal::output::note;
-
-/// Where the packages put the socket. PostgreSQL's own default, /tmp, is open to every user, so it must be named.
-const SOCKET_DIRECTORY: &str = "/var/run/postgresql";
 
 /// A login that the server has accepted.
 pub(crate) struct Login {
@@ -31,30 +28,28 @@ impl Login {
         url: &AdminUrl,
         password_file: Option<&Path>,
     ) -> anyhow::Result<(Login, Session)> {
-        let host = match &url.endpoint {
-            Endpoint::Tcp(host) if local_ip(host).is_none() => {
-                return Err(server_refused(format!(
-                    "{host:?} is not an address of this host: the agent runs beside its server, so run the command on \
-                     the server's host. Managed services such as RDS, Cloud SQL and Azure Database are not supported"
-                ))
-                .into());
-            }
-            Endpoint::Tcp(host) => host.clone(),
-            Endpoint::Local | Endpoint::Socket(_) => "localhost".to_owned(),
-        };
+        if is_remote(url) {
+            return Err(server_refused(format!(
+                "{:?} is not an address of this host: the agent runs beside its server, so run the command on \
+                 the server's host. Managed services such as RDS, Cloud SQL and Azure Database are not supported",
+                url.0.login.host
+            ))
+            .into());
+        }
         let given = GivenPassword::of(password_file);
-        let (password, prompts) = given.read()?;
-        let (user, tls) = (url.user.clone(), url.tls.clone());
-        let mut server =
-            ServerConfig { host, port: port(url), user, password, tls, ..Default::default() };
-        let mut sockets: Vec<Option<PathBuf>> = socket(url).map(Some).into_iter().collect();
-        sockets.extend((!matches!(url.endpoint, Endpoint::Socket(_))).then_some(None));
+        let (password, prompts) = given.read(url.0.passwords())?;
+        let mut server = ServerConfig { password, ..(*url.0.login).clone() };
+        let places = url.places();
         let mut asked = 0;
         loop {
             let mut errors = Vec::new();
-            for socket in &sockets {
-                let login = Login { server: server.clone(), socket: socket.clone() };
-                match login.open(&url.database).await {
+            for place in &places {
+                let socket = match place {
+                    Place::Socket(path) => Some(path.clone()),
+                    Place::Tcp => None,
+                };
+                let login = Login { server: server.clone(), socket };
+                match login.open(&url.0.database).await {
                     Ok(session) => return Ok((login, session)),
                     Err(error) => errors.push(error),
                 }
@@ -74,7 +69,7 @@ impl Login {
             if asked > 0 {
                 note(text);
             }
-            server.password = ask_password(&url.user)?;
+            server.password = ask_password(&server.user)?;
             asked += 1;
         }
     }
@@ -100,22 +95,9 @@ impl Login {
     }
 }
 
-fn port(url: &AdminUrl) -> u16 {
-    url.port.or_else(|| std::env::var("PGPORT").ok()?.parse().ok()).unwrap_or(5432)
-}
-
-fn socket(url: &AdminUrl) -> Option<PathBuf> {
-    let name = format!(".s.PGSQL.{}", port(url));
-    match &url.endpoint {
-        Endpoint::Tcp(_) => None,
-        Endpoint::Socket(directory) => Some(directory.join(name)),
-        Endpoint::Local => {
-            let named =
-                std::env::var_os("PGHOST").map(PathBuf::from).filter(|path| path.is_absolute());
-            Some(named.unwrap_or_else(|| SOCKET_DIRECTORY.into()).join(name))
-                .filter(|path| path.exists())
-        }
-    }
+fn is_remote(url: &AdminUrl) -> bool {
+    let host = &url.0.login.host;
+    !host.starts_with('/') && !host.eq_ignore_ascii_case("localhost") && local_ip(host).is_none()
 }
 
 /// Root connects as the server's system user, as `sudo -u postgres psql` does, which peer authentication accepts.
@@ -140,6 +122,5 @@ fn connect(path: &Path, role: &str) -> std::io::Result<UnixStream> {
 
 /// Whether `url` names the server of an existing configuration. One host has one server at a port.
 pub(crate) fn is_same_server(url: &AdminUrl, own: &PostgresServerConfig) -> bool {
-    let is_remote = matches!(&url.endpoint, Endpoint::Tcp(host) if local_ip(host).is_none());
-    !is_remote && port(url) == own.connection.port
+    !is_remote(url) && url.0.login.port == own.connection.port
 }

@@ -15,7 +15,6 @@ pub(crate) mod source;
 pub(crate) mod standby;
 pub(crate) mod systemd;
 pub(crate) mod target;
-pub(crate) mod url;
 
 use std::path::PathBuf;
 

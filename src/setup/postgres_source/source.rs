@@ -1,19 +1,17 @@
 //! The part of `plimsoll init` that concerns a PostgreSQL server.
 
-use anyhow::Context;
 use plimsoll_node::config::TlsMode;
 use plimsoll_postgres::checks;
 
 use super::Options;
 use super::local_server::LocalServer;
 use super::plan::{Plan, owner_of};
-use super::url::AdminUrl;
 use crate::setup::host::address::Address;
-use crate::setup::host::certificates::read_ca;
 use crate::setup::host::files::{Layout, PASSWORD};
-use crate::setup::host::inherited::SERVER_CA;
+use crate::setup::host::server_certificates::ServerCertificates;
 use crate::setup::mysql::accounts::USER;
 use crate::setup::server_refused;
+use crate::setup::url::AdminUrl;
 use crate::terminal::escape::clean;
 use crate::terminal::output::say;
 
@@ -36,26 +34,25 @@ pub(crate) async fn check(server: &LocalServer, layout: &Layout) -> anyhow::Resu
 pub(crate) struct NewSource {
     server: LocalServer,
     pub plan: Plan,
-    /// The content of `sslrootcert`.
-    ca: Option<String>,
+    certificates: ServerCertificates,
 }
 
 impl NewSource {
-    /// Changes nothing. The agents use TLS if `url` does.
+    /// Changes nothing. The agents insist on TLS if `url` does.
     pub async fn inspect(
         server: LocalServer,
         url: &AdminUrl,
         (options, address): (&Options, &Address),
         layout: &Layout,
     ) -> anyhow::Result<NewSource> {
-        let ca = match &url.tls {
-            TlsMode::Disabled => None,
-            TlsMode::VerifyCa { ca } | TlsMode::VerifyFull { ca } => {
-                Some(read_ca(ca).context("sslrootcert")?)
-            }
-        };
         let mut config = server.directory.config.clone();
-        config.connection.tls = url.tls.clone();
+        config.connection.tls =
+            Some(url.0.login.tls.clone()).filter(TlsMode::is_required).unwrap_or_default();
+        if config.connection.tls.is_required() && server.facts.get("ssl") != "on" {
+            let text = "the URL or PGSSLMODE requires TLS, and the server has ssl=off: turn it on, or add ?sslmode=prefer";
+            return Err(server_refused(text).into());
+        }
+        let certificates = ServerCertificates::read(&config.connection)?;
         let (owner, state) = (owner_of(&server.directory)?, &server.state);
         let mut plan = Plan::new(
             (config, owner),
@@ -78,7 +75,7 @@ impl NewSource {
         plimsoll_postgres::NAME.clone_into(&mut protected.standby_names);
         plan.warnings.extend(checks::unprotected(&protected).into_iter().map(|reason| reason.text));
         say(describe(&server))?;
-        Ok(NewSource { server, plan, ca })
+        Ok(NewSource { server, plan, certificates })
     }
 
     pub async fn apply(&self) -> anyhow::Result<()> {
@@ -87,9 +84,7 @@ impl NewSource {
 
     /// Creates the agents' role and tries it. Returns `[agent.postgres_server]`.
     pub async fn finish(&self, password: &str) -> anyhow::Result<String> {
-        if let Some(ca) = &self.ca {
-            self.plan.layout.write_secret(SERVER_CA, ca.trim_end())?;
-        }
+        self.certificates.write(&self.plan.layout)?;
         self.server.session.create_agent_role(USER, password).await?;
         Box::pin(self.plan.check_own_logins(password)).await?;
         Ok(self.plan.finish())

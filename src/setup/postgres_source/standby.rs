@@ -101,7 +101,7 @@ impl Standby {
         let source = self.primary.servers.iter().find(|server| server.is_source);
         let source = source
             .ok_or_else(|| server_refused("the source's agent has not run yet: start it first"))?;
-        if own.tls != TlsMode::Disabled {
+        if own.tls.ca().is_some() {
             // The CA is not on this host yet.
             return Ok(());
         }

@@ -12,9 +12,9 @@ use plimsoll_postgres::directory::programs::other_version;
 
 use super::local_server::{LocalServer, agent_config};
 use super::plan::owner_of;
-use super::url::AdminUrl;
 use super::{Options, is_same_server};
 use crate::setup::host::files::{Owner, system_user};
+use crate::setup::url::AdminUrl;
 use crate::setup::{HostArgs, host_refused, server_refused};
 use crate::terminal::escape::clean;
 

@@ -8,6 +8,7 @@ mod job;
 mod pooler;
 mod released;
 mod server;
+mod urls;
 mod workload;
 
 /// Makes each `async fn(Kind) -> Result<()>` a test on MariaDB, MySQL and MySQL 5.7.

@@ -128,6 +128,18 @@ impl Server {
         self.restart().await
     }
 
+    /// The `mysql` of its installation, which runs through the same loader as the server.
+    pub fn mysql_client(&self) -> Result<tokio::process::Command> {
+        let server = self.installation.server();
+        let words = [server.get_program()].into_iter().chain(server.get_args()).map(Path::new);
+        let mut words: Vec<PathBuf> = words.map(Path::to_owned).collect();
+        let at = words.iter().position(|word| word.ends_with("mysqld")).context("no mysqld")?;
+        words[at] = words[at].ancestors().nth(2).context("no directory")?.join("bin/mysql");
+        let mut client = tokio::process::Command::new(&words[0]);
+        client.args(&words[1..=at]);
+        Ok(client)
+    }
+
     pub async fn root(&self) -> Result<Conn> {
         let socket = self.home.path().join("socket");
         let options = OptsBuilder::default().socket(socket.to_str()).user(Some("root"));

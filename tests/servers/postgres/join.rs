@@ -130,7 +130,7 @@ async fn with_tls(db1: &Host<'_>, host: &mut Host<'_>) -> Result<Standalone> {
     let join =
         format!("{} --server {url} --include shop.items", command(db1, host, "--witnesses").await?);
     for (from, to, refusal) in [
-        (tls, "", "no encryption"),
+        (tls, "?sslmode=disable", "no encryption"),
         ("ca.pem", "foreign.pem", "invalid peer certificate"),
         ("10.77.0.3", "127.0.0.1", "invalid peer certificate"),
     ] {

@@ -135,7 +135,7 @@ async fn init(db1: &mut Stock<'_>) -> Result<()> {
         findings.contains("ALTER SYSTEM SET wal_log_hints") && findings.contains("public.cache"),
         "{findings}"
     );
-    db1.run(&init.replace("nobody@", "nobody:secret@")).await?.failed_with("--password-file")?;
+    db1.run(&format!("{init}?sslmode=require")).await?.failed_with("ssl=off")?;
     db1.run(&init.replace("nobody@", "other@")).await?.failed_with("Peer authentication failed")?;
     let plan = db1.run(&init).await?.failed_with("PLM141")?.out;
     for expected in [

@@ -188,7 +188,7 @@ async fn accounts(
 }
 
 /// Never through the Unix socket, which some accounts need no password for. TLS is used only if the reader does, so that
-/// `REQUIRE SSL` keeps its meaning, or if the server is on another host.
+/// `REQUIRE SSL` keeps its meaning, or if it is required for an external source.
 fn login_as(
     agent: &ServerConfig,
     name: &str,
@@ -205,8 +205,11 @@ fn login_as(
         user: name.to_owned(),
         password,
         password_sha1,
-        tls: if is_secure || agent.external { agent.tls.clone() } else { TlsMode::Disabled },
-        unverified_tls: is_secure,
+        tls: match &agent.tls {
+            mode if is_secure => mode.at_least_preferred(),
+            mode if agent.external && mode.is_required() => mode.clone(),
+            _ => TlsMode::Disabled,
+        },
         ..ServerConfig::default()
     }
 }

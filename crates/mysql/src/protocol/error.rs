@@ -33,8 +33,8 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// The file of certificate authorities cannot be used.
-    #[error("{path}: no usable CA certificate", path = .path.display())]
+    /// A file of certificates cannot be used.
+    #[error("{path}: no usable certificate", path = .path.display())]
     CertificateFile {
         /// The file.
         path: PathBuf,
@@ -43,7 +43,7 @@ pub enum Error {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// TLS is asked for and the server has none.
-    #[error("the server offers no TLS; set up its certificates, or tls = \"disabled\"")]
+    #[error("the server offers no TLS; set up its certificates, or do not require TLS")]
     NoTls,
     /// TLS could not be agreed on; a wrong certificate is here.
     #[error("TLS handshake with {host} failed")]

@@ -9,6 +9,7 @@ use mysql_common::constants::{CapabilityFlags, MariadbCapabilities};
 use mysql_common::packets::{AuthPlugin, HandshakeResponse};
 use mysql_common::proto::MySerialize;
 use plimsoll_node::config::{PasswordSha1, ServerConfig, TlsMode};
+use plimsoll_node::server_tls::{self, BadFile};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -16,7 +17,6 @@ use tokio::net::UnixStream;
 
 use super::Error;
 use super::packets::{PacketBuffer, frame, refused};
-use super::tls;
 use super::transport::{Stream, Transport, connect, connect_from};
 use crate::binlog::reader::Reader;
 
@@ -56,6 +56,8 @@ pub(crate) fn refusal_notes(server: &ServerConfig, port: u16) -> String {
     if server.socket_for(port).is_some() {
         notes += "; a login through the socket needs an account for 'localhost' or '%', without \
                   REQUIRE SSL";
+    } else if server.external && server.tls == TlsMode::Disabled {
+        notes += "; TLS is disabled, so an account with REQUIRE SSL is refused too";
     }
     notes
 }
@@ -93,6 +95,8 @@ pub struct Connection {
     pub packets: PacketBuffer,
     /// What the server said of itself.
     pub greeting: Greeting,
+    /// It uses TLS.
+    pub is_encrypted: bool,
     doing: &'static str,
 }
 
@@ -129,6 +133,7 @@ impl Connection {
             stream,
             packets: PacketBuffer::new(LOGIN_PACKET_BYTES),
             greeting: Greeting::default(),
+            is_encrypted: false,
             doing: "logging in",
         }
     }
@@ -138,6 +143,19 @@ impl Connection {
         manner: &Manner,
         port: u16,
     ) -> Result<Connection, Error> {
+        let (mut connection, _) = Self::greeted(server, port).await?;
+        let mut done = connection.answer_greeting(server, port, manner).await;
+        if let Err(Error::Server { code: ER_ACCESS_DENIED, message, .. }) = &mut done {
+            message.push_str(&refusal_notes(server, port));
+        }
+        done.map(|()| connection)
+    }
+
+    /// The first half of a login: connects, and reads the greeting. Also returns its packet.
+    pub(crate) async fn greeted(
+        server: &ServerConfig,
+        port: u16,
+    ) -> Result<(Connection, BytesMut), Error> {
         let socket = server.socket_for(port);
         let stream: Box<dyn Stream> = match socket {
             Some(path) => Box::new(UnixStream::connect(path).await.map_err(|source| {
@@ -152,12 +170,26 @@ impl Connection {
                 source,
             })?,
         };
-        let transport = if socket.is_some() { Transport::Socket } else { Transport::Tcp };
-        let mut opened = Self::over(stream, transport, server, manner).await;
-        if let Err(Error::Server { code: ER_ACCESS_DENIED, message, .. }) = &mut opened {
-            message.push_str(&refusal_notes(server, port));
-        }
-        opened
+        let mut connection = Connection::new(stream);
+        let packet = connection.read_greeting().await?;
+        Ok((connection, packet))
+    }
+
+    /// The second half.
+    pub(crate) async fn answer_greeting(
+        &mut self,
+        server: &ServerConfig,
+        port: u16,
+        manner: &Manner,
+    ) -> Result<(), Error> {
+        let transport = server.socket_for(port).map_or(Transport::Tcp, |_| Transport::Socket);
+        self.login(transport, server, manner).await
+    }
+
+    async fn read_greeting(&mut self) -> Result<BytesMut, Error> {
+        let packet = self.answer().await?;
+        self.greeting = Greeting::decode(&packet)?;
+        Ok(packet)
     }
 
     /// Logs in on a stream that is connected already.
@@ -168,6 +200,7 @@ impl Connection {
         manner: &Manner,
     ) -> Result<Connection, Error> {
         let mut connection = Connection::new(stream);
+        connection.read_greeting().await?;
         connection.login(transport, server, manner).await?;
         Ok(connection)
     }
@@ -228,8 +261,6 @@ impl Connection {
         server: &ServerConfig,
         manner: &Manner,
     ) -> Result<(), Error> {
-        let packet = self.answer().await?;
-        self.greeting = Greeting::decode(&packet)?;
         let greeting = &self.greeting;
         let plugin = if server.password_sha1.is_some() { NATIVE } else { &greeting.plugin };
         let (plugin, nonce) = (plugin.to_vec(), greeting.nonce.clone());
@@ -239,19 +270,15 @@ impl Connection {
             | manner.capabilities;
         // As in the servers' own clients and the SQL driver, a Unix socket is not encrypted.
         let offers_tls = greeting.capabilities.contains(CapabilityFlags::CLIENT_SSL);
-        let connector = match &server.tls {
-            _ if transport == Transport::Socket => None,
-            _ if server.pinned_certificate.is_some() => {
-                Some(tls::connector_without_ca(&server.host, server.pinned_certificate)?)
-            }
-            TlsMode::Disabled if server.unverified_tls && offers_tls => {
-                Some(tls::connector_without_ca(&server.host, None)?)
-            }
-            mode => tls::connector(mode)?,
+        let connector = match transport {
+            Transport::Socket => None,
+            _ if offers_tls => Box::pin(server_tls::connector(server))
+                .await
+                .map_err(|BadFile { path, source }| Error::CertificateFile { path, source })?,
+            _ if server.requires_tls() => return Err(Error::NoTls),
+            _ => None,
         };
-        if connector.is_some() && !offers_tls {
-            return Err(Error::NoTls);
-        }
+        self.is_encrypted = connector.is_some();
         capabilities.set(CapabilityFlags::CLIENT_SSL, connector.is_some());
         let transport = if connector.is_some() { Transport::Tls } else { transport };
         let mut authentication = Authentication::start(plugin, nonce, server, transport)?;

@@ -17,8 +17,6 @@ pub mod packets;
 #[doc(hidden)]
 pub mod server;
 #[doc(hidden)]
-pub mod tls;
-#[doc(hidden)]
 pub mod transport;
 
 pub use error::Error;

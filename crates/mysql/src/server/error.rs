@@ -262,11 +262,8 @@ impl Error {
             Error::Server { code, .. } => NO_PRIVILEGE.contains(code),
             Error::Connect { source, .. } => match &**source {
                 Driver::Server(error) => NO_LOGIN.contains(&error.code),
-                // So rustls reports a certificate that it does not accept.
+                // So the tunnel reports a server without TLS, or with a certificate that is not accepted.
                 Driver::Io(IoError::Io(error)) => error.kind() == std::io::ErrorKind::InvalidData,
-                Driver::Driver(error) => {
-                    matches!(error, mysql_async::DriverError::NoClientSslFlagFromServer)
-                }
                 _ => false,
             },
             _ => false,

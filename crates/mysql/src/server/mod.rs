@@ -57,9 +57,11 @@ pub use connection::external;
 #[doc(hidden)]
 pub use connection::row_stream::RowStream;
 pub(crate) use connection::session::LOGIN_REFUSED;
-pub use connection::session::{Row, Session, options, text};
+pub use connection::session::{Row, Session, driver_options, text};
 #[doc(hidden)]
 pub use connection::session_state;
+#[doc(hidden)]
+pub use connection::tunnel::Tunnel;
 pub use error::Error;
 pub use family::Family;
 pub use gtid_state::{executed_gtids, gtids_before, gtids_in_use, reset_binlog, stand_at};

@@ -11,8 +11,9 @@ use super::load::{Fault, Files, at};
 use super::raw::{RawAgent, RawServer, RawTlsMode};
 use super::units::{DurationText, SizeText, in_range};
 use super::{
-    ArchiveConfig, ClusterConfig, HttpAccess, PostgresConfig, PostgresServerConfig, ServerConfig,
-    StartAt, TlsMode, address, archive, http, postgres, postgres_server,
+    ArchiveConfig, ClientCertificate, ClusterConfig, HttpAccess, PostgresConfig,
+    PostgresServerConfig, ServerConfig, StartAt, TlsMode, address, archive, http, postgres,
+    postgres_server,
 };
 use crate::cluster::MemberName;
 
@@ -254,6 +255,10 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
         user,
         password,
         tls,
+        client_certificate: at(
+            "agent.server.tls_cert",
+            client_certificate(raw.tls_cert, raw.tls_key, files),
+        )?,
         external: raw.external,
         manage_settings: raw.manage_settings && !raw.external,
         option_file: raw.option_file.map(|path| files.path(path)),
@@ -280,12 +285,31 @@ pub(super) fn tls_mode(
     files: &Files,
 ) -> Result<TlsMode, Problem> {
     match (mode, ca.map(|ca| files.path(ca))) {
-        (RawTlsMode::Disabled, None) => Ok(TlsMode::Disabled),
-        (RawTlsMode::Disabled, Some(_)) => Err(Problem::UnusedCa),
         (RawTlsMode::VerifyCa, Some(ca)) => Ok(TlsMode::VerifyCa { ca }),
-        (RawTlsMode::VerifyFull, Some(ca)) => Ok(TlsMode::VerifyFull { ca }),
         (RawTlsMode::VerifyCa, None) => Err(Problem::MissingCa("verify-ca")),
-        (RawTlsMode::VerifyFull, None) => Err(Problem::MissingCa("verify-full")),
+        (RawTlsMode::VerifyFull, ca) => {
+            Ok(TlsMode::VerifyFull { ca: ca.unwrap_or_else(crate::server_tls::system_roots) })
+        }
+        (_, Some(_)) => Err(Problem::UnusedCa),
+        (RawTlsMode::Auto, None) => Ok(TlsMode::Auto),
+        (RawTlsMode::Disabled, None) => Ok(TlsMode::Disabled),
+        (RawTlsMode::Preferred, None) => Ok(TlsMode::Preferred),
+        (RawTlsMode::Required, None) => Ok(TlsMode::Required),
+    }
+}
+
+pub(super) fn client_certificate(
+    cert: Option<PathBuf>,
+    key: Option<PathBuf>,
+    files: &Files,
+) -> Result<Option<ClientCertificate>, Problem> {
+    match (cert, key) {
+        (None, None) => Ok(None),
+        (Some(cert), key) => {
+            let key = files.path(key.unwrap_or_else(|| cert.clone()));
+            Ok(Some(ClientCertificate { cert: files.path(cert), key }))
+        }
+        (None, Some(_)) => Err(Problem::MissingCertificate),
     }
 }
 

@@ -206,12 +206,15 @@ pub enum Problem {
         /// Upper bound, included.
         most: String,
     },
-    /// `verify-ca` and `verify-full` need an authority.
+    /// `verify-ca` needs an authority.
     #[error("is missing; tls = \"{0}\" needs the PEM file of the trusted CA")]
     MissingCa(&'static str),
     /// An authority without TLS would be silently unused.
-    #[error("is set, but tls = \"disabled\"; choose tls = \"verify-ca\" or \"verify-full\"")]
+    #[error("is set, but would not be used; choose tls = \"verify-ca\" or \"verify-full\"")]
     UnusedCa,
+    /// A key is of no use alone.
+    #[error("is missing; tls_key needs the PEM file of its certificate")]
+    MissingCertificate,
     /// The source is nobody.
     #[error("{0:?} is not in coordinator.members; add it there or name one that is")]
     UnknownSource(String),
@@ -301,7 +304,9 @@ impl Problem {
             }
             Problem::Archive | Problem::Credentials(_) => Code::ARCHIVE_CONFIG,
             Problem::TimestampCount { .. } => Code::CONFIG_TIMESTAMP_COUNT,
-            Problem::MissingCa(_) | Problem::UnusedCa => Code::CONFIG_TLS,
+            Problem::MissingCa(_) | Problem::UnusedCa | Problem::MissingCertificate => {
+                Code::CONFIG_TLS
+            }
             Problem::UnknownSource(_) | Problem::WitnessSource(_) => Code::CONFIG_SOURCE,
             Problem::TooFewMembers { .. }
             | Problem::TooFewAppliers { .. }

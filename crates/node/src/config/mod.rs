@@ -65,7 +65,7 @@ pub use raw::schema;
 pub use reference::reference;
 pub use router::{DefaultLevel, RouterConfig, RouterTls, RouterUser};
 pub use secret::Secret;
-pub use server::{LocalSocket, PasswordSha1, ServerConfig, TlsMode};
+pub use server::{ClientCertificate, LocalSocket, PasswordSha1, ServerConfig, TlsMode};
 pub use start::StartAt;
 pub use units::size;
 pub use units::{duration, duration_text};

@@ -8,7 +8,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
 use super::ServerConfig;
-use super::agent::{non_empty, port, tls_mode};
+use super::agent::{client_certificate, non_empty, port, tls_mode};
 use super::load::{Fault, Files, at};
 use super::raw::{RawTlsMode, host, user};
 use super::units::{OrOff, SizeText};
@@ -62,11 +62,21 @@ pub(super) struct RawPostgres {
     password_file: Option<PathBuf>,
     /// Environment variable with the role's password.
     password_env: Option<String>,
-    /// "verify-ca" checks the certificate chain; "verify-full" also checks the host name. Default: "disabled".
+    /// "preferred" uses TLS if the server offers it, and "auto" only if that server is also on another host. "required"
+    /// insists on TLS. "verify-ca" also checks the certificate chain, and "verify-full" the host name too. Default: "auto".
     #[serde(default)]
     tls: RawTlsMode,
-    /// PEM file of the CA, for "verify-ca" and "verify-full".
+    /// PEM file of the CA, for "verify-ca" and "verify-full". Without it, "verify-full" uses the system's CAs.
     tls_ca: Option<PathBuf>,
+    /// PEM file of a client certificate, for a server that asks for one. Default: none.
+    tls_cert: Option<PathBuf>,
+    /// PEM file of its private key. Default: `tls_cert`.
+    tls_key: Option<PathBuf>,
+    /// Refuses a login without SCRAM channel binding, as libpq's `channel_binding=require` does. Default: false.
+    #[serde(default)]
+    require_channel_binding: bool,
+    /// Startup options, as libpq's `options`. The agent's own session settings override them. Default: none.
+    options: Option<String>,
     /// The tables to replicate, as `database.table`, where `*` matches any text. Default: all.
     #[serde(default, deserialize_with = "tables")]
     include: Vec<String>,
@@ -187,6 +197,12 @@ pub(super) fn validate(raw: RawPostgres, files: &Files) -> Result<PostgresConfig
         user: at("agent.postgres.user", non_empty(raw.user, "write the agent's role"))?,
         password: at("agent.postgres.password_file", password)?,
         tls: at("agent.postgres.tls_ca", tls_mode(raw.tls, raw.tls_ca, files))?,
+        client_certificate: at(
+            "agent.postgres.tls_cert",
+            client_certificate(raw.tls_cert, raw.tls_key, files),
+        )?,
+        requires_channel_binding: raw.require_channel_binding,
+        startup_options: raw.options,
         ..Default::default()
     };
     Ok(PostgresConfig {

@@ -53,10 +53,11 @@ pub(super) struct RawPostgresServer {
     /// The database that the agent logs in to. All databases are replicated. Default: "postgres".
     #[serde(default = "default_database")]
     database: String,
-    /// "verify-ca" checks the certificate chain; "verify-full" also checks the host name. Default: "disabled".
+    /// "preferred" uses TLS if the server offers it, and "auto" only if that server is also on another host. "required"
+    /// insists on TLS. "verify-ca" also checks the certificate chain, and "verify-full" the host name too. Default: "auto".
     #[serde(default)]
     tls: RawTlsMode,
-    /// PEM file of the CA, for "verify-ca" and "verify-full".
+    /// PEM file of the CA, for "verify-ca" and "verify-full". Without it, "verify-full" uses the system's CAs.
     tls_ca: Option<PathBuf>,
     /// The server's data directory (SHOW data_directory). The agent must run as its owner, or as root.
     data_directory: PathBuf,

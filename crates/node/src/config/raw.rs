@@ -197,12 +197,16 @@ pub(super) struct RawServer {
     pub password_file: Option<PathBuf>,
     /// Environment variable with the account's password.
     pub password_env: Option<String>,
-    /// TLS for TCP connections to servers. "verify-ca" checks the certificate chain; "verify-full" also
-    /// checks the host name. Default: "disabled".
+    /// "preferred" uses TLS if the server offers it, and "auto" only if that server is also on another host. "required"
+    /// insists on TLS. "verify-ca" also checks the certificate chain, and "verify-full" the host name too. Default: "auto".
     #[serde(default)]
     pub tls: RawTlsMode,
-    /// PEM file of the CA, for "verify-ca" and "verify-full".
+    /// PEM file of the CA, for "verify-ca" and "verify-full". Without it, "verify-full" uses the system's CAs.
     pub tls_ca: Option<PathBuf>,
+    /// PEM file of a client certificate, for a server that asks for one. Default: none.
+    pub tls_cert: Option<PathBuf>,
+    /// PEM file of its private key. Default: `tls_cert`.
+    pub tls_key: Option<PathBuf>,
     /// The `server_id` that the agent uses as a replica. Must be unique among all readers of the source's
     /// binlog. Default: derived from the cluster and member names.
     pub server_id: Option<u32>,
@@ -238,9 +242,15 @@ pub(super) struct RawServer {
 #[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum RawTlsMode {
-    /// Plain TCP.
+    /// As "preferred" for a server on another host, and as "disabled" on this host.
     #[default]
+    Auto,
+    /// Plain TCP.
     Disabled,
+    /// TLS if the server offers it; accepts any certificate.
+    Preferred,
+    /// TLS; accepts any certificate.
+    Required,
     /// TLS; verifies the certificate chain.
     VerifyCa,
     /// TLS; verifies the certificate chain and the host name.
@@ -399,10 +409,10 @@ pub(super) struct RawRouter {
     pub tls: Option<RawRouterTls>,
     /// Without `tls`, offers TLS with a certificate made at startup. Default: true.
     pub self_signed_tls: Option<bool>,
-    /// TLS for connections to the servers, as `agent.server.tls`. Default: "disabled".
+    /// TLS for connections to the servers, as `agent.server.tls`. Default: "auto".
     #[serde(default)]
     pub server_tls: RawTlsMode,
-    /// PEM file of the CA, for "verify-ca" and "verify-full".
+    /// PEM file of the CA, for "verify-ca" and "verify-full". Without it, "verify-full" uses the system's CAs.
     pub server_tls_ca: Option<PathBuf>,
     /// Directory in which the router remembers the coordinators, so that it starts although those in `coordinators` are
     /// lost. `plimsoll join --router` sets it. Default: none.

@@ -4,12 +4,18 @@ use std::path::{Path, PathBuf};
 
 use super::{PasswordFile, Secret};
 
-/// How far the server's certificate is trusted.
+/// Whether to use TLS, and how far the server's certificate is trusted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum TlsMode {
-    /// Plain TCP. Passwords still never cross in clear (caching_sha2's RSA, or a scramble).
+    /// [`TlsMode::Preferred`] for a server on another host, and [`TlsMode::Disabled`] on this one.
     #[default]
+    Auto,
+    /// Plain TCP. Passwords still never cross in clear (caching_sha2's RSA, or a scramble).
     Disabled,
+    /// TLS if the server offers it, with any certificate.
+    Preferred,
+    /// TLS, with any certificate.
+    Required,
     /// The chain must hold; the name may differ (servers' self-made certificates carry none).
     VerifyCa {
         /// PEM file of the authorities.
@@ -20,6 +26,36 @@ pub enum TlsMode {
         /// PEM file of the authorities.
         ca: PathBuf,
     },
+}
+
+impl TlsMode {
+    /// Whether a server without TLS is refused.
+    pub fn is_required(&self) -> bool {
+        *self == TlsMode::Required || self.ca().is_some()
+    }
+
+    /// The file of the authorities, if the certificate is verified.
+    pub fn ca(&self) -> Option<&Path> {
+        match self {
+            TlsMode::VerifyCa { ca } | TlsMode::VerifyFull { ca } => Some(ca),
+            _ => None,
+        }
+    }
+
+    /// This mode, but with TLS wherever it is offered.
+    #[must_use]
+    pub fn at_least_preferred(&self) -> TlsMode {
+        if self.is_required() { self.clone() } else { TlsMode::Preferred }
+    }
+}
+
+/// The PEM files with which a login proves itself to a server that asks for a certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientCertificate {
+    /// The certificate, and any intermediates.
+    pub cert: PathBuf,
+    /// Its private key.
+    pub key: PathBuf,
 }
 
 /// A server, and whom to log in as.
@@ -40,8 +76,12 @@ pub struct ServerConfig {
     pub tls: TlsMode,
     /// Replaces `host` and `port` for logins.
     pub socket: Option<LocalSocket>,
-    /// With [`TlsMode::Disabled`]: logins use TLS all the same, and accept any certificate.
-    pub unverified_tls: bool,
+    /// `tls_cert` and `tls_key`.
+    pub client_certificate: Option<ClientCertificate>,
+    /// For PostgreSQL: the login must be SCRAM with channel binding.
+    pub requires_channel_binding: bool,
+    /// For PostgreSQL: libpq's `options`.
+    pub startup_options: Option<String>,
     /// Replaces `tls`: logins use TLS, and accept only the certificate with this SHA-256.
     pub pinned_certificate: Option<[u8; 32]>,
     /// Where `password` came from, if it can change while the process runs.
@@ -66,9 +106,11 @@ impl Default for ServerConfig {
             fallback_port: None,
             user: String::new(),
             password: Secret::new(""),
-            tls: TlsMode::Disabled,
+            tls: TlsMode::Auto,
             socket: None,
-            unverified_tls: false,
+            client_certificate: None,
+            requires_channel_binding: false,
+            startup_options: None,
             pinned_certificate: None,
             password_file: None,
             password_sha1: None,
@@ -99,6 +141,11 @@ pub struct LocalSocket {
 }
 
 impl ServerConfig {
+    /// Whether a login over TCP fails at a server without TLS.
+    pub fn requires_tls(&self) -> bool {
+        self.tls.is_required() || self.pinned_certificate.is_some()
+    }
+
     /// Makes logins use the Unix socket at `path` in place of `host` and `port`.
     pub fn set_socket(&mut self, path: PathBuf) {
         self.socket = Some(LocalSocket { path, host: self.host.clone(), port: self.port });

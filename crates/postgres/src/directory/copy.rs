@@ -45,7 +45,8 @@ pub fn quote(value: &str) -> String {
 /// A libpq connection string for `server`, without the password.
 pub fn conninfo(server: &ServerConfig, application: &str) -> String {
     let tls = match &server.tls {
-        TlsMode::Disabled => "sslmode=prefer".to_owned(),
+        TlsMode::Auto | TlsMode::Disabled | TlsMode::Preferred => "sslmode=prefer".to_owned(),
+        TlsMode::Required => "sslmode=require".to_owned(),
         TlsMode::VerifyCa { ca } => {
             format!("sslmode=verify-ca sslrootcert={}", quote(&ca.to_string_lossy()))
         }

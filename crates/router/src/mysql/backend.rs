@@ -14,7 +14,7 @@ use plimsoll_mysql::protocol::server::ok::OkPacket;
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_mysql::protocol::server::relay::{Broken, Kind, Relay};
 use plimsoll_mysql::server::Family;
-use plimsoll_node::config::TlsMode;
+use plimsoll_node::config::{ServerConfig, TlsMode};
 use plimsoll_node::explain::Code;
 use tokio::time::timeout;
 
@@ -64,6 +64,30 @@ pub struct Backend {
     deprecates_eof: bool,
 }
 
+/// A login on behalf of a client.
+pub(super) struct Login<'a> {
+    pub target: &'a Target,
+    pub user: &'a User,
+    pub manner: &'a Manner,
+    /// Queries have attributes.
+    pub attributes: bool,
+    /// It is not the client's own attempt, so it must not lock the account.
+    pub is_repeated: bool,
+}
+
+/// At which step a [`Login`] has failed.
+pub(super) enum Refusal {
+    Login(Error),
+    /// The comparison of the account's TLS requirement with the client's connection.
+    Check(Error),
+}
+
+impl From<Refusal> for Error {
+    fn from((Refusal::Login(error) | Refusal::Check(error)): Refusal) -> Error {
+        error
+    }
+}
+
 /// The router's own queries ask for less.
 const ROW_MAX: usize = 1 << 20;
 
@@ -89,18 +113,18 @@ impl Backend {
         manner.capabilities.remove(CapabilityFlags::CLIENT_SSL);
         manner.capabilities.insert(CapabilityFlags::CLIENT_SESSION_TRACK);
         let opening = async {
-            let connection = match repeats::log_in(shared, target, &user.at(target, tls), &manner)
-                .await
-            {
-                Err(Error::Server { code: 1045, .. }) if user.is_server_account() => {
+            let attributes = manner.capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
+            let login = Login { target, user, manner: &manner, attributes, is_repeated: true };
+            let mut backend = match Backend::log_in(shared, login, user.at(target, tls)).await {
+                Err(Refusal::Login(Error::Server { code: 1045, .. }))
+                    if user.is_server_account() =>
+                {
                     let why = "the password or the account has changed since this session began; connect again";
                     return Err(denied(user, LOGIN_OUTDATED, (1045, "28000"), why));
                 }
                 connected => connected?,
             };
-            let mut backend = Backend::new(target, connection, &manner, number);
-            let attributes = manner.capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
-            backend.check_client_tls(user, tls, attributes).await?;
+            backend.number = number;
             if let Some(admission) = user.admission()
                 && !admission.allows(&backend.account(attributes).await?)
             {
@@ -128,13 +152,9 @@ impl Backend {
         user: &User,
     ) -> Result<Vec<u8>, Error> {
         let (manner, tls) = (Manner::default(), &shared.config.server_tls);
-        let login = user.at(target, tls);
-        let connection = match user.is_server_account() {
-            true => Box::pin(Connection::connect(&login, &manner)).await?,
-            false => Box::pin(repeats::log_in(shared, target, &login, &manner)).await?,
-        };
-        let mut backend = Backend::new(target, connection, &manner, ConnectionNumber(0));
-        backend.check_client_tls(user, tls, false).await?;
+        let is_repeated = !user.is_server_account();
+        let login = Login { target, user, manner: &manner, attributes: false, is_repeated };
+        let mut backend = Backend::log_in(shared, login, user.at(target, tls)).await?;
         let account = backend.account(false).await?;
         backend.close().await;
         Ok(account)
@@ -146,17 +166,12 @@ impl Backend {
     }
 
     /// A connection on which nothing has run yet.
-    pub fn new(
-        target: &Target,
-        connection: Connection,
-        manner: &Manner,
-        number: ConnectionNumber,
-    ) -> Backend {
+    fn new(target: &Target, connection: Connection, manner: &Manner) -> Backend {
         Backend {
             target: target.clone(),
             pipe: Pipe::new(connection.stream),
             greeting: connection.greeting,
-            number,
+            number: ConnectionNumber(0),
             repeated: 0,
             read_only: false,
             lacks_database: false,
@@ -170,27 +185,52 @@ impl Backend {
         }
     }
 
-    /// Call it after each login on behalf of a client.
-    ///
-    /// # Errors
-    /// The server would have refused the client's own connection, because that has no TLS.
-    pub async fn check_client_tls(
-        &mut self,
-        user: &User,
-        tls: &TlsMode,
-        attributes: bool,
-    ) -> Result<(), Error> {
-        if !user.gains_tls(tls) {
-            return Ok(());
+    /// Logs in on behalf of a client, who gets in only if the server would accept its own use of TLS.
+    pub(super) async fn log_in(
+        shared: &Shared,
+        Login { target, user, manner, attributes, is_repeated }: Login<'_>,
+        mut server: ServerConfig,
+    ) -> Result<Backend, Refusal> {
+        loop {
+            let connection = match is_repeated {
+                true => Box::pin(repeats::log_in(shared, target, &server, manner)).await,
+                false => Box::pin(Connection::connect(&server, manner)).await,
+            };
+            let connection = connection.map_err(Refusal::Login)?;
+            let gains_tls = connection.is_encrypted && user.lacks_tls();
+            let mut backend = Backend::new(target, connection, manner);
+            if !gains_tls {
+                return Ok(backend);
+            }
+            match backend.tls_requirement(attributes).await {
+                Ok(Ok(())) => return Ok(backend),
+                // The server judges a login without TLS by itself.
+                Ok(Err(TlsRequired::Unknown)) | Err(Error::Server { .. })
+                    if !server.tls.is_required() =>
+                {
+                    backend.close().await;
+                    (server.tls, server.pinned_certificate) = (TlsMode::Disabled, None);
+                }
+                Ok(Err(why)) => {
+                    let by_server = why == TlsRequired::ByServer;
+                    let number = if by_server { (3159, "HY000") } else { (1045, "28000") };
+                    let why = format!("{why}; connect with TLS");
+                    backend.close().await;
+                    return Err(Refusal::Check(denied(user, CHECKING_LOGIN, number, &why)));
+                }
+                Err(error) => return Err(Refusal::Check(error)),
+            }
         }
+    }
+
+    async fn tls_requirement(
+        &mut self,
+        attributes: bool,
+    ) -> Result<Result<(), TlsRequired>, Error> {
         self.send(tls_requirement::QUERIES.map(|sql| query(sql.as_bytes(), attributes)).iter())
             .await?;
         let (setting, account) = (self.rows().await?, self.rows().await?);
-        tls_requirement::check(setting.value(), account.value()).map_err(|why| {
-            let number =
-                if why == TlsRequired::ByServer { (3159, "HY000") } else { (1045, "28000") };
-            denied(user, CHECKING_LOGIN, number, &format!("{why}; connect with TLS"))
-        })
+        Ok(tls_requirement::check(setting.value(), account.value()))
     }
 
     /// Forgets what the session has set and left there, and prepares it again.

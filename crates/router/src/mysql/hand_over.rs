@@ -20,10 +20,8 @@ use plimsoll_node::explain::Code;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::backend::{Backend, LOGIN_WITHIN};
+use super::backend::{Backend, LOGIN_WITHIN, Login};
 use super::error::{Error, HANDING_OVER};
-use super::login::repeats;
-use super::prepared::statements::ConnectionNumber;
 use super::session::Session;
 use crate::fleet::{BinlogServer, Fleet};
 use crate::statement::Transaction;
@@ -149,14 +147,15 @@ impl Session {
     /// Logs in as this session's user, and repeats the session's settings.
     async fn log_in(&self, server: &BinlogServer) -> Result<Backend, protocol::Error> {
         let mut login = self.client.user.at(&server.target, &self.shared.config.server_tls);
-        let is_encrypted = self.client.pipe.is_secure() || login.tls != TlsMode::Disabled;
+        let mode = plimsoll_node::server_tls::mode_at(&login.tls, &login.host).await;
+        let is_encrypted = self.client.pipe.is_secure() || mode != TlsMode::Disabled;
         login.pinned_certificate = is_encrypted.then_some(server.certificate);
         let mut manner = self.client.manner.clone();
         manner.capabilities.remove(CapabilityFlags::CLIENT_SSL);
-        let connection = repeats::log_in(&self.shared, &server.target, &login, &manner).await?;
-        let mut port = Backend::new(&server.target, connection, &manner, ConnectionNumber(0));
+        let (target, user) = (&server.target, &self.client.user);
         let attributes = self.client.has_attributes();
-        port.check_client_tls(&self.client.user, &login.tls, attributes).await?;
+        let on_behalf = Login { target, user, manner: &manner, attributes, is_repeated: true };
+        let mut port = Backend::log_in(&self.shared, on_behalf, login).await?;
         port.run(&self.state.since(0, attributes)).await?;
         Ok(port)
     }

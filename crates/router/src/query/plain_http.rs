@@ -8,11 +8,13 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use mysql_async::prelude::Queryable;
-use plimsoll_node::config::TlsMode;
+use plimsoll_mysql::server::Session;
+use plimsoll_node::config::{ServerConfig, TlsMode};
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::Busy;
 use plimsoll_node::http::refuse;
-use tokio::sync::Mutex;
+use plimsoll_node::server_tls::mode_at;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::pools::Access;
@@ -23,6 +25,8 @@ use crate::tls_requirement::{self, QUERIES, TlsRequired};
 
 /// A changed requirement applies after this long.
 const CACHED_FOR: Duration = Duration::from_secs(1);
+/// Where TLS is optional, an admission is renewed in the background for this long, so that a lost server delays no read.
+const RENEWED_WITHIN: Duration = Duration::from_secs(60);
 /// For each server, before the next is asked.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
@@ -30,7 +34,13 @@ type Verdict = Result<(), TlsRequired>;
 
 /// The last answer of a server, and when it came.
 #[derive(Default)]
-pub struct Cache(Mutex<Option<(Instant, Verdict)>>);
+pub struct Cache {
+    last: Mutex<Option<(Instant, Verdict)>>,
+    /// When that answer admitted requests. It can be read while the next one is awaited.
+    admitted: watch::Sender<Option<Instant>>,
+    /// Whether a server is on another host, and when that was found.
+    is_remote: watch::Sender<Option<(Instant, bool)>>,
+}
 
 /// Middleware for the routes that run SQL.
 pub async fn check(
@@ -39,10 +49,10 @@ pub async fn check(
     request: Request,
     next: Next,
 ) -> Response {
-    if busy.is_encrypted() || api.config.tls == TlsMode::Disabled {
+    if busy.is_encrypted() || !Box::pin(api.may_use_tls()).await {
         return next.run(request).await;
     }
-    match Box::pin(api.tls_verdict()).await {
+    match Box::pin(api.usable_verdict()).await {
         Ok(Ok(())) => next.run(request).await,
         Ok(Err(why)) => {
             count(Code::HTTPS_REQUIRED);
@@ -53,10 +63,46 @@ pub async fn check(
 }
 
 impl Api {
+    /// Otherwise the servers see the request's lack of TLS themselves.
+    async fn may_use_tls(&self) -> bool {
+        if self.config.tls != TlsMode::Auto {
+            return self.config.tls != TlsMode::Disabled;
+        }
+        let known = *self.tls_verdict.is_remote.borrow();
+        if let Some((_, found)) = known.filter(|(at, found)| *found || at.elapsed() < CACHED_FOR) {
+            return found;
+        }
+        let addresses: Vec<_> = self.fleet.status().into_iter().map(|one| one.address).collect();
+        let mut is_remote = false;
+        for (host, _) in addresses.iter().flatten().filter_map(|one| one.rsplit_once(':')) {
+            let host = host.trim_matches(['[', ']']);
+            is_remote |= mode_at(&TlsMode::Auto, host).await != TlsMode::Disabled;
+        }
+        if addresses.iter().all(Option::is_none) {
+            // The request may wait for a server that is not known yet.
+            return true;
+        }
+        self.tls_verdict.is_remote.send_replace(Some((Instant::now(), is_remote)));
+        is_remote
+    }
+
+    async fn usable_verdict(&self) -> Result<Verdict, Error> {
+        let age = self.tls_verdict.admitted.borrow().map(|at| at.elapsed());
+        match age.filter(|age| *age < RENEWED_WITHIN && !self.config.tls.is_required()) {
+            None => return self.tls_verdict().await,
+            Some(age) if age < CACHED_FOR || self.tls_verdict.last.try_lock().is_err() => {}
+            Some(_) => {
+                let api = self.clone();
+                tokio::spawn(async move { drop(Box::pin(api.tls_verdict()).await) });
+            }
+        }
+        Ok(Ok(()))
+    }
+
     /// Asks the source, or else a replica. Concurrent requests share a query.
     async fn tls_verdict(&self) -> Result<Verdict, Error> {
         let deadline = Instant::now() + self.config.max_wait.max(2 * ANSWER_WITHIN);
-        let mut cache = self.tls_verdict.0.lock().await;
+        let mut cache = self.tls_verdict.last.lock().await;
         if let Some((_, verdict)) = cache.filter(|(at, _)| at.elapsed() < CACHED_FOR) {
             return Ok(verdict);
         }
@@ -69,6 +115,7 @@ impl Api {
             self.tls_verdict_at(&reading.target, deadline).await?
         };
         *cache = Some((Instant::now(), verdict));
+        self.tls_verdict.admitted.send_replace(verdict.ok().map(|()| Instant::now()));
         Ok(verdict)
     }
 
@@ -81,6 +128,22 @@ impl Api {
             Ok(tls_requirement::check(setting.as_deref(), account.as_deref()))
         };
         let answer = timeout_at(deadline, ask).await;
-        answer.unwrap_or_else(|late| Err(std::io::Error::from(late).into())).map_err(Error::driver)
+        match answer.unwrap_or_else(|late| Err(std::io::Error::from(late).into())) {
+            Ok(Err(TlsRequired::Unknown)) | Err(mysql_async::Error::Server(_))
+                if !self.config.tls.is_required() =>
+            {
+                Ok(self.try_without_tls(target).await)
+            }
+            answer => answer.map_err(Error::driver),
+        }
+    }
+
+    /// For an account whose requirement cannot be read, such as a proxy user.
+    async fn try_without_tls(&self, target: &Target) -> Verdict {
+        let server = self.config.server(target.host.clone(), target.port);
+        let server = ServerConfig { tls: TlsMode::Disabled, ..server };
+        let session = Session::open(&server, ANSWER_WITHIN).await;
+        session.map_err(|_| TlsRequired::Unknown)?.close().await;
+        Ok(())
     }
 }

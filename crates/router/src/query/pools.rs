@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mysql_async::{Conn, Pool, PoolConstraints, PoolOpts};
-use plimsoll_mysql::server::{options, session_state};
+use mysql_async::{Conn, OptsBuilder, Pool, PoolConstraints, PoolOpts};
+use plimsoll_mysql::server::{Tunnel, driver_options, session_state};
 use plimsoll_node::config::QueryConfig;
 use tokio::time::{Instant, timeout_at};
 
@@ -40,8 +40,11 @@ pub type Defaults = (Option<String>, Variables);
 /// A pool connects to fixed addresses. They are compared with the name's after this long.
 const RESOLVE_AFTER: Duration = Duration::from_secs(1);
 
+/// With the tunnel that it connects through, if it may use TLS.
+type Routed = (Pool, Option<Arc<Tunnel>>);
+
 struct Resolved {
-    pool: Pool,
+    pool: Routed,
     addresses: Vec<IpAddr>,
     at: Instant,
 }
@@ -98,7 +101,14 @@ impl Pools {
         access: Access,
         deadline: Instant,
     ) -> Result<Conn, Error> {
-        let connect = async { self.pool(target, access).await?.get_conn().await };
+        let connect = async {
+            match Box::pin(self.pool(target, access)).await? {
+                (pool, Some(tunnel)) => {
+                    pool.get_conn().await.map_err(|error| tunnel.explain(error))
+                }
+                (pool, None) => pool.get_conn().await,
+            }
+        };
         match timeout_at(deadline, connect).await {
             Ok(conn) => conn.map_err(Error::driver),
             Err(_) => {
@@ -108,24 +118,38 @@ impl Pools {
         }
     }
 
-    async fn pool(&self, target: &Target, access: Access) -> std::io::Result<Pool> {
+    async fn pool(&self, target: &Target, access: Access) -> std::io::Result<Routed> {
         let pools = || self.pools.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (target.clone(), access);
         if let Some(known) = pools().get(&key).filter(|known| known.at.elapsed() < RESOLVE_AFTER) {
             return Ok(known.pool.clone());
         }
         let addresses = plimsoll_node::dns::resolve(&target.host).await?;
-        let mut pools = pools();
-        let kept = pools.remove(&key).filter(|known| {
+        let is_same = |known: &&mut Resolved| {
             known.addresses.len() == addresses.len()
                 && addresses.iter().all(|one| known.addresses.contains(one))
-        });
-        let pool = kept.map_or_else(|| self.open(target, access, &addresses), |known| known.pool);
+        };
+        let kept = |pools: &mut HashMap<_, Resolved>| {
+            let known = pools.get_mut(&key).filter(is_same)?;
+            known.at = Instant::now();
+            Some(known.pool.clone())
+        };
+        if let Some(pool) = kept(&mut pools()) {
+            return Ok(pool);
+        }
+        let server = self.config.server(target.host.clone(), target.port);
+        let (options, tunnel) = driver_options(&server, target.port).await?;
+        let mut pools = pools();
+        // Another request may have been faster.
+        if let Some(pool) = kept(&mut pools) {
+            return Ok(pool);
+        }
+        let pool = (self.open(options, target, access), tunnel.map(Arc::new));
         pools.insert(key, Resolved { pool: pool.clone(), addresses, at: Instant::now() });
         Ok(pool)
     }
 
-    fn open(&self, target: &Target, access: Access, addresses: &[IpAddr]) -> Pool {
+    fn open(&self, options: OptsBuilder, target: &Target, access: Access) -> Pool {
         let most = if access == Access::Defaults { 1 } else { self.config.connections };
         let most = PoolConstraints::new(0, most).unwrap_or_default();
         let pool = PoolOpts::new()
@@ -134,15 +158,13 @@ impl Pools {
             .with_ttl_check_interval(IDLE)
             // Only what a statement may have left is reset: `Conn::reset_connection`.
             .with_reset_connection(false);
-        let server = self.config.server(target.host.clone(), target.port);
         let setup = session_state::application(
             access != Access::Write,
             self.config.max_statement,
             SERVER_IDLE,
         );
         let defaults = self.defaults().get(target).and_then(|(_, (set, _))| set.clone());
-        let options = options(&server, target.port)
-            .resolved_ips(Some(addresses))
+        let options = options
             .db_name(self.config.database.clone())
             .pool_opts(pool)
             .stmt_cache_size(STATEMENTS)

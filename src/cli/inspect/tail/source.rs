@@ -23,7 +23,7 @@ use crate::http::Credentials;
 use crate::setup::block_on;
 use crate::setup::external::Source;
 use crate::setup::external::state_dir::StateDir;
-use crate::setup::external::url::ExternalUrl;
+use crate::setup::url::ExternalUrl;
 use crate::terminal::failure::Usage;
 use crate::terminal::output::note;
 

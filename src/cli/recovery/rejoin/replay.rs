@@ -48,7 +48,7 @@ pub(super) fn run(
     let password =
         Secret::from_password_file(file).with_context(|| format!("--password-file {file:?}"))?;
     let (host, port) = address(source, login.source.as_deref())?;
-    let tls = login.source_ca.clone().map_or(TlsMode::Disabled, |ca| TlsMode::VerifyCa { ca });
+    let tls = login.source_ca.clone().map_or(TlsMode::Auto, |ca| TlsMode::VerifyCa { ca });
     let server = ServerConfig { host, port, user, password, tls, ..Default::default() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {

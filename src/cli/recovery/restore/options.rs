@@ -13,7 +13,7 @@ use crate::cli::inspect::log;
 use crate::cli::inspect::log::archive::{only_one, place};
 use crate::explain::{Code, Coded};
 use crate::setup::mysql::login::{self, Admin};
-use crate::setup::mysql::url::ServerUrl;
+use crate::setup::url::ServerUrl;
 use crate::terminal::default_config;
 use crate::terminal::failure::Usage;
 
@@ -32,7 +32,7 @@ impl Login {
     pub async fn log_in(&self, url: &str) -> anyhow::Result<ServerConfig> {
         // Not parsed by clap, whose errors would quote a password in the URL.
         let url = ServerUrl::parse(url).map_err(|why| Usage(format!("--server: {why}")))?;
-        let tls = self.server_ca.clone().map_or(TlsMode::Disabled, |ca| TlsMode::VerifyCa { ca });
+        let tls = self.server_ca.clone().map_or(url.tls.clone(), |ca| TlsMode::VerifyCa { ca });
         let config = ServerConfig { tls, ..login::any_host(&url)? };
         let Admin { session, config } =
             Admin::log_in_at(config, self.password_file.as_deref()).await?;

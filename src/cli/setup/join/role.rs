@@ -2,12 +2,10 @@
 
 use super::Args;
 use crate::explain::{Code, Coded};
-use crate::setup::mysql::url::ServerUrl;
 use crate::setup::postgres_replica::database::Tables;
-use crate::setup::postgres_replica::url::PostgresUrl;
 use crate::setup::postgres_source::standby;
 use crate::setup::postgres_source::target::Target;
-use crate::setup::postgres_source::url::AdminUrl;
+use crate::setup::url::{AdminUrl, PostgresUrl, ServerUrl};
 use crate::terminal::failure::Usage;
 
 pub(super) enum Role {
@@ -45,7 +43,15 @@ impl Role {
             return Err(Usage(text.to_owned()));
         }
         let role = match args.server.as_deref() {
-            Some(url) if PostgresUrl::is_meant(url) => PostgresUrl::parse(url).map(Role::Postgres),
+            Some(url) if PostgresUrl::is_meant(url) => {
+                PostgresUrl::parse(url).and_then(|url| match url.login.host.starts_with('/') {
+                    true => {
+                        Err("clients are sent to this address, so name a host, not a socket"
+                            .to_owned())
+                    }
+                    false => Ok(Role::Postgres(url)),
+                })
+            }
             Some(url) => ServerUrl::parse(url).map(Role::Replica),
             None => Ok(Role::Witness),
         };

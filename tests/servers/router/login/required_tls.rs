@@ -13,17 +13,34 @@ use crate::support::{
     Context, Family, Playground, Result, ensure, http, on_both_families, sql, wait,
 };
 
-on_both_families!(requirements_apply_to_the_clients_own_connection);
+on_both_families!(
+    requirements_apply_to_the_clients_own_connection,
+    optional_tls_changes_no_requirement
+);
 
 async fn requirements_apply_to_the_clients_own_connection(family: Family) -> Result<()> {
+    Box::pin(requirements_apply(family, true)).await
+}
+
+/// As by default, when the server is on another host.
+async fn optional_tls_changes_no_requirement(family: Family) -> Result<()> {
+    Box::pin(requirements_apply(family, false)).await
+}
+
+async fn requirements_apply(family: Family, verifies: bool) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (cert, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
-    let play = start(family, &cert, &key).await?;
+    let play = start(family, verifies, &cert, &key).await?;
     let (listed, router) = (play.source()?, play.router()?);
     let unlisted = Server { user: "ann".to_owned(), ..listed.clone() };
     let mut admin = sql::connect(&listed).await?;
     admin.query_drop(format!("CREATE USER ann IDENTIFIED BY '{}', other", listed.password)).await?;
     let mut unused = log_in(&unlisted, router.port, false).await?;
+    // Where TLS is optional, the router asks no server at the login of one of `router.users`.
+    let first_use = async |conn: Result<Conn, Error>| match conn {
+        Ok(mut conn) if !verifies => conn.query_drop("DO 0").await,
+        other => other.map(drop),
+    };
     for (change, is_admitted) in [
         ("DO 0", true),
         ("ALTER USER ann, player REQUIRE SSL", false),
@@ -40,19 +57,16 @@ async fn requirements_apply_to_the_clients_own_connection(family: Family) -> Res
             let what = format!("{} after {change}", account.user);
             for port in [account.port, account.binlog_port().port, router.port] {
                 wait::until(&what, SOON, async || {
-                    expect(log_in(account, port, false).await, is_admitted)
+                    expect(first_use(log_in(account, port, false).await).await, is_admitted)
                 })
                 .await?;
                 log_in(account, port, true).await?.query_drop("DO 0").await?;
-                expect(log_in(account, port, false).await, is_admitted)
+                expect(first_use(log_in(account, port, false).await).await, is_admitted)
                     .context("after a login with TLS")?;
             }
             let to = ChangeUserOpts::new().with_user(Some(account.user.clone()));
-            expect(
-                conn.change_user(to.with_pass(Some(account.password.clone()))).await,
-                is_admitted,
-            )
-            .context(what)?;
+            let changed = conn.change_user(to.with_pass(Some(account.password.clone()))).await;
+            expect(first_use(changed.map(|()| conn)).await, is_admitted).context(what)?;
         }
         wait::until(&format!("plain HTTP after {change}"), SOON, async || {
             let (status, text) =
@@ -68,7 +82,7 @@ async fn requirements_apply_to_the_clients_own_connection(family: Family) -> Res
 }
 
 /// One server, to which its agent and the router connect with TLS.
-async fn start(family: Family, cert: &Path, key: &Path) -> Result<Playground> {
+async fn start(family: Family, verifies: bool, cert: &Path, key: &Path) -> Result<Playground> {
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
     std::fs::write(cert, own.cert.pem())?;
     std::fs::write(key, own.signing_key.serialize_pem())?;
@@ -76,11 +90,14 @@ async fn start(family: Family, cert: &Path, key: &Path) -> Result<Playground> {
     let mut arguments = vec!["--replicas", "0", "--witnesses", "1", "--routers", "1"];
     arguments.extend(files.iter().flat_map(|file| ["--server-option", file]));
     let play = Playground::start_with(family, &arguments).await?;
-    let tls = format!("[agent.server]\ntls = \"verify-ca\"\ntls_ca = {cert:?}");
+    let mode = |key| match verifies {
+        true => format!("{key} = \"verify-ca\"\n{key}_ca = {cert:?}\n"),
+        false => format!("{key} = \"preferred\"\n"),
+    };
+    let tls = format!("[agent.server]\n{}", mode("tls"));
     operator::edit(&play, "s1-agent", "[agent.server]", &tls)?;
     play.restart("s1-agent").await?;
-    let keys =
-        format!("server_accounts = true\nserver_tls = \"verify-ca\"\nserver_tls_ca = {cert:?}\n");
+    let keys = format!("server_accounts = true\n{}", mode("server_tls"));
     restart_with(&play, &keys).await?;
     let routed = Server { port: play.router()?.port, ..play.source()? };
     wait::until("the router serves", SOON, async || sql::run(&routed, &["DO 0"]).await).await?;

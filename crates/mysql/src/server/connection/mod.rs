@@ -4,3 +4,4 @@ pub mod external;
 pub(super) mod row_stream;
 pub(super) mod session;
 pub mod session_state;
+pub mod tunnel;

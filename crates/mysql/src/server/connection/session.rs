@@ -5,12 +5,13 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, OptsBuilder, QueryResult, SslOpts, TextProtocol, Value};
-use plimsoll_node::certificate::read_pem;
+use mysql_async::{Conn, OptsBuilder, QueryResult, TextProtocol, Value};
 use plimsoll_node::config::{ServerConfig, TlsMode};
+use plimsoll_node::server_tls;
 
 use super::row_stream::RowStream;
 use super::session_state;
+use super::tunnel::Tunnel;
 use crate::protocol::login::refusal_notes;
 use crate::server::error::address;
 use crate::server::{Error, Family, Variables};
@@ -40,6 +41,7 @@ const CATALOG_DEADLINE: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 pub struct Session {
     conn: Conn,
+    tunnel: Option<Tunnel>,
     family: Family,
     version: String,
     id: u32,
@@ -84,23 +86,24 @@ impl Session {
             let (host, port) = endpoint(config, port);
             format!("a login at {}", address(&host, port))
         };
-        let conn = within(deadline, what, async {
+        let (conn, tunnel) = within(deadline, what, async {
+            let failed = |error| connect_error(config, port, error);
+            let (options, tunnel) =
+                driver_options(config, port).await.map_err(|error| failed(error.into()))?;
             // With both given, the driver runs no query before the session state is set.
-            let mut options = options(config, port).max_allowed_packet(Some(PACKET_MAX));
-            if config.socket_for(port).is_none() {
-                let addresses = plimsoll_node::dns::resolve(&config.host).await;
-                options = options.resolved_ips(Some(
-                    addresses.map_err(|e| connect_error(config, port, e.into()))?,
-                ));
+            let options =
+                options.max_allowed_packet(Some(PACKET_MAX)).wait_timeout(Some(UNPOOLED_IDLE));
+            match (Conn::new(options).await, tunnel) {
+                (Ok(conn), tunnel) => Ok((conn, tunnel)),
+                (Err(error), Some(tunnel)) => Err(failed(tunnel.explain(error))),
+                (Err(error), None) => Err(failed(error)),
             }
-            Conn::new(options.wait_timeout(Some(UNPOOLED_IDLE)))
-                .await
-                .map_err(|e| connect_error(config, port, e))
         })
         .await?;
         let id = conn.id();
         let mut session = Session {
             conn,
+            tunnel,
             family: Family::Mysql,
             version: String::new(),
             id,
@@ -326,13 +329,25 @@ impl Session {
     }
 
     fn disconnect(self) -> Call<'static, ()> {
-        let quit = async { self.conn.disconnect().await.map_err(Error::from_driver) };
+        let quit = async {
+            self.conn.disconnect().await.map_err(Error::from_driver)?;
+            if let Some(tunnel) = self.tunnel {
+                tunnel.drain().await;
+            }
+            Ok(())
+        };
         Box::pin(within(self.deadline, String::new, quit))
     }
 }
 
-/// How the driver connects: the account, TLS, and a dead peer noticed.
-pub fn options(config: &ServerConfig, port: u16) -> OptsBuilder {
+/// How the driver connects: the account, TLS, and a dead peer noticed. The tunnel must live while the driver logs in.
+///
+/// # Errors
+/// The name has no address, or no socket can be opened.
+pub async fn driver_options(
+    config: &ServerConfig,
+    port: u16,
+) -> std::io::Result<(OptsBuilder, Option<Tunnel>)> {
     let builder = OptsBuilder::default()
         .ip_or_hostname(config.host.clone())
         .tcp_port(port)
@@ -343,34 +358,18 @@ pub fn options(config: &ServerConfig, port: u16) -> OptsBuilder {
         .tcp_keepalive(Some(KEEPALIVE))
         .stmt_cache_size(0);
     if let Some(path) = config.socket_for(port) {
-        // With TLS options the driver would request TLS on the socket and then not start it.
-        return builder.socket(Some(path.to_string_lossy()));
+        return Ok((builder.socket(Some(path.to_string_lossy())), None));
     }
-    match &config.tls {
-        TlsMode::Disabled if config.unverified_tls => builder.ssl_opts(
-            SslOpts::default()
-                .with_danger_accept_invalid_certs(true)
-                .with_danger_skip_domain_validation(true),
-        ),
-        TlsMode::Disabled => builder,
-        TlsMode::VerifyCa { ca } => {
-            // The driver ignores a wrong name only if the error's text contains this word. In current
-            // rustls it does not, but it quotes the expected name. The chain is verified before the name.
-            let any_name = tls(ca).with_danger_tls_hostname_override(Some("NotValidForName"));
-            builder.ssl_opts(any_name.with_danger_skip_domain_validation(true))
-        }
-        TlsMode::VerifyFull { ca } => builder.ssl_opts(tls(ca)),
+    if server_tls::mode_at(&config.tls, &config.host).await == TlsMode::Disabled {
+        let addresses = plimsoll_node::dns::resolve(&config.host).await?;
+        return Ok((builder.resolved_ips(Some(addresses)), None));
     }
+    let tunnel = Tunnel::open(config, port)?;
+    Ok((tunnel.route(builder), Some(tunnel)))
 }
 
 fn values(rows: Vec<mysql_async::Row>) -> Vec<Row> {
     rows.into_iter().map(|row| row.unwrap().into_iter().map(bytes).collect()).collect()
-}
-
-fn tls(ca: &std::path::Path) -> SslOpts {
-    // The driver reports a file that cannot be read.
-    let roots = read_pem(ca).map_or_else(|_| ca.to_path_buf().into(), Into::into);
-    SslOpts::default().with_root_certs(vec![roots]).with_disable_built_in_roots(true)
 }
 
 /// Host and port for an error: a socket's path and 0, if the login used one.

@@ -156,7 +156,8 @@ impl Door<'_> {
     /// For one of `router.users`. Any other failure at the servers is left to the session's first command.
     async fn check_tls(&self, trial: &Trial<'_>, user: &User) -> Result<User, Refused> {
         let user = if trial.is_secure() { user.clone() } else { user.without_tls() };
-        if user.gains_tls(&self.shared.config.server_tls)
+        if user.lacks_tls()
+            && self.shared.config.server_tls.is_required()
             && let Err(error) = Box::pin(self.verify(user.clone())).await
             && error.code() == Code::ROUTER_LOGIN
         {

@@ -87,9 +87,9 @@ impl User {
         )
     }
 
-    /// Whether the servers see TLS although its client uses none.
-    pub fn gains_tls(&self, server_tls: &TlsMode) -> bool {
-        self.0.client_tls == Some(false) && *server_tls != TlsMode::Disabled
+    /// Whether its client is known to use no TLS.
+    pub fn lacks_tls(&self) -> bool {
+        self.0.client_tls == Some(false)
     }
 
     /// What its client must know.
@@ -105,8 +105,11 @@ impl User {
             user: self.server_user.clone(),
             password: self.server_password.clone(),
             password_sha1: self.0.sha1,
-            tls: tls.clone(),
-            unverified_tls: self.0.client_tls == Some(true),
+            tls: if self.0.client_tls == Some(true) {
+                tls.at_least_preferred()
+            } else {
+                tls.clone()
+            },
             ..Default::default()
         }
     }

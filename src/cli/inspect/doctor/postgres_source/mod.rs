@@ -15,7 +15,7 @@ use super::{Args, Report, fix};
 use crate::doctor::{self, Role};
 use crate::setup::postgres_source::Options;
 use crate::setup::postgres_source::local_server::{LocalServer, Login};
-use crate::setup::postgres_source::url::AdminUrl;
+use crate::setup::url::AdminUrl;
 use crate::terminal::failure::Usage;
 use crate::terminal::output::note;
 
@@ -48,7 +48,7 @@ impl<'a> Subject<'a> {
         let options = Options::default();
         let LocalServer { login, directory, .. } =
             Box::pin(LocalServer::log_in(&url, password_file, &options)).await?;
-        Ok(Subject { login, database: url.database, directory, member: None })
+        Ok(Subject { login, database: url.0.database, directory, member: None })
     }
 
     pub async fn examine(&self, role: Option<Role>) -> anyhow::Result<Report> {

@@ -26,15 +26,21 @@ pub(crate) async fn run(parts: HealthParts, stop: CancellationToken) {
     doubted::probe(&parts, stop, |address| probe(&parts, own, address)).await;
 }
 
-/// Logs in at another member's server. Without TLS settings, a server with `require_secure_transport` gets
+/// Logs in at another member's server. Where that is without TLS, a server with `require_secure_transport` gets
 /// unverified TLS. Older MariaDB refuses as for a wrong password, so any refusal is retried the other way.
 pub(crate) async fn log_in(
     source: &ServerConfig,
     tls_first: &mut bool,
 ) -> Result<Session, server::Error> {
-    let with = |unverified_tls| ServerConfig { unverified_tls, ..source.clone() };
+    if plimsoll_node::server_tls::mode_at(&source.tls, &source.host).await != TlsMode::Disabled {
+        return Session::open(source, ANSWER).await;
+    }
+    let with = |tls| ServerConfig {
+        tls: if tls { TlsMode::Required } else { source.tls.clone() },
+        ..source.clone()
+    };
     match Session::open(&with(*tls_first), ANSWER).await {
-        Err(refusal) if refusal.is_denial() && source.tls == TlsMode::Disabled => {
+        Err(refusal) if refusal.is_denial() => {
             let session =
                 Session::open(&with(!*tls_first), ANSWER).await.map_err(|error| match error {
                     // The login itself has succeeded, and `init_connect` has failed.

@@ -5,9 +5,11 @@ use std::time::Duration;
 use mysql_common::packets::ComRegisterSlave;
 use mysql_common::proto::MySerialize;
 use plimsoll_mysql::protocol::login::{Connection, Manner};
+use plimsoll_mysql::protocol::server::command::QUIT;
 use plimsoll_mysql::server::{self, Family, Session, Upstream};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
+use plimsoll_node::server_tls::mode_at;
 
 use crate::error::Error;
 
@@ -36,8 +38,20 @@ pub(crate) async fn can_replicate(own: &ServerConfig, upstream: &Upstream) -> Re
     Err(Error::Native { why: format!("user {user:?} cannot replicate from {address}: {problem}") })
 }
 
-/// Logs in and registers as a replica, which needs the same privilege as reading the binlog.
-async fn register(own: &ServerConfig, upstream: &Upstream) -> Result<(), String> {
+/// Whether native replication is to use TLS. It cannot leave that to the source's offer.
+pub(super) async fn uses_tls(own: &ServerConfig, upstream: &Upstream) -> Result<bool, Error> {
+    if own.tls.is_required() || mode_at(&own.tls, &upstream.host).await == TlsMode::Disabled {
+        return Ok(own.tls.is_required());
+    }
+    let login = tokio::time::timeout(TIMEOUT, log_in(own, upstream)).await;
+    let mut connection = login.unwrap_or_else(|_| Err("no answer".to_owned())).map_err(|why| {
+        Error::Native { why: format!("cannot log in at {}: {why}", upstream.address()) }
+    })?;
+    drop(connection.command("closing the connection", &[QUIT]).await);
+    Ok(connection.is_encrypted)
+}
+
+async fn log_in(own: &ServerConfig, upstream: &Upstream) -> Result<Connection, String> {
     let source = ServerConfig {
         host: upstream.host.clone(),
         port: upstream.port,
@@ -51,9 +65,13 @@ async fn register(own: &ServerConfig, upstream: &Upstream) -> Result<(), String>
         ..Default::default()
     };
     let opened = Box::pin(Connection::connect(&source, &Manner::default())).await;
-    let mut connection = opened.map_err(|error| {
-        format!("{}; check --user, --password-file and --source", causes(&error))
-    })?;
+    opened
+        .map_err(|error| format!("{}; check --user, --password-file and --source", causes(&error)))
+}
+
+/// Logs in and registers as a replica, which needs the same privilege as reading the binlog.
+async fn register(own: &ServerConfig, upstream: &Upstream) -> Result<(), String> {
+    let mut connection = log_in(own, upstream).await?;
     let mut command = Vec::new();
     ComRegisterSlave::new(rand::random_range(1 << 31..u32::MAX)).serialize(&mut command);
     connection

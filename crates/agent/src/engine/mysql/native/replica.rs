@@ -6,7 +6,7 @@ use plimsoll_mysql::binlog::GtidSet;
 use plimsoll_mysql::server::{self, Family, Native, Session, Upstream};
 use plimsoll_mysql_backend::apply::{self, At, Rest};
 use plimsoll_node::cluster::MemberName;
-use plimsoll_node::config::{AgentServer, TlsMode};
+use plimsoll_node::config::AgentServer;
 use tokio::time::{Instant, sleep, timeout};
 use wal::{Body, LogReader, Lsn, Timestamp};
 
@@ -69,6 +69,7 @@ pub(crate) async fn follow(
             CATCHES_UP.as_secs()
         ));
     }
+    let tls = Box::pin(super::account_check::uses_tls(&server.connection, upstream)).await?;
     let (_off, lsn) = end_applier(parts, server, &mut session).await?;
     let reader = parts.log.reader().clone();
     let place = tokio::task::spawn_blocking(move || at(&reader, from, lsn)).await;
@@ -77,7 +78,6 @@ pub(crate) async fn follow(
     if named {
         server::stand_at(&mut session, &place.gtids).await?;
     }
-    let tls = !matches!(server.connection.tls, TlsMode::Disabled);
     let position = Some(&place.position).filter(|_| !named);
     server::replicate(&mut session, upstream, tls, position).await?;
     // The source sends, and nothing is applied yet: up to here our applier could have gone on.

@@ -127,7 +127,8 @@ async fn fetch_files(directory: &DataDirectory, donor: &ServerConfig) -> Result<
         directory.write(name, session.value(&sql).await?.as_bytes())?;
     }
     // Its certificate is likely missing here, which keeps a server from starting.
-    let tls = if donor.tls == TlsMode::Disabled { "AND name NOT LIKE 'ssl%'" } else { "" };
+    let can_do_without = matches!(donor.tls, TlsMode::Auto | TlsMode::Disabled);
+    let tls = if can_do_without { "AND name NOT LIKE 'ssl%'" } else { "" };
     let sql = format!(
         r"SELECT format('%s = ''%s''', name, replace(replace(setting, '\', '\\'), '''', '''''')) FROM pg_file_settings
           WHERE sourcefile NOT LIKE '%postgresql.auto.conf' {tls}
