@@ -74,6 +74,19 @@ impl Session {
         self.column(sql).await
     }
 
+    /// Whether the server has TLS, and `pg_hba.conf` asks some client for it, or admits none by TCP without it.
+    /// The rules that admit only `role` do not count.
+    pub async fn hba_demands_tls(&self, role: &str) -> Result<bool, Error> {
+        let sql = format!(
+            "SELECT current_setting('ssl')::bool AND (count(*) FILTER (WHERE type='hostssl' AND auth_method<>'reject' \
+             OR type='hostnossl' AND auth_method='reject') > 0 \
+             OR count(*) FILTER (WHERE type IN ('host','hostnossl','hostnogssenc') AND auth_method<>'reject') = 0) \
+             FROM pg_hba_file_rules WHERE user_name<>ARRAY[{}]",
+            escape_literal(role)
+        );
+        self.holds(&sql).await
+    }
+
     /// The addresses in those rules of `pg_hba.conf` that admit only `role`.
     pub async fn hba_networks(&self, role: &str) -> Result<Vec<String>, Error> {
         let sql = format!(

@@ -41,6 +41,8 @@ pub(crate) struct Plan {
     changes: Vec<Change>,
     /// The settings without which the agent cannot start, and which need a restart.
     restart: Vec<&'static str>,
+    /// From where the agents log in.
+    networks: Vec<String>,
     hba_lines: Vec<String>,
     hba: Option<hba::Addition>,
     /// Where other hosts reach the server already.
@@ -81,9 +83,14 @@ impl Plan {
             .find(|list| !list.is_empty())
             .unwrap_or_else(|| vec!["samenet".to_owned()]);
         let networks = ["samehost"].into_iter().chain(networks.iter().map(String::as_str));
+        let networks: Vec<String> = networks.map(str::to_owned).collect();
         Ok(Plan {
             layout: layout.owned_by(owner),
-            hba_lines: networks.map(|network| hba::line(&config.connection, network)).collect(),
+            hba_lines: networks
+                .iter()
+                .map(|network| hba::line(&config.connection, network))
+                .collect(),
+            networks,
             config,
             warnings: Vec::new(),
             statements: Vec::new(),
@@ -96,8 +103,17 @@ impl Plan {
         })
     }
 
-    /// Adds the lines for the server's `pg_hba.conf`.
+    /// Adds the lines for the server's `pg_hba.conf`. They come first there, so they demand TLS if other lines do.
     pub(crate) async fn admit_agents(&mut self, server: &LocalServer) -> anyhow::Result<()> {
+        let login = &mut self.config.connection;
+        if server.session.hba_demands_tls(&login.user).await? {
+            login.tls = login.tls.at_least_preferred();
+        }
+        // A `hostssl` line admits nobody at a server without TLS.
+        let has_tls = login.tls == TlsMode::Preferred && server.facts.get("ssl") == "on";
+        let line =
+            |network: &String| hba::line_with(has_tls || login.tls.is_required(), login, network);
+        self.hba_lines = self.networks.iter().map(line).collect();
         self.hba = Some(hba::Addition::inspect(server, &self.hba_lines).await?);
         Ok(())
     }
@@ -141,11 +157,6 @@ impl Plan {
             self.warnings.push(
                 "raise max_wal_senders on existing standbys first, or their replay pauses"
                     .to_owned(),
-            );
-        }
-        if facts.get("ssl") == "on" && self.config.connection.tls == TlsMode::Disabled {
-            self.warnings.push(
-                "the server offers TLS, but the agents' SQL sessions will not use it: add ?sslmode=verify-ca&sslrootcert=FILE to the URL of `plimsoll init`".to_owned(),
             );
         }
         if server.directory.path().join("patroni.dynamic.json").exists() {

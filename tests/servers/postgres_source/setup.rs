@@ -23,6 +23,58 @@ fn from_stock_servers_to_a_protected_cluster_and_back() {
     });
 }
 
+#[test]
+fn a_server_that_admits_only_tls_stays_so() {
+    run(Family::Mariadb, async |_| {
+        let (site, programs) = (Site::new(&["db1", "db2"]).await?, Programs::find()?);
+        let mut hosts =
+            [Stock::new("db1", &site, &programs)?, Stock::new("db2", &site, &programs)?];
+        let done = Box::pin(only_tls(&mut hosts)).await;
+        with_logs(done, &hosts)
+    });
+}
+
+/// db2 has no TLS.
+async fn only_tls([db1, db2]: &mut [Stock<'_>; 2]) -> Result<()> {
+    tokio::try_join!(db1.install(), db2.install())?;
+    let (home, own) = (db1.host.home.join("pg"), rcgen::generate_simple_self_signed([])?);
+    let more = format!(
+        "ssl=on\nssl_cert_file='{0}/tls.pem'\nssl_key_file='{0}/tls.pem'\nlisten_addresses='*'\n",
+        home.display()
+    );
+    for (name, text) in [
+        ("tls.pem", own.cert.pem() + &own.signing_key.serialize_pem()),
+        ("pg_hba.conf", "local all all peer\nhostssl all all all scram-sha-256\n".to_owned()),
+        ("postgresql.conf", fs::read_to_string(home.join("postgresql.conf"))? + &more),
+    ] {
+        fs::write(home.join(name), text)?;
+        fs::set_permissions(home.join(name), fs::Permissions::from_mode(0o600))?;
+        std::os::unix::fs::chown(home.join(name), Some(NOBODY), Some(NOBODY))?;
+    }
+    db1.pg_ctl("restart").await?;
+    db1.ok(&format!("plimsoll init --source {URL} --yes")).await?;
+    let password = fs::read_to_string(db1.host.home.join("etc/password"))?;
+    for (from, host) in [(&*db1, "127.0.0.1"), (db1, "10.77.0.1"), (db2, "10.77.0.1")] {
+        for (mode, is_admitted) in [("disable", false), ("require", true)] {
+            let login = format!("host={host} user=plimsoll sslmode={mode}");
+            let mut psql = from.program("psql", &["-Xwc", "", &login])?;
+            psql.env("PGPASSWORD", password.trim()).env("HOME", &home);
+            ensure!(outcome(psql).await?.succeeded().is_ok() == is_admitted, "{login}");
+        }
+    }
+    db1.sql(&["CREATE TABLE counter (id serial PRIMARY KEY)"]).await?;
+    db1.start_service()?;
+    db1.until_status("one host runs", |status| status["healthy"] == true).await?;
+    db2.ok(&invite(db1).await?).await?;
+    // Without the key, too, it uses TLS towards another host.
+    let config = fs::read_to_string(db2.host.config())?;
+    ensure!(config.contains("tls = \"preferred\"\n"), "{config}");
+    fs::write(db2.host.config(), config.replace("tls = \"preferred\"\n", ""))?;
+    db2.start_service()?;
+    db2.host.logs("db2 is seeded and replicating").await?;
+    Writer::start(db1)?.reaches(db1, &[db2]).await
+}
+
 /// db2 has other data, db3 is a witness, db4 is a native standby, and db5 has no server.
 async fn whole_path([db1, db2, db3, db4, db5]: &mut [Stock<'_>; 5]) -> Result<()> {
     tokio::try_join!(db1.install(), db2.install())?;
