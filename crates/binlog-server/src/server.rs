@@ -136,6 +136,12 @@ impl BinlogServer {
         entries.filter_map(|entry| Some(entry.progress?.position.file)).min()
     }
 
+    /// The ids of its clients' connections at the local server.
+    pub fn server_connections(&self) -> Vec<u32> {
+        let entries = self.connections.entries().into_iter();
+        entries.filter_map(|entry| Some(entry.login?.server_connection)).collect()
+    }
+
     /// The `server_id` that readers see. All members have the same, so a change of member goes unnoticed.
     pub(crate) fn server_id(&self) -> u32 {
         crc32fast::hash(self.log.cluster().bytes()) & 0x3fff_ffff | 0x4000_0000

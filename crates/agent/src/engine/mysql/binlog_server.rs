@@ -81,6 +81,7 @@ async fn serve(parts: MysqlParts, config: BinlogConfig, own: ServerConfig, check
         certificate: server.certificate(),
     };
     parts.shared.change(|state| state.binlog_port = Some(port));
+    parts.rejoin.binlog_server.get_or_init(|| Arc::downgrade(&server));
     tokio::spawn(server.clone().serve(listener));
     let announcing = checks.spawn(Box::pin(announce_readers(parts.clone(), server.clone())));
     let reporting = checks.spawn(report_readers(parts, server, config.listen));

@@ -68,6 +68,7 @@ impl MysqlParts {
                 power: power.clone(),
                 held_tail: Slot::default(),
                 closed_by: Arc::default(),
+                binlog_server: Arc::default(),
                 readers: watch::Sender::default(),
                 discarded: Discarded::new(&agent.config.data_dir, agent.shared.clone()),
             },

@@ -96,7 +96,7 @@ pub(crate) async fn rejoin(
     closed(&mut session).await?;
     // While semi-sync still holds their COMMITs.
     let before = parts.closed_by.load(Ordering::Relaxed);
-    privileged::disconnect(&mut session, &server.connection.user, before).await?;
+    privileged::disconnect(parts, &mut session, &server.connection.user, before).await?;
     parts.closed_by.store(0, Ordering::Relaxed);
     server::make_replica(&mut session).await?;
     startup::store(&server.connection, Startup::ReadOnly).await?;

@@ -22,9 +22,10 @@ pub(crate) mod source_marker;
 mod tail_export;
 mod undo;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
+use std::sync::{Arc, OnceLock, Weak};
 
+use plimsoll_binlog_server::BinlogServer;
 use plimsoll_mysql_backend::power_loss::PowerWatch;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::wire::Identity;
@@ -53,4 +54,6 @@ pub(crate) struct RejoinParts {
     pub discarded: Discarded,
     /// The id of the session that has made the server read-only for a switchover, or 0.
     pub closed_by: Arc<AtomicU32>,
+    /// Set once the binlog port is open.
+    pub binlog_server: Arc<OnceLock<Weak<BinlogServer>>>,
 }

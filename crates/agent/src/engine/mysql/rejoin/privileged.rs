@@ -1,17 +1,29 @@
 //! Disconnects the clients of a former source that `read_only` does not stop, so that none of them commits there.
 //!
-//! A router's connections stay: it sends them no more writes, and still reads its sessions' state from them.
+//! A router's connections stay: it sends them no more writes, and still reads its sessions' state from them. So do
+//! those of the binlog port, which refuses writes itself.
+
+use std::sync::Weak;
 
 use plimsoll_mysql::server::{Error, Session, router_lock, text};
 use plimsoll_mysql_backend::doctor;
 
+use super::RejoinParts;
 use super::fence::{UNKNOWN_THREAD, clients};
 
 /// Closes those that have connected before the session with the id `before`, or have uncommitted changes. `own` is the
 /// agent's user name. No COMMIT may be waiting for an ACK (I3).
-pub(crate) async fn disconnect(session: &mut Session, own: &str, before: u32) -> Result<(), Error> {
+pub(crate) async fn disconnect(
+    parts: &RejoinParts,
+    session: &mut Session,
+    own: &str,
+    before: u32,
+) -> Result<(), Error> {
     let mut clients = clients(session).await?;
-    clients.retain(|client| client.user != own);
+    let port = parts.binlog_server.get().and_then(Weak::upgrade);
+    let of_port = port.map(|port| port.server_connections()).unwrap_or_default();
+    // The protocol has only the low half of an id.
+    clients.retain(|client| client.user != own && !of_port.contains(&(client.id as u32)));
     if clients.is_empty() {
         return Ok(());
     }
@@ -26,7 +38,6 @@ pub(crate) async fn disconnect(session: &mut Session, own: &str, before: u32) ->
         {
             continue;
         }
-        // The protocol has only the low half of an id.
         let marker = format!("SELECT {}", router_lock::read_id_byte(id as u32, 0));
         if session.value(marker).await?.is_some_and(|byte| byte != "0") {
             continue;

@@ -71,7 +71,7 @@ impl Writes for ReadOnly {
         parts.rejoin.closed_by.store(id, Ordering::Relaxed);
         // Protected COMMITs wait, so their sessions are closed once the server is no longer the source.
         if !CommitGate::read(&mut session).await?.holds() {
-            privileged::disconnect(&mut session, &server.user, id).await?;
+            privileged::disconnect(&parts.rejoin, &mut session, &server.user, id).await?;
         }
         // Events with a privileged definer ignore read_only.
         event_scheduler::switch(&mut session, false).await;
