@@ -99,13 +99,14 @@ fn the_coordinator_is_found_from_every_kind_of_host() -> Result<()> {
     }
     cluster.roles.write("ca.pem", &cluster.run("plimsoll.toml", &["config", "ca"])?)?;
     let ca = cluster.roles.path("ca.pem");
+    let with_ca = ["status", "--ca", ca.to_str().context("UTF-8")?];
     for host in [
         no_secret(&own),
         no_secret(&own.replace(http, &http.replace("127.0.0.1", "0.0.0.0"))),
         format!("[cluster]\nname = \"roles\"\n{listed}"),
     ] {
         expect(&cluster.on_host(&host, &["status"])?, "pass --ca");
-        expect(&cluster.on_host(&host, &["status", "--ca", ca.to_str().context("UTF-8")?])?, FOUND);
+        expect(&cluster.on_host(&host, &with_ca)?, FOUND);
     }
     let agent_host = cluster.agent_host(TOKEN);
     expect(&cluster.on_host(&agent_host, &["pause"])?, "automatic failover is paused");
@@ -115,7 +116,7 @@ fn the_coordinator_is_found_from_every_kind_of_host() -> Result<()> {
 
     let advice = "add coordinators = [\"HOST:PORT\"] to the file's [http] table";
     expect(&cluster.on_host(&format!("{CLUSTER}{TOKEN}"), &["status"])?, advice);
-    let unreadable = cluster.on_host(&no_secret(&agent_host), &["status"])?;
+    let unreadable = cluster.on_host(&no_secret(&agent_host), &with_ca)?;
     for word in ["PLM120", "needs the cluster secret", advice] {
         expect(&unreadable, word);
     }

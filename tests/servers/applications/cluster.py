@@ -16,9 +16,9 @@ HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 TABLES = ["CREATE TABLE item (name VARCHAR(60) PRIMARY KEY)", "CREATE TABLE gate (n SERIAL PRIMARY KEY)"]
 SCHEMAS = {
     "mysql": [
-        "CREATE FUNCTION own_port() RETURNS INT NO SQL RETURN @@port",
+        "CREATE TABLE own_port (port INT PRIMARY KEY)",
         "CREATE FUNCTION add_item(n TEXT) RETURNS INT DETERMINISTIC BEGIN INSERT INTO item VALUES (n); RETURN 1; END",
-        "CREATE VIEW located AS SELECT name, own_port() AS port FROM item",
+        "CREATE VIEW located AS SELECT name, port FROM item, own_port",
     ],
     "postgresql": [
         "CREATE FUNCTION add_item(text) RETURNS int LANGUAGE sql AS 'INSERT INTO item VALUES ($1) RETURNING 1'",
@@ -55,6 +55,8 @@ class Cluster:
         self.run(self.source, "CREATE DATABASE shop", database="" if self.routers else "postgres")
         self.run(self.source, *TABLES, *SCHEMAS[self.scheme])
         self.catch_up()
+        for server in self.servers if self.routers else []:
+            self.run(server, "SET sql_log_bin = 0", "INSERT INTO own_port VALUES (@@port)", "COMMIT")
 
     @property
     def ready(self):

@@ -28,7 +28,7 @@ async fn check(play: &Playground) -> Result<()> {
     ensure!(refused.to_string().contains("agent.promotion"), "{refused}");
 
     // Other things being equal, the name would decide.
-    operator::edit(play, "s2-agent", "\"never\"\n", "\"normal\"\n")?;
+    operator::edit(play, "s2-agent", "promotion = \"never\"", "promotion = \"normal\"")?;
     operator::edit(play, "s3-agent", "[agent]\n", "[agent]\npromotion = \"preferred\"\n")?;
     for name in ["s2", "s3"] {
         play.restart(&format!("{name}-agent")).await?;

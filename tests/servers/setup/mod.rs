@@ -96,7 +96,8 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
 }
 
 async fn create_the_cluster(db1: &mut Host<'_>, init: &str, writer: &Writer) -> Result<()> {
-    db1.run(&init.replace("root@", "root:secret@")).await?.failed_with("--password-file")?;
+    let listed = db1.run(&init.replace("root@", "root:s3cret@")).await?;
+    ensure!(!(listed.out + &listed.err).contains("s3cret"), "the password is printed");
     let listed = db1.run(init).await?.failed_with("PLM141")?.out;
     ensure!(
         listed.contains("Address: 10.77.0.1")

@@ -107,7 +107,7 @@ async fn init_beside_a_binlog_reader(db1: &Host<'_>) -> Result<()> {
 /// Edits the configuration as docs/operate/security.md says. Returns the archive's line.
 fn secure(db1: &Host, ca: &Authority) -> Result<String> {
     fs::write(db1.home.join("ca.pem"), &ca.pem)?;
-    fs::write(db1.home.join("etc/reader"), READ_TOKEN)?;
+    fs::write(db1.home.join("etc/http-read-token"), READ_TOKEN)?;
     fs::write(db1.home.join("etc/archive.env"), CREDENTIALS)?;
     fs::create_dir(db1.home.join("archive"))?;
     let archive = format!("archive = \"file://{}/archive\"", db1.home.display());
@@ -116,7 +116,7 @@ fn secure(db1: &Host, ca: &Authority) -> Result<String> {
     let mut config = fs::read_to_string(db1.config())?;
     for (table, keys) in [
         ("[cluster]", tls("ca")),
-        ("[http]", tls("client_ca") + "\nread_token_file = 'reader'"),
+        ("[http]", tls("client_ca")),
         ("[agent]", format!("{archive}\narchive_credentials_file = 'archive.env'")),
         ("[agent.server]", "tls = 'verify-ca'\ntls_ca = '../ca.pem'".to_owned()),
     ] {

@@ -31,6 +31,10 @@ fn released_packages_work_with_a_postgres_source() -> Result<()> {
 #[test]
 fn released_applications_work_with_todays_packages() -> Result<()> {
     let (source, family) = (super::from_xtask(SOURCE)?, Some(Family::Mariadb));
+    // The release tells servers apart by a view with a stored function, which only the source answers.
+    let (schema, copy) = ("tests/servers/applications/cluster.py", source.join("cluster.py"));
+    std::fs::copy(std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(schema), &copy)?;
+    std::fs::rename(copy, source.join(schema))?;
     let stacks = ["django", "sequelize"];
     applications::test_in((&source, Packages::Current), family, "checks.py", &stacks);
     Ok(())

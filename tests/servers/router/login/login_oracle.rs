@@ -246,7 +246,8 @@ async fn answers_agree(family: Family, resolves_names: bool) -> Result<()> {
 }
 
 async fn an_older_routers_accounts_keep_working(family: Family) -> Result<()> {
-    let play = start(family, false, "server_accounts = true\n").await?;
+    let play =
+        start(family, false, "server_accounts = true\nmatch_client_address = false\n").await?;
     let accounts = [
         "CREATE USER app@'127.0.0.1' IDENTIFIED BY 'p'",
         "CREATE USER app@'127.0.1.2' IDENTIFIED BY 'p' ACCOUNT LOCK",
