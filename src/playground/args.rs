@@ -78,8 +78,8 @@ pub(super) struct Start {
     /// Number of routers.
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub routers: usize,
-    /// The routers' default consistency level. `plimsoll join --router` configures `strong`.
-    #[arg(long, default_value = "session", value_name = "session|strong", value_parser = ["session", "strong"])]
+    /// The routers' default consistency level.
+    #[arg(long, default_value = "strong", value_name = "session|strong", value_parser = ["session", "strong"])]
     pub consistency: String,
     /// Whether a COMMIT waits for the quorum to flush the transaction, or also to apply it.
     #[arg(long, default_value = "flushed", value_name = "flushed|applied", value_parser = parse_ack)]

@@ -106,6 +106,10 @@ impl Playground {
             // A test that kills the source's server mostly wants the same one back.
             command.args(["--promote", "manual"]);
         }
+        if arguments.contains(&"--routers") && !arguments.contains(&"--consistency") {
+            // A strong read would hide a token that does not work.
+            command.args(["--consistency", "session"]);
+        }
         if let Ok(version) = std::env::var("PLIMSOLL_TEST_VERSION")
             && !arguments.contains(&"--server-version")
         {
