@@ -129,7 +129,9 @@ CREATE TABLE IF NOT EXISTS plimsoll.released (
 -- Whether the server starts read-only, as a replica and a protected source must. MariaDB's init_file reads it.
 CREATE TABLE IF NOT EXISTS plimsoll.startup (
   server_id INT UNSIGNED NOT NULL PRIMARY KEY,
-  read_only BOOLEAN NOT NULL
+  read_only BOOLEAN NOT NULL,
+  -- MySQL's owner had persisted event_scheduler=OFF before Plimsoll did.
+  owner_stopped_scheduler BOOLEAN NOT NULL
 ) ENGINE=InnoDB;
 
 -- With quorum durability, written before a server that writes a binlog relaxes its flushes, and deleted

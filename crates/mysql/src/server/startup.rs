@@ -10,6 +10,10 @@ use super::release::MISSING;
 use super::{Error, Family, Session};
 
 const STORED: &str = "SELECT read_only FROM plimsoll.startup WHERE server_id=@@GLOBAL.server_id";
+const PERSISTED_OFF: &str = "SELECT 1 FROM performance_schema.persisted_variables \
+                             WHERE VARIABLE_NAME='event_scheduler' AND VARIABLE_VALUE='OFF'";
+const OWNER_STOPPED: &str =
+    "SELECT 1 FROM plimsoll.startup WHERE server_id=@@GLOBAL.server_id AND owner_stopped_scheduler";
 /// The option lines that make a server start read-only whatever is stored.
 pub const READ_ONLY_OPTIONS: [&str; 2] = ["read_only=ON", "event_scheduler=OFF"];
 
@@ -49,13 +53,16 @@ pub async fn store(session: &mut Session, startup: Startup) -> Result<(), Error>
         && stored == Some(true)
     {
         session.execute("RESET PERSIST IF EXISTS read_only").await?;
-        if !scheduler_was_off {
+        if !scheduler_was_off || session.value(OWNER_STOPPED).await?.is_none() {
             session.execute("RESET PERSIST IF EXISTS event_scheduler").await?;
         }
     }
     if stored != Some(read_only) {
         super::create_schema(session).await?;
-        let row = format!("REPLACE INTO plimsoll.startup VALUES (@@GLOBAL.server_id, {read_only})");
+        let stopped = persists && session.value(PERSISTED_OFF).await?.is_some();
+        let row = format!(
+            "REPLACE INTO plimsoll.startup VALUES (@@GLOBAL.server_id, {read_only}, {stopped})"
+        );
         session.execute(format!("{row}; FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS")).await?;
     }
     if read_only && persists {
