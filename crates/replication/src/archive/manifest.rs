@@ -55,7 +55,7 @@ impl Archive {
         };
         // Names and numbers are always JSON.
         let text = serde_json::to_vec(&manifest).unwrap_or_default();
-        match self.store()?.put(&self.path(NAME), text.into()).await {
+        match self.store_for_writing()?.put(&self.path(NAME), text.into()).await {
             // Google Cloud Storage replaces an object only with the permission to delete.
             Err(error @ object_store::Error::PermissionDenied { .. }) => {
                 tracing::info!(%error, "the archive's manifest is not updated, so opening it lists more objects");

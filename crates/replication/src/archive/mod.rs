@@ -97,6 +97,27 @@ impl Archive {
         Ok(if lasts { self.store.get_or_init(|| opened).clone() } else { opened })
     }
 
+    /// The same. In a file system, only its owner can open the cluster's directory.
+    fn store_for_writing(&self) -> Result<Arc<dyn ObjectStore>, Error> {
+        let store = self.store()?;
+        if let ArchivePlace::Folder(root) = &self.config.place {
+            plimsoll_node::private::create_dir(&root.join(self.folder.as_ref())).map_err(
+                |source| {
+                    let (url, what) = (self.config.url.clone(), "create its directory".to_owned());
+                    Error::Storage {
+                        url,
+                        what,
+                        source: Box::new(object_store::Error::Generic {
+                            store: "file",
+                            source: source.into(),
+                        }),
+                    }
+                },
+            )?;
+        }
+        Ok(store)
+    }
+
     /// The clusters that have something at this place.
     ///
     /// # Errors
@@ -285,7 +306,7 @@ impl Archive {
         self.goes_on(parcel)?;
         let name = catalog::name(parcel.label());
         let failed = || self.failed(format!("store {name}"));
-        let (store, path) = (self.store()?, self.path(&name));
+        let (store, path) = (self.store_for_writing()?, self.path(&name));
         let put = async |mode: PutMode| {
             let payload = parcel.bytes().clone().into();
             store.put_opts(&path, payload, PutOptions::from(mode)).await

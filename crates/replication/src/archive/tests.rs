@@ -148,6 +148,15 @@ fn a_log_goes_there_and_comes_back() {
     assert_eq!(short.epochs(), made.epochs());
 }
 
+#[test]
+fn only_the_owner_can_open_a_clusters_directory() {
+    use std::os::unix::fs::PermissionsExt;
+    let place = Place::new();
+    place.upload(&place.archive(), &place.log("a", &[(1, 300)]).reader()).unwrap();
+    let directory = place.folder.path().join(format!("archive/{CLUSTER}"));
+    assert_eq!(fs::metadata(directory).unwrap().permissions().mode() & 0o777, 0o700);
+}
+
 /// Nothing that an adoption may still cut off, and nothing that is still written.
 #[test]
 fn only_what_is_committed_and_sealed_is_due() {
