@@ -33,12 +33,19 @@ async fn a_refused_login_and_different_settings_are_named(family: Family) -> Res
         ["time_zone: '+09:00', but 'SYSTEM' at the source", "sql_mode: ''", "offset from UTC"]
             .iter()
             .all(|words| differences(now).contains(words))
-            && now["risks"] == json!([])
     });
     let status = status.await?;
     ensure!(status["members"][1]["differences"].as_array().map(Vec::len) == Some(3), "{status}");
     let shown = operator::order(&play, &["status"]).await?;
-    ensure!(shown.contains("s2 in time_zone") && shown.contains(" automatic\n"), "{shown}");
+    ensure!(shown.contains("s2 in time_zone"), "{shown}");
+    operator::not_promotable(&play, "s2", "other results: the offset from UTC").await?;
+    sql::run(&s2, &["SET GLOBAL time_zone='SYSTEM'"]).await?;
+    operator::not_promotable(&play, "s2", "other results: sql_mode is ''").await?;
+    sql::run(&s2, &["SET GLOBAL sql_mode=DEFAULT, GLOBAL innodb_strict_mode=0"]).await?;
+    operator::status(&play, "other differences are only shown", |now| {
+        differences(now).contains("innodb_strict_mode") && now["risks"] == json!([])
+    })
+    .await?;
 
     sql::run(&s1, &["ALTER USER plimsoll@'%' ACCOUNT LOCK"]).await?;
     nobody_can_be_promoted(&play).await?;
@@ -70,9 +77,13 @@ async fn a_refused_login_and_different_settings_are_named_on_postgres() -> Resul
     let cluster = Cluster::start_with_witness(&["--promote", "auto"]).await?;
     cluster.set("s2", "TimeZone", "Asia/Tokyo").await?;
     operator::status(&cluster, "the difference", |now| {
-        differences(now).starts_with("[\"TimeZone: 'Asia/Tokyo'") && now["risks"] == json!([])
+        differences(now).starts_with("[\"TimeZone: 'Asia/Tokyo'")
     })
     .await?;
+    operator::not_promotable(&cluster, "s2", "other results: the offset from UTC").await?;
+    // Another name with the same offsets.
+    cluster.set("s1", "TimeZone", "Asia/Seoul").await?;
+    operator::status(&cluster, "nothing is at risk", |now| now["risks"] == json!([])).await?;
     cluster.rows("s1", "ALTER ROLE plimsoll NOLOGIN").await?;
     nobody_can_be_promoted(&cluster).await?;
     cluster.rows("s1", "ALTER ROLE plimsoll LOGIN").await?;

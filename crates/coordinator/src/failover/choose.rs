@@ -223,6 +223,17 @@ pub(super) fn why_not(
         Some(Standing::Unknown) | None => return Some("it has never registered".to_owned()),
     }
     not_ready(&member.name, reports, now, former)
+        .or_else(|| other_results(&member.name, &snapshot.state.source, reports))
+}
+
+/// Why an application would get other values from `member` than from `source`.
+fn other_results(member: &MemberName, source: &MemberName, reports: &Reports) -> Option<String> {
+    let rehearsal = |name| reports.member(name).map(|entry| &entry.report.rehearsal);
+    let [name, own, theirs] = rehearsal(member)?.changed_result(rehearsal(source)?)?;
+    Some(format!(
+        "its server would give other results: {name} is '{own:.200}', but '{theirs:.200}' at the source; \
+         give both servers the same setting"
+    ))
 }
 
 /// What speaks against a member by its own reports, whether or not its log counts.

@@ -100,6 +100,30 @@ pub struct Rehearsal {
     pub settings: BTreeMap<String, String>,
 }
 
+impl Rehearsal {
+    /// Among the settings: the default time zone by its effect, since `SYSTEM` hides a difference between hosts.
+    pub const UTC_OFFSETS: &str = "the offset from UTC in January and July";
+
+    /// A setting with which this server would compute other values than `source`, with the two values. Release series
+    /// have different defaults, so between those only the time zone counts.
+    pub fn changed_result<'a>(&'a self, source: &'a Rehearsal) -> Option<[&'a str; 3]> {
+        const IN_ONE_SERIES: [&str; 6] = [
+            "sql_mode",
+            "block_encryption_mode",
+            "default_week_format",
+            "div_precision_increment",
+            "group_concat_max_len",
+            "lc_time_names",
+        ];
+        let is_one_series = self.settings.get("version") == source.settings.get("version");
+        let names = IN_ONE_SERIES.into_iter().filter(|_| is_one_series);
+        std::iter::once(Self::UTC_OFFSETS).chain(names).find_map(|name| {
+            let (own, theirs) = (self.settings.get(name)?, source.settings.get(name)?);
+            (own != theirs).then_some([name, own, theirs])
+        })
+    }
+}
+
 /// The database of a PostgreSQL replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default)]

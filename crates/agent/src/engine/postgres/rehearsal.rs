@@ -9,7 +9,7 @@ use plimsoll_postgres::client::Client;
 use plimsoll_postgres::drift::Configuration;
 use plimsoll_postgres::session::{Session, text};
 use plimsoll_postgres::{Error, Kind};
-use plimsoll_replication::report::Drift;
+use plimsoll_replication::report::{Drift, Rehearsal};
 use tokio::time::Instant;
 
 use crate::health::flush::FlushProbe;
@@ -62,8 +62,11 @@ impl Logins for PostgresLogins {
         // `reset_val` is the value before this session's `SET`s.
         let sql = format!(
             "SELECT name, reset_val FROM pg_settings WHERE name IN ('{}') \
-             OR name='wal_log_hints' AND current_setting('data_checksums')='off'",
-            REPORTED.join("','")
+             OR name='wal_log_hints' AND current_setting('data_checksums')='off' \
+             UNION ALL SELECT '{}', string_agg((timezone(reset_val, at) - timezone('UTC', at))::text, ',' ORDER BY at) \
+             FROM pg_settings, unnest('{{2025-01-15Z,2025-07-15Z}}'::timestamptz[]) at WHERE name='TimeZone'",
+            REPORTED.join("','"),
+            Rehearsal::UTC_OFFSETS
         );
         let rows = session.rows(&sql).await.map_err(failure)?;
         self.session = Some(session);

@@ -6,6 +6,7 @@ use plimsoll_mysql::server::{self, Family, SHARED_SETTINGS, Session, text};
 use plimsoll_mysql_backend::doctor;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
+use plimsoll_replication::report::Rehearsal;
 use tokio::time::Instant;
 
 use super::disks::CANARY;
@@ -13,9 +14,8 @@ use super::source_probe::{self, ANSWER};
 use crate::engine::mysql::session::BINLOG_STATUS_WAIT;
 use crate::health::rehearsal::{Failure, Logins, SLOW_FLUSH, SLOW_FLUSHES};
 
-/// `time_zone = SYSTEM` hides a difference between hosts.
-const UTC_OFFSET: &str =
-    "SELECT TIMEDIFF(CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', @@GLOBAL.time_zone), UTC_TIMESTAMP())";
+const UTC_OFFSETS: &str = "SELECT GROUP_CONCAT(TIMEDIFF(CONVERT_TZ(at, '+00:00', @@GLOBAL.time_zone), at) ORDER BY at) \
+    FROM (SELECT TIMESTAMP '2025-01-15 00:00:00' AS at UNION SELECT TIMESTAMP '2025-07-15 00:00:00') samples";
 const TIME_ZONES: &str = "SELECT IF(CONVERT_TZ(NOW(), '+00:00', 'UTC') IS NULL, 'empty', 'loaded')";
 const CANNOT_OPEN_FILE: u16 = 29;
 
@@ -122,7 +122,7 @@ async fn settings(session: &mut Session) -> Result<BTreeMap<String, String>, ser
     let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{}')", names.join("','"));
     let rows = session.rows(sql).await?;
     let mut all: BTreeMap<_, _> = rows.iter().map(|row| (text(row, 0), text(row, 1))).collect();
-    for (name, sql) in [("the offset from UTC", UTC_OFFSET), ("time zone tables", TIME_ZONES)] {
+    for (name, sql) in [(Rehearsal::UTC_OFFSETS, UTC_OFFSETS), ("time zone tables", TIME_ZONES)] {
         all.extend(session.value(sql).await?.map(|value| (name.to_owned(), value)));
     }
     let series = session.version().splitn(3, '.').take(2).collect::<Vec<_>>().join(".");
