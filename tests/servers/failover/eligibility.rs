@@ -95,6 +95,7 @@ async fn unseeded_replicas_are_not_promoted(family: Family) -> Result<()> {
     let position = sql::binlog_end(&source, family).await?;
     verb(&play, &["adopt", "--replica", "s2", "--at", &position, "--no-verify"]).await?;
     has_findings(&play, "s2", &["PLM534", "PLM550"]).await?;
+    serves_no_reads(&play, "s2", "s1").await?;
     verb(&play, &["verify", "--replica", "s2"]).await?;
     has_findings(&play, "s2", &["PLM534"]).await?;
     follows(&play, "s2").await?;

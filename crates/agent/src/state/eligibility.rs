@@ -10,10 +10,9 @@ pub(crate) struct Decision {
 }
 
 impl Decision {
-    /// Why it must not serve reads. Missing accounts and a pending verification do not prevent them.
+    /// Why it must not serve reads. Missing accounts do not prevent them.
     pub fn unreadable(&self) -> Option<&Coded> {
-        let readable = [Code::ACCOUNTS_MISSING, Code::NOT_VERIFIED];
-        self.reasons.iter().find(|reason| !readable.contains(&reason.code))
+        self.reasons.iter().find(|reason| reason.code != Code::ACCOUNTS_MISSING)
     }
 
     /// The reasons that need an operator, as one alarm.

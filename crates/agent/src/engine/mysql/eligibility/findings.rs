@@ -270,9 +270,9 @@ mod tests {
     }
 
     #[test]
-    fn an_adopted_replica_serves_reads_and_needs_a_full_verify_for_promotion() {
+    fn an_adopted_replica_needs_a_full_verify_for_reads_and_promotion() {
         let mut findings = Findings { unverified: true, ..Findings::none() };
-        assert_eq!(findings.decide().unreadable(), None);
+        assert!(findings.decide().unreadable().is_some());
         findings.verified(Verified::default(), true);
         findings.verified(all_equal(), false);
         assert_eq!(codes(&findings), [Code::NOT_VERIFIED]);
