@@ -6,7 +6,7 @@ use plimsoll_mysql_backend::restore::Origin;
 
 use crate::apply::At;
 use crate::apply::backup::Backup;
-use crate::terminal::output::note;
+use crate::explain::{Code, Coded};
 
 #[derive(Debug, clap::Args)]
 #[group(id = "position", multiple = false)]
@@ -33,12 +33,12 @@ impl BackupPosition {
         Ok(match (&self.backup, &self.at) {
             (Some(path), _) => {
                 let found = crate::backup::read(path)?;
-                if found.unfinished {
-                    let path = path.display();
-                    note(format!(
-                        "warning: {path} lacks the tool's closing mark and may be incomplete"
-                    ));
-                }
+                let unfinished = format!(
+                    "the backup {} lacks its tool's closing mark, so it may be incomplete: take it again. If you \
+                     have removed the mark, pass the backup's position with --at",
+                    path.display()
+                );
+                anyhow::ensure!(!found.unfinished, Coded::new(Code::BACKUP_POSITION, unfinished));
                 Origin::Backup(found.backup)
             }
             (None, Some(at)) => Origin::Backup(Backup::at(at)),

@@ -166,6 +166,10 @@ async fn a_dropped_table_is_recovered(family: Family) -> Result<()> {
         onto.with(&["--backup", &past.dump, "--log", &dir]),
         onto.with(&["--backup", &past.dump, "--archive", &storage.url()]),
     );
+    let (whole, cut) = (fs::read(&past.dump)?, play.dir().join("cut.sql"));
+    fs::write(&cut, &whole[..whole.len() - 200])?;
+    let from_cut = onto.with(&["--backup", &cut.display().to_string(), "--log", &dir]);
+    from_cut.refuses(&["--until", "end"], "closing mark").await?;
     let onto_source = Restore { server: source.clone(), ..log.clone() };
     log.refuses(&["--until", "end"], "its agent is running").await?;
     onto_source.refuses(&["--until", "end"], "live source").await?;
