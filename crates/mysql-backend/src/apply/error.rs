@@ -147,6 +147,15 @@ pub enum Error {
         /// `host:port`.
         from: String,
     },
+    /// The server would drop rows without an error.
+    #[error(
+        "the server has {option}, with which it would drop rows unnoticed: remove that from the option file \
+         and restart the server"
+    )]
+    SkipsErrors {
+        /// `name=value`.
+        option: String,
+    },
     /// The server has what is in no log any more.
     #[error(
         "this server has diverged from the cluster: it has {has}, but the log has {logged} at \
@@ -292,7 +301,7 @@ impl Error {
             Error::Server(error) => error.class(),
             Error::At { source, .. } => source.class(),
             // It ends when somebody ends it.
-            Error::Native { .. } => ErrorClass::Retry,
+            Error::Native { .. } | Error::SkipsErrors { .. } => ErrorClass::Retry,
             // The session is in the middle of a transaction: a new one is clean.
             Error::Busy | Error::Joined { .. } => ErrorClass::Reconnect,
             // A cut of what is not committed, or a passing fault of the disk: read again.
@@ -326,6 +335,7 @@ impl Error {
             Error::OtherCluster { .. } => Code::OTHER_CLUSTER,
             Error::Unplaced { .. } => Code::UNPLACED,
             Error::Native { .. } => Code::NATIVE_REPLICATION,
+            Error::SkipsErrors { .. } => Code::SERVER_FILTERS,
             Error::GivenUp { .. } => Code::HAS_GIVEN_UP,
             Error::LogGone { .. } => Code::REPLICA_TOO_FAR_BEHIND,
             Error::Busy | Error::Follows { .. } => Code::APPLIER_BUSY,

@@ -25,6 +25,7 @@ use super::read::ahead::Portion;
 use super::read::feed::{self, Fed, FeedOptions};
 use super::sql::context;
 use super::{Error, Format};
+use crate::doctor::filters;
 use crate::power_loss;
 
 /// For each statement except those that may rightly take long.
@@ -67,6 +68,9 @@ impl Standing {
         // Also where native replication has taken over since the last applier.
         overrides::revert(&mut session).await?;
         alone(&mut session).await?;
+        if let Some(option) = filters::skipped_errors(&mut session).await? {
+            return Err(Error::SkipsErrors { option });
+        }
         super::position::logged_batch::recover(&mut session, &parts.reader).await?;
         let applied = match checkpoint::read(&mut session).await? {
             None => first_start(&mut session, parts).await?,

@@ -22,10 +22,11 @@ fn skipped_errors(facts: &Facts) -> Option<Finding> {
         |name| Some((name, facts.variables.get(name).filter(|it| !["", "OFF"].contains(it))?));
     let (name, errors) = ["replica_skip_errors", "slave_skip_errors"].into_iter().find_map(set)?;
     let what = format!(
-        "{name}={errors}: as a replica, this server drops rows with these errors, and the agent cannot notice"
+        "{name}={errors}: this server would drop rows with these errors, so the agent applies nothing to it as a replica"
     );
     let mend = "remove it from the option file and restart the server; `plimsoll replica skip` skips one transaction";
-    Some(Finding::new("skip_errors", Verdict::Warning, what).by_hand(mend))
+    let verdict = if facts.role == Role::Source { Verdict::Warning } else { Verdict::Wrong };
+    Some(Finding::new("skip_errors", verdict, what).by_hand(mend))
 }
 
 /// Native replication into the source, from `upstream`.

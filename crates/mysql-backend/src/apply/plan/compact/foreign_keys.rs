@@ -13,7 +13,7 @@ const FOREIGN_KEY_COLUMNS_MAX: usize = 2000;
 const UPDATES_CHILD: u32 = 2 | 4 | 8;
 /// Gives a row if the server runs triggers for row events, or passes over errors. An ignored error skips the rest of its event.
 const UNUSUAL_SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('slave_exec_mode', \
-    'slave_run_triggers_for_rbr', 'slave_skip_errors', 'replica_skip_errors') AND Value NOT IN ('STRICT', 'NO', 'OFF', '')";
+    'slave_run_triggers_for_rbr') AND Value NOT IN ('STRICT', 'NO')";
 /// MariaDB's list of foreign keys cuts a name at this length.
 const NAME_BYTES_MAX: usize = 193;
 
