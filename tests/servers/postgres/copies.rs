@@ -28,6 +28,9 @@ async fn copies_end_with_the_sources_rows(family: Family) -> Result<()> {
     Box::pin(the_writers_time_zone_does_not_count(&play)).await.context("writer's zone")?;
     Box::pin(no_token_covers_a_virtual_column_that_differs(&play)).await.context("unknown")?;
     Box::pin(a_copy_does_not_keep_a_passing_zone(&play)).await.context("passing zone")?;
+    if family == Family::Mysql {
+        Box::pin(rows_in_a_wrong_partition(&play)).await.context("wrong partition")?;
+    }
     Box::pin(a_temporary_table_is_renamed(&play)).await.context("temporary")?;
     play.end().await
 }
@@ -255,10 +258,9 @@ async fn the_writers_time_zone_does_not_count(play: &Playground) -> Result<()> {
     }
     let (source, pg) = (play.source()?, play.pg1());
     let (days, copied) = ("SELECT day FROM d.visits ORDER BY at", script::tables_copied(pg).await?);
-    wait::until("the new zone is noticed without a write", SOON, async || {
-        has(play, days, &["2024-05-01", "2024-05-02"]).await
-    })
-    .await?;
+    // The first token after the change is not honored with the old values.
+    sql::run(&source, &["INSERT INTO d.other VALUES (77)"]).await?;
+    has(play, days, &["2024-05-01", "2024-05-02"]).await?;
     sql::run(&source, &["INSERT INTO d.visits (at) VALUES ('2024-06-01 00:30:00')"]).await?;
     has(play, days, &["2024-05-01", "2024-05-02", "2024-06-01"]).await?;
     let statements = [
@@ -286,7 +288,6 @@ async fn the_writers_time_zone_does_not_count(play: &Playground) -> Result<()> {
     Ok(())
 }
 
-/// The zone is back before the agent's next regular check.
 async fn a_copy_does_not_keep_a_passing_zone(play: &Playground) -> Result<()> {
     let (source, query) = (play.source()?, "SELECT CAST(n AS CHAR(1)) FROM d.passing");
     let create = "CREATE TABLE d.passing (at TIMESTAMP NULL, n INT AS (DAYOFWEEK(at)))";
@@ -296,7 +297,31 @@ async fn a_copy_does_not_keep_a_passing_zone(play: &Playground) -> Result<()> {
     sql::run(&source, &["INSERT INTO d.passing (at) SELECT at FROM d.passing"]).await?;
     has(play, query, &["3", "3"]).await?;
     sql::run(&source, &["SET GLOBAL time_zone = 'Test/Summer'"]).await?;
-    wait::until("the zone is back", SOON, async || has(play, query, &["2", "2"]).await).await
+    sql::run(&source, &["DELETE FROM d.other WHERE id = 77"]).await?;
+    has(play, query, &["2", "2"]).await
+}
+
+/// MariaDB has no `WITHOUT VALIDATION` before 11.4.
+async fn rows_in_a_wrong_partition(play: &Playground) -> Result<()> {
+    let (source, query) = (play.source()?, "SELECT CONCAT(k) FROM d.parted ORDER BY k");
+    let misplace = [
+        "CREATE TABLE d.parted (k INT) PARTITION BY RANGE (k) (PARTITION a VALUES LESS THAN (10), \
+         PARTITION b VALUES LESS THAN (20), PARTITION c VALUES LESS THAN (30))",
+        "CREATE TABLE d.loose (k INT)",
+        "INSERT INTO d.loose VALUES (1), (11), (21)",
+        "ALTER TABLE d.parted EXCHANGE PARTITION b WITH TABLE d.loose WITHOUT VALIDATION",
+    ];
+    sql::run(&source, &misplace).await?;
+    for change in [
+        "RENAME TABLE d.loose TO d.rest",
+        "ALTER TABLE d.parted DROP PARTITION a",
+        "ALTER TABLE d.parted TRUNCATE PARTITION b",
+    ] {
+        sql::run(&source, &[change]).await?;
+        let shown: Vec<String> = sql::rows(&source, query).await?;
+        has(play, query, &shown.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    }
+    Ok(())
 }
 
 /// Each generated column is in a table of its own, so that no other causes its copy. The source's own SELECT is the oracle.

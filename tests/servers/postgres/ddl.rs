@@ -13,6 +13,7 @@ async fn schema_changes_are_followed(family: Family) -> Result<()> {
     let mut failures = Vec::new();
     script::follow(&play, &cases, &mut failures).await?;
     script::note(&mut failures, "another owner's view", Box::pin(foreign_view(&play)).await);
+    script::note(&mut failures, "a user's column", Box::pin(added_column(&play)).await);
     script::note(&mut failures, "a reader's transaction", Box::pin(long_reader(&play)).await);
     script::note(&mut failures, "a postponed drop", Box::pin(postponed_drop(&play)).await);
     script::note(&mut failures, "a postponed rename", Box::pin(postponed_rename(&play)).await);
@@ -44,6 +45,20 @@ async fn foreign_view(play: &Playground) -> Result<()> {
     admin.batch_execute("DROP VIEW public.theirs").await?;
     pg.caught_up().await?;
     expect(&admin, "SELECT * FROM v.t", &["1|5000000000"]).await
+}
+
+async fn added_column(play: &Playground) -> Result<()> {
+    table(play, "own").await?;
+    let (source, pg) = (play.source()?, play.pg1());
+    let admin = pg.connect(Role::Superuser).await?;
+    admin.batch_execute("ALTER TABLE own.t ADD note text; UPDATE own.t SET note = 'mine'").await?;
+    sql::run(&source, &["ALTER TABLE own.t MODIFY n VARCHAR(9), ADD m DOUBLE DEFAULT (RAND())"])
+        .await?;
+    let alarm = pg.alarm("PLM563").await?;
+    ensure!(alarm["text"].to_string().contains("column note"), "{alarm}");
+    expect(&admin, "SELECT note FROM own.t", &["mine"]).await?;
+    admin.batch_execute("ALTER TABLE own.t DROP note").await?;
+    pg.caught_up().await
 }
 
 async fn long_reader(play: &Playground) -> Result<()> {

@@ -11,6 +11,9 @@ pub struct Partitioning {
     pub key: Option<PartitionKey>,
     /// In the server's order. Empty without `key`.
     pub parts: Vec<Partition>,
+    /// Rows have come in unchecked, as by `EXCHANGE PARTITION … WITHOUT VALIDATION`, so a row's values do not tell its partition.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unvalidated: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +63,9 @@ pub enum Maintenance {
     /// `None`: all.
     Truncate(Option<Vec<String>>),
     /// Rows may change, and the partitions do not.
-    Exchange,
+    Exchange {
+        validates: bool,
+    },
     /// Rows change, and it is not known which partitions there are, or which rows they have.
     Unknown,
 }
@@ -108,7 +113,8 @@ impl Partitioning {
     }
 
     fn removed(&self, table: &Table, names: &[String]) -> Option<Removed> {
-        let PartitionKey { function, column } = self.key.as_ref()?;
+        let PartitionKey { function, column } =
+            self.key.as_ref().filter(|_| !self.is_unvalidated)?;
         let column = table.position(column)?;
         let kind = &table.columns[column].kind;
         let is_date = matches!(kind, Kind::Date | Kind::Datetime(_));
@@ -157,7 +163,7 @@ impl Partitioning {
                 self.parts.retain(|part| !old.iter().any(|name| same(name, &part.name)));
                 self.parts.splice(first..first, new.iter().cloned());
             }
-            None => *self = Partitioning::default(),
+            None => (self.key, self.parts) = (None, Vec::new()),
         }
         let last = self.parts.last().or(new.last());
         let keeps_rows = last.is_some_and(|last| last.values == Values::Maxvalue);
@@ -191,9 +197,12 @@ pub(super) fn maintain(table: &mut Table, clause: &Maintenance) -> Effect {
         }
         Maintenance::Truncate(Some(names)) => removed(&own, names),
         Maintenance::Truncate(None) => Effect::Emptied,
-        Maintenance::Exchange => Effect::Unknown { adds: true },
+        Maintenance::Exchange { validates } => {
+            own.is_unvalidated |= !validates;
+            Effect::Unknown { adds: true }
+        }
         Maintenance::Unknown => {
-            own = Partitioning::default();
+            own = Partitioning { is_unvalidated: true, ..Partitioning::default() };
             Effect::Unknown { adds: true }
         }
     };

@@ -63,6 +63,9 @@ pub struct Question {
     /// [`Answer::default_zone`] is wanted.
     #[serde(default)]
     pub default_zone: bool,
+    /// Not if [`Answer::zone_name`] is still this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known_zone: Option<String>,
 }
 
 /// The donor's server as it is now.
@@ -77,6 +80,9 @@ pub struct Answer {
     /// Its global `time_zone`.
     #[serde(default)]
     pub default_zone: Option<Offsets>,
+    /// Its global `time_zone` and its `system_time_zone`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone_name: Option<String>,
 }
 
 /// Where a table that is read in ranges goes on.

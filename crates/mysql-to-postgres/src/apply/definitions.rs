@@ -128,6 +128,12 @@ pub(super) fn adopt(
             continue;
         }
         let mut table = Table { lost: None, ..table.clone() };
+        // The source's definition does not show it.
+        if let Some((new, old)) =
+            table.partitions.as_mut().zip(known.and_then(|it| it.partitions.as_ref()))
+        {
+            new.is_unvalidated |= old.is_unvalidated;
+        }
         if selection.replicates(&table) {
             table.lost = if is_filling {
                 Some(Lost::unknown("the replica is being filled"))

@@ -3,7 +3,7 @@
 //! PostgreSQL ties them to the table, where MySQL ties them to the name. What cannot be recreated blocks that change:
 //! nothing is dropped with CASCADE.
 
-use tokio_postgres::Client;
+use tokio_postgres::{Client, Row};
 
 use super::waiting::Waiting;
 use crate::Error;
@@ -26,6 +26,10 @@ const UNMOVABLE: &str = "SELECT 'trigger '||quote_ident(tgname) FROM pg_trigger 
     UNION ALL SELECT 'constraint '||quote_ident(conname) FROM pg_constraint WHERE conrelid=to_regclass($1) AND contype IN ('c','f','u','x') \
     UNION ALL SELECT 'publication '||quote_ident(pubname) FROM pg_publication_rel r JOIN pg_publication p ON p.oid=r.prpubid \
     WHERE prrelid=to_regclass($1)";
+
+/// The columns that a user has added to a table whose own are `$2`.
+const ADDED_COLUMNS: &str = "SELECT 'column '||quote_ident(attname) FROM pg_attribute WHERE attrelid=to_regclass($1) \
+    AND attnum>0 AND NOT attisdropped AND attname::text<>ALL($2::text[])";
 
 /// Each privilege of others than the owner: its column, the statement that grants it, and one that revokes it.
 const PRIVILEGES: &str = "SELECT acl.attname, format('GRANT %s %s ON %s TO %s %s', a.privilege_type, '('||quote_ident(acl.attname)||')', \
@@ -112,8 +116,15 @@ async fn create(client: &Client, what: &str, sql: &str) -> Result<(), Error> {
     })
 }
 
-async fn check_movable(client: &Client, relation: &str) -> Result<(), Error> {
-    let Some(row) = client.query(UNMOVABLE, &[&relation]).await?.pop() else { return Ok(()) };
+/// What a replacement of `table` would lose.
+async fn unmovable(client: &Client, table: &Layout) -> Result<Option<Row>, Error> {
+    let own: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
+    let sql = format!("{UNMOVABLE} UNION ALL {ADDED_COLUMNS}");
+    Ok(client.query(&sql, &[&table.quoted(), &own]).await?.pop())
+}
+
+fn check_movable(relation: &str, unmovable: Option<Row>) -> Result<(), Error> {
+    let Some(row) = unmovable else { return Ok(()) };
     let what: String = row.try_get(0)?;
     Err(Error::Blocked(format!(
         "{relation} must be replaced, which would lose its {what}: remove that for the moment"
@@ -124,7 +135,7 @@ async fn check_movable(client: &Client, relation: &str) -> Result<(), Error> {
 pub(super) async fn has_only_others_views(client: &Client, table: &Layout) -> Result<bool, Error> {
     let views = client.query(VIEWS, &[&vec![table.quoted()]]).await?;
     Ok(views.iter().any(|view| matches!(view.try_get(1), Ok(false)))
-        && client.query(UNMOVABLE, &[&table.quoted()]).await?.is_empty())
+        && unmovable(client, table).await?.is_none())
 }
 
 impl Dependents {
@@ -148,7 +159,7 @@ impl Dependents {
                      it for the moment, or if it is not materialized, make the agent's role its owner"
                 )));
             }
-            check_movable(client, &view).await?;
+            check_movable(&view, client.query(UNMOVABLE, &[&view]).await?.pop())?;
             let privileges = Privileges::read(client, &view, &view).await?;
             let (create, lossy_casts) = (row.try_get(2)?, lossy_casts(client, &view).await?);
             taken.views.push(View { name: view, create, privileges, lossy_casts });
@@ -160,7 +171,7 @@ impl Dependents {
         }
         for (old, new) in replaced {
             let name = old.quoted();
-            check_movable(client, &name).await?;
+            check_movable(&name, unmovable(client, old).await?)?;
             taken.tables.push(((*new).clone(), Privileges::read(client, &name, &name).await?));
             let own: Vec<&str> = old.indexes.iter().map(|index| index.name.as_str()).collect();
             for row in client.query(INDEXES, &[&name, &own]).await? {

@@ -18,7 +18,7 @@ use super::cascade::{Cascade, Orphans};
 use super::foreign_keys::Links;
 use super::pending::Pending;
 use super::rows::Plan;
-use super::source::Source;
+use super::source::{Source, ZoneCheck};
 use super::statements::{Prepared, Statements};
 use crate::Error;
 use crate::connect::Session;
@@ -92,8 +92,7 @@ pub(super) struct Replica {
     pub scratch: Vec<u8>,
     /// Not recorded yet.
     pub replacements: Replacements,
-    /// When the source was last asked for its default time zone.
-    pub zone_asked: Option<Instant>,
+    pub zone: ZoneCheck,
     // Derived from the catalog, and cleared when it changes.
     hints: Arc<Hints>,
     pub prepared: Prepared,
@@ -135,7 +134,7 @@ impl Replica {
             sent_bytes: 0,
             scratch: Vec::new(),
             replacements: Replacements::default(),
-            zone_asked: None,
+            zone: ZoneCheck::default(),
             prepared: Prepared::default(),
             plans: HashMap::new(),
             last_plan: None,
@@ -332,7 +331,7 @@ impl Replica {
         if step.starts_epoch {
             // A new source may have another system time zone and version.
             (context.system_utc_offset, context.system_zone_is_outdated) = (None, true);
-            self.zone_asked = None;
+            self.zone = ZoneCheck::default();
             context.version = if context.mariadb { context.version } else { 0 };
             self.catalog.touch(None);
         }

@@ -116,8 +116,8 @@ impl Replica {
     pub(super) async fn row(&mut self, change: &RowChange) -> Result<(), Error> {
         let plan = self.plan(&change.table);
         let Some(binding) = &plan.binding else { return Ok(()) };
-        if plan.misleading.as_ref().is_some_and(Misleading::needs_zone) && self.zone_is_outdated() {
-            Box::pin(self.ask_default_zone()).await;
+        if plan.misleading.as_ref().is_some_and(Misleading::needs_zone) && self.zone_is_unknown() {
+            Box::pin(self.ask_default_zone(None)).await;
         }
         let image =
             |row| Option::as_ref(row).map_or(Some(None), |row| binding.values(row).map(Some));

@@ -192,11 +192,13 @@ impl Applier {
             main.replica.is_copying = !self.copier.is_idle();
             main.replica.waits_for_locks =
                 self.blocked_since.is_none_or(|since| since.elapsed() < LOCK_PATIENCE);
-            if main.summary.needs_zone && main.replica.zone_is_outdated() {
-                Box::pin(main.replica.ask_default_zone()).await;
-            }
             let visible = *self.inputs.visible.borrow_and_update();
             let more = match visible {
+                Some(visible) if main.summary.needs_zone => {
+                    let last = Box::pin(main.replica.in_known_zone(visible)).await;
+                    let moves = main.replica.position.is_some_and(|at| at.lsn < last);
+                    main.replica.apply_batch(last).await? || moves && last < visible
+                }
                 Some(visible) => main.replica.apply_batch(visible).await?,
                 None => false,
             };

@@ -9,7 +9,7 @@ use plimsoll_mysql_backend::seed::message::{Answer, Question};
 use plimsoll_mysql_backend::snapshot::Offsets;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::wire::Identity;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use wal::Lsn;
 
 use super::replica::Replica;
@@ -18,8 +18,22 @@ use crate::schema::{self, Lost, Misleading, Statement, Table, TableName};
 /// All tables wait meanwhile.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// `SET GLOBAL time_zone` is not logged, so the source is asked this often while a table needs it.
-const ZONE_AGE_MAX: Duration = Duration::from_secs(10);
+/// Between two questions for the default time zone, and after one that got no answer.
+const ZONE_PAUSE: Duration = Duration::from_millis(100);
+const ZONE_RETRY: Duration = Duration::from_secs(10);
+/// The rules behind a zone's name are read again this often.
+const ZONE_RULES_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// What the source last said about its default time zone. `SET GLOBAL time_zone` is not logged.
+#[derive(Default)]
+pub(super) struct ZoneCheck {
+    /// When it may be asked again.
+    next: Option<Instant>,
+    /// The zone's name, and when its rules were read. `None` without an answer.
+    name: Option<(String, Instant)>,
+    /// It was asked after this record had been committed.
+    through: Option<Lsn>,
+}
 
 /// Gives a member's name and member address, if the coordinator has answered.
 pub type Locate = Arc<dyn Fn() -> Option<(MemberName, String)> + Send + Sync>;
@@ -34,7 +48,7 @@ pub(super) struct Source {
 impl Source {
     async fn ask(&self, tables: &[&TableName], after: Option<Lsn>) -> Option<Answer> {
         let tables = tables.iter().map(|one| (one.database.clone(), one.name.clone())).collect();
-        self.send(Question { tables, after, default_zone: false }).await
+        self.send(Question { tables, after, ..Question::default() }).await
     }
 
     async fn send(&self, question: Question) -> Option<Answer> {
@@ -49,14 +63,41 @@ pub(super) fn needs_zone(table: &Table) -> bool {
 }
 
 impl Replica {
-    pub(super) fn zone_is_outdated(&self) -> bool {
-        self.zone_asked.is_none_or(|asked| asked.elapsed() >= ZONE_AGE_MAX)
+    /// Whether the zone must be asked for before the record after the position is applied. While the source does not
+    /// answer, the records go on with the last zone.
+    fn zone_is_outdated(&self) -> bool {
+        let ZoneCheck { next, name, through } = &self.zone;
+        match name {
+            Some(_) => *through <= self.position.map(|at| at.lsn),
+            None => next.is_none_or(|next| next <= Instant::now()),
+        }
     }
 
-    pub(super) async fn ask_default_zone(&mut self) {
-        let answer = self.source.send(Question { default_zone: true, ..Question::default() }).await;
-        self.zone_asked = Some(Instant::now());
-        self.set_default_zone(answer.and_then(|answer| answer.default_zone));
+    /// `committed` is a record that the source has committed already.
+    pub(super) async fn ask_default_zone(&mut self, committed: Option<Lsn>) {
+        sleep_until(self.zone.next.unwrap_or_else(Instant::now)).await;
+        let known = self.zone.name.take().filter(|(_, read)| read.elapsed() < ZONE_RULES_AGE_MAX);
+        let known_zone = known.as_ref().map(|(name, _)| name.clone());
+        let question = Question { default_zone: true, known_zone, ..Question::default() };
+        let (answer, now) = (self.source.send(question).await, Instant::now());
+        let (name, rules) = answer.map_or((None, None), |it| (it.zone_name, it.default_zone));
+        let name = if rules.is_some() { name.map(|name| (name, now)) } else { name.and(known) };
+        let next = Some(now + if name.is_some() { ZONE_PAUSE } else { ZONE_RETRY });
+        self.zone = ZoneCheck { next, name, through: committed };
+        self.set_default_zone(rules);
+    }
+
+    /// Whether the source has not been asked since the session or the epoch began.
+    pub(super) fn zone_is_unknown(&self) -> bool {
+        self.zone.next.is_none()
+    }
+
+    /// The last of the `visible` records whose tokens may be honored with the zone that is known.
+    pub(super) async fn in_known_zone(&mut self, visible: Lsn) -> Lsn {
+        if self.position.is_some_and(|at| at.lsn < visible) && self.zone_is_outdated() {
+            self.ask_default_zone(Some(visible)).await;
+        }
+        self.zone.through.filter(|_| self.zone.name.is_some()).unwrap_or(visible).min(visible)
     }
 
     /// All tables that follow have the recorded zone. Another one changes their virtual columns in all rows.

@@ -284,7 +284,7 @@ impl Alteration {
             sql.name()?;
             sql.expect("WITH TABLE")?;
             self.exchange = Some((Exchange::Swapped, sql.table_name(session)?));
-            if sql.is("WITHOUT VALIDATION") { Maintenance::Unknown } else { Maintenance::Exchange }
+            Maintenance::Exchange { validates: !sql.is("WITHOUT VALIDATION") }
         } else if sql.eat("CONVERT PARTITION") {
             let name = sql.name()?;
             sql.expect("TO TABLE")?;
@@ -293,15 +293,12 @@ impl Alteration {
         } else if sql.eat("CONVERT TABLE") {
             self.exchange = Some((Exchange::Absorbed, sql.table_name(session)?));
             Maintenance::Unknown
+        } else if sql.eat("IMPORT PARTITION") {
+            Maintenance::Exchange { validates: false }
         } else {
             // REBUILD deletes the rows that fit no partition.
-            sql.eat_any(&[
-                "REBUILD PARTITION",
-                "REPAIR PARTITION",
-                "DISCARD PARTITION",
-                "IMPORT PARTITION",
-            ])
-            .then_some(Maintenance::Exchange)?
+            sql.eat_any(&["REBUILD PARTITION", "REPAIR PARTITION", "DISCARD PARTITION"])
+                .then_some(Maintenance::Exchange { validates: true })?
         })
     }
 }

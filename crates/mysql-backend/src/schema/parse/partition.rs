@@ -18,7 +18,11 @@ pub fn partitioning(sql: &mut Cursor<'_>, session: &Session) -> Partitioning {
             sql.token()?;
             sql.skip();
         }
-        Some(Partitioning { key: Some(key), parts: definitions(sql, session)? })
+        Some(Partitioning {
+            key: Some(key),
+            parts: definitions(sql, session)?,
+            is_unvalidated: false,
+        })
     });
     while !sql.at_end() {
         sql.skip();

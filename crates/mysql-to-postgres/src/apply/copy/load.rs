@@ -88,7 +88,7 @@ impl Job {
         replica.session.batch_execute(SETTINGS).await?;
         let tables = &replica.catalog.schema.tables;
         if choice.tables.iter().filter_map(|one| tables.get(&one.name)).any(needs_zone) {
-            Box::pin(replica.ask_default_zone()).await;
+            Box::pin(replica.ask_default_zone(None)).await;
         }
         let (attempts, goes_on) = (BTreeMap::new(), choice.deferred.0 > 0);
         let mut staged =

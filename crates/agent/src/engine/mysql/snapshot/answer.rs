@@ -1,6 +1,6 @@
 //! Tells a PostgreSQL replica what the log does not say about a statement.
 
-use plimsoll_mysql::server::quote;
+use plimsoll_mysql::server::{quote, text};
 use plimsoll_mysql_backend::seed::message::{Answer, Question};
 use plimsoll_mysql_backend::snapshot::{Error, Later, Offsets};
 
@@ -11,7 +11,7 @@ use crate::engine::mysql::verify::snapshot::reading_session;
 
 pub(super) async fn answer(
     parts: &VerifyParts,
-    Question { tables, after, default_zone }: Question,
+    Question { tables, after, default_zone, known_zone }: Question,
 ) -> Result<Answer, Error> {
     let witness =
         || Error::Refused(format!("{} is a witness: it has no server", parts.config.name));
@@ -26,8 +26,10 @@ pub(super) async fn answer(
         );
         exist.push(session.value(sql).await?.is_some());
     }
-    let system_time_zone = session.value("SELECT @@system_time_zone").await?.unwrap_or_default();
-    let default_zone = match default_zone {
+    let zones = session.row("SELECT @@GLOBAL.time_zone, @@system_time_zone").await?;
+    let system_time_zone = text(&zones, 1);
+    let zone_name = Some(format!("{} {system_time_zone}", text(&zones, 0)));
+    let default_zone = match default_zone && zone_name != known_zone {
         true => Some(Offsets::of_default_zone(&mut session).await?),
         false => None,
     };
@@ -38,5 +40,5 @@ pub(super) async fn answer(
         let later = in_log(parts, move |log| Later::read(log, after, false)).await?;
         changed = tables.iter().any(|(database, name)| later.may_redefine(database, name));
     }
-    Ok(Answer { exist, changed, system_time_zone, default_zone })
+    Ok(Answer { exist, changed, system_time_zone, default_zone, zone_name })
 }
