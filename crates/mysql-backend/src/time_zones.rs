@@ -71,6 +71,13 @@ impl TimeZones {
         Ok(Some(all))
     }
 
+    /// Whether a server with these tables can start with this `default_time_zone`.
+    pub fn has(&self, zone: &str) -> bool {
+        let is_named =
+            |row: &String| row.split_once(',').is_some_and(|(_, it)| it.eq_ignore_ascii_case(zone));
+        zone == "SYSTEM" || zone.starts_with(['+', '-']) || self.0[2].iter().any(is_named)
+    }
+
     /// Replaces the rows of the tables that the session has [locked](lock), and unlocks them.
     ///
     /// # Errors

@@ -27,7 +27,7 @@ async fn knows_zone(server: &Server, id: u32) -> Result<()> {
 }
 
 async fn a_replica_gets_the_time_zones_or_is_not_used(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &["--agent-option", "auto_repair = true"]).await?;
+    let play = Playground::start_pair(family, &[]).await?;
     let (source, replica) = (play.source()?, play.server("s2")?);
     order(&play, &["pause"]).await?;
     add_zone(&source, 1, false).await?;

@@ -184,6 +184,11 @@ async fn load(
     zones: &TimeZones,
     from: Lsn,
 ) -> anyhow::Result<()> {
+    let own = session.value("SELECT @@GLOBAL.time_zone").await?.unwrap_or_default();
+    ensure!(
+        zones.has(&own),
+        "they lack this server's time zone {own}; load the time zones at the source"
+    );
     session.without_binlog().await?;
     // From here on, the applier's changes to these tables wait.
     time_zones::lock(session).await?;
