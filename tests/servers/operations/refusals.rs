@@ -4,14 +4,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, on_both_families, sql, wait,
+    Context, Family, Playground, Result, Signal, ensure, on_both_families, operator, sql, wait,
 };
 
 on_both_families!(
     a_wrong_password,
     an_unreachable_server,
     a_missing_privilege,
-    a_config_with_an_unknown_key;
+    a_config_with_an_unknown_key,
+    a_new_cluster_at_a_protected_server;
     mysql: semi_sync_not_available
 );
 
@@ -64,6 +65,29 @@ async fn an_unreachable_server(family: Family) -> Result<()> {
         .await?;
     play.restart("s2").await?;
     crate::support::compare::all_equal(&play).await?;
+    play.end().await
+}
+
+/// The host has lost its `data_dir`, and the first cluster may have another source by now.
+async fn a_new_cluster_at_a_protected_server(family: Family) -> Result<()> {
+    let play = Playground::start_with(family, &["--replicas", "0", "--witnesses", "1"]).await?;
+    let lost = ["coordinator-1", "witness-1", "s1-agent"];
+    operator::stop(&play, &lost, Signal::Kill).await?;
+    operator::stop(&play, &["s1"], Signal::Kill).await?;
+    for name in lost {
+        std::fs::remove_dir_all(play.dir().join(name))?;
+    }
+    operator::start(&play, &["s1", "coordinator-1", "witness-1"]).await?;
+    says(&play, "s1-agent", &[&["belongs to cluster"], &["join --replace"]]).await?;
+    let s1 = play.server("s1")?;
+    let is_closed = "SELECT CONCAT(@@read_only) IN ('1', 'ON')";
+    ensure!(sql::number(&s1, is_closed).await? == 1, "the server takes writes");
+    sql::run(&s1, &["SET sql_log_bin=0", "DELETE FROM plimsoll.checkpoint"]).await?;
+    wait::until("the printed remedy opens the server", SOON, async || {
+        ensure!(sql::number(&s1, is_closed).await? == 0, "it is read-only");
+        Ok(())
+    })
+    .await?;
     play.end().await
 }
 

@@ -224,6 +224,29 @@ pub(super) async fn inbound_channel(session: &mut Session) -> Result<Option<Stri
     }
 }
 
+/// A host that has lost its `data_dir`, and reaches no other, creates a new cluster. That must not let the server take
+/// writes, since the first cluster may have another source.
+async fn refuse_other_clusters_server(
+    parts: &MysqlParts,
+    control: &mut Session,
+    server: &AgentServer,
+) -> Result<(), Error> {
+    if parts.log.progress().borrow().flushed.is_some() {
+        return Ok(());
+    }
+    let own = parts.log.cluster().to_string();
+    let found = apply::read_checkpoint(control).await?.filter(|found| found.cluster != own);
+    let Some(found) = found else { return Ok(()) };
+    let problems = format!(
+        "it belongs to cluster {}, and this is the new cluster {own}. If this host has lost its data_dir, \
+         delete its configuration and data_dir, and run `plimsoll join --replace`. If the other cluster is gone for good, \
+         run SET sql_log_bin=0; DELETE FROM plimsoll.checkpoint",
+        found.cluster
+    );
+    let (host, port) = (server.connection.host.clone(), server.connection.port);
+    Err(Error::NotASource { host, port, problems })
+}
+
 /// Checks that the server can be a source. Does not enable semi-sync: that comes last (I18).
 ///
 /// Gives the binlog's end, if COMMITs did not wait for ACKs yet: later, on MariaDB, the question for
@@ -274,6 +297,9 @@ async fn check(
         server::install_semi_sync(control).await?;
     }
     server::create_schema(control).await?;
+    if gate.read_only || gate.holds() {
+        refuse_other_clusters_server(parts, control, server).await?;
+    }
     Ok(match gate.enabled() {
         true => None,
         false => Some(server::binlog_end(control).await?),
