@@ -138,6 +138,10 @@ async fn try_arm(parts: &SemiSyncParts, session: &mut Session) -> Result<bool, E
         if !ready || mode(parts) != Mode::Protect {
             return Ok(false);
         }
+        if let Some(server) = parts.config.server().filter(|_| parts.shared.is_asynchronous()) {
+            // Before protection is reported. If it fails, the watcher repeats it and raises the alarm.
+            drop(startup::store(&server.connection, Startup::ReadOnly).await);
+        }
         parts.shared.let_go().semi_sync_off = false;
         server::enable_semi_sync(session).await?;
         // A release may have come in between.
