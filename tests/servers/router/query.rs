@@ -78,8 +78,11 @@ pub async fn query(
 }
 
 async fn start(family: Family, replicas: &str, routers: &str) -> Result<(Playground, Vec<Router>)> {
-    let play =
-        Playground::start_with(family, &["--replicas", replicas, "--routers", routers]).await?;
+    let play = Playground::start_with(
+        family,
+        &["--replicas", replicas, "--routers", routers, "--consistency", "session"],
+    )
+    .await?;
     let routers = play.ready()?.routers;
     let create = "CREATE TABLE shop.t (id BIGINT AUTO_INCREMENT PRIMARY KEY, v VARCHAR(20), d DECIMAL(5,2), \
                   n INT UNSIGNED, b VARBINARY(9), at TIMESTAMP(1) NULL)";
@@ -133,6 +136,15 @@ async fn answers_are_typed_and_never_stale(family: Family) -> Result<()> {
             let read = query(&routers[1], COUNT, json!([]), headers).await?.ok()?;
             ensure!(read.body["rows"] == json!([[count.to_string()]]), "{count}: {}", read.body);
         }
+    }
+
+    let view = "CREATE VIEW shop.here AS SELECT CONNECTION_ID() AS id";
+    let token = query(&routers[0], view, json!([]), &[]).await?.ok()?.token.context("no token")?;
+    compare::caught_up(&play).await?;
+    for _ in 0..5 {
+        let after = [("Plimsoll-Timestamp", token.as_str())];
+        let read = query(&routers[1], "SELECT * FROM shop.here", json!([]), &after).await?.ok()?;
+        ensure!(read.server.as_deref() == Some("s1"), "a view was read at {:?}", read.server);
     }
 
     let long = "SELECT a.id, REPEAT('x', 100) FROM shop.t a, shop.t b, shop.t c";

@@ -150,6 +150,10 @@ impl Api {
         let mut lost = 0;
         loop {
             let (reading, conn) = self.connected_reader(wish, deadline).await?;
+            if self.needs_source(&reading, ask).await? {
+                drop((reading, conn));
+                return self.write(ask, page, deadline).await;
+            }
             let error = match self.read_at(&reading, conn, ask, page).await {
                 Ok(token) => return Ok(token),
                 Err(error) => error,
@@ -167,6 +171,17 @@ impl Api {
                 error => return Err(error),
             }
         }
+    }
+
+    /// Whether a view in the read may give another answer at this replica than at the source.
+    async fn needs_source(&self, reading: &Reading, ask: &Ask) -> Result<bool, Error> {
+        if reading.source {
+            return Ok(false);
+        }
+        let family = self.family().await?;
+        let views = self.fleet.views(&reading.target, family).await;
+        Ok(views
+            .is_none_or(|views| views.named_in(ask.sql.as_bytes(), &Facts::new(family)).is_some()))
     }
 
     async fn read_at(
@@ -301,6 +316,9 @@ impl Api {
         let mut turn = self.transactions.turn(name)?;
         let Some(open) = turn.as_mut() else { return Err(Error::NoTransaction(name.to_owned())) };
         match (place, &open.home) {
+            (Place::Read, Home::Reader(reading)) if self.needs_source(reading, ask).await? => {
+                return Err(Error::Statement(ONLY_READS));
+            }
             (Place::Read | Place::Last, _) => {}
             (Place::Source { .. }, Home::Reader(_)) => return Err(Error::Statement(ONLY_READS)),
             (Place::Source { .. }, Home::Source(_)) if ask.stays_in_transaction() => {}

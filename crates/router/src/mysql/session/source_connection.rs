@@ -119,9 +119,8 @@ impl Session {
         let rolled_back = self.has_source_transaction();
         let Some((home, _)) = self.home.take() else { return Ok(()) };
         self.forget(&home);
-        // After KILL or wait_timeout, a direct client would have lost its connection too.
-        let same_source = self.shared.fleet.source().is_ok_and(|source| source == home);
-        if same_source && self.held.ran_stored_code() {
+        // The server could not be asked. A direct client would have lost its connection too.
+        if self.held.ran_stored_code() {
             self.held.hold(Resource::RoutineLocks);
         }
         self.held.forget_stored_code();

@@ -62,7 +62,10 @@ impl Checker<'_> {
         let needed = |(token, _): &Spanned<'_>| {
             matches!(token, Token::Symbol(b'?') | Token::Assign | Token::Unclear(_))
         };
-        let editable = target.len() + 1 + value.len() < TOKENS_MAX && !value.iter().any(needed);
+        let may_be_local = self.in_program && scope.is_empty();
+        let editable = target.len() + 1 + value.len() < TOKENS_MAX
+            && !value.iter().any(needed)
+            && !may_be_local;
         match (name.as_str(), self.edits) {
             ("sql_log_bin", Edits::Allowed | Edits::InDump) if editable => {
                 self.edits = Edits::InDump
