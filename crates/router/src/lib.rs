@@ -63,6 +63,7 @@ async fn run_router(
     let ports = RouterPorts {
         listen: Some(config.listen.clone()),
         http: config.http.as_ref().map(|(address, _)| address.clone()),
+        member: config.member.clone(),
         problem: None,
         in_service: true,
     };

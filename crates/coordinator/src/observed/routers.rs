@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use plimsoll_node::cluster::MemberName;
 use plimsoll_replication::report::RouterPorts;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -20,6 +21,8 @@ const RECONNECTS_WITHIN: Duration = Duration::from_secs(3);
 pub struct KnownRouter {
     peer: SocketAddr,
     listen: Option<String>,
+    #[serde(default)]
+    member: Option<MemberName>,
     silent_seconds: u64,
 }
 
@@ -37,7 +40,7 @@ impl Routers {
     pub fn report(&mut self, peer: SocketAddr, ports: RouterPorts, now: Instant) {
         if ports.listen.is_some() {
             self.0.retain(|known, router| {
-                let is_same = known.ip() == peer.ip() && router.ports.listen == ports.listen;
+                let is_same = router.is((*known, peer), &ports);
                 router.connected && !router.is_silent(now)
                     || !is_same && now - router.heard < FORGET_AFTER
             });
@@ -53,6 +56,7 @@ impl Routers {
             .map(|(peer, router)| KnownRouter {
                 peer: *peer,
                 listen: router.ports.listen.clone(),
+                member: router.ports.member.clone(),
                 silent_seconds: (now - router.heard).as_secs(),
             })
             .collect()
@@ -60,16 +64,12 @@ impl Routers {
 
     /// Expects the routers that the previous leader knew `age` ago.
     pub fn inherit(&mut self, routers: Vec<KnownRouter>, age: Duration, now: Instant) {
-        for KnownRouter { peer, listen, silent_seconds } in routers {
+        for KnownRouter { peer, listen, member, silent_seconds } in routers {
             let silent = Duration::from_secs(silent_seconds).min(FORGET_AFTER);
             // No router can report during an election.
             let silent = silent.max((silent + age).min(SILENT_AFTER - RECONNECTS_WITHIN));
-            if !self
-                .0
-                .iter()
-                .any(|(known, router)| known.ip() == peer.ip() && router.ports.listen == listen)
-            {
-                let ports = RouterPorts { listen, in_service: true, ..RouterPorts::default() };
+            let ports = RouterPorts { listen, member, in_service: true, ..RouterPorts::default() };
+            if !self.0.iter().any(|(known, router)| router.is((*known, peer), &ports)) {
                 let heard = now.checked_sub(silent).unwrap_or(now);
                 self.0.insert(peer, Router { ports, heard, connected: false });
             }
@@ -87,9 +87,22 @@ impl Routers {
         self.0.iter()
     }
 
-    /// Each router through which new clients cannot write, and why.
-    pub fn problems(&self, now: Instant) -> impl Iterator<Item = (&SocketAddr, &str)> {
-        self.all().filter_map(move |(peer, router)| Some((peer, router.problem(now)?)))
+    /// Each router through which new clients cannot write, and why. While another works, one that has gone silent
+    /// together with the member on its host is left to that member's alarm.
+    pub fn problems(
+        &self,
+        now: Instant,
+        is_live: impl Fn(&MemberName) -> bool,
+    ) -> impl Iterator<Item = (&SocketAddr, &str)> {
+        let one_works =
+            self.all().any(|(_, router)| router.connected && router.problem(now).is_none());
+        let lost_its_host = move |router: &Router| {
+            router.is_silent(now)
+                && router.ports.member.as_ref().is_some_and(|member| !is_live(member))
+        };
+        self.all()
+            .filter(move |(_, router)| !(one_works && lost_its_host(router)))
+            .filter_map(move |(peer, router)| Some((peer, router.problem(now)?)))
     }
 }
 
@@ -97,6 +110,12 @@ impl Router {
     pub fn problem(&self, now: Instant) -> Option<&str> {
         let silent = "it does not report: it has crashed, hangs or is cut off";
         self.is_silent(now).then_some(silent).or(self.ports.problem.as_deref())
+    }
+
+    /// Whether this router, at the first address, is the one that reports `ports` from the second.
+    fn is(&self, (own, other): (SocketAddr, SocketAddr), ports: &RouterPorts) -> bool {
+        own.ip() == other.ip() && self.ports.listen == ports.listen
+            || ports.member.is_some() && self.ports.member == ports.member
     }
 
     fn is_silent(&self, now: Instant) -> bool {
@@ -128,7 +147,34 @@ mod tests {
                 new.report("10.0.0.1:2".parse().unwrap(), ports.clone(), now);
             }
             new.inherit(old.for_successor(start + silent), SILENT_AFTER, now);
-            assert_eq!([now, now + RECONNECTS_WITHIN].map(|at| new.problems(at).count()), problems);
+            assert_eq!(
+                [now, now + RECONNECTS_WITHIN].map(|at| new.problems(at, |_| true).count()),
+                problems
+            );
+        }
+    }
+
+    #[test]
+    fn the_router_of_a_lost_host_counts_only_if_no_other_works() {
+        let ports = |member: &str| RouterPorts {
+            listen: Some(":6446".into()),
+            member: Some(MemberName::new(member).unwrap()),
+            in_service: true,
+            ..RouterPorts::default()
+        };
+        let (start, now) = (Instant::now(), Instant::now() + SILENT_AFTER);
+        for (other, is_live, problems) in [
+            (None, false, 1),
+            (Some("db2"), true, 1),
+            (Some("db2"), false, 0),
+            (Some("db1"), true, 0),
+        ] {
+            let mut routers = Routers::default();
+            routers.report("10.0.0.1:1".parse().unwrap(), ports("db1"), start);
+            if let Some(member) = other {
+                routers.report("10.0.0.2:1".parse().unwrap(), ports(member), now);
+            }
+            assert_eq!(routers.problems(now, |_| is_live).count(), problems, "{other:?} {is_live}");
         }
     }
 
@@ -155,7 +201,7 @@ mod tests {
                 routers.report(peer.parse().unwrap(), ports(true), start + after);
             }
             assert_eq!(
-                routers.problems(start + after).count(),
+                routers.problems(start + after, |_| true).count(),
                 problems,
                 "{in_service} {next:?} {after:?}"
             );

@@ -28,7 +28,8 @@ pub(crate) struct Health {
 pub(super) fn judge(observed: Observed<'_>) -> Health {
     let mut health = at_source(observed);
     if health.can_commit {
-        for (peer, why) in observed.reports.routers.problems(observed.now) {
+        let is_live = |member: &_| observed.live(member).is_some();
+        for (peer, why) in observed.reports.routers.problems(observed.now, is_live) {
             let text =
                 format!("new clients cannot write through the router on {}: {why}", peer.ip());
             health.alarms.push(Coded::new(Code::ROUTER_UNUSABLE, text));

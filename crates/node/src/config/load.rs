@@ -195,6 +195,9 @@ fn validate(raw: RawConfig, files: &Files) -> Result<Config, Fault> {
         .transpose()?;
     let mut router =
         raw.router.map(|raw| router::validate(raw, shared(), http.clone(), files)).transpose()?;
+    if let Some(router) = &mut router {
+        router.member = agent.as_ref().map(|agent| agent.name.clone());
+    }
     let own = coordinator.as_ref().filter(|own| own.managed_etcd.is_some());
     if let Some((router, own)) = router.as_mut().zip(own)
         && !router.coordinators.contains(&own.listen)
@@ -254,6 +257,7 @@ fn check_ports(config: &Config) -> Result<(), Fault> {
     }
     if let Some(router) = &config.router {
         listeners.push(("router.listen", &router.listen));
+        listeners.extend(router.also_listen.iter().map(|address| ("router.listen", &**address)));
         listeners.extend(router.query.iter().map(|query| ("router.query.http", &*query.http)));
         listeners.extend(router.http.iter().map(|(address, _)| ("router.http", &**address)));
     }

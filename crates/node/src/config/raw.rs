@@ -383,7 +383,7 @@ pub(super) struct RawMember {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawRouter {
-    /// `host:port` for the MySQL protocol.
+    /// `host:port` for the MySQL protocol, or several with commas between.
     pub listen: String,
     /// `host:port` of each coordinator.
     pub coordinators: Vec<String>,
@@ -415,7 +415,7 @@ pub(super) struct RawRouter {
     /// PEM file of the CA, for "verify-ca" and "verify-full". Without it, "verify-full" uses the system's CAs.
     pub server_tls_ca: Option<PathBuf>,
     /// Directory in which the router remembers the coordinators, so that it starts although those in `coordinators` are
-    /// lost. `plimsoll join --router` sets it. Default: none.
+    /// lost. `init` and `join` set it. Default: none.
     pub data_dir: Option<PathBuf>,
     /// Lets clients log in with their accounts on the servers, which need not be listed. `plimsoll join --router`
     /// sets it. Default: false.

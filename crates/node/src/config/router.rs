@@ -24,6 +24,10 @@ pub struct RouterConfig {
     pub encryption: super::Encryption,
     /// `host:port` of the MySQL protocol.
     pub listen: String,
+    /// The further addresses in `router.listen`.
+    pub also_listen: Vec<String>,
+    /// The member whose agent is in the same file, and so on the same host.
+    pub member: Option<crate::cluster::MemberName>,
     /// `host:port` of each coordinator.
     pub coordinators: Vec<String>,
     /// Sessions at a time. Default: 1000.
@@ -48,7 +52,7 @@ pub struct RouterConfig {
     pub query: Option<QueryConfig>,
     /// `host:port` for health, status and metrics, and its authentication. Default: none.
     pub http: Option<(String, HttpAccess)>,
-    /// Of reads that ask for no level. Default: `Session`.
+    /// Of reads that ask for no level. Default: `Strong`.
     pub consistency: DefaultLevel,
     /// Without `tls`, a self-signed certificate is offered. Default: true.
     pub self_signed_tls: bool,
@@ -135,7 +139,9 @@ pub(super) fn validate(
         http::required(access.clone(), "router.http", &address).map(|access| (address, access))
     };
     let http = raw.http.map(listener).transpose()?;
-    at("router.listen", address::check(&raw.listen))?;
+    let mut addresses = raw.listen.split(',').map(|address| address.trim().to_owned());
+    let (listen, also_listen) = (addresses.next().unwrap_or_default(), Vec::from_iter(addresses));
+    at("router.listen", address::check(&listen).and(address::check_list(&also_listen)))?;
     at("router.coordinators", address::check_list(&raw.coordinators))?;
     if raw.coordinators.is_empty() {
         return at("router.coordinators", Err(Problem::Empty("list the coordinators")));
@@ -169,7 +175,9 @@ pub(super) fn validate(
     Ok(RouterConfig {
         cluster,
         encryption,
-        listen: raw.listen,
+        listen,
+        also_listen,
+        member: None,
         coordinators: raw.coordinators,
         connections: raw.connections,
         idle: idle.map_or(Duration::MAX, |idle| idle.0),

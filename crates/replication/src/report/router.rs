@@ -13,6 +13,9 @@ pub struct RouterPorts {
     pub listen: Option<String>,
     /// `router.http`.
     pub http: Option<String>,
+    /// The member on its host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<plimsoll_node::cluster::MemberName>,
     /// Why a new client cannot write through it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,

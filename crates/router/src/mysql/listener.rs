@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use plimsoll_mysql::protocol::server::pipe::Pipe;
@@ -42,7 +43,8 @@ const STOP_WITHIN: Duration = Duration::from_secs(2);
 
 /// The port, and what stands behind it.
 pub struct Front {
-    listener: TcpListener,
+    /// At least one.
+    listeners: Vec<TcpListener>,
     shared: Arc<Shared>,
 }
 
@@ -58,10 +60,12 @@ impl Front {
     pub(crate) async fn open(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
         let offers_tls = config.self_signed_tls || config.tls.is_some();
         let tls = offers_tls.then(|| Tls::new(config.tls.as_ref())).transpose()?;
-        let listener = TcpListener::bind(&config.listen).await.map_err(|source| {
-            let address = config.listen.clone();
-            plimsoll_node::wire::Error::Bind { address, source }
-        })?;
+        let mut listeners = Vec::new();
+        for address in std::iter::once(&config.listen).chain(&config.also_listen) {
+            listeners.push(TcpListener::bind(address).await.map_err(|source| {
+                plimsoll_node::wire::Error::Bind { address: address.clone(), source }
+            })?);
+        }
         let users = Users::new(&config.users);
         let (sessions, face) = (Arc::default(), Mutex::default());
         let shared = Arc::new(Shared {
@@ -77,7 +81,7 @@ impl Front {
             face,
             tls,
         });
-        Ok(Front { listener, shared })
+        Ok(Front { listeners, shared })
     }
 
     /// Who is connected.
@@ -90,11 +94,11 @@ impl Front {
     /// # Errors
     /// What the system says.
     pub fn address(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
+        self.listeners[0].local_addr()
     }
 
     /// Serves clients until `stop`.
-    pub async fn serve(self, stop: CancellationToken) {
+    pub async fn serve(mut self, stop: CancellationToken) {
         let tasks = TaskTracker::new();
         tasks.spawn(stop.clone().run_until_cancelled_owned(announce(self.shared.clone())));
         tasks.spawn(stop.clone().run_until_cancelled_owned(close_idle(self.shared.clone())));
@@ -103,9 +107,11 @@ impl Front {
         let logins = Arc::new(Semaphore::new(LOGINS));
         loop {
             let place = logins.clone().acquire_owned();
+            // So that a busy address starves no other.
+            self.listeners.rotate_left(1);
             let accepted = async {
                 let place = place.await;
-                (place, self.listener.accept().await)
+                (place, accept(&self.listeners).await)
             };
             let Some((place, accepted)) = stop.run_until_cancelled(accepted).await else { break };
             let (stream, from) = match accepted {
@@ -130,6 +136,14 @@ impl Front {
         // Whatever is left then holds nothing that must be closed in order.
         drop(timeout(STOP_WITHIN, tasks.wait()).await);
     }
+}
+
+async fn accept(listeners: &[TcpListener]) -> io::Result<(TcpStream, SocketAddr)> {
+    std::future::poll_fn(|context| {
+        let mut polled = listeners.iter().map(|listener| listener.poll_accept(context));
+        polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    })
+    .await
 }
 
 async fn serve(
