@@ -71,6 +71,11 @@ pub(crate) struct HostArgs {
     /// Default: 7306, moved along with --agent-port; none if it is taken, if the first host has none, or with --external.
     #[arg(long, value_name = "PORT")]
     pub(crate) binlog_port: Option<u16>,
+    /// MySQL and MariaDB: the port for applications of the router beside this server, or 0 for none. Its HTTP API
+    /// gets the next one. Default: 6446, moved along with --agent-port, or the next free one; none if the inviting
+    /// host has none.
+    #[arg(long, value_name = "PORT")]
+    pub(crate) router_port: Option<u16>,
 }
 
 /// Prints `lines` under a heading, unless there are none.

@@ -50,7 +50,8 @@ class Cluster:
         self.revive()
         engine.create_application(source)
         engine.create_bystander(source, bystander_mb)
-        self.set_up(source, f"init --source {engine.url}")
+        # The model has one router, on a host of its own.
+        self.set_up(source, f"init --source {engine.url}" + " --router-port 0" * engine.has_router)
         for role, kind, option in [
             ("replica", "replicas", f"--server {engine.url} --overwrite"),
             ("witness", "witnesses", "--witness"),

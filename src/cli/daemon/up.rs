@@ -211,7 +211,10 @@ async fn reload(running: &mut Vec<Role>, file: &Path) {
     let Ok(config) = Config::load(file) else { return };
     for new in roles(&config) {
         match running.iter_mut().find(|old| old.name == new.name) {
-            Some(old) if new.manages_etcd && !old.manages_etcd => {
+            Some(old)
+                if new.manages_etcd && !old.manages_etcd
+                    || new.name == "router" && new.listen != old.listen =>
+            {
                 old.stop().await;
                 *old = new;
             }

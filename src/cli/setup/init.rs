@@ -10,10 +10,10 @@ use crate::server;
 use crate::server::startup::Startup;
 use crate::setup::external::{self, REPLICA_PASSWORD};
 use crate::setup::host::address::Address;
-use crate::setup::host::binlog_port;
+use crate::setup::host::client_ports;
 use crate::setup::host::config_text::{self, Host, Keys};
 use crate::setup::host::coordinator_table::{DEFAULT_PORT, Ports};
-use crate::setup::host::files::{Layout, PASSWORD, SECRET, TOKEN};
+use crate::setup::host::files::{Layout, PASSWORD, SECRET, TOKEN, disk_size};
 use crate::setup::host::inherited::READ_TOKEN;
 use crate::setup::mysql::login::{Admin, is_same_server};
 use crate::setup::mysql::prepare::{Member, Preparation};
@@ -42,7 +42,7 @@ pub struct Args {
     /// The source is a MySQL or MariaDB server that others administer, on any host. Plimsoll changes nothing
     /// there, and keeps the URL's account, which needs SELECT, REPLICATION SLAVE and REPLICATION CLIENT. For
     /// TLS with a verified certificate, add `?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE` to the URL.
-    #[arg(long, conflicts_with_all = ["option_file", "replica_binlog"])]
+    #[arg(long, conflicts_with_all = ["option_file", "replica_binlog", "router_port"])]
     external: bool,
     /// The cluster's name.
     #[arg(long, value_name = "NAME", default_value = "plimsoll")]
@@ -90,7 +90,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let start = layout.start_command();
     say(format!("Start Plimsoll with {start}. Then add hosts with `plimsoll invite`."))?;
-    if let Some(coordinator) = Config::load(&layout.config)?.coordinator {
+    let config = Config::load(&layout.config)?;
+    if let Some(router) = config.router {
+        say(format!("Point your applications at the router, {}.", router.listen))?;
+    }
+    if let Some(coordinator) = config.coordinator {
         let (url, token) =
             (crate::cli::daemon::up::dashboard(&coordinator), layout.beside_config(TOKEN));
         say(format!(
@@ -175,7 +179,10 @@ async fn init_mysql(
         &server.option_file.path,
         server.replica_binlog,
     ) + &config_text::binlog(server.binlog.as_deref());
-    write_config(ports, host, layout, table)
+    let coordinators = [host.address.with_port(ports.first)];
+    let router =
+        layout.router_table(server.router.as_ref(), &coordinators, &server.connection.tls)?;
+    write_config(ports, host, layout, table + &router)
 }
 
 async fn init_external(
@@ -187,7 +194,7 @@ async fn init_external(
     let source = external::Source::inspect(url, args.host.password_file.as_deref()).await?;
     let ports = check_host(args, host, layout)?;
     // Other hosts could log in through it at a server that they cannot reach otherwise.
-    let binlog = binlog_port::choose(&args.host, host.address, false)?;
+    let binlog = client_ports::binlog(&args.host, host.address, false)?;
     say(format!("Server:  {}. Nothing is changed there.", source.description))?;
     if let Some(listen) = &binlog {
         say(format!(
@@ -247,7 +254,7 @@ fn keep_secrets(layout: &Layout) -> anyhow::Result<String> {
     layout.keep_secret(PASSWORD, accounts::new_password)
 }
 
-/// `server` is the table for the agent's server.
+/// `server` has the tables that depend on the server.
 fn write_config(
     ports: Ports,
     host: &Host<'_>,
@@ -258,8 +265,9 @@ fn write_config(
     layout.keep_secret(READ_TOKEN, random_secret)?;
     let http = format!("read_token_file = \"{READ_TOKEN}\"\n");
     let coordinator = host.address.with_port(ports.first);
+    let data = layout.agent_dir();
     let text = [
-        host.agent(&layout.agent_dir(), &[coordinator], &Keys { http, ..Keys::default() }),
+        host.agent((&data, disk_size(&data)?), &[coordinator], &Keys { http, ..Keys::default() }),
         server,
         ports.first_table(host, &layout.coordinator_dir()),
     ];

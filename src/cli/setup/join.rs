@@ -18,7 +18,7 @@ use crate::setup::host::address::Address;
 use crate::setup::host::certificates::CertificateArgs;
 use crate::setup::host::config_text::Host;
 use crate::setup::host::coordinator_table::{DEFAULT_PORT, Ports};
-use crate::setup::host::files::{JOIN_KEY, Layout, SECRET, TOKEN, cannot};
+use crate::setup::host::files::{JOIN_KEY, Layout, SECRET, TOKEN, cannot, disk_size};
 use crate::setup::host::inherited::Inherited;
 use crate::setup::invitations::channel::{self, Channel, Offer, Request};
 use crate::setup::invitations::invitation::Invitation;
@@ -68,11 +68,11 @@ pub struct Args {
           value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// Join without a server, only to store the log and vote.
-    #[arg(long, conflicts_with_all = ["overwrite", "password_file", "option_file"])]
+    #[arg(long, conflicts_with_all = ["overwrite", "password_file", "option_file", "router_port"])]
     witness: bool,
     /// Run a router here, at which applications log in with their accounts on the servers. A host
-    /// that is a member already needs no invitation.
-    #[arg(long, conflicts_with_all = ["overwrite", "password_file", "option_file", "replace", "domain", "coordinator_port"])]
+    /// that is a member already needs no invitation, and one with a MySQL or MariaDB server has a router already.
+    #[arg(long, conflicts_with_all = ["overwrite", "password_file", "option_file", "replace", "domain", "coordinator_port", "router_port"])]
     router: bool,
     /// The invitation, which other users can then see in the process list. Default: $PLIMSOLL_INVITATION, or
     /// standard input.
@@ -154,26 +154,35 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 fn invitation(args: &Args) -> anyhow::Result<Invitation> {
+    let text = "give the invitation on standard input, with --invitation-file or in PLIMSOLL_INVITATION; \
+         `plimsoll invite` on a host with a coordinator prints one";
+    given_invitation(args, true)?.ok_or_else(|| Usage(text.to_owned()).into())
+}
+
+/// `prompts`: a terminal is asked for it.
+fn given_invitation(args: &Args, prompts: bool) -> anyhow::Result<Option<Invitation>> {
     let text = match (&args.invitation, &args.invitation_file) {
         (Some(text), _) => text.clone(),
         (None, Some(file)) => Secret::from_password_file(file)
             .with_context(|| cannot("read", file))?
             .reveal()
             .to_owned(),
-        (None, None) => std::env::var("PLIMSOLL_INVITATION").or_else(|_| read_invitation())?,
+        (None, None) => {
+            std::env::var("PLIMSOLL_INVITATION").or_else(|_| read_invitation(prompts))?
+        }
     };
-    if text.trim().is_empty() {
-        let text = "give the invitation on standard input, with --invitation-file or in PLIMSOLL_INVITATION; \
-             `plimsoll invite` on a host with a coordinator prints one";
-        return Err(Usage(text.to_owned()).into());
-    }
-    Ok(Invitation::parse(&text).map_err(invitation_refused)?)
+    let given = (!text.trim().is_empty()).then(|| Invitation::parse(&text));
+    Ok(given.transpose().map_err(invitation_refused)?)
 }
 
 /// From standard input. Later questions are asked on the terminal, if there is one.
-fn read_invitation() -> std::io::Result<String> {
+fn read_invitation(prompts: bool) -> std::io::Result<String> {
     if std::io::stdin().is_terminal() {
-        return rpassword::prompt_password("Invitation: ");
+        return if prompts {
+            rpassword::prompt_password("Invitation: ")
+        } else {
+            Ok(String::new())
+        };
     }
     let mut text = String::new();
     std::io::stdin().read_line(&mut text)?;
@@ -424,7 +433,8 @@ async fn finish(
     let password = secrets.password.context("the reply lacks the agents' password");
     let table = match server {
         Confirmed::Replica(replica) => {
-            replica.finish(&password?, (&host.address.host, server_tls), layout).await?
+            let own = (host.address.host.as_str(), server_tls);
+            replica.finish(&password?, own, &offer.coordinators, layout).await?
         }
         Confirmed::Database(database) => database.finish(layout)?,
         Confirmed::Standby(standby) => standby.finish(&password?).await?,
@@ -441,8 +451,9 @@ async fn finish(
         coordinators.push(address);
         own = ports.further_table(host, &layout.coordinator_dir(), &shared);
     }
-    layout
-        .write_config(&[host.agent(&layout.agent_dir(), &coordinators, &keys), table, own].concat())
+    let data = layout.agent_dir();
+    let agent = host.agent((&data, disk_size(&data)?), &coordinators, &keys);
+    layout.write_config(&[agent, table, own].concat())
 }
 
 /// `--address`, or else this host's address on the way to the coordinator.

@@ -1,4 +1,4 @@
-//! The text of the configuration file that `init` and `join` write. [pure]
+//! The text of the configuration files that `init`, `join` and the playground write. [pure]
 
 use std::path::Path;
 
@@ -7,12 +7,17 @@ use plimsoll_node::config::{
 };
 
 use super::address::Address;
+use super::client_ports::RouterListeners;
 use super::files::{PASSWORD, SECRET, TOKEN};
 use super::server_certificates::{copied_keys, mode_keys};
 use crate::cluster::MemberName;
 
 /// How each such file begins.
 pub(crate) const HEADER: &str = "# Written by plimsoll init or join";
+
+/// The log keeps a fifth of its disk at most, and no more than this.
+const LOG_MAX: u64 = 100 << 30;
+const LOG_SHARE: u64 = 5;
 
 /// A member's host.
 pub(crate) struct Host<'a> {
@@ -46,21 +51,40 @@ impl Host<'_> {
         self.address.with_port(self.agent_port)
     }
 
-    /// `[cluster]`, `[http]` and `[agent]`.
-    pub fn agent(&self, data_dir: &Path, coordinators: &[String], more: &Keys) -> String {
-        format!(
-            "{cluster}\n[agent]\nname = {name}\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\n\
-             coordinators = [{coordinators}]\n\
-             keep_age = \"7d\"\nkeep_bytes = \"100GiB\"\n{more_agent}",
-            cluster = cluster(self.cluster, more),
-            more_agent = more.agent,
-            name = string(self.name.as_str()),
-            data_dir = path(data_dir),
-            listen = string(&self.listen()),
-            http = string(&self.address.with_port(self.agent_port + 1)),
-            coordinators = strings(coordinators),
-        )
+    /// `[cluster]`, `[http]` and `[agent]`. `disk` is the size of the file system with `data_dir`.
+    pub fn agent(
+        &self,
+        (data_dir, disk): (&Path, u64),
+        coordinators: &[String],
+        more: &Keys,
+    ) -> String {
+        let http = self.address.with_port(self.agent_port + 1);
+        let own =
+            agent(self.name.as_str(), (&self.listen(), &http), (data_dir, disk), coordinators);
+        cluster(self.cluster, more) + &own + &more.agent
     }
+}
+
+/// `[agent]`. `disk` is the size of the file system with `data_dir`, which a server may share.
+pub(crate) fn agent(
+    name: &str,
+    (listen, http): (&str, &str),
+    (data_dir, disk): (&Path, u64),
+    coordinators: &[String],
+) -> String {
+    let keep_bytes = match ((disk / LOG_SHARE).min(LOG_MAX) >> 20).max(1) {
+        mebibytes @ ..1024 => format!("{mebibytes}MiB"),
+        mebibytes => format!("{}GiB", mebibytes >> 10),
+    };
+    format!(
+        "\n[agent]\nname = {name}\ndata_dir = {data_dir}\nlisten = {listen}\nhttp = {http}\n\
+         coordinators = [{coordinators}]\nkeep_age = \"7d\"\nkeep_bytes = \"{keep_bytes}\"\n",
+        name = string(name),
+        data_dir = path(data_dir),
+        listen = string(listen),
+        http = string(http),
+        coordinators = strings(coordinators),
+    )
 }
 
 /// The header, `[cluster]` and `[http]`.
@@ -71,17 +95,17 @@ pub(crate) fn cluster(name: &str, keys: &Keys) -> String {
     )
 }
 
-pub(crate) fn cluster_tables(name: &str, Keys { cluster, http, .. }: &Keys) -> String {
-    format!(
-        "[cluster]\nname = {name}\nsecret_file = \"{SECRET}\"\n{cluster}\n\
-         [http]\ntoken_file = \"{TOKEN}\"\n{http}",
-        name = string(name),
-    )
+pub(crate) fn cluster_tables(name: &str, keys: &Keys) -> String {
+    format!("{}\n[http]\ntoken_file = \"{TOKEN}\"\n{}", cluster_table(name, keys), keys.http)
+}
+
+pub(crate) fn cluster_table(name: &str, keys: &Keys) -> String {
+    format!("[cluster]\nname = {}\nsecret_file = \"{SECRET}\"\n{}", string(name), keys.cluster)
 }
 
 /// `[router]`.
 pub(crate) fn router(
-    (listen, http): (&str, &str),
+    RouterListeners { clients: listen, http }: &RouterListeners,
     coordinators: &[String],
     data_dir: &Path,
     tls: &TlsMode,
@@ -97,7 +121,7 @@ pub(crate) fn router(
     )
 }
 
-fn strings(all: &[String]) -> String {
+pub(crate) fn strings(all: &[String]) -> String {
     all.iter().map(|one| string(one)).collect::<Vec<_>>().join(", ")
 }
 

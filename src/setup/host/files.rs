@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context;
-use plimsoll_node::config::{Config, Secret};
+use plimsoll_node::config::{Config, Secret, TlsMode};
 
-use super::inherited;
+use super::client_ports::RouterListeners;
+use super::{config_text, inherited};
 use crate::agent::SeedOptions;
 use crate::setup::{HostArgs, host_refused};
 use crate::terminal::default_config;
@@ -93,8 +94,18 @@ impl Layout {
         self.data.join("coordinator")
     }
 
-    /// Creates the directory of a router that has no agent beside it.
-    pub fn create_router_dir(&self) -> anyhow::Result<PathBuf> {
+    /// `[router]` for a member, if it has one. Creates its directory.
+    pub fn router_table(
+        &self,
+        router: Option<&RouterListeners>,
+        coordinators: &[String],
+        tls: &TlsMode,
+    ) -> anyhow::Result<String> {
+        let Some(router) = router else { return Ok(String::new()) };
+        Ok(config_text::router(router, coordinators, &self.create_router_dir()?, tls))
+    }
+
+    fn create_router_dir(&self) -> anyhow::Result<PathBuf> {
         let directory = self.data.join("router");
         create_dir(&self.data, self.service).and_then(|()| create_dir(&directory, self.service))?;
         Ok(directory)
@@ -251,6 +262,12 @@ pub(crate) fn create_role_dir(agent_dir: &Path, role: &str) -> anyhow::Result<Pa
     let owner = Owner { user: found.uid(), group: found.gid() };
     create_dir(&directory, rustix::process::geteuid().is_root().then_some(owner))?;
     Ok(directory)
+}
+
+/// The size of the file system with this directory.
+pub(crate) fn disk_size(directory: &Path) -> anyhow::Result<u64> {
+    let disk = rustix::fs::statvfs(directory).with_context(|| cannot("read", directory))?;
+    Ok(disk.f_blocks.saturating_mul(disk.f_frsize))
 }
 
 fn check_writable(directory: &Path) -> anyhow::Result<()> {

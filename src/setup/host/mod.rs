@@ -1,8 +1,8 @@
 //! A host's configuration file, secrets, directories and ports.
 
 pub(crate) mod address;
-pub(crate) mod binlog_port;
 pub(crate) mod certificates;
+pub(crate) mod client_ports;
 pub(crate) mod config_text;
 pub(crate) mod coordinator_table;
 pub(crate) mod files;

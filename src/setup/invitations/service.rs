@@ -195,6 +195,7 @@ impl JoinService {
             settings.replica_binlog = needs_replica_binlog(&config);
             settings.binlog_port =
                 config.agent.as_ref().is_some_and(|agent| agent.binlog.is_some());
+            settings.router = config.router.is_some();
             offer.server = Some((login.user.clone(), settings));
         }
         if request.commit {

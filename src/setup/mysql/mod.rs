@@ -2,6 +2,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod gtid_trial;
+pub(crate) mod late_address;
 pub(crate) mod left_settings;
 pub(crate) mod login;
 pub(crate) mod lost_server;

@@ -7,6 +7,7 @@ use plimsoll_mysql_backend::doctor::protection;
 use plimsoll_mysql_backend::gtids;
 use serde::{Deserialize, Serialize};
 
+use super::late_address::AddedAddress;
 use crate::doctor::{self, Facts, Finding, Mend, Role, Verdict};
 use crate::server::version::{is_mysql_5_7, numbers};
 use crate::server::{Family, Variables};
@@ -35,6 +36,9 @@ pub(crate) struct SourceSettings {
     /// The inviting member has a binlog port.
     #[serde(default)]
     pub binlog_port: bool,
+    /// The inviting member has a router.
+    #[serde(default)]
+    pub router: bool,
     /// The variables that a new replica copies.
     #[serde(default)]
     pub defaults: std::collections::BTreeMap<String, String>,
@@ -61,6 +65,7 @@ impl SourceSettings {
             max_allowed_packet: get("max_allowed_packet").parse().unwrap_or(0),
             replica_binlog: false,
             binlog_port: false,
+            router: false,
             defaults: copied()
                 .filter_map(|(name, _)| Some((name.to_owned(), usable(name, variables.get(name)?))))
                 .collect(),
@@ -115,6 +120,7 @@ pub(crate) struct Plan {
     /// Problems that only the operator can fix, before set-up.
     pub blockers: Vec<String>,
     pub warnings: Vec<String>,
+    pub added_address: Option<AddedAddress>,
 }
 
 impl Plan {
@@ -295,6 +301,9 @@ impl Plan {
         let before = bound.map(|bound| format!("{bound},")).unwrap_or_default();
         self.options.push(format!("bind_address={before}{address}"));
         self.restart.push("bind_address");
+        let without =
+            bound.map_or("skip_networking=ON".into(), |bound| format!("bind_address={bound}"));
+        self.added_address = Some(AddedAddress { address, without });
         if !has_tcp {
             self.options.push("skip_networking=OFF".to_owned());
         }

@@ -8,8 +8,9 @@ use anyhow::Context;
 use plimsoll_node::config::ServerConfig;
 
 use super::accounts::{NEEDS_PRIVILEGES, agent_connection};
+use super::late_address::DropIn;
 use super::login::{Admin, TIMEOUT};
-use super::option_file::OptionFile;
+use super::option_file::{self, OptionFile};
 use super::plan::{Needs, Plan, SourceSettings};
 use super::{left_settings, socket_unit};
 use crate::cluster::MemberName;
@@ -17,7 +18,9 @@ use crate::doctor::{self, FormatChange, Role, Verdict};
 use crate::explain::{Code, Coded};
 use crate::server::Session;
 use crate::setup::host::address::{Address, server_listens};
+use crate::setup::host::client_ports::{self, RouterListeners};
 use crate::setup::host::files;
+use crate::setup::postgres_source::systemd;
 use crate::setup::{HostArgs, list, server_refused};
 use crate::terminal::escape::clean;
 use crate::terminal::output::{note, say, say_lines, with_progress};
@@ -49,7 +52,9 @@ pub(crate) struct Preparation {
     pub replica_binlog: bool,
     /// `agent.binlog.listen`.
     pub binlog: Option<String>,
+    pub router: Option<RouterListeners>,
     has_socket_unit: bool,
+    drop_in: Option<DropIn>,
 }
 
 impl Preparation {
@@ -98,17 +103,20 @@ impl Preparation {
         say(format!("Server:  {} {}", facts.family, clean(&facts.version)))?;
         let has_readers =
             !facts.readers.is_empty() || member.source.is_some_and(|it| it.replica_binlog);
+        let option_file = OptionFile::locate(args.option_file.as_deref(), &facts.variables)?;
+        let pid = option_file::server_pid(&facts.variables).ok();
+        let unit = pid.and_then(|pid| systemd::unit_of(&pid.to_string()));
+        let added = unit.as_ref().zip(plan.added_address.as_ref());
+        let (address, source) = (member.address, member.source);
         Ok(Preparation {
             replica_binlog: args.replica_binlog.unwrap_or(has_readers),
-            binlog: crate::setup::host::binlog_port::choose(
-                args,
-                member.address,
-                member.source.is_none_or(|it| it.binlog_port),
-            )?,
-            has_socket_unit: socket_unit::is_enabled(&facts.variables),
+            binlog: client_ports::binlog(args, address, source.is_none_or(|it| it.binlog_port))?,
+            router: client_ports::router(args, address, source.is_none_or(|it| it.router))?,
+            has_socket_unit: unit.as_deref().is_some_and(socket_unit::is_enabled),
+            drop_in: added.map(|(unit, added)| DropIn::new(unit, &option_file.path, added)),
             plan,
             name: member.name.as_str().to_owned(),
-            option_file: OptionFile::locate(args.option_file.as_deref(), &facts.variables)?,
+            option_file,
             connection: agent_connection(
                 &admin.config,
                 (facts.family, &facts.variables),
@@ -127,6 +135,12 @@ impl Preparation {
             self.check_restart(". If you have restarted it, it does not read that file, or a later option overrides it")?;
         }
         list("Warnings", &plan.warnings)?;
+        if let Some(router) = &self.router {
+            say_lines(format!(
+                "\nA router will take applications at {}, with their accounts on the server. --router-port 0 turns that off.",
+                router.address()
+            ))?;
+        }
         if let Some(listen) = &self.binlog {
             say_lines(format!(
                 "\nThe agent will serve the binlog to native replicas and CDC tools at {listen}. --binlog-port 0 turns that off."
@@ -150,6 +164,12 @@ impl Preparation {
             "\nThe agent will keep in the database plimsoll whether the server starts read-only. MariaDB gets an \
              init_file that reads it.",
         )?;
+        if let Some(drop_in) = &self.drop_in {
+            list(
+                "File to write, so that the server starts also while this host lacks the new address",
+                &[drop_in.path.to_string_lossy()],
+            )?;
+        }
         if self.has_socket_unit {
             list(
                 "Command to run, so that Plimsoll's connections do not start a stopped server",
@@ -170,6 +190,7 @@ impl Preparation {
         if self.has_socket_unit {
             socket_unit::disable(config)?;
         }
+        self.drop_in.iter().try_for_each(DropIn::write)?;
         // First: once a statement has run, a repeated run no longer sees that its line is needed.
         self.option_file.write(&self.plan.options)?;
         for statement in &self.plan.statements {

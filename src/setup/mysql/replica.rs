@@ -74,12 +74,13 @@ impl Replica {
         self.preparation.apply(&mut self.admin, &layout.config).await
     }
 
-    /// Creates the accounts, makes the server read-only and requests seeding. Returns `[agent.server]`.
-    /// `host` is the member's address.
+    /// Creates the accounts, makes the server read-only and requests seeding. Returns the tables that depend on
+    /// the server. `host` is the member's address.
     pub async fn finish(
         self,
         password: &str,
         (host, tls): (&str, TlsMode),
+        coordinators: &[String],
         layout: &Layout,
     ) -> anyhow::Result<String> {
         let Replica { mut admin, preparation, user, confirmed } = self;
@@ -111,7 +112,8 @@ impl Replica {
             &user,
             &preparation.option_file.path,
             preparation.replica_binlog,
-        ) + &config_text::binlog(preparation.binlog.as_deref()))
+        ) + &config_text::binlog(preparation.binlog.as_deref())
+            + &layout.router_table(preparation.router.as_ref(), coordinators, &connection.tls)?)
     }
 }
 

@@ -5,22 +5,18 @@
 
 use std::path::{Path, PathBuf};
 
-use super::option_file;
-use crate::server::Variables;
 use crate::setup::host::files;
 use crate::setup::host_refused;
-use crate::setup::postgres_source::systemd::{self, systemctl};
+use crate::setup::postgres_source::systemd::systemctl;
 
 const UNIT: &str = "mariadb.socket";
 /// Beside the configuration, for `plimsoll leave`.
 pub(crate) const MARKER: &str = "disabled-mariadb.socket";
 pub(crate) const COMMAND: &str = "systemctl disable --now mariadb.socket";
 
-/// Whether that unit would start the server with these variables.
-pub(crate) fn is_enabled(variables: &Variables) -> bool {
-    let unit =
-        option_file::server_pid(variables).ok().and_then(|pid| systemd::unit_of(&pid.to_string()));
-    unit.as_deref() == Some("mariadb.service")
+/// Whether that unit would start the server of the unit `server`.
+pub(crate) fn is_enabled(server: &str) -> bool {
+    server == "mariadb.service"
         && (systemctl(&["is-enabled", UNIT]) || systemctl(&["is-active", UNIT]))
 }
 

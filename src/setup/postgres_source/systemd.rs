@@ -16,7 +16,7 @@ use crate::terminal::escape::clean;
 
 /// Exists while systemd is the service manager.
 const RUNNING: &str = "/run/systemd/system";
-const UNITS: &str = "/etc/systemd/system";
+pub(crate) const UNITS: &str = "/etc/systemd/system";
 const SUDOERS: &str = "/etc/sudoers.d";
 const POLKIT_RULES: &str = "/etc/polkit-1/rules.d";
 const HEADER: &str = "Written by plimsoll init or join.";
@@ -198,17 +198,18 @@ fn drop_in(unit: Option<&str>, data_directory: &Path, Owner { user, group }: Own
     if unit.is_none() {
         return text + "OOMPolicy=continue\nProtectSystem=no\n";
     }
-    let path = data_directory
-        .to_string_lossy()
-        .replace('\\', "\\\\")
-        .replace('"', "\\\"")
-        .replace('%', "%%");
+    let path = quoted(&format!("-{}", data_directory.display()));
     let _ = writeln!(
         text,
         "# pg_rewind and pg_basebackup also write to pg_wal and to tablespaces, wherever those are."
     );
-    let _ = writeln!(text, "ProtectSystem=full\nReadWritePaths=\"-{path}\"");
+    let _ = writeln!(text, "ProtectSystem=full\nReadWritePaths={path}");
     text
+}
+
+/// One word of a unit's setting.
+pub(crate) fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%"))
 }
 
 fn polkit_rule(unit: &str, user: &str) -> String {

@@ -223,6 +223,18 @@ impl<'a> Host<'a> {
         Ok(wrapped)
     }
 
+    /// Runs statements with the stock client on this host, as the account `remote`.
+    pub async fn as_remote(
+        &self,
+        (address, port): (&str, u16),
+        statements: &str,
+    ) -> Result<Outcome> {
+        let mut client = Command::new("mariadb");
+        client.args(["--no-defaults", "-uremote", "-premote", "-N", "-h", address]);
+        client.args(["-P", &port.to_string(), "-e", statements]);
+        outcome(self.wrap(&client)?).await
+    }
+
     /// Where the test itself reaches this host.
     pub fn address_for_tests(&self) -> Result<std::net::Ipv4Addr> {
         self.network.address_of(self.name)

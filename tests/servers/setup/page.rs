@@ -15,7 +15,7 @@ impl Page {
         let blocks = include_str!("../../../docs/start/mysql.md").split("```sh\n").skip(1);
         let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
         let step = |line: &'static str| {
-            let (command, host) = line.strip_prefix("sudo ")?.split_once("# on ")?;
+            let (command, host) = line.trim_start_matches("sudo ").split_once("# on ")?;
             Some((command.trim(), host))
         };
         let steps: Vec<_> = lines.map(|line| step(line).context(line)).collect::<Result<_>>()?;

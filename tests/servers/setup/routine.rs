@@ -124,7 +124,7 @@ async fn build_an_older_cluster(db1: &mut Host<'_>, db2: &mut Host<'_>) -> Resul
     db1.value(writer::EXISTING_DATA).await?;
     db1.value("CREATE USER remote IDENTIFIED BY 'remote'; GRANT INSERT ON shop.* TO remote")
         .await?;
-    db1.set_up("plimsoll init --source mysql://root@localhost --yes").await?;
+    db1.set_up("plimsoll init --source mysql://root@localhost --yes --router-port 0").await?;
     remove_newer_keys(db1)?;
     db1.start_service()?;
     until_status(db1, "the cluster runs", |status| status["healthy"] == true).await?;
@@ -262,11 +262,13 @@ async fn until_routers(host: &Host<'_>, count: usize) -> Result<()> {
 }
 
 async fn write_through_router(host: &Host<'_>, id: u32) -> Result<()> {
-    let login = OptsBuilder::default().user(Some("remote")).pass(Some("remote"));
-    let login = login.ip_or_hostname(host.address_for_tests()?.to_string()).tcp_port(6446);
+    write_at_port(host, 6446, id).await
+}
+
+async fn write_at_port(host: &Host<'_>, port: u16, id: u32) -> Result<()> {
+    let insert = format!("INSERT IGNORE INTO shop.orders VALUES ({id})");
     wait::until("the router takes a write", PATIENCE, async || {
-        let mut session = sql::open(login.clone().prefer_socket(false)).await?;
-        Ok(session.query_drop(format!("INSERT IGNORE INTO shop.orders VALUES ({id})")).await?)
+        host.as_remote(("127.0.0.1", port), &insert).await?.succeeded().map(drop)
     })
     .await
 }
@@ -281,8 +283,14 @@ async fn a_router_host_joins(db1: &Host<'_>, app: &mut Host<'_>) -> Result<()> {
     let written = files(app, "etc")?;
     ensure!(!written.contains_key("password"));
     ensure!(!written["plimsoll.toml"].1.contains("encryption"), "the default is required");
+    app.run(&join.trim_end()[..join.trim_end().len() - 5]).await?.failed_with("damaged")?;
     app.start_service()?;
     write_through_router(app, 1_000_003).await?;
+    for port in [7446, 6446] {
+        app.run(&format!("plimsoll join --router --port {port}")).await?.succeeded()?;
+        app.signal_service(Signal::Hangup)?;
+        write_at_port(app, port, 1_000_003).await?;
+    }
     until_routers(app, 2).await
 }
 

@@ -71,7 +71,8 @@ impl Writer {
     /// Stops writing, and checks that `host` has every acknowledged row.
     pub async fn finish_at(self, host: &Host<'_>) -> Result<()> {
         let acknowledged = self.acknowledged.borrow().clone();
-        let found: Vec<u32> = host.root().await?.query("SELECT id FROM shop.orders").await?;
+        let found: Vec<u32> =
+            host.root().await?.query("SELECT id FROM shop.orders WHERE id >= 0").await?;
         let lost: Vec<_> = acknowledged.iter().filter(|id| !found.contains(id)).collect();
         ensure!(lost.is_empty(), "{} lacks {lost:?}", host.name);
         Ok(())

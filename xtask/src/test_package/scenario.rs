@@ -25,7 +25,7 @@ pub(super) fn run(host: &mut Container, database: &Database) -> Vec<String> {
         ("install", Scenario::install as fn(&mut _) -> _),
         ("set up", Scenario::set_up),
         ("rotate", Scenario::rotate),
-        ("router", Scenario::add_router),
+        ("router", Scenario::use_router),
         ("reboot", Scenario::reboot),
         ("upgrade", Scenario::upgrade),
         ("one unit per role", Scenario::use_role_units),
@@ -97,13 +97,10 @@ impl Scenario<'_> {
         self.check_not_restarted(&before)
     }
 
-    fn add_router(&mut self) -> Result<()> {
+    fn use_router(&mut self) -> Result<()> {
         let grant = "GRANT ALL ON shop.* TO shop IDENTIFIED BY 'shop-password'";
         self.host.run(&self.database.sql(grant))?;
-        let before = self.processes()?;
-        self.host.run("plimsoll join --router; systemctl reload plimsoll")?;
-        self.check_router()?;
-        self.check_not_restarted(&before)
+        self.check_router()
     }
 
     fn reboot(&mut self) -> Result<()> {

@@ -1,14 +1,14 @@
 //! `plimsoll join --router`: a router on a host of its own, or beside a member.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use plimsoll_node::config::{Config, ConfigFile};
+use plimsoll_node::config::{Config, ConfigFile, RouterConfig};
 use plimsoll_node::explain::MysqlOnly;
 
 use super::{Args, Join, Role, check_coordinators, own_address};
 use crate::setup::host::address::Address;
+use crate::setup::host::client_ports::{ROUTER_PORT, RouterListeners};
 use crate::setup::host::config_text;
 use crate::setup::host::files::{JOIN_KEY, Layout, SECRET, TOKEN, create_role_dir, edit_config};
 use crate::setup::host::inherited::Inherited;
@@ -16,18 +16,15 @@ use crate::setup::invitations::channel::{Channel, Offer, Request};
 use crate::setup::{block_on, host_refused, invitation_refused};
 use crate::terminal::output::say_lines;
 
-/// As MySQL Router's.
-const DEFAULT_PORT: u16 = 6446;
+const RELOAD: &str = "`systemctl reload plimsoll`, or with SIGHUP to `plimsoll up`";
 
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let (layout, port) = (Layout::of(&args.host)?, args.port.unwrap_or(DEFAULT_PORT));
+    let (layout, port) = (Layout::of(&args.host)?, args.port.unwrap_or(ROUTER_PORT));
     let (file, start) = (layout.config.display().to_string(), layout.start_command());
-    let reload = "`systemctl reload plimsoll`, or with SIGHUP to `plimsoll up`";
     let connect = format!(
         "Applications then connect to port {port}, with their accounts on the servers. Those accounts must admit this host."
     );
     let config = layout.is_configured()?.then(|| Config::load(&layout.config)).transpose()?;
-    let unchanged = format!("{file} has a router already; nothing was changed.");
     let said = match config {
         None => {
             let join =
@@ -35,31 +32,51 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
             block_on(set_up(&join, port))?;
             format!("Wrote {file}. Start Plimsoll with {start}.\n{connect}")
         }
-        Some(config) if config.router.is_none() => {
-            add_to_member(&layout, config, port)?;
-            format!("Added [router] to {file}. Start it with {reload}.\n{connect}")
-        }
-        Some(config) => {
-            let invitation =
-                config.agent.is_none().then(|| super::invitation(&args).ok()).flatten();
-            match invitation.map(|invitation| Join {
-                invitation,
-                layout,
-                role: Role::Witness,
-                args,
-            }) {
-                Some(join) if join.earlier_key()?.is_none() => {
-                    block_on(renew_secrets(&join, &config))?;
-                    format!(
-                        "This router has the cluster's current secrets again. Apply them with {reload}."
-                    )
-                }
-                _ => unchanged,
+        Some(config) => match &config.router {
+            None => {
+                add_to_member(&layout, config, port)?;
+                format!("Added [router] to {file}. Start it with {RELOAD}.\n{connect}")
             }
-        }
+            Some(router)
+                if args.port.is_some() && !router.listen.ends_with(&format!(":{port}")) =>
+            {
+                change_port(&layout, router, port)?;
+                format!("Changed the router's port in {file}. Apply that with {RELOAD}.\n{connect}")
+            }
+            Some(_) => repeat(args, layout, &config)?,
+        },
     };
     say_lines(said)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// A router without an agent beside it takes a new invitation as a request for the current secrets.
+fn repeat(args: Args, layout: Layout, config: &Config) -> anyhow::Result<String> {
+    let unchanged =
+        format!("{} has a router already; nothing was changed.", layout.config.display());
+    let given = config.agent.is_none().then(|| super::given_invitation(&args, false));
+    let Some(invitation) = given.transpose()?.flatten() else { return Ok(unchanged) };
+    let join = Join { invitation, layout, role: Role::Witness, args };
+    if join.earlier_key()?.is_some() {
+        return Ok(unchanged);
+    }
+    block_on(renew_secrets(&join, config))?;
+    Ok(format!("This router has the cluster's current secrets again. Apply them with {RELOAD}."))
+}
+
+fn change_port(layout: &Layout, router: &RouterConfig, port: u16) -> anyhow::Result<()> {
+    let file = ConfigFile::read(&layout.config)?;
+    let new = RouterListeners::check(&Address::of_listener(&router.listen), port, "--port")?;
+    let clients = [std::slice::from_ref(&router.listen), &router.also_listen].concat().join(",");
+    let http = router.http.as_ref().map(|(old, _)| (old, &new.http));
+    let mut text = file.text().to_owned();
+    for (old, new) in [(&clients, &new.clients)].into_iter().chain(http) {
+        let old = config_text::string(old);
+        let by_hand = format!("change router.listen in {} by hand", layout.config.display());
+        anyhow::ensure!(text.contains(&old), host_refused(by_hand));
+        text = text.replace(&old, &config_text::string(new));
+    }
+    edit_config(&layout.config, &text)
 }
 
 /// The host has the cluster's secrets already, so it needs no invitation.
@@ -69,11 +86,11 @@ fn add_to_member(layout: &Layout, config: Config, port: u16) -> anyhow::Result<(
     let is_postgres =
         agent.postgres_server().is_some() || view.is_some_and(|view| view.log_format.is_postgres());
     anyhow::ensure!(!is_postgres, MysqlOnly::Router.refusal());
-    let (listen, http) = listeners(&Address::of_listener(&agent.listen), port)?;
+    let listeners = RouterListeners::check(&Address::of_listener(&agent.listen), port, "--port")?;
     let tls = agent.server().map(|server| server.connection.tls.clone()).unwrap_or_default();
     let coordinators = crate::client::discovery::wire_addresses(&file)?;
     let directory = create_role_dir(&agent.data_dir, "router")?;
-    let table = config_text::router((&listen, &http), &coordinators, &directory, &tls);
+    let table = config_text::router(&listeners, &coordinators, &directory, &tls);
     edit_config(&layout.config, &format!("{}\n{table}", file.text().trim_end()))
 }
 
@@ -112,16 +129,11 @@ async fn set_up(join: &Join, port: u16) -> anyhow::Result<()> {
     let (request, offer, address) = ask(join).await?;
     check_coordinators(&offer).await?;
     let inherited = Inherited::new(&offer.settings, &args.certificates, &address.host, layout)?;
-    let (listen, http) = listeners(&address, port)?;
+    let listeners = RouterListeners::check(&address, port, "--port")?;
 
     let _lock = layout.create_config_directory()?;
-    let directory = layout.create_router_dir()?;
-    let table = config_text::router(
-        (&listen, &http),
-        &offer.coordinators,
-        &directory,
-        &inherited.server_tls,
-    );
+    let table =
+        layout.router_table(Some(&listeners), &offer.coordinators, &inherited.server_tls)?;
     save_key(join, &request)?;
     let keys = inherited.write(layout, &fetch_secrets(join, &request).await?, "")?;
     layout.write_config(&(config_text::cluster(&offer.cluster, &keys) + &table))
@@ -137,18 +149,4 @@ async fn renew_secrets(join: &Join, config: &Config) -> anyhow::Result<()> {
     anyhow::ensure!(offer.cluster == config.cluster.name, host_refused(text));
     fetch_secrets(join, &request).await?;
     save_key(join, &request)
-}
-
-/// `router.listen` and `router.http`. Applications on this host reach the first at the loopback address too.
-fn listeners(address: &Address, port: u16) -> anyhow::Result<(String, String)> {
-    let http = port
-        .checked_add(1)
-        .ok_or_else(|| host_refused("the router needs the port after --port too"))?;
-    let any = Address::of(if address.ip.is_ipv4() {
-        Ipv4Addr::UNSPECIFIED.into()
-    } else {
-        Ipv6Addr::UNSPECIFIED.into()
-    });
-    any.check_ports(port, 2, "--port")?;
-    Ok((any.with_port(port), address.with_port(http)))
 }

@@ -11,7 +11,7 @@ use crate::cli::source::release;
 use crate::server::startup::Startup;
 use crate::server::{self, Family, Session, Variables, binlog_readers};
 use crate::setup::mysql::login::TIMEOUT;
-use crate::setup::mysql::{accounts, left_settings, option_file, startup};
+use crate::setup::mysql::{accounts, late_address, left_settings, option_file, startup};
 use crate::terminal::escape::clean;
 use crate::terminal::output::note;
 
@@ -179,7 +179,8 @@ impl Cleanup {
                     );
                 }
                 startup::set_read_only(path, false)?;
-                option_file::remove(path)
+                option_file::remove(path)?;
+                late_address::remove(path)
             }
             (Some(path), None) => startup::set_read_only(path, starts_read_only),
             (None, _) => Ok(()),
