@@ -194,7 +194,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
-      encryption = "off"    # the network is private, and its ports are published only on loopback
+      encryption = "on"    # also takes plain HTTP, at the ports that are published on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"
@@ -220,7 +220,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
-      encryption = "off"    # the network is private, and its ports are published only on loopback
+      encryption = "on"    # also takes plain HTTP, at the ports that are published on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"
@@ -236,7 +236,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
-      encryption = "off"    # the network is private, and its ports are published only on loopback
+      encryption = "on"    # also takes plain HTTP, at the ports that are published on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"
@@ -246,7 +246,6 @@ configs:
       data_dir = "/var/lib/plimsoll/agent"
       keep_age = "168h"
       keep_bytes = "100GiB"
-      keep_free = "1GiB"
       listen = "agent-source:7001"
       http = "agent-source:7002"
       coordinators = ["coordinator:7100"]
@@ -263,7 +262,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
-      encryption = "off"    # the network is private, and its ports are published only on loopback
+      encryption = "on"    # also takes plain HTTP, at the ports that are published on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"
@@ -273,7 +272,6 @@ configs:
       data_dir = "/var/lib/plimsoll/agent"
       keep_age = "168h"
       keep_bytes = "100GiB"
-      keep_free = "1GiB"
       listen = "agent-replica-1:7001"
       http = "agent-replica-1:7002"
       coordinators = ["coordinator:7100"]
@@ -290,7 +288,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
-      encryption = "off"    # the network is private, and its ports are published only on loopback
+      encryption = "on"    # also takes plain HTTP, at the ports that are published on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"
@@ -300,7 +298,6 @@ configs:
       data_dir = "/var/lib/plimsoll/agent"
       keep_age = "168h"
       keep_bytes = "100GiB"
-      keep_free = "1GiB"
       listen = "agent-replica-2:7001"
       http = "agent-replica-2:7002"
       coordinators = ["coordinator:7100"]
@@ -317,7 +314,7 @@ configs:
       [cluster]
       name = "compose"
       secret_env = "PLIMSOLL_SECRET"
-      encryption = "off"    # the network is private, and its ports are published only on loopback
+      encryption = "on"    # also takes plain HTTP, at the ports that are published on loopback
 
       [http]
       token_env = "PLIMSOLL_HTTP_TOKEN"
@@ -327,7 +324,6 @@ configs:
       data_dir = "/var/lib/plimsoll/agent"
       keep_age = "168h"
       keep_bytes = "100GiB"
-      keep_free = "1GiB"
       listen = "agent-postgres:7001"
       http = "agent-postgres:7002"
       coordinators = ["coordinator:7100"]

@@ -107,20 +107,21 @@ pub(super) struct Start {
     /// Start in observe mode: COMMITs do not wait for the quorum until `plimsoll protect on`.
     #[arg(long)]
     pub observe: bool,
-    /// Encrypt the connections between the processes, as `plimsoll init` does. HTTP stays available.
-    #[arg(long)]
+    /// Whether the connections between the processes are encrypted. Plain HTTP is available either way.
+    #[arg(long, value_name = "BOOL", default_value_t = true, default_missing_value = "true", num_args = 0..=1,
+          require_equals = true, action = clap::ArgAction::Set)]
     pub encrypt: bool,
     /// Append a line to every MySQL or MariaDB server's option file. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE")]
     pub server_option: Vec<String>,
-    /// Add a line to every agent's [agent] table. Can be repeated.
+    /// Set a key in every agent's [agent] table. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub agent_option: Vec<String>,
     /// Append a line to every PostgreSQL server's postgresql.conf. Can be repeated. With a PostgreSQL
     /// source, wal_segment_size=1MB goes to initdb instead.
     #[arg(long, value_name = "NAME=VALUE")]
     pub postgres_option: Vec<String>,
-    /// Add a line to every [agent.postgres] or [agent.postgres_server] table. Can be repeated.
+    /// Set a key in every [agent.postgres] or [agent.postgres_server] table. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub postgres_agent_option: Vec<String>,
     /// Run a member, coordinator, router or etcd node at ADDRESS in the network namespace of

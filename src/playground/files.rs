@@ -12,6 +12,7 @@ use super::installation::Installation;
 use super::layout::{Layout, Server};
 use super::postgres::{Instance, Passwords};
 use super::{roles, settings, template};
+use crate::setup::host::files::{PASSWORD, SECRET, create_dir, disk_size};
 
 /// Statements of a server's first start, in the folder of configurations.
 pub const ACCOUNTS: &str = "accounts.sql";
@@ -33,13 +34,13 @@ pub fn write(
         let mut file = private_file(&path)?;
         file.write_all(text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))
     };
-    write_in_conf(roles::SECRET_FILE, &layout.secret)?;
-    write_in_conf(roles::PASSWORD_FILE, &layout.agent_password)?;
+    write_in_conf(SECRET, &layout.secret)?;
+    write_in_conf(PASSWORD, &layout.agent_password)?;
     write_in_conf(roles::PLAYER_FILE, &layout.password)?;
     if let Some(installation) = installation {
         let at_start = settings::at_start(layout, installation);
-        write_in_conf(settings::AT_START, at_start)?;
-        write_in_conf(ACCOUNTS, &(settings::accounts(layout) + at_start))?;
+        write_in_conf(settings::AT_START, &at_start)?;
+        write_in_conf(ACCOUNTS, &(settings::accounts(layout) + &at_start))?;
         for server in &layout.servers {
             create_mysql_directories(layout, server, installation)?;
             let options = settings::options(layout, server, installation);
@@ -66,10 +67,11 @@ pub fn write(
         if let (Some(server), Some(instance)) = (server, instance) {
             instance.create_member(layout, server, passwords)?;
         }
-        let text = roles::agent(layout, agent, server, instance);
+        let text = roles::agent(layout, (agent, server), instance, disk_size(&layout.dir)?);
         write_in_conf(&format!("{}.toml", agent.process), &text)?;
     }
     for (index, router) in layout.routers.iter().enumerate() {
+        create_dir(&layout.home(&router.process), None)?;
         write_in_conf(&format!("{}.toml", router.process), &roles::router(layout, index))?;
     }
     for coordinator in &layout.coordinators {

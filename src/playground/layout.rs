@@ -43,7 +43,7 @@ pub struct Layout {
     pub observe: bool,
     pub quorum_durability: bool,
     pub strong_routers: bool,
-    /// `cluster.encryption` is on.
+    /// `cluster.encryption` has its default.
     pub encrypt: bool,
     /// Lines for every server's option file.
     pub server_options: Vec<String>,

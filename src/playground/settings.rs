@@ -78,7 +78,7 @@ pub fn options(layout: &Layout, server: &Server, installation: &Installation) ->
         "[mysqld]\n{needs}\ndatadir={data}\ntmpdir={temporary}\nserver-id={number}\n\
          bind-address={address}\nport={port}\n\
          {fallback}={fallback_port}\n{COMMON}{family}{semi_sync}{init_file}{open}{added}\n",
-        init_file = match at_start(layout, installation) {
+        init_file = match &*at_start(layout, installation) {
             "" => String::new(),
             _ => format!("init-file={}\n", layout.conf().join(AT_START).display()),
         },
@@ -99,13 +99,15 @@ pub fn options(layout: &Layout, server: &Server, installation: &Installation) ->
 }
 
 /// Statements of every start. MariaDB's crash recovery logs the DDL that it completes, and would wait for an ACK before
-/// anyone can connect, so semi-sync is enabled only afterwards.
-pub fn at_start(layout: &Layout, installation: &Installation) -> &'static str {
+/// anyone can connect, so semi-sync is enabled only afterwards. A source that begins in observe mode starts as its agent
+/// has stored.
+pub fn at_start(layout: &Layout, installation: &Installation) -> String {
     match installation.family {
-        ServerFamily::Mariadb if !layout.bare && !layout.observe => {
-            "SET GLOBAL rpl_semi_sync_master_enabled=ON;\n"
+        ServerFamily::Mariadb if layout.observe => crate::server::startup::init_file_text(false),
+        ServerFamily::Mariadb if !layout.bare => {
+            "SET GLOBAL rpl_semi_sync_master_enabled=ON;\n".to_owned()
         }
-        _ => "",
+        _ => String::new(),
     }
 }
 

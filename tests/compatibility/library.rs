@@ -97,7 +97,6 @@ async fn serves_the_event_history(release: &str) -> Result<()> {
 pub async fn a_router_has_the_configured_consistency(play: &Playground) -> Result<()> {
     // In place of the status port: a process has one metrics recorder, and another test installs it.
     operator::edit(play, "router-1", "\nhttp = ", "\n# ")?;
-    operator::edit(play, "router-1", "consistency = \"session\"", "")?;
     let mut config = Config::load(&operator::config(play, "router-1"))?.into_router()?;
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     (config.listen, config.query) = (format!("127.0.0.1:{port}"), None);

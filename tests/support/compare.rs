@@ -1,5 +1,6 @@
-//! Holding every replica against the source: definitions, rows, and the servers' own checksums.
+//! Holding every replica against the source: definitions, rows, accounts, and the servers' own checksums.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -11,6 +12,8 @@ use super::{http, sql};
 
 /// Schemas that are each server's own.
 const OWN: &str = "'mysql','information_schema','performance_schema','sys','plimsoll'";
+/// Accounts that each server has created for itself.
+const OWN_USERS: &str = "'root','mysql','mariadb.sys','mysql.sys','mysql.session','mysql.infoschema','player','plimsoll','PUBLIC'";
 /// A replica that is not there by then is stuck.
 const CATCH_UP_MAX: Duration = Duration::from_secs(25);
 /// Attempts of that length: slow machines, long backlogs.
@@ -44,7 +47,7 @@ pub async fn all_equal(play: &Playground) -> Result<()> {
     Ok(())
 }
 
-/// Two servers have the same tables with the same rows, and the same definitions.
+/// Two servers have the same tables with the same rows, the same definitions, and the same accounts.
 pub async fn equal(source: &Server, replica: &Server) -> Result<()> {
     let name = &replica.name;
     let (mut at_source, mut at_replica) =
@@ -59,7 +62,35 @@ pub async fn equal(source: &Server, replica: &Server) -> Result<()> {
         ensure!(ours == theirs, "{name} has {theirs:?}, the source {ours:?}");
     }
     ensure!(ours.len() == theirs.len(), "{name}: views, routines, triggers differ in number");
+    let (ours, theirs) = (accounts(&mut at_source).await?, accounts(&mut at_replica).await?);
+    let (lacking, extra) = (&ours - &theirs, &theirs - &ours);
+    ensure!(ours == theirs, "{name} lacks {lacking:?}, and has {extra:?}");
     Ok(())
+}
+
+/// Each account and role: how it logs in, and its own grants.
+async fn accounts(conn: &mut Conn) -> Result<BTreeSet<String>> {
+    let users = format!("SELECT user, host FROM mysql.user WHERE user NOT IN ({OWN_USERS})");
+    let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
+    let mut all = BTreeSet::new();
+    for (user, host) in conn.query::<(String, String), _>(users).await? {
+        // A MariaDB role has no host, and its list includes what it inherits.
+        let (account, queries) = match host.is_empty() {
+            true => (quoted(&user), &["SHOW GRANTS FOR"][..]),
+            false => {
+                let account = format!("{}@{}", quoted(&user), quoted(&host));
+                (account, &["SHOW GRANTS FOR", "SHOW CREATE USER"][..])
+            }
+        };
+        for query in queries {
+            let lines: Vec<Vec<u8>> = conn.query(format!("{query} {account}")).await?;
+            let lines = lines.iter().map(|line| line.escape_ascii().to_string());
+            all.extend(
+                lines.filter(|line| !host.is_empty() || line.contains(&format!("TO {account}"))),
+            );
+        }
+    }
+    Ok(all)
 }
 
 async fn tables(conn: &mut Conn) -> Result<Vec<String>> {

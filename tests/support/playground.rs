@@ -12,6 +12,8 @@ use super::{Family, footprint};
 
 /// The binary under test.
 pub const PLIMSOLL: &str = env!("CARGO_BIN_EXE_plimsoll");
+/// For a test of what an operator does with a member that cannot replicate, which an automatic repair would forestall.
+pub const NO_REPAIR: [&str; 2] = ["--agent-option", "auto_repair = false"];
 
 /// A running cluster. Dropped without [`Playground::end`], it shows what its processes said last.
 pub struct Playground(plimsoll_driver::Playground);
@@ -105,10 +107,6 @@ impl Playground {
         if !arguments.contains(&"--promote") {
             // A test that kills the source's server mostly wants the same one back.
             command.args(["--promote", "manual"]);
-        }
-        if arguments.contains(&"--routers") && !arguments.contains(&"--consistency") {
-            // A strong read would hide a token that does not work.
-            command.args(["--consistency", "session"]);
         }
         if let Ok(version) = std::env::var("PLIMSOLL_TEST_VERSION")
             && !arguments.contains(&"--server-version")

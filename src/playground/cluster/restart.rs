@@ -32,7 +32,6 @@ impl Cluster {
             }
             process.stop(STOP_PATIENCE).await;
         }
-        self.rewind(name).await;
         self.start(name)?;
         say!("{name} restarted");
         // Whoever reads the file while this waits sees the pid that is there.
@@ -74,27 +73,6 @@ impl Cluster {
     async fn is_former(&self, name: &str) -> bool {
         let Some(server) = self.server(name).filter(|_| !self.layout.bare) else { return false };
         view::ends_at(server.agent.http).await.is_ok_and(|end| end.is_some())
-    }
-
-    /// As a unit does before it starts a server that may have died as the source.
-    async fn rewind(&self, name: &str) {
-        let Some(server) = self.server(name) else { return };
-        let agent = self.children.get(&server.agent.process);
-        if agent.is_none_or(|agent| agent.ended().is_some()) {
-            return;
-        }
-        let mut command = tokio::process::Command::new(&self.program);
-        command.args(["rewind", "--wait", "10", "--agent", &server.agent.http.to_string()]);
-        command.arg("--binlog-index").arg(self.layout.home(name).join("binlog.index"));
-        match command.output().await {
-            Ok(done) => {
-                let said = [done.stdout, done.stderr].concat();
-                say!("{name}: {}", String::from_utf8_lossy(&said).trim());
-            }
-            Err(error) => {
-                say!("{name}: rewind: {error}");
-            }
-        }
     }
 }
 

@@ -64,8 +64,16 @@ pub fn test_in(tree: (&Path, Packages), family: Option<Family>, script: &str, st
     let test = async {
         let options = ["--replicas", "2", "--promote", "auto"];
         if let Some(family) = family {
-            let more = ["--routers", "2", "--server-option", "max_connections=300"];
-            let play = Playground::start_with(family, &[options, more].concat()).await?;
+            // A strong read would hide a token that does not work.
+            let more = [
+                "--routers",
+                "2",
+                "--consistency",
+                "session",
+                "--server-option",
+                "max_connections=300",
+            ];
+            let play = Playground::start_with(family, &[&options[..], &more].concat()).await?;
             check(tree, play.home(), script, stacks).await?;
             play.end().await
         } else {

@@ -9,7 +9,7 @@ on_both_families!(a_native_replica_may_compress);
 async fn a_native_replica_may_compress(family: Family) -> Result<()> {
     let cluster = Playground::start_pair(family, &["--routers", "1"]);
     let (play, native) = tokio::try_join!(cluster, NativeReplica::start(family))?;
-    let (source, router) = (play.source()?, router(&play).await?);
+    let (source, router) = (play.source()?, router(&play)?);
     create_shop(&source).await?;
     compare::caught_up(&play).await?;
     // Without zlib, MySQL's replica fails unless it is offered zstd.

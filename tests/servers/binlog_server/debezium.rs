@@ -32,7 +32,7 @@ fn all_drivers_debezium_gets_each_row_once_on_mysql() {
         drop(debezium);
         lock.disconnect().await?;
 
-        let mut debezium = start(&play, &router(&play).await?, "debezium")?;
+        let mut debezium = start(&play, &router(&play)?, "debezium")?;
         debezium.output(|text| orders(text).len() == 2).await?;
         let mut workload = Workload::new(&play, family)?;
         for round in 0..20 {

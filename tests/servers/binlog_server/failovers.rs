@@ -36,7 +36,7 @@ async fn readers_continue(family: Family, version: &str, rounds: usize) -> Resul
     let play = Playground::start_with(family, &cluster).await?;
     create_shop(&play.source()?).await?;
     compare::caught_up(&play).await?;
-    let at = as_reader(&router(&play).await?);
+    let at = as_reader(&router(&play)?);
     let natives = native_replicas(family, &version, &at).await?;
     let mut processes = vec![
         Process::python(&play, family, &at, "gtid")?,

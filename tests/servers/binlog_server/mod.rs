@@ -20,7 +20,7 @@ use mysql_async::{Conn, Row};
 
 use super::router::clients::cache;
 use crate::support::playground::Server;
-use crate::support::{Context, Playground, Result, ensure, operator, sql};
+use crate::support::{Context, Playground, Result, ensure, sql};
 
 const MANUAL: &str = include_str!("../../../docs/applications/binlog-server.md");
 const FIRST_FILE: &str = "plimsoll.00000000000000000001";
@@ -55,10 +55,8 @@ fn as_reader(at: &Server) -> Server {
     Server { user: "reader".to_owned(), password: "a-password".to_owned(), ..at.clone() }
 }
 
-/// Makes the router check logins at the servers, as one from `plimsoll join` does. Returns it, with the playground's account.
-async fn router(play: &Playground) -> Result<Server> {
-    operator::edit(play, "router-1", "\nusers =", "\nserver_accounts = true\nusers =")?;
-    play.restart("router-1").await?;
+/// The router, with the playground's account.
+fn router(play: &Playground) -> Result<Server> {
     Ok(Server { name: "the router".to_owned(), port: play.router()?.port, ..play.source()? })
 }
 

@@ -124,7 +124,7 @@ async fn a_missing_certificate_does_not_stop_the_agent(family: Family) -> Result
 
 async fn the_router_moves_a_dump_from_a_frozen_member(family: Family) -> Result<()> {
     let play = Playground::start_with_witness(family, &["--routers", "1"]).await?;
-    let (source, at) = (play.source()?, router(&play).await?);
+    let (source, at) = (play.source()?, router(&play)?);
     create_shop(&source).await?;
     let mut dump = wait::until("the router prefers the replica", SOON, async || {
         let dump = Dump::open(&at, FIRST_FILE, 77).await?;

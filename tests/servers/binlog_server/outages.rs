@@ -9,14 +9,15 @@ use crate::support::{Family, Playground, Result, Signal, compare, on_both_famili
 on_both_families!(a_replica_outlasts_an_outage);
 
 async fn a_replica_outlasts_an_outage(family: Family) -> Result<()> {
-    let options = ["--routers", "1", "--consistency", "strong", "--promote", "manual"];
+    let options = ["--routers", "1", "--promote", "manual"];
     let play = Playground::start_with_witness(family, &options).await?;
     let (source, port) = (play.source()?, play.server("s2")?.binlog_port());
     create_shop(&source).await?;
     insert(&source, 1).await?;
     compare::caught_up(&play).await?;
     operator::edit(&play, "router-1", "\nusers =", "\nmax_wait = \"1s\"\nusers =")?;
-    let at = as_reader(&router(&play).await?);
+    play.restart("router-1").await?;
+    let at = as_reader(&router(&play)?);
     let native = NativeReplica::start(family).await?;
     native.set_position("").await?;
     sql::run(&native.server, &[&super::failovers::change_source_as_in_the_manual(family, &at)?])

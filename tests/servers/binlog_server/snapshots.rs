@@ -22,7 +22,7 @@ async fn a_dump_under_writes_starts_a_native_replica(family: Family) -> Result<(
     let play = Playground::start_pair(family, &["--routers", "1"]).await?;
     let (source, native) = (play.source()?, NativeReplica::start(family).await?);
     create_shop(&source).await?;
-    let change = change_source_as_in_the_manual(family, &as_reader(&router(&play).await?))?;
+    let change = change_source_as_in_the_manual(family, &as_reader(&router(&play)?))?;
     let ledger = Ledger::start(&source, 4).await?;
     let program = if family == Family::Mariadb { "mariadb-dump" } else { "mysqldump" };
     let line = from_manual("sh", "mariadb-dump")?.lines().find(|line| line.starts_with(program));
@@ -113,7 +113,7 @@ async fn a_lagging_replica_gives_its_own_position(family: Family) -> Result<()> 
     ensure!(follow(&end).await? == 0, "after it has caught up");
 
     // A router gives the source's own position, unless the session asks for the binlog port.
-    let mut routed = sql::connect(&router(&play).await?).await?;
+    let mut routed = sql::connect(&router(&play)?).await?;
     ensure!(binlog_status(&mut routed, family).await? == sql::binlog_end(&source, family).await?);
     routed.query_drop("SET @plimsoll_binlog=1").await?;
     ensure!(binlog_status(&mut routed, family).await? == end);

@@ -25,8 +25,11 @@ on_one_family!(mariadb, Mariadb, each_reader_takes_its_own_entry one_playground_
 const COUNT: &str = "SELECT COUNT(*) FROM d.t";
 
 async fn each_reader_takes_its_own_entry(family: Family) -> Result<()> {
-    let play =
-        Playground::start_with_postgres(family, &["--replicas", "1", "--routers", "1"]).await?;
+    let play = Playground::start_with_postgres(
+        family,
+        &["--replicas", "1", "--routers", "1", "--consistency", "session"],
+    )
+    .await?;
     let (source, replica) = (play.source()?, play.server("s2")?);
     sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     let old = http::token(&source.agent.http).await?;

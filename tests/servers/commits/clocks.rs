@@ -36,7 +36,7 @@ async fn one_wrong_clock(family: Family) -> Result<()> {
     ensure!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     let mut command = Command::new(PLIMSOLL);
     command.env("LD_PRELOAD", library).env("CLOCKS", clocks.path());
-    let arguments = ["--replicas", "1", "--witnesses", "1", "--encrypt"];
+    let arguments = ["--replicas", "1", "--witnesses", "1"];
     let play = Playground::start_by(command, family, &arguments).await?;
     commits_at_the_true_time(&play, "s1", "first").await?;
 

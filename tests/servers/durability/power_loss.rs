@@ -142,11 +142,7 @@ async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> 
 async fn nothing_is_lost(family: Family) -> Result<()> {
     let losses = std::env::var("PLIMSOLL_TEST_POWER_LOSSES").map_or(Ok(4), |text| text.parse())?;
     let mut choices = Choices::new("power loss");
-    let play = Playground::start_in_own_mounts(
-        family,
-        &["--promote", "auto", "--agent-option", "auto_repair = true"],
-    )
-    .await?;
+    let play = Playground::start_in_own_mounts(family, &["--promote", "auto"]).await?;
     sql::run(&play.source()?, &["CREATE DATABASE czech CHARACTER SET latin2"]).await?;
     compare::caught_up(&play).await?;
     order(&play, &["pause"]).await?;

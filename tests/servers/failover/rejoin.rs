@@ -7,21 +7,25 @@ use tokio::task::JoinSet;
 
 use super::former::{is_held, is_source, ready_names_the_source};
 use super::{follows, succeeded, verb};
-use crate::support::playground::Server;
+use crate::support::playground::{NO_REPAIR, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
+    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, operator, sql,
+    wait,
 };
 
 on_both_families!(
     committed_writes_are_held_until_they_are_replayed,
     a_deposed_source_disconnects_its_clients_and_rejoins,
+    rewind_cuts_what_no_quorum_has,
 );
 
 const SOON: Duration = Duration::from_secs(60);
+const WAITER: &str =
+    "SELECT id FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
 
-async fn started(family: Family) -> Result<Playground> {
-    let few = ["--promote", "auto", "--replicas", "1", "--witnesses", "1"];
-    let play = Playground::start_with(family, &few).await?;
+async fn started(family: Family, options: &[&str]) -> Result<Playground> {
+    let play =
+        Playground::start_with_witness(family, &[&["--promote", "auto"], options].concat()).await?;
     let table = "CREATE TABLE d.t (id INT PRIMARY KEY, word VARCHAR(20)) ENGINE=InnoDB";
     let rows = "INSERT INTO d.t VALUES (1, 'in an old file')";
     let more = "INSERT INTO d.t VALUES (2, 'before')";
@@ -33,14 +37,13 @@ async fn started(family: Family) -> Result<Playground> {
 
 /// The session that waits for the ACK.
 async fn waiter(server: &Server) -> Result<u64> {
-    let query = "SELECT id FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
-    wait::until("a COMMIT waits", SOON, async || sql::number(server, query).await).await
+    wait::until("a COMMIT waits", SOON, async || sql::number(server, WAITER).await).await
 }
 
 /// One transaction returns OK while the agent is dead, then the server crashes. Its binlog looks the same as
 /// after an ordinary crash.
 async fn committed_writes_are_held_until_they_are_replayed(family: Family) -> Result<()> {
-    let play = started(family).await?;
+    let play = started(family, &NO_REPAIR).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     let mut client = sql::connect(&s1).await?;
     play.signal("s1-agent", Signal::Kill).await?;
@@ -67,7 +70,7 @@ async fn committed_writes_are_held_until_they_are_replayed(family: Family) -> Re
     }
     is_held(&play, "s1", "may have heard OK").await?;
     let heard = "SELECT COUNT(*) FROM d.t WHERE word IN ('heard', 'after')";
-    ensure!(sql::number(&s1, heard).await? == 2, "neither rewind nor rejoin has removed them");
+    ensure!(sql::number(&s1, heard).await? == 2, "the rejoin has removed them");
     let shown = verb(&play, &["rejoin", "--replica", "s1"]).await?;
     ensure!(shown.contains("INSERT INTO `d`.`t`") && shown.contains("'heard'"), "{shown}");
     println!("{shown}");
@@ -89,12 +92,60 @@ async fn committed_writes_are_held_until_they_are_replayed(family: Family) -> Re
     play.end().await
 }
 
-/// Without `on_fenced`. Several commit groups wait, and one client is in the middle of a transaction.
-async fn a_deposed_source_disconnects_its_clients_and_rejoins(family: Family) -> Result<()> {
-    let play = started(family).await?;
+/// A cluster whose source crashed while a COMMIT waited. `None` if the test took so long to kill it that the COMMIT
+/// counts as stalled.
+async fn crashed_during_a_commit(family: Family) -> Result<Option<Playground>> {
+    let play = Playground::start_with_witness(family, &["--promote", "auto"]).await?;
+    let (s1, others) = (play.server("s1")?, ["s2-agent", "witness-1"]);
+    sql::run(&s1, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
+    compare::caught_up(&play).await?;
+    let (mut client, mut observer) = (sql::connect(&s1).await?, sql::connect(&s1).await?);
+    let evidence = async |is_wanted: fn(&str) -> bool| {
+        wait::until("the agent stores its evidence", SOON, async || {
+            let text = std::fs::read_to_string(play.dir().join("s1-agent/tail-evidence.json"))?;
+            ensure!(is_wanted(&text), "{text}");
+            Ok(text)
+        })
+        .await
+    };
+    evidence(|text| text.contains("watching")).await?;
+    operator::stop(&play, &others, Signal::Kill).await?;
+    let commit = tokio::spawn(async move { client.query_drop("INSERT INTO d.t VALUES (1)").await });
+    while observer.query_first::<u64, _>(WAITER).await?.is_none() {}
+    operator::stop(&play, &["s1"], Signal::Kill).await?;
+    ensure!(commit.await?.is_err(), "the client got an OK");
+    if !evidence(|text| !text.contains("watching")).await?.contains("server_ended") {
+        return Ok(None);
+    }
+    operator::stop(&play, &["s1-agent"], Signal::Kill).await?;
+    operator::start(&play, &others).await?;
+    Ok(Some(play))
+}
+
+async fn rewind_cuts_what_no_quorum_has(family: Family) -> Result<()> {
+    let play = loop {
+        if let Some(play) = crashed_during_a_commit(family).await? {
+            break play;
+        }
+    };
     let s1 = play.server("s1")?;
-    let config = play.dir().join("conf/s1-agent.toml");
-    std::fs::write(&config, std::fs::read_to_string(&config)?.replace("on_fenced", "# on_fenced"))?;
+    is_source(&play, "s2").await?;
+    play.restart("s1-agent").await?;
+    let index = play.dir().join("s1/binlog.index").display().to_string();
+    let said = operator::plimsoll(&["rewind", "--agent", &s1.agent.http, "--binlog-index", &index])
+        .await?;
+    ensure!(said.contains(".cut-at-"), "{said}");
+    play.restart("s1").await?;
+    follows(&play, "s1").await?;
+    ensure!(sql::number(&s1, "SELECT COUNT(*) FROM d.t").await? == 0, "the row is there");
+    compare::all_equal(&play).await?;
+    play.end().await
+}
+
+/// Several commit groups wait, and one client is in the middle of a transaction.
+async fn a_deposed_source_disconnects_its_clients_and_rejoins(family: Family) -> Result<()> {
+    let play = started(family, &[]).await?;
+    let s1 = play.server("s1")?;
     let mut open = sql::connect(&s1).await?;
     open.query_drop("BEGIN; INSERT INTO d.t VALUES (9, 'open')").await?;
     if family == Family::Mariadb {

@@ -106,7 +106,7 @@ async fn every_level_keeps_its_promise(family: Family) -> Result<()> {
 
 /// A cluster with two routers, and the registers on every server.
 async fn start(family: Family, arguments: &[&str]) -> Result<Playground> {
-    let arguments = [&["--routers", "2"], arguments].concat();
+    let arguments = [&["--routers", "2", "--consistency", "session"], arguments].concat();
     let play = Playground::start_with(family, &arguments).await?;
     let table = "CREATE TABLE levels.registers (id INT PRIMARY KEY, version INT UNSIGNED NOT NULL)";
     let rows: Vec<String> = (0..REGISTERS).map(|register| format!("({register}, 0)")).collect();

@@ -13,7 +13,8 @@ use crate::support::{
 on_one_family!(mariadb, Mariadb, it_is_turned_on_under_load_and_a_failover_follows);
 
 async fn it_is_turned_on_under_load_and_a_failover_follows(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &["--promote", "auto"]).await?;
+    let play =
+        Playground::start_with_witness(family, &["--promote", "auto", "--encrypt=false"]).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     let before = operator::status(&play, "all have registered", operator::all_registered).await?;

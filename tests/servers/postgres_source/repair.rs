@@ -40,7 +40,7 @@ impl Drop for Mount {
 
 async fn a_standby_keeps_its_data_until_the_copy_is_complete() -> Result<()> {
     privileges::require_mounts()?;
-    let cluster = Cluster::start_with_witness(&["--agent-option", "auto_repair = true"]).await?;
+    let cluster = Cluster::start_with_witness(&[]).await?;
     cluster.rows("s1", "CREATE TABLE orders AS SELECT 1 n").await?;
     cluster.caught_up("s2").await?;
     let data = cluster.data("s2")?;
@@ -87,7 +87,7 @@ async fn a_standby_keeps_its_data_until_the_copy_is_complete() -> Result<()> {
 }
 
 async fn an_emptied_primary_and_a_standby_with_a_blank_control_file_return() -> Result<()> {
-    let options = ["--replicas", "2", "--promote", "auto", "--agent-option", "auto_repair = true"];
+    let options = ["--replicas", "2", "--promote", "auto"];
     let cluster = Cluster::start(&options).await?;
     cluster.rows("s1", "CREATE TABLE orders AS SELECT 1 n").await?;
     cluster.protected("").await?;

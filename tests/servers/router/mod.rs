@@ -35,6 +35,11 @@ async fn start(family: Family) -> Result<Playground> {
     Playground::start_pair(family, &["--routers", "1"]).await
 }
 
+/// The same, for tests of tokens and of the level `session`, whose faults a strong read would hide.
+async fn start_at_session_level(family: Family) -> Result<Playground> {
+    Playground::start_pair(family, &["--routers", "1", "--consistency", "session"]).await
+}
+
 /// A server alone, to compare the router's answers with. Its writes are not replicated, which saves time.
 async fn start_reference(family: Family, arguments: &[&str]) -> Result<Playground> {
     Playground::start_with(family, &[&["--bare", "--replicas", "0"], arguments].concat()).await

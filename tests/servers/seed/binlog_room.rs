@@ -7,16 +7,7 @@ use crate::support::{Family, Playground, Result, compare, on_both_families, oper
 on_both_families!(binlogs_without_room_for_a_copy_are_moved);
 
 async fn binlogs_without_room_for_a_copy_are_moved(family: Family) -> Result<()> {
-    let options = [
-        "--replicas",
-        "1",
-        "--witnesses",
-        "1",
-        "--promote",
-        "auto",
-        "--agent-option",
-        "auto_repair = true",
-    ];
+    let options = ["--replicas", "1", "--witnesses", "1", "--promote", "auto"];
     let play = Playground::start_in_own_mounts(family, &options).await?;
     let run = async |script: &str| {
         shell(&play, &format!("set -e; cd {}; {script}", play.dir().display())).await

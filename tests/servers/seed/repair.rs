@@ -70,11 +70,7 @@ fn generate(choices: &mut Choices, kinds: &[&str]) -> String {
 }
 
 async fn start(family: Family) -> Result<Playground> {
-    let play = Playground::start_with_witness(
-        family,
-        &["--promote", "auto", "--agent-option", "auto_repair = true"],
-    )
-    .await?;
+    let play = Playground::start_with_witness(family, &["--promote", "auto"]).await?;
     sql::run(&play.source()?, &SCHEMA).await?;
     compare::caught_up(&play).await?;
     Ok(play)

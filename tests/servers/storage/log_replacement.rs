@@ -43,7 +43,7 @@ async fn returns(play: &Playground, replacements: usize) -> Result<()> {
 #[test]
 fn a_log_that_is_rolled_back_corrupt_or_too_far_behind_is_replaced() {
     run_within(4 * WITHIN, Family::Mariadb, async |family| {
-        let options = ["auto_repair = true", "segment = \"64KiB\"", "keep_free = \"1048576GiB\""];
+        let options = ["segment = \"64KiB\"", "keep_free = \"1048576GiB\""];
         let options = options.map(|one| ["--agent-option", one]);
         let options = [options.as_flattened(), &["--promote", "auto"]].concat();
         let play = Playground::start_with(family, &options).await?;

@@ -54,9 +54,6 @@ impl Cluster {
     ) -> Result<Cluster> {
         let mut command = Command::new(program);
         command.args(["playground", "--server", family.name()]).args(arguments);
-        if !arguments.contains(&"--consistency") {
-            command.args(["--consistency", "session"]);
-        }
         command.envs(environment.iter().cloned());
         let mut playground = Playground::spawn(program, command)?;
         playground.usable().await?;

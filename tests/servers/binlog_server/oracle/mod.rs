@@ -96,7 +96,7 @@ impl World {
             create_shop(server).await?;
             sql::run(server, &BULK).await?;
         }
-        let router = router(&play).await?;
+        let router = router(&play)?;
         let taken = Vec::new();
         Ok(World {
             play,

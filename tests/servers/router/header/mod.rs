@@ -38,8 +38,16 @@ const SCHEMA: [&str; 5] = [
 ];
 
 /// Nearly every request opens a pool, which stays open.
-pub const OPTIONS: [&str; 6] =
-    ["--replicas", "1", "--routers", "2", "--server-option", "max_connections=1000"];
+pub const OPTIONS: [&str; 8] = [
+    "--replicas",
+    "1",
+    "--routers",
+    "2",
+    "--consistency",
+    "session",
+    "--server-option",
+    "max_connections=1000",
+];
 
 async fn middleware_carries_tokens_between_routers(family: Family) -> Result<()> {
     let options = [&OPTIONS[..], &["--postgres-agent-option", "include = ['shop.*']"]];

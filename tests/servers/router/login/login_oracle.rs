@@ -192,9 +192,7 @@ async fn by_host_name(family: Family) -> Result<()> {
 }
 
 async fn answers_agree(family: Family, resolves_names: bool) -> Result<()> {
-    let play =
-        start(family, resolves_names, "server_accounts = true\nmatch_client_address = true\n")
-            .await?;
+    let play = start(family, resolves_names, "").await?;
     let source = play.source()?;
     let server = Entrance::to(source.port).await?;
     let ours = [
@@ -246,8 +244,7 @@ async fn answers_agree(family: Family, resolves_names: bool) -> Result<()> {
 }
 
 async fn an_older_routers_accounts_keep_working(family: Family) -> Result<()> {
-    let play =
-        start(family, false, "server_accounts = true\nmatch_client_address = false\n").await?;
+    let play = start(family, false, "match_client_address = false\n").await?;
     let accounts = [
         "CREATE USER app@'127.0.0.1' IDENTIFIED BY 'p'",
         "CREATE USER app@'127.0.1.2' IDENTIFIED BY 'p' ACCOUNT LOCK",

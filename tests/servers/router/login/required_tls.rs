@@ -97,7 +97,7 @@ async fn start(family: Family, verifies: bool, cert: &Path, key: &Path) -> Resul
     let tls = format!("[agent.server]\n{}", mode("tls"));
     operator::edit(&play, "s1-agent", "[agent.server]", &tls)?;
     play.restart("s1-agent").await?;
-    let keys = format!("server_accounts = true\n{}", mode("server_tls"));
+    let keys = mode("server_tls");
     restart_with(&play, &keys).await?;
     let routed = Server { port: play.router()?.port, ..play.source()? };
     wait::until("the router serves", SOON, async || sql::run(&routed, &["DO 0"]).await).await?;

@@ -3,7 +3,7 @@
 use mysql_async::prelude::Queryable;
 use mysql_async::{ChangeUserOpts, Conn, Error};
 
-use super::tls::{mariadb_11, restart_with};
+use super::tls::mariadb_11;
 use crate::servers::router::clients::{mysql, run};
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
@@ -15,7 +15,6 @@ on_both_families!(the_servers_decide_who_logs_in, a_changed_password_locks_no_ac
 
 async fn the_servers_decide_who_logs_in(family: Family) -> Result<()> {
     let play = crate::servers::router::start(family).await?;
-    restart_with(&play, "server_accounts = true\n").await?;
     let accounts = [
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY AUTO_INCREMENT)",
@@ -68,7 +67,6 @@ async fn the_servers_decide_who_logs_in(family: Family) -> Result<()> {
 /// Open sessions have the old password, and a replica that lags does not know the new one.
 async fn a_changed_password_locks_no_account(family: Family) -> Result<()> {
     let play = crate::servers::router::start(family).await?;
-    restart_with(&play, "server_accounts = true\n").await?;
     let (source, replica) = (play.source()?, play.server("s2")?);
     let accounts = [
         "CREATE DATABASE d",

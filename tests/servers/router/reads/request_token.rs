@@ -23,8 +23,7 @@ async fn global_token(conn: &mut Conn) -> Result<String> {
 #[test]
 fn an_unusable_token_makes_a_read_strong_and_a_usable_one_needs_no_source() {
     run(Family::Mariadb, async |family| {
-        let options =
-            ["--replicas", "1", "--witnesses", "1", "--routers", "1", "--consistency", "strong"];
+        let options = ["--replicas", "1", "--witnesses", "1", "--routers", "1"];
         let play = Playground::start_with(family, &options).await?;
         let (source, router) = (play.source()?, play.router()?);
         sql::run(&source, &["CREATE DATABASE d", pools::TABLE]).await?;

@@ -5,7 +5,7 @@ use mysql_async::prelude::Queryable;
 
 use super::{pools, read_only};
 use crate::servers::router::clients::{python, run, script};
-use crate::servers::router::{connect, idle, start};
+use crate::servers::router::{connect, idle, start_at_session_level};
 use crate::support::operator::SOON;
 use crate::support::{Context, Family, Playground, Result, ensure, on_both_families, wait};
 
@@ -14,7 +14,8 @@ on_both_families!(reads_see_writes_wherever_they_run, sessions_share_one_replica
 const WRITES: u64 = 150;
 
 async fn reads_see_writes_wherever_they_run(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--routers", "1"]).await?;
+    let play =
+        Playground::start_with(family, &["--routers", "1", "--consistency", "session"]).await?;
     let router = play.router()?;
     let mut writer = connect(&router).await?;
     let mut reader = connect(&router).await?;
@@ -91,7 +92,7 @@ pub async fn status(conn: &mut Conn, name: &str) -> Result<String> {
 
 /// One cluster for all cases, which is most of their cost.
 async fn sessions_share_one_replica(family: Family) -> Result<()> {
-    let play = start(family).await?;
+    let play = start_at_session_level(family).await?;
     a_client_is_told_what_it_asked_for(&play, family).await?;
     read_only::transactions_run_on_the_replica(&play, family).await?;
     idle::sessions_give_their_connections_back(&play).await?;

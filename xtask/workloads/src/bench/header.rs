@@ -24,7 +24,7 @@ const TURN: u32 = 50;
 pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     let mut delays = Delays::build()?;
     let mut arguments = bench.server_options();
-    arguments.extend(["--routers", "1", "--consistency", "strong", "--promote", "manual"]);
+    arguments.extend(["--routers", "1", "--promote", "manual"]);
     let cluster = Cluster::start_with(bench.family, &arguments, &delays.environment()).await?;
     fill(&cluster.source()?).await?;
     let token = Cluster::token(&cluster.source()?).await?;

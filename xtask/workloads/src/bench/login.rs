@@ -30,8 +30,8 @@ const ACCOUNTS_AT_ONCE: usize = 250;
 /// The release cannot be built, or a login fails.
 pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     let release = released::build_optimized(RELEASE)?;
-    let ours = start(bench, &program(), "match_client_address = true\n").await?;
-    let peer = start(bench, &release, "").await?;
+    let ours = start(bench, &program(), "").await?;
+    let peer = start(bench, &release, "server_accounts = true\n").await?;
     report.server_version(Cluster::text(&ours.source()?, "SELECT VERSION()").await?);
     let ports = [
         (OURS, ours.router()?.port),
@@ -82,7 +82,7 @@ async fn start(bench: Bench, program: &Path, setting: &str) -> Result<Cluster> {
     let arguments = ["--replicas", "0", "--witnesses", "1", "--routers", "1"];
     let cluster = Cluster::start_of(program, bench.family, &arguments, &[]).await?;
     Cluster::run(&cluster.source()?, "CREATE USER app IDENTIFIED BY 'a-password'").await?;
-    let settings = format!("\nserver_accounts = true\n{setting}users =");
+    let settings = format!("\n{setting}users =");
     edit(&cluster, "router-1.toml", |text| text.replace("\nusers =", &settings))?;
     cluster.restart("router-1").await?;
     let port = cluster.router()?.port;

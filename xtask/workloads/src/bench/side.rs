@@ -22,11 +22,11 @@ const WAIT: Duration = Duration::from_secs(50);
 pub enum Side {
     /// Plimsoll: COMMIT returns when two of three members have flushed it.
     Ours,
-    /// The same, with TLS between the members.
-    Encrypted,
+    /// The same, without TLS between the members.
+    Unencrypted,
     /// Release c0fcdae, with TLS.
     Released,
-    /// With TLS and quorum durability.
+    /// With quorum durability.
     QuorumDurability,
     /// Native semi-sync: COMMIT returns when a replica has *received* it.
     SemiSync,
@@ -44,7 +44,7 @@ impl Side {
     pub fn name(self) -> &'static str {
         match self {
             Side::Ours => "ours",
-            Side::Encrypted => "ours, with TLS",
+            Side::Unencrypted => "ours, without TLS",
             Side::Released => "c0fcdae",
             Side::QuorumDurability => "ours, quorum durability",
             Side::SemiSync => "native semi-sync",
@@ -58,7 +58,7 @@ impl Side {
     fn follow(self, workers: Option<u32>) -> Option<Follow> {
         let (semi_sync, flush_relay_log) = match self {
             Side::Ours
-            | Side::Encrypted
+            | Side::Unencrypted
             | Side::Released
             | Side::QuorumDurability
             | Side::Alone
@@ -90,8 +90,9 @@ impl Side {
         let mut arguments = bench.server_options();
         match self {
             Side::Ours => {}
-            Side::Encrypted | Side::Released => arguments.push("--encrypt"),
-            Side::QuorumDurability => arguments.extend(["--encrypt", "--durability", "quorum"]),
+            Side::Unencrypted => arguments.push("--encrypt=false"),
+            Side::Released => arguments.push("--encrypt"),
+            Side::QuorumDurability => arguments.extend(["--durability", "quorum"]),
             Side::Alone | Side::Floor => arguments.extend(["--bare", "--replicas", "0"]),
             _ => arguments.push("--bare"),
         }
@@ -147,7 +148,7 @@ impl Running {
         let source = self.source()?;
         for replica in self.replicas()? {
             match self.side {
-                Side::Ours | Side::Encrypted | Side::Released | Side::QuorumDurability => {
+                Side::Ours | Side::Unencrypted | Side::Released | Side::QuorumDurability => {
                     ours_caught_up(&source, &replica).await?
                 }
                 _ => native::caught_up(self.bench.family, &source, &replica, CATCH_UP_MAX).await?,

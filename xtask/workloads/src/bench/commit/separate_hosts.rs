@@ -18,7 +18,7 @@ use crate::bench::peers::native;
 use crate::cluster::{Cluster, processor_of};
 
 /// New clusters use TLS.
-const OURS: Side = Side::Encrypted;
+const OURS: Side = Side::Ours;
 const NATIVE: Side = Side::SemiSync;
 const UNIFORM: &[&str] = &["--rand-type=uniform"];
 const CPU: &str = "three agents' CPU per commit";
