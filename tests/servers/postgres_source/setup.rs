@@ -34,6 +34,77 @@ fn a_server_that_admits_only_tls_stays_so() {
     });
 }
 
+/// Who can connect, and what the application's role can do, is as before `init`, but for the member's own address.
+#[test]
+fn a_server_is_no_worse_off() {
+    run(Family::Mariadb, async |_| {
+        let (site, programs) = (Site::new(&["db1", "db2"]).await?, Programs::find()?);
+        let mut hosts =
+            [Stock::new("db1", &site, &programs)?, Stock::new("db2", &site, &programs)?];
+        let done = Box::pin(no_worse_off(&mut hosts)).await;
+        with_logs(done, &hosts)
+    });
+}
+
+/// What each attempt of the role `shop` prints, or that it fails. `other` is another host.
+async fn abilities(server: &Stock<'_>, other: &Stock<'_>) -> Result<Vec<(String, Option<String>)>> {
+    let outside = server.host.address_for_tests()?.to_string();
+    let logins =
+        [(server, "127.0.0.1"), (server, &outside), (other, "10.77.0.1"), (other, &outside)];
+    let actions = [
+        "CREATE UNLOGGED TABLE made (n int); INSERT INTO made VALUES (1); DROP TABLE made",
+        "CREATE TEMPORARY TABLE made AS SELECT 1",
+        "CREATE FUNCTION made() RETURNS int RETURN 1; DROP FUNCTION made",
+        "LISTEN made; UNLISTEN made; NOTIFY made",
+        "SHOW search_path; SHOW TimeZone; SHOW max_connections; SHOW synchronous_commit",
+        "SELECT count(*) FROM pg_authid",
+    ];
+    let attempts = logins
+        .map(|login| (login, "SELECT 1"))
+        .into_iter()
+        .chain(actions.map(|sql| (logins[0], sql)));
+    let mut all = Vec::new();
+    for ((from, host), sql) in attempts {
+        let login = format!("host={host} user=shop dbname=shop password=shop connect_timeout=5");
+        let done = outcome(from.program("psql", &["-XAtqwc", sql, &login])?).await?;
+        all.push((
+            format!("{} to {host}: {sql}", from.host.name),
+            done.succeeded().ok().map(|it| it.out),
+        ));
+    }
+    Ok(all)
+}
+
+async fn no_worse_off([db1, db2]: &mut [Stock<'_>; 2]) -> Result<()> {
+    tokio::try_join!(db1.install(), db2.install())?;
+    db1.sql(&[
+        "CREATE ROLE shop LOGIN PASSWORD 'shop'",
+        "CREATE DATABASE shop OWNER shop",
+        "CREATE TABLE counter (id serial PRIMARY KEY)",
+    ])
+    .await?;
+    let before = abilities(db1, db2).await?;
+    ensure!(before.iter().filter(|(_, out)| out.is_some()).count() == 6, "{before:#?}");
+    let compare = async |db1: &Stock<'_>, db2: &Stock<'_>, step: &str| {
+        let now = abilities(db1, db2).await?;
+        ensure!(now == before, "after {step}: {now:#?}, before: {before:#?}");
+        Ok(())
+    };
+    db1.ok(&format!("plimsoll init --source {URL} --yes")).await?;
+    db1.pg_ctl("restart").await?;
+    compare(db1, db2, "init").await?;
+    db1.start_service()?;
+    db1.until_status("one host runs", |status| status["healthy"] == true).await?;
+    db2.ok(&invite(db1).await?).await?;
+    db2.start_service()?;
+    db2.host.logs("db2 is seeded and replicating").await?;
+    compare(db1, db2, "join").await?;
+    db1.ok("plimsoll protect on --force").await?;
+    compare(db1, db2, "protect on").await?;
+    Box::pin(leave(db1, db2)).await?;
+    compare(db1, db2, "leave").await
+}
+
 /// db2 has no TLS.
 async fn only_tls([db1, db2]: &mut [Stock<'_>; 2]) -> Result<()> {
     tokio::try_join!(db1.install(), db2.install())?;

@@ -9,6 +9,7 @@ mod routine;
 mod settings;
 mod startup;
 pub(super) mod tls;
+mod unchanged;
 pub(super) mod writer;
 
 use std::collections::BTreeMap;
@@ -73,7 +74,9 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
     until_status(db2, "the cluster has its full strength", is_at_full_strength).await?;
     let status = db1.run(page.next(db1)?).await?.succeeded()?.out;
     ensure!(status.contains("healthy") && status.contains("protected"), "{status}");
+    let connect = page.next(db1)?;
     page.finish()?;
+    the_application_connects(db1, db3, connect).await?;
     binlog_ports_are_open(db1, db2).await?;
     db1.run(&format!("{init} --yes")).await?.succeeded()?;
     db2.run("plimsoll verify").await?.succeeded()?;
@@ -93,6 +96,28 @@ async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) ->
     a_detached_source_starts_writable(db1, db2).await?;
     the_replica_takes_over(db1, db2, writer).await?;
     release_restores_the_event_scheduler(db2).await
+}
+
+/// `connect` is the page's last command.
+async fn the_application_connects(db1: &Host<'_>, db3: &Host<'_>, connect: &str) -> Result<()> {
+    db1.value(
+        "CREATE USER app@'10.77.0.%' IDENTIFIED BY 'pw'; GRANT SELECT ON shop.* TO app@'10.77.0.%'",
+    )
+    .await?;
+    db1.value("CREATE USER remote IDENTIFIED BY 'remote'; GRANT INSERT ON shop.* TO remote")
+        .await?;
+    let line = connect.replace("db1", "10.77.0.1").replace(" -p ", " -ppw ");
+    let mut client = std::process::Command::new("mariadb");
+    client
+        .arg("--no-defaults")
+        .args(line.split(' ').skip(1))
+        .args(["-e", "SELECT 1 FROM orders LIMIT 1"]);
+    wait::until("the router admits it", PATIENCE, async || {
+        outcome(db1.wrap(&client)?).await?.succeeded()
+    })
+    .await?;
+    let written = db3.as_remote(("10.77.0.2", 6446), "INSERT INTO shop.orders VALUES (-2)").await?;
+    written.succeeded().map(drop)
 }
 
 async fn create_the_cluster(db1: &mut Host<'_>, init: &str, writer: &Writer) -> Result<()> {
@@ -242,8 +267,8 @@ async fn up_supervises_its_roles(db1: &Host<'_>, writer: &Writer) -> Result<()> 
         db1.log().lines().filter_map(|line| line.split_once(&marker)?.1.parse().ok()).collect()
     };
     db1.signal_service(Signal::Hangup)?;
-    wait::until("both roles reload", PATIENCE, async || {
-        ensure!(db1.log().matches("secrets and certificates renewed").count() == 2, "not yet");
+    wait::until("all roles reload", PATIENCE, async || {
+        ensure!(db1.log().matches("secrets and certificates renewed").count() == 3, "not yet");
         Ok(())
     })
     .await?;
@@ -290,6 +315,8 @@ async fn the_replica_takes_over(db1: &mut Host<'_>, db2: &Host<'_>, writer: Writ
     writer.finish_at(db2).await?;
     let mut app = sql::open(writer::login(&db2.socket())).await?;
     app.query_drop("INSERT INTO shop.orders VALUES (0)").await?;
+    // The router beside the dead server has followed.
+    db1.as_remote(("127.0.0.1", 6446), "INSERT INTO shop.orders VALUES (-3)").await?.succeeded()?;
     let warnings = db2.run("plimsoll protect on").await?.succeeded()?.err;
     ensure!(!warnings.contains("only coordinator"), "{warnings}");
 

@@ -31,7 +31,7 @@ const SAME_ON_BOTH_FLAVORS: [&str; 25] = [
     "failover::preference::mysql::",
     "router::query::mysql::(the_description|tokens_of|transactions_hold)",
     "storage::recompression::mysql::",
-    "operations::refusals::mysql::(a_config|an_unreachable)",
+    "operations::refusals::mysql::(a_config|a_new_cluster|an_unreachable)",
     "storage::retention::mysql::(a_source_s_new_log|segments_go|who_is_given_up)",
     "operations::rotation::mysql::",
     "router::header::mysql::",
@@ -98,7 +98,7 @@ const LONG_ON_MYSQL: [&str; 33] = [
     "servers::scale::chaos::mysql::",
     "servers::scale::failover::mysql::(a_failover_repeats|backups)",
     "servers::seed::((binlog_room|failover|repair)::mysql::|mysql::(an_interrupted|existing_data))",
-    "servers::setup::(routine::)?mysql::",
+    "servers::setup::(routine::|unchanged::)?mysql::",
     "servers::apply::statement_format::mysql::",
     "servers::failover::stuck::mysql::",
 ];
