@@ -100,6 +100,13 @@ impl Names {
         ring.get(behind.checked_sub(1)?).cloned()
     }
 
+    /// How many transactions after `lsn` have no GTID.
+    pub fn anonymous_after(&self, lsn: Lsn) -> usize {
+        let ring = self.ring();
+        let later = ring.iter().rev().take_while(|named| named.lsn > lsn);
+        later.filter(|named| named.gtid.is_none()).count()
+    }
+
     fn ring(&self) -> MutexGuard<'_, VecDeque<Named>> {
         // No code that can panic runs under the lock.
         self.0.ring.lock().unwrap_or_else(PoisonError::into_inner)

@@ -3,21 +3,21 @@
 //! A transaction is seen at the source only after our ACK has reached it, and a group that was acknowledged
 //! in part not before the next one: replicas may show it earlier. So the server itself is asked, through a
 //! session of its own, whether it shows the last transaction that this reign has released. MariaDB says
-//! where a new snapshot stands in the binlog, MySQL which GTIDs it has executed; neither waits for a
-//! COMMIT.
+//! where a new snapshot stands in the binlog, MySQL which GTIDs it has executed, or how many transactions
+//! without one are committing; neither waits for a COMMIT.
 //!
 //! Nobody asks while nobody wants to read there.
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Family, Session, quote};
+use plimsoll_mysql::server::{Family, Session, quote, text};
+use plimsoll_mysql_backend::verify;
 use plimsoll_mysql_backend::verify::xa_commit::Unfinished;
-use plimsoll_mysql_backend::verify::{self, snapshot};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::freshness::{Named, Shows};
 use tokio::time::{sleep, timeout};
-use wal::{LogReader, Timestamp};
+use wal::{Gtid, Timestamp};
 
 use crate::engine::mysql::parts::MysqlParts;
 use crate::state::Released;
@@ -82,7 +82,7 @@ async fn find_out(
         Some(session) => session,
         None => session.insert(Session::open(server, ANSWER).await?),
     };
-    while !shows(session, parts.log.reader(), &last).await? {
+    while !shows(session, parts, &last).await? {
         sleep(LOOK).await;
     }
     if released().is_some_and(|now| now.epoch == epoch) {
@@ -95,17 +95,30 @@ async fn find_out(
 /// Whether whoever reads now sees `last`, and with it everything before it.
 async fn shows(
     session: &mut Session,
-    log: &LogReader,
+    parts: &MysqlParts,
     last: &Named,
 ) -> Result<bool, verify::Error> {
     if session.family() == Family::Mariadb {
         let unfinished = Unfinished::read(session).await?;
         let reached = unfinished.position >= last.end;
-        return Ok(reached && unfinished.all_visible(log, last.end.clone()).await?);
+        return Ok(reached && unfinished.all_visible(parts.log.reader(), last.end.clone()).await?);
     }
-    snapshot::check_mysql(session).await?;
-    // Nothing has been committed yet.
-    let Some(gtid) = &last.gtid else { return Ok(true) };
-    let sql = format!("SELECT GTID_SUBSET({},@@GLOBAL.gtid_executed)", quote(&gtid.to_string()));
-    Ok(session.value(sql).await?.as_deref() == Some("1"))
+    let gtid = quote(&last.gtid.as_ref().map(Gtid::to_string).unwrap_or_default());
+    let sql = format!("SELECT @@binlog_order_commits, GTID_SUBSET({gtid},@@GLOBAL.gtid_executed)");
+    let row = session.row(sql).await?;
+    let later = match (text(&row, 0) == "1", &last.gtid) {
+        (true, Some(_)) => return Ok(text(&row, 1) == "1"),
+        (true, None) => parts.freshness.names.anonymous_after(last.lsn),
+        // Without an order of commits, only a moment without any is proof.
+        (false, _)
+            if session.value("SELECT @@GLOBAL.gtid_owned = ''").await?.as_deref() == Some("1") =>
+        {
+            0
+        }
+        (false, _) => return Ok(false),
+    };
+    // This counts the sessions between their write to the binlog and their commit. While `last` is uncommitted, so are
+    // all later transactions, and one session's commit writes at most two.
+    let row = session.row("SHOW GLOBAL STATUS LIKE 'Ongoing_anonymous_transaction_count'").await?;
+    Ok(text(&row, 1).parse().is_ok_and(|committing: usize| committing <= later / 2))
 }
