@@ -31,6 +31,7 @@ const LOOKUPS_MAX: usize = 64;
 const CONTROL: [&str; 12] = [
     "BEGIN", "CASE", "DECLARE", "ELSE", "ELSEIF", "ELSIF", "FOR", "IF", "LOOP", "REPEAT", "WHEN", "WHILE",
 ];
+const DECLARING: [&str; 2] = ["DECLARE", "FOR"];
 /// The statements that are checked, and those that have a SET clause.
 #[rustfmt::skip]
 const VERBS: [&str; 13] = [
@@ -102,6 +103,8 @@ struct Checker<'a> {
     edits: Edits,
     /// A name without a scope may be a local variable.
     in_program: bool,
+    /// The packet has declared a local variable.
+    declares: bool,
     nesting: usize,
     /// The strings that the packet has assigned to variables, which PREPARE may then run.
     assigned: Vec<Vec<u8>>,
@@ -110,8 +113,18 @@ struct Checker<'a> {
 
 impl<'a> Checker<'a> {
     fn new(facts: &'a Facts, database: Option<&'a [u8]>, edits: Edits) -> Checker<'a> {
-        let (selected, in_program, nesting, assigned, findings) = Default::default();
-        Checker { facts, database, selected, edits, in_program, nesting, assigned, findings }
+        let (selected, in_program, declares, nesting, assigned, findings) = Default::default();
+        Checker {
+            facts,
+            database,
+            selected,
+            edits,
+            in_program,
+            declares,
+            nesting,
+            assigned,
+            findings,
+        }
     }
 
     fn statements(&mut self, mut tokens: Scanner<'_>) -> Result<(), Refusal> {
@@ -129,7 +142,7 @@ impl<'a> Checker<'a> {
         match first {
             _ if first.is_any(&CONTROL) || tokens.at(b':') => {
                 self.in_program |= !tokens.at_end() && !tokens.is("WORK");
-                skip_to_verb(tokens);
+                self.declares |= first.is_any(&DECLARING) | skip_to_verb(tokens);
                 return Ok(true);
             }
             _ if first.is("SET") => return self.set(tokens),
@@ -204,10 +217,13 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// Skips labels, conditions and parameter lists.
-fn skip_to_verb(tokens: &mut Scanner<'_>) {
+/// Skips labels, conditions and parameter lists. Returns whether a declaration was among them.
+fn skip_to_verb(tokens: &mut Scanner<'_>) -> bool {
+    let mut declares = false;
     while !tokens.at_end() && (!tokens.is_any(&VERBS) || tokens.ahead().at(b'(')) {
+        declares |= tokens.is_any(&DECLARING);
         let mut depth = 0;
         while tokens.take().is_some_and(|token| token.nest(&mut depth) > 0) {}
     }
+    declares
 }

@@ -62,7 +62,7 @@ impl Checker<'_> {
         let needed = |(token, _): &Spanned<'_>| {
             matches!(token, Token::Symbol(b'?') | Token::Assign | Token::Unclear(_))
         };
-        let may_be_local = self.in_program && scope.is_empty();
+        let may_be_local = self.declares && scope.is_empty();
         let editable = target.len() + 1 + value.len() < TOKENS_MAX
             && !value.iter().any(needed)
             && !may_be_local;

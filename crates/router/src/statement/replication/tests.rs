@@ -37,6 +37,10 @@ fn the_rest_is_edited_or_refused() {
             Ok("SET sql_log_bin=1; SET @plimsoll =1"),
         ),
         ("SET GLOBAL gtid_purged='a'", Err("SET gtid_purged")),
+        (
+            "BEGIN NOT ATOMIC DECLARE sql_log_bin INT; SET sql_log_bin=0; END",
+            Err("SET sql_log_bin"),
+        ),
         ("BEGIN; SET server_id=1", Err("SET server_id")),
         ("SET STATEMENT a=1 FOR RESET QUERY CACHE, MASTER", Err("RESET MASTER")),
         ("CREATE PROCEDURE p() BEGIN DO 1; END; RESET MASTER", Err("RESET MASTER")),
