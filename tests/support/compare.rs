@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, from_value};
 
 use super::playground::{Playground, Server};
-use super::{http, sql};
+use super::{http, sql, wait};
 
 /// Schemas that are each server's own.
 const OWN: &str = "'mysql','information_schema','performance_schema','sys','plimsoll'";
@@ -21,8 +21,11 @@ const CATCH_UP_TRIES: usize = 6;
 
 /// Returns when every replica has applied all that was acknowledged so far.
 pub async fn caught_up(play: &Playground) -> Result<()> {
-    let source = play.source()?;
-    let token = http::token(&source.agent.http).await?;
+    // The playground notices a switchover a moment after the command returns.
+    let token = wait::until("the source issues a token", CATCH_UP_MAX, async || {
+        http::token(&play.source()?.agent.http).await
+    })
+    .await?;
     let path = format!("/v1/wait?after={token}&timeout={}s", CATCH_UP_MAX.as_secs());
     for Server { name, agent, .. } in play.replicas()? {
         for attempt in 1..=CATCH_UP_TRIES {
@@ -47,8 +50,24 @@ pub async fn all_equal(play: &Playground) -> Result<()> {
     Ok(())
 }
 
-/// Two servers have the same tables with the same rows, the same definitions, and the same accounts.
+/// Two servers have the same data and the same accounts.
 pub async fn equal(source: &Server, replica: &Server) -> Result<()> {
+    same_data(source, replica).await?;
+    let ours = accounts(&mut sql::connect(source).await?).await?;
+    let theirs = accounts(&mut sql::connect(replica).await?).await?;
+    let (lacking, mut extra) = (&ours - &theirs, &theirs - &ours);
+    // MariaDB's binlog does not say who created a routine, so there a native replica too grants this to the definer.
+    extra.retain(|grant| !grant.starts_with("GRANT EXECUTE, ALTER ROUTINE ON "));
+    ensure!(
+        lacking.is_empty() && extra.is_empty(),
+        "{} lacks {lacking:?}, and has {extra:?}",
+        replica.name
+    );
+    Ok(())
+}
+
+/// Two servers have the same tables with the same rows, and the same definitions.
+pub async fn same_data(source: &Server, replica: &Server) -> Result<()> {
     let name = &replica.name;
     let (mut at_source, mut at_replica) =
         (sql::connect(source).await?, sql::connect(replica).await?);
@@ -62,9 +81,6 @@ pub async fn equal(source: &Server, replica: &Server) -> Result<()> {
         ensure!(ours == theirs, "{name} has {theirs:?}, the source {ours:?}");
     }
     ensure!(ours.len() == theirs.len(), "{name}: views, routines, triggers differ in number");
-    let (ours, theirs) = (accounts(&mut at_source).await?, accounts(&mut at_replica).await?);
-    let (lacking, extra) = (&ours - &theirs, &theirs - &ours);
-    ensure!(ours == theirs, "{name} lacks {lacking:?}, and has {extra:?}");
     Ok(())
 }
 

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use crate::servers::failover::succeeded;
 use crate::support::operator::{self, SOON, order};
+use crate::support::playground::NO_REPAIR;
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
     verify, wait,
@@ -14,7 +15,7 @@ on_both_families!(an_operator_retries_and_skips);
 const REPLICAS: [&str; 2] = ["s2", "s3"];
 
 async fn an_operator_retries_and_skips(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+    let play = Playground::start_with(family, &[["--promote", "auto"], NO_REPAIR].concat()).await?;
     let config = operator::config(&play, "s2-agent");
     std::fs::write(&config, std::fs::read_to_string(&config)? + "replica_binlog = true\n")?;
     play.restart("s2-agent").await?;

@@ -51,7 +51,8 @@ async fn a_dump_under_writes_starts_a_native_replica(family: Family) -> Result<(
     ledger.stop().await?;
     insert(&source, 3).await?;
     native.shows(ORDERS, &[1, 2, 3]).await?;
-    compare::equal(&source, &native.server).await?;
+    // The dump has no accounts.
+    compare::same_data(&source, &native.server).await?;
     a_replica_with_the_sources_id_stops(&play, &native).await?;
     native.play.end().await?;
     play.end().await

@@ -40,7 +40,12 @@ async fn a_first_start_that_fails_never_holds_a_commit(family: Family) -> Result
     let source = play.source()?;
     let ledger = Ledger::start(&source, 1).await?;
     sql::run(&source, &["SET GLOBAL sync_binlog = 0"]).await?;
-    edit(&play, "s1-agent", "[agent.server]", "[agent.server]\nstart = \"binlgo.000001:4\"")?;
+    edit(
+        &play,
+        "s1-agent",
+        "[agent.server]",
+        "[agent.server]\nmanage_settings = false\nstart = \"binlgo.000001:4\"",
+    )?;
     start(&play, &["s1-agent", "coordinator-1"]).await?;
     agent_alarm(&play, "sync_binlog").await?;
     ledger.grows(20, SOON).await.context("with settings that the agent refuses")?;

@@ -9,9 +9,9 @@ use super::super::changes::dumped;
 use super::observe::Seen;
 use crate::coverage::events::{Fate, ROWS};
 use crate::coverage::{Case, Outcome, page};
-use crate::support::playground::{PLIMSOLL, Server};
+use crate::support::playground::{NO_REPAIR, PLIMSOLL, Server};
 use crate::support::{
-    Context, Family, Playground, Result, bail, compare, ensure, http, sql, verify, wait,
+    Context, Family, Playground, Result, bail, compare, ensure, http, operator, sql, verify, wait,
 };
 
 const SOON: Duration = Duration::from_secs(40);
@@ -49,7 +49,7 @@ pub async fn applied(family: Family, cases: &[Case], told: Told) -> Result<()> {
 
 /// Cases that stop the replicas, one after another: each is then moved behind it by hand.
 pub async fn stopped(family: Family, cases: &[Case]) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+    let play = Playground::start_pair(family, &NO_REPAIR).await?;
     for case in cases.iter().filter(|case| case.runs_on(family)) {
         stops(&play, family, case).await.with_context(|| format!("case {:?}", case.name))?;
     }
@@ -102,7 +102,10 @@ async fn adopt(play: &Playground, replica: &Server, at: &str) -> Result<()> {
     command.args(["adopt", "--replica", &replica.name, "--at", at, "--no-verify"]);
     let done = command.args(["--coordinator", &play.coordinator()?]).output().await?;
     ensure!(done.status.success(), "adopt: {}", String::from_utf8_lossy(&done.stderr));
-    Ok(())
+    wait::until("it is accepted without a comparison", SOON, async || {
+        operator::order(play, &["accept", "--replica", &replica.name]).await.map(drop)
+    })
+    .await
 }
 
 /// Runs a case's statements, and checks that the binlog then holds what the case says, and nothing

@@ -12,7 +12,7 @@ use super::binlog_server::dump::Dump;
 use super::router::clients::cache;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, SOON};
-use crate::support::playground::end_with_this_thread;
+use crate::support::playground::{NO_REPAIR, end_with_this_thread};
 use crate::support::{Context, Family, Playground, Result, Signal, ensure, http, run, sql, wait};
 
 const COORDINATOR: &str = "coordinator-1";
@@ -61,7 +61,11 @@ impl Browser {
 #[test]
 fn it_follows_a_cluster_through_failures_on_mariadb() {
     run(Family::Mariadb, async |family| {
-        let play = Playground::start_with(family, &["--promote", "auto", "--routers", "2"]).await?;
+        let play = Playground::start_with(
+            family,
+            &[["--promote", "auto"], ["--routers", "2"], NO_REPAIR].concat(),
+        )
+        .await?;
         let (at, mut browser) = (play.coordinator()?, Browser::start()?);
         wait::until("the dashboard is announced", SOON, async || {
             let printed = play.words("../playground");

@@ -102,9 +102,14 @@ async fn a_stuck_source_is_given_up_and_a_locked_one_is_not(family: Family) -> R
     for (what, whose) in [("disk", ""), ("acks", "-agent")] {
         ledger.grows(50, SOON).await?;
         let (pid, began) = (play.pid_of(&format!("{old}{whose}"))?, Instant::now());
-        std::fs::write(switches.path().join(format!("{what}-{pid}")), "")?;
+        let switch = switches.path().join(format!("{what}-{pid}"));
+        std::fs::write(&switch, "")?;
         let new = succeeded(&play, &old).await.context(what)?;
         println!("{what}: {new} has taken over after {:.1?}", began.elapsed());
+        // A server whose disk hangs cannot be fenced, and its clients wait.
+        if what == "disk" {
+            std::fs::remove_file(switch)?;
+        }
         follows(&play, &old).await.context(what)?;
         old = new;
     }

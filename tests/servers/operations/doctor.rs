@@ -169,7 +169,10 @@ async fn a_mended_setting_survives_a_restart(family: Family) -> Result<()> {
     // Right now, and wrong again after the next start.
     sql::run(&server, &["SET GLOBAL sync_binlog=1", "SET GLOBAL read_only=1"]).await?;
     let (code, named) = found(&play, "s2").await?;
-    for topic in ["sync_binlog", "read_only"] {
+    // On MySQL, the agent has persisted `read_only`.
+    let topics =
+        if family == Family::Mysql { &["sync_binlog"][..] } else { &["sync_binlog", "read_only"] };
+    for &topic in topics {
         let after = |finding: &&(String, String, String)| {
             finding.0 == topic && finding.1 == "wrong" && finding.2.contains("after a restart")
         };

@@ -52,7 +52,7 @@ async fn added_column(play: &Playground) -> Result<()> {
     let (source, pg) = (play.source()?, play.pg1());
     let admin = pg.connect(Role::Superuser).await?;
     admin.batch_execute("ALTER TABLE own.t ADD note text; UPDATE own.t SET note = 'mine'").await?;
-    sql::run(&source, &["ALTER TABLE own.t MODIFY n VARCHAR(9), ADD m DOUBLE DEFAULT (RAND())"])
+    sql::run(&source, &["ALTER TABLE own.t MODIFY n VARCHAR(9), ADD m DOUBLE DEFAULT (SIN(id))"])
         .await?;
     let alarm = pg.alarm("PLM563").await?;
     ensure!(alarm["text"].to_string().contains("column note"), "{alarm}");

@@ -21,9 +21,9 @@ on_both_families!(an_ok_needs_the_quorum, observe_mode_needs_no_agent);
 
 const SOON: Duration = Duration::from_secs(60);
 
-async fn start(family: Family) -> Result<Playground> {
-    let arguments = ["--replicas", "1", "--witnesses", "1", "--routers", "1"];
-    let play = Playground::start_with(family, &arguments).await?;
+async fn start(family: Family, level: &str) -> Result<Playground> {
+    let play =
+        Playground::start_with_witness(family, &["--routers", "1", "--consistency", level]).await?;
     let setup = [
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY)",
@@ -93,7 +93,8 @@ async fn all_hear(router: &Router, base: u32, ok: bool) -> Result<()> {
 }
 
 async fn an_ok_needs_the_quorum(family: Family) -> Result<()> {
-    let play = start(family).await?;
+    // Without a quorum, the driver's strong read at login would fail before any write is tried.
+    let play = start(family, "session").await?;
     let (source, router) = (play.source()?, play.router()?);
     all_hear(&router, 100, true).await?;
     let token = http::token(&source.agent.http).await?;
@@ -160,7 +161,7 @@ async fn every_level_is_served(conn: &mut Conn, token: &str, id: u32) -> Result<
 }
 
 async fn observe_mode_needs_no_agent(family: Family) -> Result<()> {
-    let play = start(family).await?;
+    let play = start(family, "strong").await?;
     let (source, router) = (play.source()?, play.router()?);
     statements_keep_their_meaning(connect(&router).await?).await?;
     verb(&play, &["protect", "off"]).await?;

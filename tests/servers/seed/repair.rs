@@ -86,7 +86,8 @@ async fn copied(play: &Playground, (name, number): (&str, usize), source: &str) 
     .await?;
     operator::promotable(play, name).await?;
     let (source, replica) = (play.server(source)?, play.server(name)?);
-    compare::equal(&source, &replica).await?;
+    // A repair keeps the replica's own accounts, so only the source's are compared.
+    compare::same_data(&source, &replica).await?;
     for query in [
         "SHOW DATABASES",
         "SELECT User FROM mysql.tables_priv UNION ALL SELECT User FROM mysql.user WHERE User LIKE 'u%' ORDER BY 1",

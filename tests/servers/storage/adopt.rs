@@ -112,11 +112,13 @@ async fn a_wrong_position_is_never_promotable(play: &Playground, family: Family)
     ensure!(answer.0 == 200, "{answer:?}");
     play.restart("s2-agent").await?;
     alarm(play, "PLM550", "not been verified").await?;
-    compare::all_equal(play).await?;
+    let (status, body) = http::get(&agent, "/v1/role").await?;
+    ensure!(status == 503, "it serves reads: {body}");
     not_promotable(play, "s2", "not been verified").await?;
     let said = order(play, &["switchover", "--to", "s2"]).await.err().context("promoted")?;
     ensure!(said.to_string().contains("not been verified"), "{said}");
     order(play, &["verify"]).await?;
+    compare::all_equal(play).await?;
     promotable(play, "s2").await
 }
 

@@ -26,7 +26,10 @@ async fn alarm(play: &Playground, code: &str, raised: bool) -> Result<()> {
 }
 
 async fn recovers(family: Family) -> Result<()> {
-    let arguments = ["--replicas", "1", "--agent-option", "segment = \"1MiB\""];
+    // The default limits would prevent it.
+    let options = ["segment = \"1MiB\"", "keep_free = \"never\"", "keep_bytes = \"never\""];
+    let options = options.map(|option| ["--agent-option", option]);
+    let arguments = [&["--replicas", "1"], options.as_flattened()].concat();
     let play = Playground::start_in_own_mounts(family, &arguments).await?;
     for agent in AGENTS {
         play.signal(agent, Signal::Kill).await?;
@@ -49,7 +52,7 @@ async fn recovers(family: Family) -> Result<()> {
         .await?;
         let file = play.dir().join(format!("conf/{agent}.toml"));
         let text = std::fs::read_to_string(&file)?;
-        std::fs::write(file, text.replace("[agent]\n", "[agent]\nkeep_bytes = \"2MiB\"\n"))?;
+        std::fs::write(file, text.replace("keep_bytes = \"never\"", "keep_bytes = \"2MiB\""))?;
     }
     ensure!(!writer.is_finished(), "COMMITs returned without space for them");
     for agent in AGENTS {

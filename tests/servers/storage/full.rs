@@ -31,7 +31,9 @@ fn the_cluster_goes_on_without_the_source_s_log() {
 
 /// COMMITs need the source's own log no more than any other. What it lacks comes from the others.
 async fn source_without_room(family: Family) -> Result<()> {
-    let play = Playground::start_in_own_mounts(family, &CLUSTER).await?;
+    // The logs are compared from their first record.
+    let arguments = [&CLUSTER[..], &["--agent-option", "keep_free = \"never\""]].concat();
+    let play = Playground::start_in_own_mounts(family, &arguments).await?;
     let log = play.source()?.agent.log;
     let folder = log.parent().context("the log has no folder")?.to_owned();
     play.signal("s1-agent", Signal::Kill).await?;
@@ -153,10 +155,12 @@ pub async fn shell(play: &Playground, script: &str) -> Result<String> {
     Ok(said)
 }
 
-/// What `plimsoll log verify` says, and how many records there are.
+/// What `plimsoll log verify` says, and the last record.
 async fn verified(play: &Playground, log: &Path) -> Result<(String, u64)> {
     let said = shell(play, &format!("{PLIMSOLL} log verify {}", log.display())).await?;
-    let records = said.strip_prefix("sound: ").and_then(|rest| rest.split(' ').next());
+    let records = said
+        .strip_prefix("sound: ")
+        .and_then(|rest| rest.split("last record ").nth(1)?.split(' ').next());
     let records = records.and_then(|number| number.parse().ok()).context("not sound")?;
     Ok((said, records))
 }

@@ -46,6 +46,7 @@ async fn a_read_that_writes_is_never_repeated(family: Family) -> Result<()> {
     compare::all_equal(&play).await.context("a read has written at a replica")?;
 
     // No replica is there, so that it runs at the source, and no quorum, so that it waits for its COMMIT.
+    conn.query_drop("SET plimsoll_consistency = 'session'").await?;
     for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Stop).await?;
     }
