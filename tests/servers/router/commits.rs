@@ -17,7 +17,11 @@ use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
 };
 
-on_both_families!(an_ok_needs_the_quorum, observe_mode_needs_no_agent);
+on_both_families!(
+    an_ok_needs_the_quorum,
+    a_reused_gtid_confirms_nothing,
+    observe_mode_needs_no_agent
+);
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -140,6 +144,33 @@ async fn an_ok_needs_the_quorum(family: Family) -> Result<()> {
     waiting.await??;
     every_level_is_served(&mut connect(&router).await?, &token, 1000).await?;
     play.end().await
+}
+
+/// After a reset of the binlog, new commits get the GTIDs of transactions that the quorum has.
+async fn a_reused_gtid_confirms_nothing(family: Family) -> Result<()> {
+    let reset =
+        if family == Family::Mysql { "RESET BINARY LOGS AND GTIDS" } else { "RESET MASTER" };
+    for is_agent_frozen in [true, false] {
+        let play = start(family, "strong").await?;
+        let (source, mut conn) = (play.source()?, connect(&play.router()?).await?);
+        for id in 1..=20 {
+            conn.query_drop(format!("INSERT INTO d.t VALUES ({id})")).await?;
+        }
+        if is_agent_frozen {
+            play.signal("s1-agent", Signal::Stop).await?;
+        }
+        sql::unprotect(&source, family).await?;
+        sql::run(&source, &[reset]).await?;
+        // The agent may hold it instead.
+        let insert = conn.query_drop("INSERT INTO d.t VALUES (21)");
+        let answer = tokio::time::timeout(Duration::from_secs(7), insert).await;
+        ensure!(!matches!(answer, Ok(Ok(()))), "OK; the agent was frozen: {is_agent_frozen}");
+        for name in ["s1-agent", "s1"] {
+            play.signal(name, Signal::Kill).await?;
+        }
+        play.end().await?;
+    }
+    Ok(())
 }
 
 /// Without agents. A statement that waited for them would outlast the test.

@@ -15,7 +15,7 @@ use wal::{Gtid, Timestamp};
 
 use super::agents::Ask;
 use super::names::named;
-use super::{Fleet, NAMED_WITHIN, Target};
+use super::{Fleet, NAMED_WITHIN, State, Target};
 
 /// Covers a restart of the agent. After this the client hears that the outcome is unknown.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
@@ -52,14 +52,47 @@ impl Commit {
     }
 }
 
+impl State {
+    /// The timestamp of a commit, if the agent has pushed all of its GTIDs.
+    fn pushed(&self, commit: &Commit) -> Option<Timestamp> {
+        commit
+            .gtids()?
+            .iter()
+            .try_fold(None, |newest, gtid| Some(newest.max(Some(self.names.get(gtid)?))))?
+    }
+}
+
 impl Fleet {
+    /// Every commit that is sent from now on gets a later timestamp.
+    pub(crate) fn committed_up_to(&self) -> Option<Timestamp> {
+        let state = self.shared.state();
+        state.picture.committed.max(state.picture.most_applied(Instant::now()))
+    }
+
     /// Whether a client may hear OK for a commit that has just returned at `source`. If so, later `session` reads
-    /// see it.
-    pub(crate) async fn confirm(&self, commit: &Commit, source: &Target) -> bool {
-        let answer = match self.is_confirmed(commit, source) {
+    /// see it. `before` is [`Fleet::committed_up_to`] from before the commit was sent.
+    pub(crate) async fn confirm(
+        &self,
+        commit: &Commit,
+        source: &Target,
+        before: Option<Timestamp>,
+    ) -> bool {
+        let wait_for = async |commit: &Commit| match self.is_confirmed(commit, source) {
             true => Ok(None),
             false => timeout(CONFIRM_WITHIN, Box::pin(self.confirmation(commit, source))).await,
         };
+        let (mut commit, mut answer) = (commit, wait_for(commit).await);
+        // An older transaction proves nothing: after a reset of its binlog, the server gives out the same GTIDs again.
+        let proof =
+            answer.as_ref().ok().and_then(|asked| self.shared.state().pushed(commit).or(*asked));
+        if commit.gtids().is_some()
+            && proof.is_some()
+            && proof <= before
+            && self.confirms_at(source)
+        {
+            commit = &Commit::Unidentified;
+            answer = Box::pin(wait_for(commit)).await;
+        }
         let confirmed = answer.map(|answer| self.acknowledge(commit, source, answer)).is_ok();
         if let Some(known) = self.shared.state().picture.servers.get(&source.name) {
             known.server.has_unconfirmed.store(!confirmed, Ordering::Relaxed);
@@ -75,12 +108,7 @@ impl Fleet {
     /// Notes a commit whose client is about to get OK. `answer` is from the agent, if that had to be asked.
     fn acknowledge(&self, commit: &Commit, source: &Target, answer: Option<Timestamp>) {
         let (mut state, now) = (self.shared.state(), Instant::now());
-        let newest = |gtids: &[Gtid]| {
-            gtids
-                .iter()
-                .try_fold(None, |newest, gtid| Some(newest.max(Some(state.names.get(gtid)?))))
-        };
-        let pushed = commit.gtids().and_then(newest).flatten();
+        let pushed = state.pushed(commit);
         if let Some(timestamp) = pushed {
             state.picture.returned(&source.name, timestamp);
         }

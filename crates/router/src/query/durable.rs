@@ -5,6 +5,7 @@ use mysql_async::consts::StatusFlags;
 use mysql_async::prelude::Queryable;
 use plimsoll_mysql::server::Family;
 use plimsoll_mysql::server::own_gtid;
+use wal::Timestamp;
 
 use super::{Api, Error};
 use crate::fleet::{Commit, Target};
@@ -12,11 +13,16 @@ use crate::fleet::{Commit, Target};
 const LEFT_OPEN: &str = "the statement began a transaction and did not commit it";
 
 impl Api {
-    /// After a statement at the source has succeeded.
+    /// After a statement at the source has succeeded. `before` is what the cluster had committed before it was sent.
     ///
     /// # Errors
     /// [`Error::RolledBack`] if it has left a transaction open; [`Error::Unknown`].
-    pub(super) async fn durable(&self, conn: &mut Conn, target: &Target) -> Result<(), Error> {
+    pub(super) async fn durable(
+        &self,
+        conn: &mut Conn,
+        target: &Target,
+        before: Option<Timestamp>,
+    ) -> Result<(), Error> {
         let open = StatusFlags::SERVER_STATUS_IN_TRANS;
         if conn.last_ok_packet().is_some_and(|ok| ok.status_flags().contains(open)) {
             return Err(Error::RolledBack(LEFT_OPEN.to_owned()));
@@ -24,15 +30,20 @@ impl Api {
         // In observe mode nothing is confirmed, so the GTID is not worth a query.
         let commit =
             if self.fleet.confirms_at(target) { self.last_commit(conn).await } else { None };
-        self.confirmed(&commit.unwrap_or(Commit::Unidentified), target).await
+        self.confirmed(&commit.unwrap_or(Commit::Unidentified), target, before).await
     }
 
     /// Waits for the quorum's confirmation.
     ///
     /// # Errors
     /// [`Error::Unknown`].
-    pub(super) async fn confirmed(&self, commit: &Commit, target: &Target) -> Result<(), Error> {
-        let confirmed = self.fleet.confirm(commit, target).await;
+    pub(super) async fn confirmed(
+        &self,
+        commit: &Commit,
+        target: &Target,
+        before: Option<Timestamp>,
+    ) -> Result<(), Error> {
+        let confirmed = self.fleet.confirm(commit, target, before).await;
         confirmed.then_some(()).ok_or_else(|| Error::Unknown { server: target.name.to_string() })
     }
 

@@ -215,6 +215,7 @@ impl Api {
             conn.reset_connection(true);
             page.begin(&target.name, None);
             let writing = async {
+                let before = self.fleet.committed_up_to();
                 run(&mut conn, ask, page).await?;
                 if impact.writes && !calls_nothing(ask.sql.as_bytes(), &facts) {
                     let logs = conn
@@ -225,7 +226,7 @@ impl Api {
                         return Err(unreplicated(crate::unreplicated::report()));
                     }
                 }
-                self.durable(&mut conn, &target).await
+                self.durable(&mut conn, &target, before).await
             };
             let done = tokio::select! {
                 done = writing => done,
@@ -400,6 +401,7 @@ impl Api {
             }
             _ => None,
         };
+        let before = self.fleet.committed_up_to();
         let committing = async {
             if let (Some(key), Home::Source(_)) = (key, &home) {
                 once::note(&mut conn, key).await?;
@@ -411,7 +413,7 @@ impl Api {
                 Ok((reading.target.clone(), self.token_at(&reading.target, &reading.seen()).await))
             }
             (Ok(()), Home::Source(target)) => {
-                self.durable(&mut conn, &target).await?;
+                self.durable(&mut conn, &target, before).await?;
                 let token = self.token_at(&target, &self.fleet.saw(&target)).await;
                 Ok((target, token))
             }
@@ -427,7 +429,7 @@ impl Api {
         let (target, mut conn) = self.at_source(deadline).await?;
         let found = once::answered(&mut conn, key).await?;
         if found.is_some() {
-            self.confirmed(&Commit::Unidentified, &target).await?;
+            self.confirmed(&Commit::Unidentified, &target, None).await?;
         }
         let token = self.token_at(&target, &self.fleet.saw(&target)).await;
         Ok(found.map(|_| (target, token)))
@@ -443,14 +445,15 @@ impl Api {
     ) -> Result<Vec<u8>, Error> {
         if let Claim::Answered(answer) = once::claim(conn, key).await? {
             // The first attempt may be visible without the quorum having it.
-            self.confirmed(&Commit::Unidentified, target).await?;
+            self.confirmed(&Commit::Unidentified, target, None).await?;
             return Ok(answer);
         }
         let mut page = Page::in_memory(ANSWER_MAX);
         run(conn, ask, &mut page).await?;
         let answer = page.into_text();
+        let before = self.fleet.committed_up_to();
         once::commit(conn, key, &answer).await?;
-        self.durable(conn, target).await?;
+        self.durable(conn, target, before).await?;
         Ok(answer)
     }
 

@@ -91,6 +91,8 @@ pub struct Exchange<'a> {
     pub effect: Option<Effect>,
     /// A transaction was open before the current result.
     pub in_transaction: bool,
+    /// What the cluster had committed before this command.
+    pub committed_before: Option<wal::Timestamp>,
     /// For the rows of a process list.
     pub login_ids: Option<LoginIds>,
 }
@@ -252,7 +254,7 @@ impl Exchange<'_> {
             _ if !possible || tracked && fleet.trusts_missing_gtid(target) => return Ok(()),
             _ => Commit::Unidentified,
         };
-        let confirmed = fleet.confirm(&commit, target).await;
+        let confirmed = fleet.confirm(&commit, target, self.committed_before).await;
         confirmed.then_some(()).ok_or(Failure::Lost { next: Some(sequence), silent: false })
     }
 }

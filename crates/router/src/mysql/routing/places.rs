@@ -423,6 +423,7 @@ impl Session {
         let effect = at_home.then_some(errand.effect);
         let in_transaction = self.facts.transaction != Transaction::None;
         let exchange = Exchange {
+            committed_before: effect.and_then(|_| client.fleet.committed_up_to()),
             client,
             server,
             expected: errand.expected,

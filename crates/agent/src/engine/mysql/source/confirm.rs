@@ -5,8 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Family, Session, own_gtid, text};
+use plimsoll_mysql::binlog::GtidSet;
+use plimsoll_mysql::server::{self, Family, Session, own_gtid, text};
 use plimsoll_mysql_backend::verify::{self, snapshot};
+use plimsoll_node::freshness::Named;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use wal::{Gtid, Timestamp};
@@ -52,6 +54,9 @@ impl Confirming {
             Some(session) => session,
             None => Session::open(&parts.config.server()?.connection, CONNECT).await.ok()?,
         };
+        if was_reset(parts, &mut session).await.ok()? {
+            return None;
+        }
         let covered = is_covered(parts, &mut session).await.ok()?;
         checker.session = Some(session);
         if !covered {
@@ -63,21 +68,34 @@ impl Confirming {
     }
 }
 
+fn acknowledged(parts: &MysqlParts) -> Option<Named> {
+    let released = parts.shared.let_go().released?;
+    parts.freshness.names.last(released.lsn)
+}
+
+/// Whether the binlog has lost the last acknowledged transaction. New commits then have old positions and GTIDs.
+async fn was_reset(parts: &MysqlParts, session: &mut Session) -> Result<bool, verify::Error> {
+    let Some(last) = acknowledged(parts) else { return Ok(false) };
+    if session.family() == Family::Mysql {
+        return Ok(server::binlog_end(session).await? < last.end);
+    }
+    // MariaDB's binlog status can wait for a COMMIT.
+    let logged = session.value("SELECT @@GLOBAL.gtid_binlog_pos").await?.unwrap_or_default();
+    let logged = logged.parse::<GtidSet>().ok();
+    Ok(last.gtid.is_some_and(|gtid| !logged.is_some_and(|logged| logged.contains(&gtid))))
+}
+
 /// The usual case: the server has made nothing visible after the last acknowledged transaction. Other sessions'
 /// waiting COMMITs neither count nor delay the answer.
 async fn is_covered(parts: &MysqlParts, session: &mut Session) -> Result<bool, verify::Error> {
-    let acknowledged = || {
-        let released = parts.shared.let_go().released?;
-        parts.freshness.names.last(released.lsn)
-    };
     if session.family() == Family::Mariadb {
         let visible = snapshot::open_mariadb(session).await?;
         session.execute("ROLLBACK").await?;
-        return Ok(acknowledged().is_some_and(|last| visible <= last.end));
+        return Ok(acknowledged(parts).is_some_and(|last| visible <= last.end));
     }
     let row = session.row(own_gtid::QUERY).await?;
     let visible = own_gtid::last(&text(&row, 0), &text(&row, 1));
-    Ok(match (visible, acknowledged().and_then(|last| last.gtid)) {
+    Ok(match (visible, acknowledged(parts).and_then(|last| last.gtid)) {
         (
             Some(Gtid::Mysql { uuid, number, .. }),
             Some(Gtid::Mysql { uuid: of, tag, number: up_to }),
