@@ -63,6 +63,8 @@ pub use engine::mysql::http::rewind::Rewind;
 #[doc(hidden)]
 pub use engine::mysql::http::rewind::RewindAnswer;
 #[doc(hidden)]
+pub use engine::mysql::rejoin::saved_tail::undecided_tail;
+#[doc(hidden)]
 pub use engine::mysql::rejoin::{evidence, held_tail, replay};
 pub use engine::native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
 #[doc(hidden)]

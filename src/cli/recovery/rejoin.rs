@@ -136,7 +136,7 @@ fn show(name: &str, tail: &Summary) -> std::io::Result<()> {
     }
     match &tail.cannot_replay {
         Some(why) => say(format!("--replay is not possible: {why}."))?,
-        None => say("--replay repeats them at the source.")?,
+        None => say("--replay --user USER --password-file FILE repeats them at the source.")?,
     }
     match &tail.cannot_undo {
         Some(why) => say(format!("{name} must be rebuilt (PLM744): {why}.")),

@@ -161,8 +161,8 @@ impl Preparation {
             list(&format!("Line to append to {}", main.display()), &[format!("!include {path}")])?;
         }
         say_lines(
-            "\nThe agent will keep in the database plimsoll whether the server starts read-only. MariaDB gets an \
-             init_file that reads it.",
+            "\nThe agent will keep in the database plimsoll whether the server starts read-only. If the \
+             server is MariaDB, it gets an init_file that reads it.",
         )?;
         if let Some(drop_in) = &self.drop_in {
             list(

@@ -106,7 +106,7 @@ async fn the_application_connects(db1: &Host<'_>, db3: &Host<'_>, connect: &str)
     .await?;
     db1.value("CREATE USER remote IDENTIFIED BY 'remote'; GRANT INSERT ON shop.* TO remote")
         .await?;
-    let line = connect.replace("db1", "10.77.0.1").replace(" -p ", " -ppw ");
+    let line = connect.replace(" -p ", " -ppw ");
     let mut client = std::process::Command::new("mariadb");
     client
         .arg("--no-defaults")

@@ -402,6 +402,10 @@ async fn leave_names_a_reader(host: &Host<'_>) -> Result<()> {
 /// db2 is the source, and has the coordinator.
 async fn every_host_leaves(family: Family, [db1, db2, app]: [&mut Host<'_>; 3]) -> Result<()> {
     db2.run("plimsoll leave --yes").await?.failed_with("db2 is the source")?;
+    let saved = db1.home.join("etc/data/agent/held-of-epoch-1.undecided");
+    std::fs::write(&saved, "")?;
+    db1.run("plimsoll leave --yes").await?.failed_with("held-of-epoch-1.sql has the only copy")?;
+    std::fs::remove_file(saved)?;
     let plan = db1.run("plimsoll leave").await?.failed_with("--yes")?.out;
     ensure!(
         plan.contains("Remove the member db1") && plan.contains("GETS NO MORE CHANGES"),

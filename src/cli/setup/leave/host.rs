@@ -86,7 +86,7 @@ impl HostFiles {
     pub fn changes(&self) -> impl Iterator<Item = String> {
         let directories = self.directories.iter().map(|path| match path.ends_with("agent") {
             true => format!(
-                "DELETE {}, with this host's log and what it has saved from a former source.",
+                "DELETE {}, with this host's log, and any binlogs that a rejoin has saved.",
                 path.display()
             ),
             false => format!("Delete {}.", path.display()),

@@ -80,11 +80,24 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let text = "no source takes writes, so the log may have acknowledged transactions that no server has applied. \
                 Wait for the failover (`plimsoll status`), or pass --keep-log";
     anyhow::ensure!(log != Log::Needed || args.keep_log, refused(text));
+    if let Some(agent) = agent.filter(|_| !args.keep_log)
+        && let Some(file) = crate::agent::undecided_tail(&agent.data_dir)?
+    {
+        anyhow::bail!(refused(format!(
+            "{} has the only copy of transactions for which clients may have received OK. Decide on them with \
+             `plimsoll rejoin --replica {}`, or pass --keep-log",
+            file.display(),
+            agent.name
+        )));
+    }
     let mut keeps_log = args.keep_log || log != Log::Redundant;
     let mut host = HostFiles::of(&config, keeps_log)?;
 
     let mut changes: Vec<String> = membership.iter().flat_map(Membership::change).collect();
     changes.push("Stop Plimsoll on this host.".to_owned());
+    changes.extend(config.router.iter().map(|router| {
+        format!("CLOSE the router at {}. Move its applications to another router or to the source first.", router.listen)
+    }));
     changes.extend(mysql.iter().flat_map(|server| server.changes(keeps_log)));
     changes.extend(postgres.iter().flat_map(postgres::Cleanup::changes));
     let skipped = "KEEP Plimsoll's accounts, schema and settings in the server, which may make it start read-only.";

@@ -31,6 +31,15 @@ fn list(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+/// The SQL file of the oldest tail in an agent's directory that waits for a decision.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn undecided_tail(data_dir: &Path) -> io::Result<Option<PathBuf>> {
+    let paths = if data_dir.exists() { list(data_dir)? } else { Vec::new() };
+    Ok(paths.first().map(|path| path.with_extension("sql")))
+}
+
 /// Runs `work` on `data_dir`, and then raises or clears the alarm.
 async fn with_files<T: Send + 'static>(
     parts: &RejoinParts,
