@@ -34,7 +34,7 @@ async fn there_and_back(family: Family) -> Result<()> {
     under_load(&[&detach[..], &["--replica", "s3"]].concat()).await?;
     for (from, to) in [("s1", "s2"), ("s2", "s1")] {
         promotable(&play, to).await?;
-        under_load(&["switchover", "--to", to]).await?;
+        ledger.during(operator::switchover(&play, to)).await?;
         ledger.grows(50, SOON).await?;
         point_at(&play, family, from, to).await.with_context(|| format!("s3 follows {to}"))?;
     }

@@ -335,6 +335,7 @@ fn difference(ours: &Table, theirs: &Table) -> Option<String> {
     let comparable = |table: &Table| {
         let mut table = Table { plain_indexes_uncertain: false, lost: None, ..table.clone() };
         table.foreign_keys.iter_mut().for_each(|key| key.unchecked = false);
+        table.partitions.iter_mut().for_each(|partitions| partitions.is_unvalidated = false);
         table.columns.iter_mut().for_each(|column| column.collation = None);
         if ours.partitions.as_ref().is_some_and(|own| own.key.is_none() || own.is_imprecise()) {
             table.partitions = table.partitions.map(|_| Partitioning::default());
