@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use plimsoll_node::config::{Config, ConfigFile};
+use plimsoll_node::config::{AgentConfig, Config, ConfigFile};
 
 use self::cluster::{Log, Membership};
 use self::host::HostFiles;
@@ -80,16 +80,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let text = "no source takes writes, so the log may have acknowledged transactions that no server has applied. \
                 Wait for the failover (`plimsoll status`), or pass --keep-log";
     anyhow::ensure!(log != Log::Needed || args.keep_log, refused(text));
-    if let Some(agent) = agent.filter(|_| !args.keep_log)
-        && let Some(file) = crate::agent::undecided_tail(&agent.data_dir)?
-    {
-        anyhow::bail!(refused(format!(
-            "{} has the only copy of transactions for which clients may have received OK. Decide on them with \
-             `plimsoll rejoin --replica {}`, or pass --keep-log",
-            file.display(),
-            agent.name
-        )));
-    }
+    agent.filter(|_| !args.keep_log).map(check_saved_transactions).transpose()?;
     let mut keeps_log = args.keep_log || log != Log::Redundant;
     let mut host = HostFiles::of(&config, keeps_log)?;
 
@@ -131,6 +122,16 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     host.delete()?;
     say("This host has left the cluster.")?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn check_saved_transactions(agent: &AgentConfig) -> anyhow::Result<()> {
+    let Some(file) = crate::agent::undecided_tail(&agent.data_dir)? else { return Ok(()) };
+    anyhow::bail!(refused(format!(
+        "{} has the only copy of transactions for which clients may have received OK. Decide on them with \
+         `plimsoll rejoin --replica {}`, or pass --keep-log",
+        file.display(),
+        agent.name
+    )))
 }
 
 /// Refuses to leave two writable servers behind.
