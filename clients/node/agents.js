@@ -139,4 +139,5 @@ class Agents {
   }
 }
 
-module.exports = { Agents, warn };
+exports.Agents = Agents;
+exports.warn = warn;

@@ -86,4 +86,4 @@ class Link {
   }
 }
 
-module.exports = { Link };
+exports.Link = Link;

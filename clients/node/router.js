@@ -93,4 +93,5 @@ class Session {
   }
 }
 
-module.exports = { Session, hint };
+exports.Session = Session;
+exports.hint = hint;

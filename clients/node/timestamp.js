@@ -139,4 +139,8 @@ class Timestamp {
 /** @type {AsyncLocalStorage<Timestamp>} */
 const requests = new AsyncLocalStorage();
 
-module.exports = { HEADER, UNKNOWN, Timestamp, order, requests };
+exports.HEADER = HEADER;
+exports.UNKNOWN = UNKNOWN;
+exports.Timestamp = Timestamp;
+exports.order = order;
+exports.requests = requests;

@@ -201,4 +201,5 @@ function configured(host, port) {
   return topology;
 }
 
-module.exports = { Topology, configured };
+exports.Topology = Topology;
+exports.configured = configured;

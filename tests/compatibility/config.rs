@@ -1,7 +1,6 @@
 //! Configuration files of the releases load, and their values and defaults mean the same.
 
 use std::process::Command;
-use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll::cluster::AckWhen;
@@ -114,7 +113,7 @@ fn defaults_are_the_same_unless_the_changelog_has_a_step() {
 fn a_saved_cluster_ca_verifies_new_certificates() -> Result<()> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(released(THIRD, "config/cluster-ca.pem"))?)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = plimsoll_node::crypto::provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?;
     let cluster = Config::load(&released(THIRD, "config/mysql.toml"))?.cluster;
     let chain = ClusterCa::derive(&CaSeeds::of(&cluster))?.issue(["db1".to_owned()])?.chain();

@@ -13,6 +13,6 @@ mod wire;
 #[path = "f6488349/names.rs"]
 mod names;
 #[rustfmt::skip]
-#[allow(dead_code, unused_imports)]
+#[allow(dead_code, unused_imports, clippy::all)]
 #[path = "f6488349/tower/lib.rs"]
 pub mod tower;

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use bytes::Bytes;
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use wal::postgres::{Piece, timeline_of};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use wal::{
     BinlogPosition, Body, ClusterId, Epoch, Find, FrameBuilder, Gtid, Incarnation, Log, LogOptions,
     LogReader, Lsn, Timestamp, Transaction, TransactionClass,

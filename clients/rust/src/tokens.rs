@@ -50,7 +50,7 @@ impl Tokens {
     pub fn later_than(&self, token: &str) -> Option<String> {
         let text = self.text()?;
         let Some(token) = Token::parse(token).filter(|_| text != UNKNOWN) else {
-            return Some(text).filter(|_| token != UNKNOWN);
+            return (token != UNKNOWN).then_some(text);
         };
         match self.all.iter().rfind(|one| one.cluster == token.cluster) {
             Some(own) => (own.timestamp > token.timestamp).then(|| own.text.clone()),

@@ -10,6 +10,7 @@ pub mod certificate;
 pub mod cluster;
 #[doc(hidden)]
 pub mod cluster_ca;
+pub mod crypto;
 #[doc(hidden)]
 pub mod dns;
 #[doc(hidden)]

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -89,13 +88,8 @@ pub fn pinned_connector(pinned: [u8; 32]) -> TlsConnector {
     TlsConnector::from(Arc::new(config(Verifier::Pinned(pinned))))
 }
 
-/// Named, since two providers in the tree would make the default a panic.
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 fn config(verifier: Verifier) -> ClientConfig {
-    let builder = ClientConfig::builder_with_provider(provider());
+    let builder = ClientConfig::builder_with_provider(crate::crypto::provider());
     let builder = builder.with_safe_default_protocol_versions().expect("ring has both versions");
     builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth()
 }
@@ -104,13 +98,16 @@ fn trusting(file: &Path, checks_name: bool) -> Result<Verifier, BoxError> {
     let roots = CertificateDer::pem_slice_iter(&read_pem(file)?).collect::<Result<Vec<_>, _>>()?;
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(roots.iter().cloned());
-    let chain = WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider()).build()?;
+    let chain =
+        WebPkiServerVerifier::builder_with_provider(Arc::new(store), crate::crypto::provider())
+            .build()?;
     Ok(Verifier::Database { chain, roots, checks_name })
 }
 
 /// Leaves it to the server to compare the two, because rustls cannot parse a version 1 certificate.
 fn identity(own: &ClientCertificate) -> Result<CertifiedKey, BoxError> {
-    let key = provider().key_provider.load_private_key(certificate::key(&own.key)?)?;
+    let key =
+        crate::crypto::provider().key_provider.load_private_key(certificate::key(&own.key)?)?;
     Ok(CertifiedKey::new(certificate::chain(&own.cert)?, key))
 }
 

@@ -30,7 +30,7 @@ pub(crate) enum Verifier {
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
-    rustls::crypto::ring::default_provider().signature_verification_algorithms
+    crate::crypto::provider().signature_verification_algorithms
 }
 
 /// The name is checked last, so the chain is valid.

@@ -4,9 +4,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use chrono::{DateTime, Datelike, FixedOffset, NaiveDate};
+use jiff::SignedDuration;
+use jiff::civil::{self, DateTime};
 
 const MICROS: i64 = 1_000_000;
+const EPOCH: DateTime = civil::date(1970, 1, 1).at(0, 0, 0, 0);
 
 /// Microseconds since 1970 UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +71,7 @@ fn parse_date(text: &str) -> Option<i64> {
     let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
     let (time, offset) = match time.find(['+', '-']) {
         Some(sign) if utc.is_none() => (time[..sign].trim_end(), parse_offset(&time[sign..])?),
-        _ => (time, FixedOffset::east_opt(0)?),
+        _ => (time, 0),
     };
     let (time, fraction) = time.split_once('.').unwrap_or((time, ""));
     let [year @ 1..=9999, month, day] = numbers(date, '-')?[..] else { return None };
@@ -78,24 +80,34 @@ fn parse_date(text: &str) -> Option<i64> {
         [hour, minute, second] => (hour, minute, second),
         _ => return None,
     };
-    let date = NaiveDate::from_ymd_opt(i32::try_from(year).ok()?, month, day)?;
-    let time = date.and_hms_opt(hour, minute, second)?.and_local_timezone(offset).single()?;
+    let [Ok(month), Ok(day), Ok(hour), Ok(minute), Ok(second)] =
+        [month, day, hour, minute, second].map(i8::try_from)
+    else {
+        return None;
+    };
+    let local = DateTime::new(year, month, day, hour, minute, second, 0).ok()?;
+    let seconds = local.duration_since(EPOCH).as_secs() - offset;
     // Nanoseconds, as `date` prints them, are cut off.
     let digits = fraction.bytes().all(|byte| byte.is_ascii_digit()).then_some(fraction)?;
-    Some(time.timestamp_micros() + parse_fraction(&digits[..digits.len().min(6)])?)
+    Some(seconds * MICROS + parse_fraction(&digits[..digits.len().min(6)])?)
 }
 
-/// `+02:00`, `+0200` or `+02`.
-fn parse_offset(text: &str) -> Option<FixedOffset> {
-    // chrono ignores whatever follows the minutes.
-    match text.replacen(':', "", 1).len() {
-        3 => format!("{text}:00").parse().ok(),
-        5 => text.parse().ok(),
-        _ => None,
-    }
+/// `+02:00`, `+0200` or `+02`, in seconds.
+fn parse_offset(text: &str) -> Option<i64> {
+    let (sign, rest) = text.split_at_checked(1)?;
+    let (hours, minutes) = rest.split_at_checked(2)?;
+    let minutes =
+        if minutes.is_empty() { "00" } else { minutes.strip_prefix(':').unwrap_or(minutes) };
+    let [hours @ 0..24, minutes @ 0..60] =
+        numbers(&format!("{hours}:{minutes}"), ':').filter(|_| minutes.len() == 2)?[..]
+    else {
+        return None;
+    };
+    let seconds = i64::from(hours * 60 + minutes) * 60;
+    Some(if sign == "-" { -seconds } else { seconds })
 }
 
-fn numbers(text: &str, separator: char) -> Option<Vec<u32>> {
+fn numbers(text: &str, separator: char) -> Option<Vec<i16>> {
     let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
     text.split(separator).map(|part| part.parse().ok().filter(|_| digits(part))).collect()
 }
@@ -103,12 +115,10 @@ fn numbers(text: &str, separator: char) -> Option<Vec<u32>> {
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (seconds, micros) = (self.0.div_euclid(MICROS), self.0.rem_euclid(MICROS));
-        match DateTime::from_timestamp(seconds, 0) {
-            Some(time) => {
-                write!(f, "{:04}-{}.{micros:06}Z", time.year(), time.format("%m-%dT%H:%M:%S"))
-            }
-            // Beyond the year 262,000.
-            None => write!(f, "{seconds}.{micros:06}"),
+        match EPOCH.checked_add(SignedDuration::from_secs(seconds)) {
+            Ok(time) => write!(f, "{time}.{micros:06}Z"),
+            // Beyond the year 9999.
+            Err(_) => write!(f, "{seconds}.{micros:06}"),
         }
     }
 }
@@ -146,5 +156,7 @@ mod tests {
     fn the_largest_time_prints_and_reads_back() {
         let time = Time::from_micros(i64::MAX);
         assert_eq!(time.to_string().parse(), Ok(time));
+        let last_date = "9999-12-31T23:59:59.999999Z";
+        assert_eq!(last_date.parse::<Time>().unwrap().to_string(), last_date);
     }
 }

@@ -66,5 +66,6 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let here: Vec<&str> = here.iter().map(|name| name.as_str()).collect();
     let Begun {} = api.post_json(&format!("/v1/promote?to={to}&here={}", here.join(",")))?;
     say(format!("{to} takes over from {from}"))?;
-    opens(&api, &from, to.as_str(), began, args.wait)
+    opens(&api, &from, to.as_str(), began, args.wait)?;
+    Ok(ExitCode::SUCCESS)
 }

@@ -2,7 +2,6 @@
 
 mod limits;
 
-use std::io::Write;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -15,7 +14,7 @@ use crate::explain::{Code, Coded};
 use crate::quorum::explain::Explanation;
 use crate::report::Protection;
 use crate::setup::mysql::protection::ManagedServer;
-use crate::terminal::output::note;
+use crate::terminal::output::{note, say};
 
 const POLL: Duration = Duration::from_millis(50);
 /// How long members that have just joined get to become voters, before protection begins.
@@ -75,7 +74,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     loop {
         let Status { source, protection, reasons, members, .. } = api.get_json("/v1/status")?;
         if on && protection == Protection::Protected {
-            say(&format!("protection is on: COMMITs at {source} wait for the quorum"))?;
+            say(format!("protection is on: COMMITs at {source} wait for the quorum"))?;
             if let Some(Err(error)) = own.map(|own| own.enable_gtids(&api.status()?)) {
                 note(format!("warning: cannot enable GTIDs; run this command again: {error:#}"));
             }
@@ -85,9 +84,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         if !on && reasons.iter().any(|reason| reason.code == Code::OBSERVE_MODE) {
-            return say(&format!(
+            say(format!(
                 "protection is off: COMMITs at {source} do not wait, and there is no automatic failover"
-            ));
+            ))?;
+            return Ok(ExitCode::SUCCESS);
         }
         let is_lasting = |reason: &&Coded| LASTING.contains(&reason.code);
         if let Some(Coded { code, text }) = reasons.iter().find(is_lasting)
@@ -137,7 +137,8 @@ fn warn_of_limits(api: &Api) -> anyhow::Result<()> {
 /// Suspends automatic failover.
 pub fn pause(coordinator: CoordinatorAddress) -> anyhow::Result<ExitCode> {
     Api::new(coordinator)?.post_json::<IgnoredAny>("/v1/pause")?;
-    say("automatic failover is paused until `plimsoll resume`; `plimsoll switchover` still works")
+    say("automatic failover is paused until `plimsoll resume`; `plimsoll switchover` still works")?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Ends [`pause`].
@@ -150,10 +151,6 @@ pub fn resume(coordinator: CoordinatorAddress) -> anyhow::Result<ExitCode> {
         std::thread::sleep(POLL);
     }
     api.post_json::<IgnoredAny>("/v1/resume")?;
-    say("automatic failover is no longer paused")
-}
-
-fn say(text: &str) -> anyhow::Result<ExitCode> {
-    writeln!(std::io::stdout(), "{text}")?;
+    say("automatic failover is no longer paused")?;
     Ok(ExitCode::SUCCESS)
 }

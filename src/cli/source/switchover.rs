@@ -47,7 +47,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let began = Instant::now();
     let Switchover { from, to } = api.post_json(&path)?;
     say(format!("{from} hands over to {to}"))?;
-    opens(&api, from.as_str(), to.as_str(), began, args.wait)
+    opens(&api, from.as_str(), to.as_str(), began, args.wait)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Waits until `to` takes writes; it goes on also if the seconds are over.
@@ -60,7 +61,7 @@ pub(in crate::cli) fn opens(
     to: &str,
     began: Instant,
     wait: u64,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<()> {
     let until = began + Duration::from_secs(wait);
     loop {
         // The coordinator may be away for a moment; the change is in its store.
@@ -69,7 +70,7 @@ pub(in crate::cli) fn opens(
             if status.source == to && status.source_works() {
                 let took = began.elapsed().as_secs_f64();
                 say(format!("{to} is the source and takes writes, after {took:.2} s"))?;
-                return Ok(ExitCode::SUCCESS);
+                return Ok(());
             }
             if status.source == from && from != to && !status.handing_over {
                 let text = format!("{from} stays the source: {}", refusal(api, status));

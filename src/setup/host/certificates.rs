@@ -9,7 +9,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls::RootCertStore;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -93,12 +92,11 @@ impl Identity {
             "the cluster uses TLS: pass --cert and --key with a certificate for this host",
         ))?;
         let (chain, key) = (certificate::chain(file)?, certificate::key(key_file)?);
-        CertifiedKey::from_der(chain.clone(), key, &ring::default_provider()).with_context(
-            || {
+        CertifiedKey::from_der(chain.clone(), key, &plimsoll_node::crypto::provider())
+            .with_context(|| {
                 let (key, cert) = (key_file.display(), file.display());
                 invitation_refused(format!("{key} is not a usable key for {cert}"))
-            },
-        )?;
+            })?;
         let key = String::from_utf8_lossy(&certificate::read_pem(key_file)?).into_owned();
         Ok(Identity { cert: to_pem(&chain), key, file: file.to_owned(), chain })
     }
@@ -109,13 +107,13 @@ impl Identity {
 
     fn check_server(&self, ca: &str) -> anyhow::Result<()> {
         let (own, rest) = self.split()?;
-        let algorithms = ring::default_provider().signature_verification_algorithms.all;
+        let algorithms = plimsoll_node::crypto::provider().signature_verification_algorithms.all;
         let (own, now) = (ParsedCertificate::try_from(own)?, UnixTime::now());
         Ok(verify_server_cert_signed_by_trust_anchor(&own, &roots(ca)?, rest, now, algorithms)?)
     }
 
     fn check_client(&self, ca: &str) -> anyhow::Result<()> {
-        let ((own, rest), provider) = (self.split()?, Arc::new(ring::default_provider()));
+        let ((own, rest), provider) = (self.split()?, plimsoll_node::crypto::provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider);
         verifier.build()?.verify_client_cert(own, rest, UnixTime::now())?;
         Ok(())

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::TLS13;
@@ -28,7 +27,7 @@ pub(crate) fn pin(pem: &str) -> anyhow::Result<[u8; 32]> {
 
 pub(crate) fn acceptor(pem: &str) -> anyhow::Result<TlsAcceptor> {
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes())?;
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(plimsoll_node::crypto::provider())
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
         .with_single_cert(vec![certificate], PrivateKeyDer::from_pem_slice(pem.as_bytes())?)?;

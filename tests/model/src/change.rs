@@ -37,7 +37,7 @@ impl Joint {
 impl<const N: usize> Protocol<N> {
     /// All of them must hold.
     pub(crate) fn rules_of(&self, epoch: u8, under: Under) -> impl Iterator<Item = &Rule<N>> {
-        let old = Some(self.rule(epoch)).filter(|_| under != Under::New);
+        let old = (under != Under::New).then_some(self.rule(epoch));
         old.into_iter().chain(self.change.as_ref().filter(|_| under != Under::Old))
     }
 

@@ -90,7 +90,7 @@ impl Process {
             let output = fs::read_to_string(&self.output)?;
             let has_ended = self.child.try_wait()?.is_some();
             ensure!(has_ended || is_complete(&output), "{} bytes", output.len());
-            Ok(Some(output).filter(|_| !has_ended))
+            Ok((!has_ended).then_some(output))
         });
         let output = output.await.and_then(|output| output.context("it has ended"));
         let errors = fs::read_to_string(self.output.with_extension("err"))?;

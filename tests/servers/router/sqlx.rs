@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 
 use futures_util::TryStreamExt;
+use sqlx::AssertSqlSafe;
 use sqlx::mysql::{MySqlConnectOptions, MySqlPool, MySqlPoolOptions, MySqlQueryResult, MySqlRow};
 use sqlx::{Column, Connection, Either, Executor, MySqlConnection, Row, TypeInfo};
 
@@ -122,7 +123,9 @@ fn values(row: &MySqlRow) -> Result<String> {
 }
 
 async fn count(from: impl Executor<'_, Database = sqlx::MySql>) -> Result<i64> {
-    Ok(sqlx::query_scalar(&format!("SELECT {NEWEST} COUNT(*) FROM t")).fetch_one(from).await?)
+    Ok(sqlx::query_scalar(AssertSqlSafe(format!("SELECT {NEWEST} COUNT(*) FROM t")))
+        .fetch_one(from)
+        .await?)
 }
 
 async fn transactions(options: &MySqlConnectOptions, told: &mut Vec<String>) -> Result<()> {
@@ -155,13 +158,14 @@ async fn pool(options: &MySqlConnectOptions, told: &mut Vec<String>) -> Result<(
     pool.execute("CREATE TABLE r (id BIGINT PRIMARY KEY, s TEXT)").await?;
     let numbers: Vec<String> =
         (0..ROWS).map(|id| format!("({id}, REPEAT('a', {id} % 99))")).collect();
-    let inserted = pool.execute(&*format!("INSERT INTO r VALUES {}", numbers.join(","))).await;
+    let inserted =
+        pool.execute(AssertSqlSafe(format!("INSERT INTO r VALUES {}", numbers.join(",")))).await;
     say(told, "many", done(inserted)?);
     let reads: Vec<_> = (0..40_i64)
         .map(|at| {
             let (pool, read) = (pool.clone(), format!("SELECT {NEWEST} s FROM r WHERE id = ?"));
             tokio::spawn(async move {
-                sqlx::query_scalar::<_, String>(&read).bind(at).fetch_one(&pool).await
+                sqlx::query_scalar::<_, String>(AssertSqlSafe(read)).bind(at).fetch_one(&pool).await
             })
         })
         .collect();
@@ -172,7 +176,7 @@ async fn pool(options: &MySqlConnectOptions, told: &mut Vec<String>) -> Result<(
     let all = format!("SELECT {NEWEST} id, s FROM r ORDER BY id");
     let mut connection = pool.acquire().await?;
     for wanted in [ROWS, 10] {
-        let mut rows = sqlx::query(&all).fetch(&mut *connection);
+        let mut rows = sqlx::query(AssertSqlSafe(all.as_str())).fetch(&mut *connection);
         let (mut seen, mut sum, mut length) = (0, 0, 0);
         while seen < wanted
             && let Some(row) = rows.try_next().await?

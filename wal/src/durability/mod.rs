@@ -12,7 +12,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 use crate::sim::SimDisk;
 use crate::{

@@ -23,7 +23,7 @@ fn writer_process() {
     let mut out = std::io::stdout().lock();
     let mut number = log.tail().map_or(1, |tail| tail.epoch.get() + 1);
     append(&mut log, epoch(number), &[Body::EpochStart(epoch_start("s1"))]);
-    for round in 1.. {
+    for round in 1..=usize::MAX {
         let next = log.tail().unwrap().lsn.next().get();
         let size = 10 + (round * 53) % 700;
         append(&mut log, epoch(number), &[Body::Transaction(transaction(next, size))]);

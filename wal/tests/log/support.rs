@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use wal::{
     BinlogPosition, Body, ClusterId, Codec, Epoch, EpochStart, Error, Frame, FrameBuilder,
     FrameHeader, Gtid, Incarnation, Log, LogOptions, Lsn, Record, Timestamp, Transaction,

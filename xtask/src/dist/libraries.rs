@@ -66,7 +66,7 @@ fn npm(staging: &Path, node_modules: &Path, out: &Path) -> Result<()> {
     std::os::unix::fs::symlink(node_modules, staging.join("node_modules"))?;
     let mut tsc = Command::new(node_modules.join(".bin/tsc"));
     tsc.args(["--allowJs", "--noCheck", "--declaration", "--emitDeclarationOnly", "--strict"]);
-    tsc.args(["--module", "node16", "plimsoll/index.js", "plimsoll/knex.js"]);
+    tsc.args(["--module", "nodenext", "plimsoll/index.js", "plimsoll/knex.js"]);
     run_quietly(tsc.current_dir(staging), &staging.join("tsc.log"))?;
     capture(Command::new("npm").args(["pack", "--pack-destination"]).arg(out).current_dir(package))
         .map(drop)

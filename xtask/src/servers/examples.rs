@@ -1,14 +1,12 @@
 //! Installs the libraries and checkers of `examples/` into the servers cache.
 
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::libraries::{node_packages, once, python};
-use super::{cache_dir, install_packages};
+use super::cache_dir;
+use super::libraries::{node, once, python};
 use crate::cargo;
-use crate::shell::run_quietly;
 
 /// The type checker and what it reads, the wheel builder, and the ASGI server for the tests.
 const PYTHON_TOOLS: [&str; 6] = [
@@ -46,18 +44,9 @@ pub fn install() -> Result<Installed> {
         python(place, log, &libraries)
     })?;
 
-    if !node_packages().is_empty() {
-        install_packages(node_packages())?;
-    }
     let (package, lock) = (read("node/package.json")?, read("node/package-lock.json")?);
     once(&cache, "examples-node", &format!("{package}{lock}"), |place, log| {
-        std::fs::create_dir_all(place)?;
-        std::fs::write(place.join("package.json"), &package)?;
-        std::fs::write(place.join("package-lock.json"), &lock)?;
-        let mut npm = Command::new("npm");
-        npm.args(["ci", "--include=dev", "--ignore-scripts", "--no-audit", "--no-fund"]);
-        run_quietly(npm.current_dir(place), log)
-            .context("cannot install the examples' npm packages")
+        node(place, log, &[("package.json", &package), ("package-lock.json", &lock)])
     })?;
     Ok(Installed {
         python_bin: cache.join("examples-python/bin"),

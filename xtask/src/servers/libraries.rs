@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
 use crate::shell::{output_of, run_quietly};
 
@@ -40,6 +40,9 @@ const DJANGO: &str = "Django==5.2.*";
 /// conditions.
 const STORAGE: [&str; 2] = ["nanio==0.1.7", "localbucket==1.2.1"];
 
+/// The oldest Node.js that the npm packages run on.
+const NODE_MAJOR: u32 = 26;
+
 /// What `npm ci` reads.
 const NODE: [(&str, &str); 2] = [
     ("package.json", include_str!("node/package.json")),
@@ -48,11 +51,6 @@ const NODE: [(&str, &str); 2] = [
 
 /// Written last, so that half a folder is made anew.
 const MARK: &str = "plimsoll-has-all";
-
-/// The packages that bring Node, unless this machine has one.
-pub fn node_packages() -> &'static [&'static str] {
-    if output_of("node", &["--version"]).is_some() { &[] } else { &["nodejs", "npm"] }
-}
 
 /// Makes the folders in `cache`, unless they are there.
 ///
@@ -116,14 +114,17 @@ pub(super) fn python_from(
 }
 
 pub(super) fn node(place: &Path, log: &Path, files: &[(&str, &str)]) -> Result<()> {
-    if output_of("npm", &["--version"]).is_none() {
-        bail!("this machine has node, but no npm beside it; install the npm that belongs to it");
-    }
+    let major = output_of("node", &["--print", "parseInt(process.versions.node)"]);
+    ensure!(
+        major.and_then(|text| text.trim().parse().ok()) >= Some(NODE_MAJOR)
+            && output_of("npm", &["--version"]).is_some(),
+        "put Node.js {NODE_MAJOR} or later and its npm on PATH: https://nodejs.org/en/download"
+    );
     std::fs::create_dir_all(place)?;
     for (name, text) in files {
         std::fs::write(place.join(name), text)?;
     }
     let mut fetch = Command::new("npm");
-    fetch.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(place);
-    run_quietly(&mut fetch, log).context("cannot fetch Node's libraries")
+    fetch.args(["ci", "--include=dev", "--ignore-scripts", "--no-audit", "--no-fund"]);
+    run_quietly(fetch.current_dir(place), log).context("cannot fetch Node's libraries")
 }

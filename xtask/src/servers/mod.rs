@@ -131,7 +131,6 @@ pub fn install(mysql: Mysql) -> Result<()> {
         return install_packages(&wanted);
     }
     wanted.extend(distribution.tools_for_mysql());
-    wanted.extend(libraries::node_packages());
     // Ubuntu has Chromium only as a snap.
     if distribution == Distribution::Debian && !browser::has_chromium() {
         wanted.extend(["chromium", "fonts-dejavu-core"]);

@@ -55,7 +55,7 @@ pub(crate) enum Failure {
 pub(crate) async fn run(parts: HealthParts, own: ServerConfig, mut logins: impl Logins) {
     let (mut found, mut drift, mut tried) = (Rehearsal::default(), Drift::default(), None);
     sleep(FIRST).await;
-    for round in 0_u64.. {
+    for round in 0_u64..=u64::MAX {
         check_own(&parts, &own, &mut logins, &mut found).await;
         let controls = parts.link.controls();
         let source = controls.source.filter(|source| *source != parts.config.name);
@@ -121,8 +121,7 @@ async fn check_own(
             Err(Failure::Refused(reason)) => found.own_refusal = Some(reason),
             // A source has its own probe, and the applier reports a server that is down.
             Err(Failure::Unavailable(reason)) => {
-                found.own_problem =
-                    Some(reason).filter(|_| was_replica && is_replica(&parts.shared));
+                found.own_problem = (was_replica && is_replica(&parts.shared)).then_some(reason);
             }
         }
         if found.own_problem.is_none() {

@@ -101,7 +101,7 @@ impl Rig {
             log: Some(LogIdentity { cluster: CLUSTER, incarnation: LIFE }),
             listen: String::new(),
             http: String::new(),
-            server: Some(server).filter(|_| !member.starts_with('w')),
+            server: (!member.starts_with('w')).then_some(server),
             tail: self.tail,
             promised: None,
             log_formats: LogFormats::OURS,

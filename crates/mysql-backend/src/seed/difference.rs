@@ -78,7 +78,7 @@ impl<'a> Comparison<'a> {
                 self.delete(&mut found, Range { through: None, ..range }).await?;
                 break;
             }
-            let mut pieces = Some(range).filter(|_| !is_equal);
+            let mut pieces = (!is_equal).then_some(range);
             while let Some(piece) = self.take(&found, &mut pieces, rows / PIECES).await? {
                 if !self.is_equal(&mut found, &piece, rows / PIECES).await? {
                     self.delete(&mut found, piece).await?;

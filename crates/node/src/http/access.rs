@@ -9,7 +9,6 @@ use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 use ring::rand::SystemRandom;
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::server::WebPkiClientVerifier;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -142,7 +141,7 @@ impl Keys {
 }
 
 fn server_config(tls: &HttpTls) -> Result<ServerConfig, Error> {
-    let provider = Arc::new(default_provider());
+    let provider = crate::crypto::provider();
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(Error::Tls)?;

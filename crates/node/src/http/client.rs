@@ -1,10 +1,8 @@
 //! HTTP as the verbs speak it.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::CertificateDer;
 use serde::Serialize;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
@@ -263,7 +261,7 @@ fn tls_config(roots: RootCerts, own: Option<ClientCert>) -> TlsConfig {
     TlsConfig::builder()
         .root_certs(roots)
         .client_cert(own)
-        .unversioned_rustls_crypto_provider(Arc::new(default_provider()))
+        .unversioned_rustls_crypto_provider(crate::crypto::provider())
         .build()
 }
 

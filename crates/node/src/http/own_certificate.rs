@@ -8,7 +8,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
@@ -31,7 +30,7 @@ impl OwnCertificates {
 
     /// For one connection, which came to the address `local`.
     pub fn server_config(self: Arc<Self>, local: IpAddr) -> Result<ServerConfig, rustls::Error> {
-        let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let mut config = ServerConfig::builder_with_provider(crate::crypto::provider())
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(Resolver { certificates: self, local }));
@@ -48,7 +47,8 @@ impl OwnCertificates {
         }
         let ca = self.ca.get_or_init(|| ClusterCa::derive(&self.seeds).ok()).as_ref()?;
         let issued = ca.issue(names.clone()).ok()?;
-        let new = CertifiedKey::from_der(issued.chain(), issued.key(), &default_provider()).ok()?;
+        let new = CertifiedKey::from_der(issued.chain(), issued.key(), &crate::crypto::provider())
+            .ok()?;
         if kept.len() >= KEPT_MAX {
             kept.clear();
         }

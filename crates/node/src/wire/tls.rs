@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use rustls::client::WebPkiServerVerifier;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -62,7 +61,7 @@ impl TlsMaterial {
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
     ) -> Result<TlsMaterial, Error> {
-        let (provider, roots) = (Arc::new(ring::default_provider()), Arc::new(roots));
+        let (provider, roots) = (crate::crypto::provider(), Arc::new(roots));
         let authority = |error: VerifierBuilderError| Error::TlsAuthority(error.to_string());
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()

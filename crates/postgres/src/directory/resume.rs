@@ -135,7 +135,7 @@ impl DataDirectory {
         (staging, max_rate): (&Staging, Option<u64>),
         progress: impl FnMut(u64, u64),
     ) -> Result<(u64, u64), Error> {
-        let owner = Some(self.owner()?).filter(|_| rustix::process::geteuid().is_root());
+        let owner = rustix::process::geteuid().is_root().then_some(self.owner()?);
         let mode = fs::metadata(self.path()).map_err(failed("read", self.path()))?.mode() & 0o750;
         let writer = Writer { root: staging.data.join(STAGING), owner, mode };
         let start = donor

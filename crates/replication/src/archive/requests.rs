@@ -5,7 +5,6 @@
 
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,7 +15,6 @@ use object_store::client::{
 };
 use object_store::{ClientConfigKey, ClientOptions};
 use plimsoll_node::certificate;
-use rustls::crypto::ring::default_provider;
 use tokio::sync::oneshot;
 use ureq::http::{Method, Request, Response, StatusCode};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
@@ -68,7 +66,7 @@ impl HttpConnector for Requests {
         let plain = options.get_config_value(&ClientConfigKey::AllowHttp);
         let tls = TlsConfig::builder()
             .root_certs(self.roots.clone())
-            .unversioned_rustls_crypto_provider(Arc::new(default_provider()))
+            .unversioned_rustls_crypto_provider(plimsoll_node::crypto::provider())
             .build();
         let config = || {
             ureq::Agent::config_builder()

@@ -47,6 +47,10 @@ fn stuck_peer(line: &str) -> Option<SocketAddr> {
     let (address, port) = peer.split_once(':')?;
     let words = (0..address.len() / 8)
         .map(|at| u32::from_str_radix(address.get(8 * at..8 * at + 8)?, 16).ok());
+    #[expect(
+        clippy::host_endian_bytes,
+        reason = "the kernel prints words in the host's byte order"
+    )]
     let bytes: Vec<u8> =
         words.collect::<Option<Vec<_>>>()?.into_iter().flat_map(u32::to_ne_bytes).collect();
     let address = <[u8; 4]>::try_from(&bytes[..])

@@ -60,7 +60,7 @@ pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<ExitCode>
         next[log].take().into_iter().for_each(|event| branches.follow(log, event, args.one_phase));
         // With equal timestamps, a cut cannot lie between the two events.
         let is_tied = order.peek().is_some_and(|Reverse((other, _))| *other == timestamp);
-        obstacle = Some(before).filter(|_| is_tied || !branches.half_committed().is_empty());
+        obstacle = (is_tied || !branches.half_committed().is_empty()).then_some(before);
         unread.push(log);
     }
     let (cut, prepared) = match obstacle {

@@ -39,7 +39,7 @@ fn log_of(count: u64) -> (tempfile::TempDir, PathBuf) {
 
 fn dumped(dir: &Path, from: u64, limit: Option<u64>, json: bool) -> String {
     let mut out = Vec::new();
-    dump(
+    let code = dump(
         &mut out,
         dir,
         Lsn::new(from),
@@ -47,6 +47,7 @@ fn dumped(dir: &Path, from: u64, limit: Option<u64>, json: bool) -> String {
         Look { json, heads: true, convert_charsets: false, report_statements: false },
     )
     .unwrap();
+    assert_eq!(code, ExitCode::SUCCESS);
     String::from_utf8(out).unwrap()
 }
 
@@ -78,7 +79,7 @@ fn find_takes_one_name_and_prints_the_record() {
         let args = ["log", "find", path, name[0], name[1]];
         let Verb::Find { what, .. } = Cli::try_parse_from(args).unwrap().log.verb else { panic!() };
         let mut out = Vec::new();
-        find(&mut out, &dir, &what, false).unwrap();
+        assert_eq!(find(&mut out, &dir, &what, false).unwrap(), ExitCode::SUCCESS);
         assert!(out.starts_with(b"5@1 5.0 "), "{name:?}");
     }
     assert!(Cli::try_parse_from(["log", "find", path]).is_err());
@@ -90,10 +91,10 @@ fn find_takes_one_name_and_prints_the_record() {
 fn verify_names_segment_and_offset_of_damage() {
     let (_parent, dir) = log_of(50);
     let mut out = Vec::new();
-    verify(&mut out, &dir, false).unwrap();
+    assert_eq!(verify(&mut out, &dir, false).unwrap(), ExitCode::SUCCESS);
     assert!(out.starts_with(b"sound: 50 records"));
     let mut out = Vec::new();
-    survey::stat(&mut out, &open(&dir).unwrap(), false).unwrap();
+    assert_eq!(survey::stat(&mut out, &open(&dir).unwrap(), false).unwrap(), ExitCode::SUCCESS);
     assert!(String::from_utf8(out).unwrap().contains("records      1 to 50 (epoch 1)"));
     let path = dir.join("00000000000000000001.seg");
     let mut bytes = std::fs::read(&path).unwrap();

@@ -154,7 +154,7 @@ impl Attendant {
     fn run(mut self) {
         let (mut closed, mut owed, mut complained) = (0, None, false);
         let mut kept_alive_at = Instant::now();
-        for tick in 0_u64.. {
+        for tick in 0_u64..=u64::MAX {
             let wanted = self.shared.wanted.load(Ordering::Relaxed);
             std::thread::sleep(TICK);
             if wanted > closed.max(self.shared.received.load(Ordering::Relaxed)) {

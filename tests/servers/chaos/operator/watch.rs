@@ -79,7 +79,7 @@ impl Watch {
 
 async fn write(server: Server, seen: Arc<Mutex<Seen>>) {
     let (name, mut conn) = (&server.name, None);
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         tokio::time::sleep(PAUSE).await;
         let Some(open) = &mut conn else {
             conn = sql::connect(&server).await.ok();

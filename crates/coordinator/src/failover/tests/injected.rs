@@ -4,7 +4,7 @@ use plimsoll_replication::performance::Meter;
 use plimsoll_replication::performance::pressure::Pressure;
 
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 use super::*;
 

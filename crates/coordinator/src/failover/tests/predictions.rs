@@ -30,7 +30,7 @@ fn report_others(rig: &mut Rig, holds: &[&str], reaches: Option<bool>) {
             rig.amend(member, |report| {
                 report.rehearsal.source_refusal = refusal.clone().map(|error| (name("s1"), error));
                 let probe = ("s1:3306".to_owned(), refusal.map_or(Probe::Holding, Probe::Unknown));
-                report.probe = Some(probe).filter(|_| reaches == Some(true));
+                report.probe = (reaches == Some(true)).then_some(probe);
             });
         }
         if holds.contains(&member) {

@@ -17,8 +17,8 @@ const PACKET_MAX: usize = 1 << 30;
 pub(crate) fn needed(error: &Error, asked: usize) -> Option<usize> {
     match error {
         Error::At { source, .. } | Error::Joined { source, .. } => needed(source, asked),
-        Error::EventTooLarge { bytes, .. } => Some(bytes.saturating_mul(2).min(PACKET_MAX))
-            .filter(|_| asked < *bytes && *bytes <= PACKET_MAX),
+        Error::EventTooLarge { bytes, .. } => (asked < *bytes && *bytes <= PACKET_MAX)
+            .then_some(bytes.saturating_mul(2).min(PACKET_MAX)),
         _ => None,
     }
 }

@@ -241,7 +241,7 @@ impl Lines {
         }
         let key: Key = cursor.key.iter().map(i128::to_string).collect();
         let last = reader.selected.integers(table.key.iter().copied().zip(cursor.key.clone()));
-        let last = Some(&last).filter(|_| !key.is_empty());
+        let last = (!key.is_empty()).then_some(&last);
         self.write("snapshot_table", Body::row(&reader.shape, last), &mut out);
         (out, Some(key).filter(|key| !key.is_empty()))
     }

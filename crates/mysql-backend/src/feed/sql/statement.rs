@@ -52,7 +52,7 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
     let text = Rewrite { invoker, missing_database: None, if_exists: true }.apply(&statement);
     let text = text.strip_suffix(GROUP).unwrap_or(&text);
     let uses_database = statement.uses_database(event.header.flags.0);
-    let database = Some(query.database).filter(|_| uses_database).unwrap_or_default();
+    let database = if uses_database { query.database } else { Default::default() };
     Ok(Said {
         sql: in_session(text, database, &vars, event.header.timestamp, family),
         joins: false,

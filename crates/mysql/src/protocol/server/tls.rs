@@ -11,7 +11,6 @@ use plimsoll_node::certificate;
 use plimsoll_node::config::{PasswordSha1, RouterTls};
 use ring::digest::{Digest, SHA256, digest};
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
@@ -34,7 +33,7 @@ impl Tls {
                 .context("cannot generate a TLS certificate; configure one with `tls`")?,
         };
         let fingerprint = digest(&SHA256, chain.first().map_or(&[][..], |own| own));
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ServerConfig::builder_with_provider(plimsoll_node::crypto::provider())
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(chain, key)

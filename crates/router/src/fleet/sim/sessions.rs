@@ -31,7 +31,7 @@ impl Sim {
         let session = &mut self.sessions[at];
         session.floor = session.floor.max(writes);
         session.seen = Seen::default();
-        session.token = Some(stamp).filter(|_| self.bug != Bug::TokenDropped);
+        session.token = (self.bug != Bug::TokenDropped).then_some(stamp);
         Doing::Nothing
     }
 

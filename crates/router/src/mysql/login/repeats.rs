@@ -60,7 +60,8 @@ pub async fn log_in(
             || lock(&account.accepted_at).is_none_or(|at| at.elapsed() >= CACHED_FOR)
     };
     let _turn = if takes_turns() {
-        Some(account.turn.lock().await).filter(|_| takes_turns())
+        let turn = account.turn.lock().await;
+        takes_turns().then_some(turn)
     } else {
         None
     };

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 /// Powers of two of the words that the texts are made of: each doubling of a word's rank is as likely as
 /// any other (Zipf's law), so a hundred words make up half of a text, as in every language.

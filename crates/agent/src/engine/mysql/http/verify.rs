@@ -111,7 +111,7 @@ async fn answer(parts: &VerifyParts, id: &str, ask: Ask, only: &Only) -> Result<
             let mut reading = slot.take().ok_or_else(no_snapshot)?;
             let answer = read(&mut reading, ask, only).await;
             let lost = matches!(&answer, Err(error) if error.class() == ErrorClass::Reconnect);
-            *slot = Some(reading).filter(|_| !lost);
+            *slot = (!lost).then_some(reading);
             answer?
         }
     })

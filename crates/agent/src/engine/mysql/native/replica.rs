@@ -78,7 +78,7 @@ pub(crate) async fn follow(
     if named {
         server::stand_at(&mut session, &place.gtids).await?;
     }
-    let position = Some(&place.position).filter(|_| !named);
+    let position = (!named).then_some(&place.position);
     server::replicate(&mut session, upstream, tls, position).await?;
     // The source sends, and nothing is applied yet: up to here our applier could have gone on.
     apply::leave(&mut session).await?;

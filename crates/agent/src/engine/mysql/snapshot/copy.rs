@@ -376,8 +376,7 @@ impl<'a> InOrder<'a> {
             complete = Box::pin(self.copy.snapshot.read(scan, &to)).await?;
         }
         let is_exposed = is_unversioned && self.copy.role == MemberRole::Source;
-        let (mut unlogged, since) =
-            (Unlogged::new(Some(table).filter(|_| is_exposed)), Instant::now());
+        let (mut unlogged, since) = (Unlogged::new(is_exposed.then_some(table)), Instant::now());
         loop {
             unlogged.look(&mut self.copy.snapshot).await?;
             position::catch_up(&self.copy.parts, self.copy.role).await?;

@@ -177,7 +177,7 @@ async fn mysql(parts: &VerifyParts, session: &mut Session) -> Result<Option<Plac
         let found = find(parts, UpTo::Lsn(last), Some(near.lsn)).await?;
         let Some(found) = found else { return Ok(None) };
         let rests = snapshot::open_mysql(session, found.gtid.as_ref()).await?;
-        Ok(Some(found).filter(|_| rests))
+        Ok(rests.then_some(found))
     };
     let late = Error::NoMoment { why: "the server did not answer while ACKs were held back" };
     tokio::time::timeout(NO_ACKS_MAX, resting).await.unwrap_or(Err(late))
