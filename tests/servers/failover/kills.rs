@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::support::ledger::Ledger;
 use crate::support::operator::order;
+use crate::support::playground::NO_REPAIR;
 use crate::support::random::Choices;
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, wait,
@@ -107,7 +108,7 @@ async fn the_coordinator(family: Family) -> Result<()> {
 
 /// Two of three give the time; the third one's disk is lost, and then another one goes.
 async fn a_lost_timestamp_server_is_replaced(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+    let play = Playground::start_with_witness(family, &NO_REPAIR).await?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     ledger.grows(100, RECOVERY_MAX).await?;
     ledger.during(play.signal("s2-agent", Signal::Kill)).await?;
@@ -143,7 +144,7 @@ async fn several_at_once(family: Family) -> Result<()> {
 
 /// I16: a member that lost its log has promised and flushed things that it no longer knows.
 async fn a_wiped_log_does_not_count_until_it_is_replaced(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+    let play = Playground::start_with_witness(family, &NO_REPAIR).await?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     ledger.grows(100, RECOVERY_MAX).await?;
     ledger.during(play.signal("s2-agent", Signal::Kill)).await?;
