@@ -16,7 +16,8 @@ use tokio::net::{TcpStream, UnixListener};
 use tokio_util::sync::CancellationToken;
 
 use super::fixture::{FOURTH, Fixture, SECOND, THIRD, includes, released};
-use crate::roles::process::{Roles, SOON, free_ports};
+use crate::roles::process::{Roles, SOON};
+use crate::support::ports::{free_address, free_port};
 use crate::support::{Context, Playground, Result, bail, ensure, http, operator, sql, wait};
 
 const NEW: &str = "a-secret-from-a-vault";
@@ -40,7 +41,7 @@ async fn beside(
 async fn a_coordinator_and_a_postgres_replica_run_with_every_key() -> Result<()> {
     let roles = Roles::new("[http]\ntoken_file = 'http-token'\nread_token_file = 'secret'\n")?;
     let (file, postgres) = (roles.path("plimsoll.toml"), TcpListener::bind("127.0.0.1:0")?);
-    let (port, join) = (postgres.local_addr()?.port(), free_ports(1)?.remove(0));
+    let (port, join) = (postgres.local_addr()?.port(), free_address()?);
     let more = format!(
         "initial_mode = 'observe'\njoin = '{join}'\n\
          [agent.postgres]\nport = {port}\ndatabase = 'app'\npassword_file = 'secret'\n"
@@ -98,7 +99,7 @@ pub async fn a_router_has_the_configured_consistency(play: &Playground) -> Resul
     // In place of the status port: a process has one metrics recorder, and another test installs it.
     operator::edit(play, "router-1", "\nhttp = ", "\n# ")?;
     let mut config = Config::load(&operator::config(play, "router-1"))?.into_router()?;
-    let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+    let port = free_port()?;
     (config.listen, config.query) = (format!("127.0.0.1:{port}"), None);
     config.users[0].password = Secret::new(NEW);
     let login = sql::options("127.0.0.1", port, &config.users[0].name, NEW);

@@ -1,7 +1,6 @@
 //! A coordinator and a witness in a folder.
 
 use std::fs::File;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
@@ -10,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 
 use crate::support::playground::{PLIMSOLL, Signal, send};
+use crate::support::ports::free_addresses;
 use crate::support::wait;
 
 /// A process says something, or answers, within this.
@@ -30,7 +30,7 @@ impl Roles {
     /// Writes the configuration, with this table `[http]`. `secret` and `http-token` are there.
     pub fn new(http: &str) -> Result<Roles> {
         let folder = tempfile::tempdir().context("make a folder")?;
-        let ports: Vec<String> = free_ports(4)?;
+        let ports: Vec<String> = free_addresses(4)?;
         let [agents, coordinator, listen, agent] = ports.as_slice() else {
             anyhow::bail!("four ports");
         };
@@ -116,10 +116,4 @@ impl Drop for Roles {
             drop(child.wait());
         }
     }
-}
-
-pub fn free_ports(count: usize) -> Result<Vec<String>> {
-    let taken: std::io::Result<Vec<TcpListener>> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
-    taken?.iter().map(|port| Ok(port.local_addr()?.to_string())).collect()
 }

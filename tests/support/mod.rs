@@ -12,6 +12,7 @@ pub mod network;
 pub mod operator;
 pub mod pace;
 pub mod playground;
+pub mod ports;
 pub mod postgres;
 pub mod postgres_source;
 pub mod privileges;

@@ -1,7 +1,6 @@
 //! Object storage for the tests: a folder, or a server on loopback that speaks S3.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -14,6 +13,7 @@ use wal::{
 };
 
 use super::{http, wait};
+use crate::support::ports::free_port;
 
 /// A Python program on a busy machine.
 const START_MAX: Duration = Duration::from_secs(60);
@@ -45,7 +45,7 @@ impl Storage {
     pub async fn start(kind: Kind) -> Result<Storage> {
         let home = tempfile::tempdir().context("make a folder")?;
         fs::create_dir_all(home.path().join("data").join(BUCKET))?;
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let port = free_port()?;
         let mut storage = Storage { kind, home, port, server: None };
         fs::write(storage.credentials(), storage.options(SECRET))?;
         storage.back().await?;

@@ -2,7 +2,6 @@
 //! server of either family: none is needed for the time.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -13,6 +12,7 @@ use tempfile::TempDir;
 
 use super::cut::Line;
 use crate::support::playground::{PLIMSOLL, Signal, send};
+use crate::support::ports::free_addresses;
 use crate::support::{http, wait};
 
 /// A process answers within this, however loaded the machine is.
@@ -32,7 +32,7 @@ impl Cluster {
     /// With so many timestamp servers, each at a member of its own; returns when all serve.
     pub async fn start(servers: usize) -> Result<Cluster> {
         let folder = tempfile::tempdir().context("make a folder")?;
-        let ports = free_ports(2 + 2 * servers)?;
+        let ports = free_addresses(2 + 2 * servers)?;
         let (listen, http) = (&ports[0], &ports[1]);
         let head =
             "[cluster]\nname = \"time\"\nsecret_file = \"secret\"\n\n[http]\nopen = true\n\n";
@@ -194,17 +194,6 @@ impl Drop for Cluster {
             drop(child.wait());
         }
     }
-}
-
-/// From below the range that the kernel gives to outgoing connections: each stays free while its process
-/// is down.
-fn free_ports(count: usize) -> Result<Vec<String>> {
-    let mut held = Vec::new();
-    while held.len() < count {
-        let port: u16 = rand::random_range(10_000..32_768);
-        held.extend(TcpListener::bind((Ipv4Addr::LOCALHOST, port)));
-    }
-    held.iter().map(|port| Ok(port.local_addr()?.to_string())).collect()
 }
 
 fn name(member: usize) -> String {

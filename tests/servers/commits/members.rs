@@ -1,7 +1,6 @@
 //! Members come and go, and the rule changes, while clients write.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use crate::servers::failover::{finish, verb};
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, stop};
 use crate::support::playground::{PLIMSOLL, send};
+use crate::support::ports::free_address;
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
 };
@@ -35,7 +35,7 @@ struct Witness {
 
 impl Witness {
     fn new(name: &'static str) -> Result<Witness> {
-        Ok(Witness { name, listen: free()?, agent: None })
+        Ok(Witness { name, listen: free_address()?, agent: None })
     }
 
     /// Configured as a replica's agent is, but for the server.
@@ -49,7 +49,7 @@ impl Witness {
             self.name,
             play.dir().join(self.name),
             self.listen,
-            free()?,
+            free_address()?,
             coordinators.context("the coordinators")?
         );
         let file = conf.join(format!("{}.toml", self.name));
@@ -74,10 +74,6 @@ impl Witness {
     async fn end(mut self) -> Result<()> {
         Ok(self.agent.take().context("it does not run")?.kill().await?)
     }
-}
-
-fn free() -> Result<String> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string())
 }
 
 async fn status(play: &Playground) -> Result<Value> {

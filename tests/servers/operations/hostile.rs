@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::support::ledger::Ledger;
+use crate::support::ports::free_address;
 use crate::support::random::Choices;
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, wait,
@@ -168,8 +169,8 @@ async fn wrong_secret(play: &Playground) -> Result<()> {
     let agent = config.get_mut("agent").and_then(toml::Value::as_table_mut).context("[agent]")?;
     let data = home.path().join("data").display().to_string();
     agent.insert("data_dir".to_owned(), data.into());
-    agent.insert("listen".to_owned(), free_port()?.into());
-    agent.insert("http".to_owned(), free_port()?.into());
+    agent.insert("listen".to_owned(), free_address()?.into());
+    agent.insert("http".to_owned(), free_address()?.into());
     std::fs::write(home.path().join("agent.toml"), config.to_string())?;
     std::fs::write(home.path().join("secret"), "another secret than the cluster's")?;
     std::fs::copy(conf.join("password"), home.path().join("password"))?;
@@ -204,8 +205,4 @@ fn sizes(play: &Playground, names: &[&'static str]) -> Result<Vec<(&'static str,
         sizes.push((*name, kib << 10));
     }
     Ok(sizes)
-}
-
-fn free_port() -> Result<String> {
-    Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string())
 }

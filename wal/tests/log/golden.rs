@@ -1,12 +1,12 @@
 //! Each version as it was written once. These files never change: a program that cannot read them is
-//! wrong, and so is one that writes other bytes under version 1. (Under version 2 the compression's
-//! own bytes are the library's affair.)
+//! wrong, and so is one that writes other bytes under version 1 or 3. Only the compressor's output may
+//! differ, since it changes with the library.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use wal::{BinlogPosition, Body, Codec, Gtid, Log, verify};
+use wal::{BinlogPosition, Body, Codec, Frame, FrameHeader, Gtid, Log, verify};
 
 use crate::support::*;
 
@@ -45,16 +45,46 @@ fn written(folder: &Folder) -> Vec<(String, Vec<u8>)> {
     files.iter().map(|path| (name(path), fs::read(path).unwrap())).collect()
 }
 
+fn copy_of(version: &str) -> Folder {
+    let copy = Folder::new();
+    fs::create_dir(&copy.path).unwrap();
+    for entry in fs::read_dir(golden(version)).unwrap() {
+        let path = entry.unwrap().path();
+        fs::copy(&path, copy.path.join(name(&path))).unwrap();
+    }
+    copy
+}
+
+/// A new log with the golden frames, whose bodies the release's library has compressed.
+fn rewritten(version: &str, folder: &Folder) -> Log {
+    let mut log = folder.create();
+    for frame in all_frames(&copy_of(version).open()) {
+        log.append(&frame).unwrap();
+    }
+    log.sync().unwrap();
+    log
+}
+
+fn is_written(version: &str, fill: fn(&mut Log)) {
+    // `chain` is the checksum of the uncompressed records.
+    let uncompressed =
+        |frame: &Frame| FrameHeader { body_len: 0, body_crc: 0, ..frame.header().clone() };
+    let headers = |log: &Log| all_frames(log).iter().map(uncompressed).collect::<Vec<_>>();
+    let (fresh, folder) = (Folder::new(), Folder::new());
+    let mut log = fresh.create();
+    fill(&mut log);
+    assert_eq!(headers(&log), headers(&rewritten(version, &folder)));
+
+    let files = written(&folder);
+    assert_eq!(files.len(), fs::read_dir(golden(version)).unwrap().count());
+    for (file, bytes) in files {
+        assert!(fs::read(golden(version).join(&file)).unwrap() == bytes, "{file} has changed");
+    }
+}
+
 #[test]
 fn the_bytes_that_are_written_are_those_of_version_1() {
-    let folder = Folder::new();
-    fill(&mut folder.create());
-    let files = written(&folder);
-    assert_eq!(files.len(), 5);
-    for (file, bytes) in files {
-        let golden = fs::read(golden("v1").join(&file)).unwrap();
-        assert!(golden == bytes, "{file} is written otherwise than version 1 says");
-    }
+    is_written("v1", fill);
 }
 
 /// Version 1, and behind it what version 2 adds: bodies by Zstandard. LZ4 goes on among them.
@@ -103,22 +133,11 @@ fn version_2_written_anew_is_read() {
 fn version_3_is_read_and_written() {
     let fill = |log: &mut Log| crate::postgres::fill(log, 8);
     is_read("v3", fill);
-    let folder = Folder::new();
-    fill(&mut folder.create());
-    let files = written(&folder);
-    assert_eq!(files.len(), fs::read_dir(golden("v3")).unwrap().count());
-    for (file, bytes) in files {
-        assert!(fs::read(golden("v3").join(&file)).unwrap() == bytes, "{file} has changed");
-    }
+    is_written("v3", fill);
 }
 
 fn is_read(version: &str, fill: fn(&mut Log)) {
-    let (copy, fresh) = (Folder::new(), Folder::new());
-    fs::create_dir(&copy.path).unwrap();
-    for entry in fs::read_dir(golden(version)).unwrap() {
-        let path = entry.unwrap().path();
-        fs::copy(&path, copy.path.join(name(&path))).unwrap();
-    }
+    let (copy, fresh) = (copy_of(version), Folder::new());
     assert_eq!(verify(&copy.path).unwrap().unflushed_bytes, 0);
     let mut log = fresh.create();
     fill(&mut log);
@@ -150,8 +169,7 @@ fn a_segment_of_version_1_does_not_hold_what_version_2_added() {
 #[test]
 fn index_and_beginning_are_written_as_they_were() {
     let folder = Folder::new();
-    let mut log = folder.create();
-    fill(&mut log);
+    let log = rewritten("v1", &folder);
     log.reader().index_sealed(usize::MAX).unwrap();
     let index = fs::read(folder.segments()[0].with_extension("idx")).unwrap();
     log.remover().remove_before(lsn(1000)).unwrap().finish().unwrap();

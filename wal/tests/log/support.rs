@@ -142,16 +142,16 @@ pub fn next_frame_as(codec: Codec, log: &Log, epoch: Epoch, bodies: &[Body]) -> 
 
 /// Everything that a log says, by a new cursor.
 pub fn read_all(log: &Log) -> Vec<Record> {
+    all_frames(log).iter().flat_map(|frame| frame.records().unwrap()).collect()
+}
+
+pub fn all_frames(log: &Log) -> Vec<Frame> {
     let reader = log.reader();
     let (Some(first), Some(last)) = (reader.first_lsn(), reader.written()) else {
         return Vec::new();
     };
     let mut cursor = reader.cursor(first).unwrap();
-    let mut records = Vec::new();
-    while let Some(frame) = cursor.next_frame(last.lsn).unwrap() {
-        records.extend(frame.records().unwrap());
-    }
-    records
+    std::iter::from_fn(|| cursor.next_frame(last.lsn).unwrap()).collect()
 }
 
 /// Overwrites bytes of a file in place.

@@ -205,7 +205,7 @@ async function sessions(connection) {
   // In the midst of an answer.
   const gone = await library.connect({ database: "js" });
   gone.on("error", () => {});
-  for await (const _ of library.stream(gone, "SELECT * FROM r, v")) break;
+  for await (const _ of library.stream(gone, "SELECT r.*, v.s FROM r, v")) break;
   gone.destroy();
 }
 
