@@ -2,6 +2,7 @@
 
 mod separate_hosts;
 mod shared_host;
+mod tls;
 
 use std::time::Duration;
 
@@ -24,8 +25,10 @@ enum Profile {
     Zones,
     /// A round trip of 1 ms, and each flush 1 ms slower.
     Cloud,
-    /// Replicas apply on the source's cores. Also without TLS, and against durable semi-sync.
+    /// Replicas apply on the source's cores. Also against durable semi-sync.
     SharedHost,
+    /// The same host, against Plimsoll without TLS.
+    Tls,
 }
 
 /// Options of `bench commit` alone.
@@ -58,6 +61,10 @@ pub async fn run(bench: Bench, options: &Options, report: &mut Report) -> Result
                 Box::pin(shared_host::run(bench, report)).await?;
                 continue;
             }
+            Profile::Tls => {
+                Box::pin(tls::run(bench, report)).await?;
+                continue;
+            }
         };
         let [round_trip, flush] = [round_trip, flush].map(Duration::from_millis);
         Box::pin(Hosts { name, round_trip, flush, aims }.compare(bench, report)).await?;
@@ -84,17 +91,21 @@ impl Phase {
         }
     }
 
-    /// Each run on a cluster has its own seed: a repeated UPDATE changes no row, and so waits for no replica.
     async fn run(self, bench: Bench, load: Load<'_>, options: &[&str]) -> Result<Outcome> {
-        let seed = format!("--rand-seed={}", 10 * load.threads + self as u32);
-        let changed = || Cluster::number(load.server, "SHOW GLOBAL STATUS LIKE 'Handler_update'");
-        let (before, until) = (changed().await?, Until::Seconds(self.seconds(bench)));
-        let outcome = load.run_with(until, &[options, &[&seed]].concat()).await?;
-        let (rows, sent) = (changed().await? - before, outcome.transactions);
-        ensure!(outcome.retried == 0, "{} updates failed", outcome.retried);
-        ensure!(rows >= sent, "only {rows} of {sent} updates changed a row");
-        Ok(outcome)
+        update(load, self.seconds(bench), 10 * load.threads + self as u32, options).await
     }
+}
+
+/// Each run on a cluster needs its own seed: a repeated UPDATE changes no row, and so waits for no replica.
+async fn update(load: Load<'_>, seconds: u32, seed: u32, options: &[&str]) -> Result<Outcome> {
+    let seed = format!("--rand-seed={seed}");
+    let changed = || Cluster::number(load.server, "SHOW GLOBAL STATUS LIKE 'Handler_update'");
+    let before = changed().await?;
+    let outcome = load.run_with(Until::Seconds(seconds), &[options, &[&seed]].concat()).await?;
+    let (rows, sent) = (changed().await? - before, outcome.transactions);
+    ensure!(outcome.retried == 0, "{} updates failed", outcome.retried);
+    ensure!(rows >= sent, "only {rows} of {sent} updates changed a row");
+    Ok(outcome)
 }
 
 fn figure(threads: u32) -> String {

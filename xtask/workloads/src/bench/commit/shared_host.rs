@@ -11,14 +11,11 @@ use super::super::side::Side;
 use super::{Phase, THREADS, figure, load};
 use crate::cluster::Cluster;
 
-const SIDES: [Side; 5] =
-    [Side::Ours, Side::Unencrypted, Side::SemiSync, Side::SemiSyncFlushed, Side::Alone];
+const SIDES: [Side; 4] = [Side::Ours, Side::SemiSync, Side::SemiSyncFlushed, Side::Alone];
 /// Our rate divided by default semi-sync's, for each of [`THREADS`].
 const AIMS: [f64; 3] = [0.8, 1.0, 1.0];
 /// Of semi-sync as durable as ours.
 const AS_DURABLE: f64 = 2.0;
-/// Of our rate without TLS.
-const WITH_TLS: f64 = 0.95;
 
 /// Measures and compares.
 ///
@@ -37,7 +34,6 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
         report.compare(&tps, ours, Side::SemiSync.name(), Aim::AtLeast(aim))?;
         report.compare(&tps, ours, Side::SemiSyncFlushed.name(), Aim::AtLeast(AS_DURABLE))?;
         report.compare(&tps, ours, Side::Alone.name(), Aim::None)?;
-        report.compare(&tps, ours, Side::Unencrypted.name(), Aim::AtLeast(WITH_TLS))?;
         report.compare(&shown(threads), ours, Side::SemiSync.name(), Aim::None)?;
     }
     Ok(())
