@@ -59,7 +59,7 @@ class Cluster:
         ]:
             if role in self.hosts:
                 printed = wait_for("an invitation", lambda: source.run(f"plimsoll invite --{kind} 1"))
-                invitation = re.search(r"(plm1_\S+)", printed)[1]
+                invitation = re.search(r"(plm1p?_\S+)", printed)[1]
                 self.set_up(self.hosts[role], f"join {option} --invitation {invitation}")
         self.token = source.path("/etc/plimsoll/http-token").read_text().strip()
         CA.write_text(source.run("plimsoll config ca"))

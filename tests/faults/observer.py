@@ -154,6 +154,7 @@ class Observer(ExitStack):
     def timeline(self):
         events = self.notes + [(s.at, f"status {s[1:]}") for s in self.statuses]
         events += [(w.at, f"{w.client} " + (w.error or f"{w.key} {w.address} {w.seconds:.2f} s")) for w in self.writes]
+        events += [(at, "another client commits") for at in self.cluster.other_commits if at > self.started]
         events += [(at, f"{path} {code}") for path, answers in self.balancer.items() for at, code in answers]
         return "".join(f"{at - self.started:6.1f} {text}\n" for at, text in sorted(events))
 
