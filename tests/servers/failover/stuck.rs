@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
 use tokio::process::Command;
+use tokio::task::JoinSet;
 
 use super::{finish, follows, succeeded};
 use crate::support::ledger::Ledger;
@@ -11,12 +12,13 @@ use crate::support::operator;
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql,
+    Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
 };
 
 on_both_families!(
     a_stuck_source_is_given_up_and_a_locked_one_is_not,
     status_follows_the_client_and_a_switchover_leaves_a_hung_binlog,
+    no_client_gets_ok_when_a_former_sources_disk_returns,
     a_source_whose_binlog_was_reset_is_replaced,
     a_source_that_has_switched_its_binlog_off_keeps_its_commits
 );
@@ -174,6 +176,48 @@ async fn status_follows_the_client_and_a_switchover_leaves_a_hung_binlog(
     std::fs::remove_file(switch)?;
     follows(&play, "s1").await?;
     finish(play, ledger).await
+}
+
+/// The sessions that the fence has killed still wait for the disk. On MariaDB, one of them would release the
+/// commits of new clients along with its own.
+async fn no_client_gets_ok_when_a_former_sources_disk_returns(family: Family) -> Result<()> {
+    let (command, switches) = preloaded().await?;
+    let options = ["--replicas", "1", "--witnesses", "1", "--promote", "manual"];
+    let play = Playground::start_on_disk(command, family, &options).await?;
+    let source = play.source()?;
+    sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
+    operator::promotable(&play, "s2").await?;
+    let switch = switches.path().join(format!("binlog-{}", play.pid_of("s1")?));
+    std::fs::write(&switch, "")?;
+
+    let mut clients = JoinSet::new();
+    let arrive = async {
+        for id in 0..=u32::MAX {
+            let (source, insert) = (source.clone(), format!("INSERT INTO d.t VALUES ({id})"));
+            clients.spawn(async move { sql::run(&source, &[&insert]).await.ok().map(|()| id) });
+            tokio::time::sleep(Duration::from_millis(400)).await;
+        }
+    };
+    let fence_times_out = async {
+        unhealthy(&play, "PLM228", "the server holds them up").await?;
+        operator::switchover(&play, "s2").await?;
+        wait::until("the fence has timed out", SOON, async || {
+            let status = http::json(&source.agent.http, "/v1/status").await?;
+            ensure!(status["alarms"].to_string().contains("has not fenced it"), "{status}");
+            Ok(())
+        })
+        .await
+    };
+    tokio::select! {
+        () = arrive => {}
+        timed_out = fence_times_out => timed_out?,
+    }
+    std::fs::remove_file(switch)?;
+    let answers = tokio::time::timeout(SOON, clients.join_all()).await?;
+    let acknowledged: Vec<u32> = answers.into_iter().flatten().collect();
+    ensure!(acknowledged.is_empty(), "the former source has acknowledged {acknowledged:?}");
+    follows(&play, "s1").await?;
+    play.end().await
 }
 
 async fn a_source_whose_binlog_was_reset_is_replaced(family: Family) -> Result<()> {

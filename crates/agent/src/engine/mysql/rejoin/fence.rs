@@ -8,6 +8,9 @@
 //! 3. Note what the engine has committed: clients can have heard OK for that and nothing else.
 //! 4. Kill the waiting one. MariaDB releases the queue now, MySQL when semi-sync is switched off.
 //! 5. The lock is granted; set `read_only`.
+//!
+//! The request stays while the server hangs. Killed sessions may still be queued for the disk, and on MariaDB
+//! one of them would release the COMMITs of new clients in its group.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +19,7 @@ use plimsoll_mysql::server::committed::Committed;
 use plimsoll_mysql::server::{self, Family, Session, text};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{AgentServer, ServerConfig};
-use plimsoll_node::explain::Code;
+use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -25,6 +28,7 @@ use super::evidence::Evidence;
 use crate::engine::mysql::health::disks::full_disk;
 use crate::engine::mysql::session::CONNECT;
 use crate::error::Error;
+use crate::state::Topic;
 
 const POLL: Duration = Duration::from_millis(10);
 /// Running statements get this long to reach their COMMIT, if none waits yet.
@@ -57,7 +61,7 @@ pub(crate) async fn fence(
     }
     // Lives until the hook has run: its lock request keeps writers out of a server that hangs.
     let mut fence = Fence::request_lock(&server.connection).await;
-    let done = match &mut fence {
+    let mut done = match &mut fence {
         Ok(fence) => fence.close(parts, &server.connection).await.map_err(|error| causes(&error)),
         Err(error) => Err(causes(&*error)),
     };
@@ -68,9 +72,18 @@ pub(crate) async fn fence(
         let environment = vec![("PLIMSOLL_MEMBER", parts.config.name.to_string())];
         plimsoll_node::hook::run("on_fenced", command, environment).await;
     }
-    if done.is_err()
-        && let Ok(fence) = fence
+    let Ok(mut fence) = fence else { return done };
+    while let Err(why) = &done
+        && fence.hangs
     {
+        let text = format!(
+            "another server is the source now, and this one hangs. The agent has not fenced it: {why}. \
+             If it stays so, stop the server with SIGKILL and start it again"
+        );
+        parts.shared.alarm(Topic::Applier, Some(Coded::new(Code::FORMER_OPEN, text)));
+        done = fence.close(parts, &server.connection).await.map_err(|error| causes(&error));
+    }
+    if done.is_err() {
         fence.abandon(parts, &server.connection).await;
     }
     done
@@ -81,6 +94,12 @@ struct Fence {
     /// Returns the session when it holds the lock.
     lock: AbortOnDropHandle<Result<Session, server::Error>>,
     lock_id: u64,
+    /// `lock` has not returned yet.
+    awaits_lock: bool,
+    /// The last attempt timed out while it awaited the lock.
+    hangs: bool,
+    /// An attempt has switched MySQL's semi-sync off, and not on again.
+    semi_sync_is_off: bool,
     killed: BTreeSet<u64>,
 }
 
@@ -104,7 +123,15 @@ impl Fence {
         let lock = AbortOnDropHandle::new(tokio::spawn(async move {
             session.execute_unbounded(LOCK).await.map(|_| session)
         }));
-        Ok(Fence { control, lock, lock_id, killed: BTreeSet::new() })
+        Ok(Fence {
+            control,
+            lock,
+            lock_id,
+            awaits_lock: true,
+            hangs: false,
+            semi_sync_is_off: false,
+            killed: BTreeSet::new(),
+        })
     }
 
     /// A MariaDB session that is killed while it waits for space leaves its write half done. That corrupts the binlog
@@ -115,6 +142,16 @@ impl Fence {
     }
 
     async fn close(&mut self, parts: &RejoinParts, server: &ServerConfig) -> Result<(), Error> {
+        let done = self.attempt(parts, server).await;
+        self.hangs = self.awaits_lock
+            && done.as_ref().is_err_and(|error| error.code() == Code::SERVER_SILENT);
+        done
+    }
+
+    async fn attempt(&mut self, parts: &RejoinParts, server: &ServerConfig) -> Result<(), Error> {
+        if self.hangs && self.control.ping().await.is_err() {
+            self.control = Session::open(server, CONNECT).await?;
+        }
         let locked = self.settle().await?;
         let mut waiting = self.kill_all_but_waiting().await?;
         while waiting.iter().any(|client| client.waits_for_space) && self.lacks_space(server).await
@@ -165,6 +202,7 @@ impl Fence {
     async fn locked(&mut self) -> Result<Session, Error> {
         let late = server::Error::Deadline { what: "the global read lock".into(), waited: DRAIN };
         let locked = tokio::time::timeout(DRAIN, &mut self.lock).await.map_err(|_| late)?;
+        self.awaits_lock = false;
         Ok(locked.map_err(|_| Error::RoleTask)??)
     }
 
@@ -172,13 +210,17 @@ impl Fence {
     async fn drain(&mut self) -> Result<Session, Error> {
         let semi_sync = server::semi_sync(&mut self.control).await?;
         let mysql = self.control.family() == Family::Mysql;
-        let Some(semi_sync) = semi_sync.filter(|now| now.enabled && mysql) else {
+        let Some(semi_sync) =
+            semi_sync.filter(|now| mysql && (now.enabled || self.semi_sync_is_off))
+        else {
             return self.locked().await;
         };
+        self.semi_sync_is_off = true;
         self.control.execute(format!("SET GLOBAL {}=0", semi_sync.switch)).await?;
         let locked = self.locked().await;
         // `read_only` does not stop privileged accounts.
         self.control.execute(format!("SET GLOBAL {}=1", semi_sync.switch)).await?;
+        self.semi_sync_is_off = false;
         locked
     }
 
