@@ -164,9 +164,13 @@ impl Evidence {
     }
 
     pub fn probe_ended(&mut self, result: Result<(), Finding>) {
+        // A server that keeps pausing answers quickly just after each pause.
+        let follows_pauses = self.last.server >= SLOW && self.slow.len() > 1;
         (self.last, self.finding) = (self.running.take().unwrap_or_default(), result.err());
         self.slow_in_a_row = if self.last.total >= SLOW {
             self.slow_in_a_row + self.last.total
+        } else if follows_pauses {
+            self.slow_in_a_row
         } else {
             Duration::ZERO
         };
@@ -537,6 +541,19 @@ mod tests {
             let SourceHealth { problem, fault, .. } = evidence.verdict();
             assert_eq!((problem.is_some(), fault == ServerFault::Slow), (count > 1, count == 8));
         }
+    }
+
+    #[test]
+    fn one_quick_probe_between_slow_ones_is_no_recovery() {
+        let mut evidence = Evidence::default();
+        let mut probe = |ticks| {
+            evidence.probe_started();
+            (0..ticks).for_each(|_| evidence.tick(Tick::default()));
+            evidence.probe_ended(Ok(()));
+            evidence.verdict().problem.is_some()
+        };
+        assert_eq!([16, 0].map(&mut probe), [true, false], "a single pause");
+        assert_eq!([16, 0, 8, 0, 0].map(&mut probe), [true, true, true, true, false]);
     }
 
     #[test]
