@@ -8,11 +8,11 @@ def status_agrees(seen, start, end, must_answer):
     window = seen.limits.status
     for status in seen.statuses:
         if start <= status.at <= end and status.at - window >= seen.started:
-            # A verdict that has just changed, or ends a silence, may be ahead of the clients' next attempt.
+            # A changed verdict, a new source, or the end of a silence may be ahead of the clients' next attempt.
             lead = 1 + seen.limits.commit
-            earlier = [s.healthy for s in seen.statuses if lead <= status.at - s.at < window][-1:] or [None]
-            earlier += [s.healthy for s in seen.statuses if 0 < status.at - s.at < lead]
-            is_new = any(verdict != status.healthy for verdict in earlier)
+            earlier = [s for s in seen.statuses if lead <= status.at - s.at < window][-1:] or [None]
+            earlier += [s for s in seen.statuses if 0 < status.at - s.at < lead]
+            is_new = any(not s or (s.healthy, s.source) != (status.healthy, status.source) for s in earlier)
             period = status.at - window, status.at + lead * is_new
             commits = seen.acknowledged("login", *period)
             # A table lock does not stop the writers that some faults bring along.
