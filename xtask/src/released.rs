@@ -70,6 +70,9 @@ fn extract(commit: &str, source: &Path) -> Result<()> {
     );
     let tar = Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(source).status();
     ensure!(tar.context("cannot run tar")?.success(), "cannot unpack {}", archive.display());
+    // A newer compiler finds more for the release's lints.
+    let manifest = source.join("Cargo.toml");
+    fs::write(&manifest, fs::read_to_string(&manifest)?.replace("= \"deny\"", "= \"allow\""))?;
     Ok(fs::remove_file(archive)?)
 }
 
