@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::coverage::statement_format::CASES;
 use crate::servers::coverage::run::written;
-use crate::support::playground::{Server, exists};
+use crate::support::playground::{NO_REPAIR, Server, exists};
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
 };
@@ -21,7 +21,7 @@ const STATEMENT: &str = "SET SESSION binlog_format = 'STATEMENT'";
 
 /// s2 writes its own binlog, and s3 does not.
 async fn statements_apply_as_they_do_natively(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+    let play = Playground::start_with(family, &NO_REPAIR).await?;
     set_replica_binlog(&play, true).await?;
     let local_infile = sql::number(&play.server("s3")?, "SELECT @@local_infile").await?;
     for case in CASES.iter().filter(|case| case.runs_on(family)) {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{follows, succeeded, verb};
 use crate::support::operator::promotable;
-use crate::support::playground::exists;
+use crate::support::playground::{NO_REPAIR, exists};
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
 };
@@ -127,7 +127,7 @@ const LET_THROUGH: [&[&str]; 2] = [
 /// It is in the tables of the former source, and nowhere else. Once an operator drops it, that server follows
 /// without it, and can be the source again.
 async fn what_a_shutdown_let_through_is_held_until_dropped(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+    let play = Playground::start_with(family, &[["--promote", "auto"], NO_REPAIR].concat()).await?;
     let source = play.source()?;
     sql::run(&source, &TABLE).await?;
     sql::run(&source, &ROWS).await?;
@@ -173,7 +173,7 @@ async fn what_a_shutdown_let_through_is_held_until_dropped(family: Family) -> Re
 
 /// A table cannot be taken back by rows. The server stays out, and says for what.
 async fn a_ddl_that_a_shutdown_let_through_is_named(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+    let play = Playground::start_with(family, &[["--promote", "auto"], NO_REPAIR].concat()).await?;
     sql::run(&play.source()?, &TABLE).await?;
     compare::all_equal(&play).await?;
     shut_down_under(&play, &[&["CREATE TABLE d.unknown (id INT PRIMARY KEY)"]]).await?;

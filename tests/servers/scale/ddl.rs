@@ -2,7 +2,7 @@
 
 use super::{counter, lock_rows};
 use crate::support::operator::{self, SOON};
-use crate::support::playground::Server;
+use crate::support::playground::{NO_REPAIR, Server};
 use crate::support::{
     Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, verify, wait,
 };
@@ -115,7 +115,7 @@ async fn doctor_leaves_the_table_cache_alone(family: Family) -> Result<()> {
 }
 
 async fn an_interrupted_statement_takes_effect_once(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+    let play = Playground::start_pair(family, &NO_REPAIR).await?;
     let source = play.source()?;
     create_tenant(&source, "d").await?;
     let tables = [

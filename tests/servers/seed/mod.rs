@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, SOON, order};
+use crate::support::playground::NO_REPAIR;
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
     verify, wait,
@@ -75,7 +76,11 @@ async fn restart_with_seed_request(play: &Playground, name: &str) -> Result<()> 
 }
 
 async fn existing_data_reaches_empty_replicas_and_a_former_source(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--observe", "--promote", "auto"]).await?;
+    let play = Playground::start_with(
+        family,
+        &[&["--observe", "--promote", "auto"], &NO_REPAIR[..]].concat(),
+    )
+    .await?;
     let (s1, s2, s3) = (play.server("s1")?, play.server("s2")?, play.server("s3")?);
     play.signal("s2-agent", Signal::Stop).await?;
     data::create(&s1, family).await?;
@@ -205,7 +210,8 @@ async fn copying(play: &Playground, attempts_before: usize) -> Result<usize> {
 async fn an_interrupted_copy_continues_and_never_serves(family: Family) -> Result<()> {
     let short_logs =
         ["--agent-option", "segment = \"64KiB\"", "--agent-option", "keep_bytes = \"256KiB\""];
-    let play = Playground::start_with_witness(family, &short_logs).await?;
+    let play =
+        Playground::start_with_witness(family, &[&short_logs[..], &NO_REPAIR].concat()).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     let fill = "INSERT INTO d.keyless SELECT n, filler FROM d.keyless";
     sql::run(&s1, &["CREATE DATABASE d", "CREATE TABLE d.other (id INT PRIMARY KEY)"]).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mysql_async::Row;
 use serde_json::Value;
 
-use crate::support::playground::{PLIMSOLL, Server};
+use crate::support::playground::{NO_REPAIR, PLIMSOLL, Server};
 use crate::support::{
     Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
 };
@@ -264,7 +264,7 @@ async fn a_source_s_new_log_begins_where_the_others_do(family: Family) -> Result
 async fn who_is_given_up_is_told_the_way_out(family: Family) -> Result<()> {
     let options = ["segment = \"64KiB\"", "keep_free = \"1048576GiB\""];
     let options = options.map(|option| ["--agent-option", option]).concat();
-    let play = Playground::start_with(family, &options).await?;
+    let play = Playground::start_with(family, &[&options[..], &NO_REPAIR].concat()).await?;
     let (source, s3) = (play.source()?, play.server("s3")?);
     let table = "CREATE TABLE test.bulk (id INT AUTO_INCREMENT PRIMARY KEY, v BLOB)";
     sql::run(&source, &["CREATE DATABASE IF NOT EXISTS test", table]).await?;
