@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use plimsoll_node::config::{Config, ConfigFile, Error};
+use plimsoll_postgres::directory::pid_file;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
@@ -50,8 +51,11 @@ where
     let file = crate::terminal::default_config::or(args.config)?;
     let config = load(&file)?;
     start_log(args.log_json)?;
-    for problem in Config::load(&file).iter().flat_map(Config::warnings) {
-        tracing::warn!(code = %Code::CONFIG_SECRET, problem, "a secret has a stray character");
+    if let Ok(all) = Config::load(&file) {
+        skip_postmaster_id(&all);
+        for problem in all.warnings() {
+            tracing::warn!(code = %Code::CONFIG_SECRET, problem, "a secret has a stray character");
+        }
     }
     plimsoll_node::poll::align();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
@@ -68,6 +72,13 @@ where
         ended
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Call before the first thread or child starts.
+pub(super) fn skip_postmaster_id(config: &Config) {
+    if let Some(server) = config.agent.as_ref().and_then(|agent| agent.postgres_server()) {
+        pid_file::skip_id(&server.data_directory);
+    }
 }
 
 pub(super) fn start_log(json: bool) -> anyhow::Result<()> {

@@ -14,6 +14,7 @@ pub mod control;
 pub mod copy;
 mod diverged_wal;
 pub mod files;
+pub mod pid_file;
 mod postmaster;
 pub mod programs;
 mod requirements;

@@ -17,7 +17,7 @@ use super::control::LIMITS;
 use super::files::{ignore_missing, open_output};
 use super::programs::{last_lines, read_end};
 use super::server_log::{OUTPUT, STDERR};
-use super::{DataDirectory, failed};
+use super::{DataDirectory, failed, pid_file};
 use crate::error::{Error, Kind};
 
 /// For a shutdown checkpoint.
@@ -88,8 +88,7 @@ impl DataDirectory {
     }
 
     fn postmaster(&self) -> Option<Pid> {
-        let text = fs::read_to_string(self.path().join("postmaster.pid")).ok()?;
-        Pid::from_raw(text.lines().next()?.parse::<i32>().ok().filter(|pid| *pid > 0)?)
+        pid_file::read(self.path())
     }
 
     /// Whether a postmaster runs in the directory.
@@ -103,8 +102,8 @@ impl DataDirectory {
         }
     }
 
-    /// PostgreSQL does not start while any process of its user has the id in `postmaster.pid`. After a reboot, that can be
-    /// one of Plimsoll's threads. The other lines stay, because they protect against a crashed server's backends.
+    /// If one of Plimsoll's processes [has the ID](pid_file). The other lines stay, because they protect against a
+    /// crashed server's backends.
     fn disown_pid_file(&self) -> Result<(), Error> {
         let name = |pid: Pid| fs::read_link(format!("/proc/{}/exe", pid.as_raw_nonzero())).ok();
         let Some(program) = self.postmaster().and_then(name) else { return Ok(()) };
