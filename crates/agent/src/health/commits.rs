@@ -34,10 +34,12 @@ pub(crate) trait Probe: Send {
 
 /// Runs until it is dropped with its epoch.
 pub(crate) async fn watch(shared: Shared, probe: impl Probe) -> Result<(), Failure> {
-    drop(shared.watch().wait_for(|state| state.serving).await);
     let (evidence, load) = (watch::Sender::default(), watch::Sender::default());
+    // So that the first report of a writable server says that it is unchecked.
+    publish(&shared, &evidence.borrow());
+    drop(shared.watch().wait_for(|state| state.serving).await);
     tokio::select! {
-        never = Box::pin(run_probes(probe, &evidence, &load)) => match never {},
+        never = Box::pin(run_probes(&shared, probe, &evidence, &load)) => match never {},
         never = report(&shared, &evidence, &load) => match never {},
     }
 }
@@ -61,12 +63,13 @@ pub(crate) async fn watch_between_epochs(shared: Shared) {
 }
 
 async fn run_probes<P: Probe>(
+    shared: &Shared,
     mut probe: P,
     evidence: &watch::Sender<Evidence>,
     load: &watch::Sender<Load>,
 ) -> Infallible {
-    // The agent has just logged in and written there.
-    let (mut due, mut login_due) = (Instant::now() + RETRY, Instant::now() + LOGIN_AFTER);
+    // The agent has just logged in there.
+    let (mut due, mut login_due) = (Instant::now(), Instant::now() + LOGIN_AFTER);
     let mut login = Ok(());
     loop {
         sleep_until(due).await;
@@ -95,6 +98,7 @@ async fn run_probes<P: Probe>(
             evidence.login_fails = login.is_err();
             evidence.probe_ended(result.and(login.clone()));
         });
+        publish(shared, &evidence.borrow());
     }
 }
 

@@ -137,7 +137,7 @@ pub(crate) struct Evidence {
     earlier_commit: Duration,
     /// When no client had committed for [`SLOW`].
     client_gap: Duration,
-    good_probe: Duration,
+    good_probe: Option<Duration>,
     running: Option<Elapsed>,
     last: Elapsed,
     /// The sum of the slow probes since the last quick one.
@@ -165,7 +165,7 @@ impl Evidence {
 
     pub fn probe_ended(&mut self, result: Result<(), Finding>) {
         // A server that keeps pausing answers quickly just after each pause.
-        let follows_pauses = self.last.server >= SLOW && self.slow.len() > 1;
+        let follows_pauses = self.last.server >= SLOW && self.slow_in_a_row > self.last.total;
         (self.last, self.finding) = (self.running.take().unwrap_or_default(), result.err());
         self.slow_in_a_row = if self.last.total >= SLOW {
             self.slow_in_a_row + self.last.total
@@ -182,7 +182,7 @@ impl Evidence {
             self.stalled = Duration::ZERO;
         }
         if self.finding.is_none() {
-            self.good_probe = self.now;
+            self.good_probe = Some(self.now);
             if self.last.server >= SLOW {
                 self.slow.push_back((self.now, self.last.server));
             }
@@ -277,6 +277,7 @@ impl Evidence {
             self.finding().filter(|_| self.blocked > LATE && problem.is_none()).map(Finding::text);
         let login_fails = self.login_fails && problem.is_some();
         SourceHealth {
+            unchecked: problem.is_none() && self.good_probe.is_none() && self.now < LATE,
             problem,
             warning,
             blocked,
@@ -299,7 +300,9 @@ impl Evidence {
             Finding::Broken(_) | Finding::NoAnswer(_) => !self.clients_commit_steadily(),
             // Locks pile up behind a commit that the server holds up.
             Finding::Blocked(_) => no_client_for >= LATE && self.longest().server < LATE,
-            Finding::Unknown(_) => no_client_for.min(self.now - self.good_probe) >= RECENT,
+            Finding::Unknown(_) => {
+                no_client_for.min(self.now - self.good_probe.unwrap_or_default()) >= RECENT
+            }
         });
         let Elapsed { total, server, .. } = self.longest();
         let late =
@@ -544,6 +547,28 @@ mod tests {
     }
 
     #[test]
+    fn a_new_source_is_not_healthy_before_a_probe_has_succeeded() {
+        let is_healthy = |evidence: &Evidence| {
+            let health = evidence.verdict();
+            !health.unchecked && health.problem.is_none()
+        };
+        let text = String::new;
+        for finding in [Finding::ReadOnly("x"), Finding::NoLogin(text()), Finding::Blocked(text())]
+        {
+            let mut evidence = Evidence::default();
+            for _ in 0..40 {
+                assert!(!is_healthy(&evidence), "{finding:?} after {:?}", evidence.now);
+                evidence.probe_started();
+                evidence.probe_ended(Err(finding.clone()));
+                evidence.tick(Tick::default());
+            }
+            evidence.probe_started();
+            evidence.probe_ended(Ok(()));
+            assert!(is_healthy(&evidence), "{finding:?}");
+        }
+    }
+
+    #[test]
     fn one_quick_probe_between_slow_ones_is_no_recovery() {
         let mut evidence = Evidence::default();
         let mut probe = |ticks| {
@@ -553,7 +578,7 @@ mod tests {
             evidence.verdict().problem.is_some()
         };
         assert_eq!([16, 0].map(&mut probe), [true, false], "a single pause");
-        assert_eq!([16, 0, 8, 0, 0].map(&mut probe), [true, true, true, true, false]);
+        assert_eq!([16, 8, 0, 8, 0, 0].map(&mut probe), [true, true, true, true, true, false]);
     }
 
     #[test]

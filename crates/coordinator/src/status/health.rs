@@ -54,7 +54,7 @@ pub(crate) fn at_source(observed: Observed<'_>) -> Health {
     let writable = report.role == MemberRole::Source && report.serving;
     let waits = !report.waiting_for.is_empty()
         || report.alarms.iter().any(|one| OWN_ALARMS.contains(&one.code));
-    if !writable || waits {
+    if !writable || waits || report.health.as_ref().is_some_and(|health| health.unchecked) {
         return Health::default();
     }
     let problem = measured(report).or_else(|| reported(observed, report));

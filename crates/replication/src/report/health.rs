@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct SourceHealth {
     /// Why there is no recent evidence that a client can log in and commit.
     pub problem: Option<String>,
+    /// No check has succeeded in this epoch yet, and it is too early for a problem.
+    pub unchecked: bool,
     /// A fault that clients have not met yet.
     pub warning: Option<String>,
     /// Without a problem: what has stopped some writes for seconds, while others commit.
