@@ -163,8 +163,14 @@ async fn fail_over(play: &Playground) -> Result<()> {
             |one: &Value| one["name"] == old && one["promotable"] == true && one["serving"] == true;
         now["members"].as_array().is_some_and(|all| all.iter().any(fits))
     };
-    // An XA step beyond the log cannot be undone, so its agent may copy the source first.
-    operator::status(play, "it rejoins", is_back).await?;
+    // The agent repairs its server, unless an XA transaction beyond the log is still prepared there.
+    let needs_rebuild = |now: &Value| now["alarms"].to_string().contains("cannot save that");
+    if !is_back(
+        &operator::status(play, "it rejoins", |now| is_back(now) || needs_rebuild(now)).await?,
+    ) {
+        order(play, &["member", "rebuild", &old, "--yes"]).await?;
+        operator::status(play, "it is rebuilt", is_back).await?;
+    }
     protected(play, &old).await.map(drop)
 }
 
