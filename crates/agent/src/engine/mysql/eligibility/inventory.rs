@@ -127,7 +127,7 @@ impl Listing {
     /// The pause before the next listing. It grows with the size, so that the load does not.
     pub fn pause(&self) -> Duration {
         let count = self.objects.len() + self.skipped.len() * KIND_MAX;
-        Duration::from_millis(2000 + 5 * count as u64)
+        Duration::from_millis(4000 + 5 * count as u64)
     }
 }
 
