@@ -75,6 +75,8 @@ pub struct Reports {
     commit: Option<Mark>,
     /// When it grew last.
     grew: Option<Instant>,
+    /// When it last grew after it had stood still.
+    resumed: Option<Instant>,
     history: History<Lsn>,
     /// The source's server, while its agent is silent: members are to try its port.
     doubted: Option<String>,
@@ -182,6 +184,9 @@ impl Reports {
         if let Some(commit) = report.commit
             && self.commit.is_none_or(|known| known.lsn < commit.lsn)
         {
+            if self.grew.is_some_and(|at| now.duration_since(at) >= STANDS_STILL) {
+                self.resumed = Some(now);
+            }
             (self.commit, self.grew) = (Some(commit), Some(now));
             self.history.note(commit.lsn, now);
         }
@@ -261,6 +266,11 @@ impl Reports {
     /// Whether anything was committed a moment ago, as far as anybody says.
     pub fn commits(&self, now: Instant) -> bool {
         self.grew.is_some_and(|at| now.duration_since(at) < STANDS_STILL)
+    }
+
+    /// The same, and not only in a burst between two pauses.
+    pub fn commits_steadily(&self, now: Instant) -> bool {
+        self.commits(now) && self.resumed.is_none_or(|at| self.grew >= Some(at + STANDS_STILL))
     }
 
     /// How far each log has come, for the store (I16). What a report says about itself only.

@@ -45,7 +45,7 @@ pub(crate) fn at_source(observed: Observed<'_>) -> Health {
         // Only its link to this leader may be cut.
         let last = observed.reports.member(source).and_then(|entry| measured(&entry.report));
         let can_commit = last.is_none()
-            && observed.reports.commits(observed.now)
+            && observed.reports.commits_steadily(observed.now)
             && Evidence::of(observed).commits_return();
         return Health { can_commit, alarms: Vec::new() };
     };
@@ -75,6 +75,7 @@ fn still_ships(observed: Observed<'_>) -> Option<&Entry> {
     observed.reports.member(observed.source()).filter(|entry| {
         entry.reported_at.is_some_and(|at| observed.now - at < REPORT_VALID_FOR)
             && commits_since(observed, entry.reported_at)
+            && observed.reports.commits_steadily(observed.now)
     })
 }
 

@@ -235,6 +235,21 @@ fn members_that_have_only_lost_the_leader_are_no_lost_quorum() {
 }
 
 #[test]
+fn a_silent_source_is_healthy_only_while_it_commits_steadily() {
+    for (millis, is_steady) in [(1000, true), (4000, false)] {
+        let mut rig = Rig::well();
+        for lsn in [200, 300] {
+            rig.later(millis);
+            for member in ["s2", "s3"] {
+                rig.report(member, MemberRole::Replica, lsn, lsn);
+            }
+        }
+        let status = rig.status();
+        assert_eq!(status.healthy, is_steady, "{:?}", status.alarms);
+    }
+}
+
+#[test]
 fn silence_of_too_many_is_a_lost_quorum() {
     let mut rig = Rig::well();
     rig.later(1500);
