@@ -11,7 +11,7 @@ use crate::support::{
     Context, Family, Playground, Result, Signal, ensure, http, on_one_family, sql,
 };
 
-on_one_family!(mariadb, Mariadb, old_temporal_values_are_right_or_an_error uuids_and_addresses_are_text virtual_columns_are_right_or_left_out);
+on_one_family!(mariadb, Mariadb, integers_without_metadata_are_right_or_an_error old_temporal_values_are_right_or_an_error uuids_and_addresses_are_text virtual_columns_are_right_or_left_out);
 
 /// Every table with rows has the same `types` in a snapshot and in its last change.
 pub async fn types_agree(source: &Server) -> Result<()> {
@@ -39,6 +39,37 @@ pub async fn types_agree(source: &Server) -> Result<()> {
 
 fn inserted(lines: &[Value]) -> Vec<&Value> {
     lines.iter().filter(|line| line["op"] == "insert").map(|line| &line["after"]).collect()
+}
+
+async fn integers_without_metadata_are_right_or_an_error(family: Family) -> Result<()> {
+    let stock = ["--server-option", "binlog_row_metadata=NO_LOG"];
+    let play = Playground::start_with_witness(family, &stock).await?;
+    let source = play.source()?;
+    sql::run(&source, &["CREATE DATABASE d"]).await?;
+    for (kind, bits) in [("TINY", 8), ("SMALL", 16), ("MEDIUM", 24), ("", 32), ("BIG", 64)] {
+        let (table, half) = (format!("d.t{bits}"), 1_u64 << (bits - 1));
+        let create = format!("CREATE TABLE {table} (n {kind}INT UNSIGNED, d DECIMAL(2), t TEXT)");
+        sql::run(&source, &[&create]).await?;
+        let insert = async |number: u64| {
+            let token = http::token(&source.agent.http).await?;
+            let row = format!("INSERT INTO {table} VALUES ({number}, -1, '-1')");
+            sql::run(&source, &[&row]).await?;
+            Feed::after(&source, &token, &[])
+        };
+        let delivers = async |number: u64, column: &str| {
+            let lines = insert(number).await?.read().await?;
+            let value = inserted(&lines).first().context("no row")?[column].to_string();
+            ensure!(value.trim_matches('"') == number.to_string(), "{table}: {value}");
+            Ok(())
+        };
+        delivers(half - 1, "@1").await?;
+        let error = insert(half).await?.error().await?;
+        ensure!(error.contains("column @1") && error.contains("metadata=FULL"), "{error}");
+        sql::run(&source, &["SET GLOBAL binlog_row_metadata=FULL"]).await?;
+        delivers(half, "n").await?;
+        sql::run(&source, &["SET GLOBAL binlog_row_metadata=NO_LOG"]).await?;
+    }
+    play.end().await
 }
 
 async fn old_temporal_values_are_right_or_an_error(family: Family) -> Result<()> {

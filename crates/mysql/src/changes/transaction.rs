@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use wal::{Transaction, TransactionClass};
 
+use super::Detail;
 use super::outline::Outline;
 use super::statement::{excerpt, is_dml, query_body};
 use super::{
@@ -61,6 +62,25 @@ pub struct RowChange {
     pub before: Option<Row>,
     /// Of an insert or an update.
     pub after: Option<Row>,
+}
+
+impl RowChange {
+    /// An integer column whose value depends on whether it is UNSIGNED, if the binlog does not say.
+    pub fn ambiguous_integer(&self) -> Option<&str> {
+        if self.table.detail != Detail::Absent {
+            return None;
+        }
+        let mut values = self.before.iter().chain(&self.after).flat_map(|row| &row.values);
+        values.find_map(|(index, value)| {
+            let column = self.table.columns.get(*index)?;
+            let is_negative = match (column.kind.code, value) {
+                (1..=3 | 9, Value::Integer(number)) => *number < 0,
+                (8, Value::Text(digits)) => digits.starts_with('-'),
+                _ => false,
+            };
+            is_negative.then_some(column.name.as_str())
+        })
+    }
 }
 
 /// An image of a row: the columns that `binlog_row_image` lets the server write.

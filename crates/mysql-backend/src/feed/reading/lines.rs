@@ -54,6 +54,14 @@ impl Reading {
             }
             match (&mut one.change, &self.language) {
                 (Change::Row(row), Language::Json) if dialect.mariadb => {
+                    if let Some(column) = row.ambiguous_integer() {
+                        let what = format!(
+                            "a value in column {column} of {} that may be signed or unsigned (set \
+                             binlog_row_metadata=FULL on every server)",
+                            row.table.display()
+                        );
+                        return Err(line::untellable(&envelope, &what));
+                    }
                     self.numbered.leave_out(row, &self.definitions, &mut self.out.warnings);
                 }
                 (Change::Statement { database, text, event }, Language::Json) => {
