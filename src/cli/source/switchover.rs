@@ -72,6 +72,14 @@ pub(in crate::cli) fn opens(
                 say(format!("{to} is the source and takes writes, after {took:.2} s"))?;
                 return Ok(());
             }
+            // A setting or a lock at the new source does not end by waiting.
+            let mut stalls =
+                status.alarms.iter().filter(|alarm| alarm.code == Code::SOURCE_STALLED);
+            let blocked = stalls.find_map(|alarm| alarm.text.strip_prefix(&format!("{to}: ")));
+            if let Some(why) = blocked.filter(|_| status.source == to && status.complete) {
+                say(format!("{to} is the source, but {why}"))?;
+                return Ok(());
+            }
             if status.source == from && from != to && !status.handing_over {
                 let text = format!("{from} stays the source: {}", refusal(api, status));
                 return Err(Coded::new(Code::SWITCHOVER, text).into());

@@ -95,8 +95,9 @@ async fn unusual_globals_change_nothing(family: Family) -> Result<()> {
     let post = async |sql: &str| http::post(&at, "/v1/query", json!({ "sql": sql })).await;
     for (round, (from, to)) in [("s1", "s2"), ("s2", "s1")].into_iter().enumerate() {
         promotable(&play, to).await?;
-        verb(&play, &["switchover", "--to", to]).await?;
-        succeeded(&play, from).await?;
+        let said = verb(&play, &["switchover", "--to", to]).await?;
+        let expected = format!("{to} is the source, but transaction_read_only is on");
+        ensure!(said.contains(&expected), "{said}");
         follows(&play, from).await?;
         let answer = post(&format!("INSERT INTO d.t VALUES ({round})")).await?;
         ensure!(answer.0 == 200, "{answer:?}");
