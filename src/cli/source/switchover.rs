@@ -15,6 +15,8 @@ use crate::terminal::output::say;
 
 /// How often it is looked at.
 const EVERY: Duration = Duration::from_millis(50);
+/// A lost connection or a short lock at a new source has ended by then.
+const STALL_LASTS: Duration = Duration::from_secs(5);
 
 /// Make a replica the source, without losing writes.
 ///
@@ -63,6 +65,7 @@ pub(in crate::cli) fn opens(
     wait: u64,
 ) -> anyhow::Result<()> {
     let until = began + Duration::from_secs(wait);
+    let mut stalled_since = None;
     loop {
         // The coordinator may be away for a moment; the change is in its store.
         let status = api.status();
@@ -76,7 +79,11 @@ pub(in crate::cli) fn opens(
             let mut stalls =
                 status.alarms.iter().filter(|alarm| alarm.code == Code::SOURCE_STALLED);
             let blocked = stalls.find_map(|alarm| alarm.text.strip_prefix(&format!("{to}: ")));
-            if let Some(why) = blocked.filter(|_| status.source == to && status.complete) {
+            let blocked = blocked.filter(|_| status.source == to && status.complete);
+            stalled_since = blocked.and(stalled_since.or(Some(Instant::now())));
+            if let Some((why, since)) = blocked.zip(stalled_since)
+                && since.elapsed() >= STALL_LASTS
+            {
                 say(format!("{to} is the source, but {why}"))?;
                 return Ok(());
             }
