@@ -206,13 +206,23 @@ async fn no_client_gets_ok_when_a_former_sources_disk_returns(family: Family) ->
             ensure!(status["alarms"].to_string().contains("has not fenced it"), "{status}");
             Ok(())
         })
-        .await
+        .await?;
+        // A server looks for a closed connection once a second.
+        play.signal("s1-agent", Signal::Kill).await?;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        let states = sql::rows::<mysql_async::Row>(&source, "SHOW FULL PROCESSLIST").await?;
+        let is_request = |row: &mysql_async::Row| {
+            row.get::<Option<String>, _>("Info").flatten().is_some_and(|sql| sql.contains("READ LOCK"))
+        };
+        ensure!(states.iter().any(is_request), "the lock request has ended with the agent");
+        anyhow::Ok(())
     };
     tokio::select! {
         () = arrive => {}
         timed_out = fence_times_out => timed_out?,
     }
     std::fs::remove_file(switch)?;
+    play.restart("s1-agent").await?;
     let answers = tokio::time::timeout(SOON, clients.join_all()).await?;
     let acknowledged: Vec<u32> = answers.into_iter().flatten().collect();
     ensure!(acknowledged.is_empty(), "the former source has acknowledged {acknowledged:?}");

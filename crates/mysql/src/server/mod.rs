@@ -32,6 +32,7 @@ mod native;
 pub mod own_gtid;
 #[doc(hidden)]
 pub mod page_cache;
+pub mod read_lock;
 mod release;
 pub mod router_lock;
 #[doc(hidden)]

@@ -9,14 +9,16 @@
 //! 4. Kill the waiting one. MariaDB releases the queue now, MySQL when semi-sync is switched off.
 //! 5. The lock is granted; set `read_only`.
 //!
-//! The request stays while the server hangs. Killed sessions may still be queued for the disk, and on MariaDB
+//! The request stays while the server hangs, even if the agent ends. Killed sessions may still be queued for the disk, and on MariaDB
 //! one of them would release the COMMITs of new clients in its group.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use plimsoll_mysql::server::committed::Committed;
+use plimsoll_mysql::server::read_lock::ReadLock;
 use plimsoll_mysql::server::{self, Family, Session, text};
+use plimsoll_mysql::{protocol, tail};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{AgentServer, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
@@ -35,8 +37,6 @@ const POLL: Duration = Duration::from_millis(10);
 const SETTLE: Duration = Duration::from_secs(1);
 /// Killed sessions get this long to end.
 const DRAIN: Duration = Duration::from_secs(5);
-/// One packet, so that the server becomes read-only even if the agent dies meanwhile.
-const LOCK: &str = "SET SESSION lock_wait_timeout=86400; FLUSH LOCAL TABLES WITH READ LOCK; SET GLOBAL read_only=1";
 pub(super) const UNKNOWN_THREAD: u16 = 1094;
 const KILL_DENIED: u16 = 1095;
 
@@ -91,8 +91,8 @@ pub(crate) async fn fence(
 
 struct Fence {
     control: Session,
-    /// Returns the session when it holds the lock.
-    lock: AbortOnDropHandle<Result<Session, server::Error>>,
+    /// Returns when the lock is granted.
+    lock: AbortOnDropHandle<Result<ReadLock, protocol::Error>>,
     lock_id: u64,
     /// `lock` has not returned yet.
     awaits_lock: bool,
@@ -114,15 +114,13 @@ pub(super) struct Client {
 }
 
 impl Fence {
-    async fn request_lock(server: &ServerConfig) -> Result<Fence, server::Error> {
+    async fn request_lock(server: &ServerConfig) -> Result<Fence, Error> {
         let mut control = Session::open(server, CONNECT).await?;
         // Fails without the PROCESS privilege, where the process list would just be incomplete.
         control.rows("SHOW ENGINE INNODB MUTEX").await?;
-        let mut session = Session::open(server, CONNECT).await?;
-        let lock_id = session.id().into();
-        let lock = AbortOnDropHandle::new(tokio::spawn(async move {
-            session.execute_unbounded(LOCK).await.map(|_| session)
-        }));
+        let request = within(CONNECT, "a login", ReadLock::request(server)).await?;
+        let lock_id = request.id().into();
+        let lock = AbortOnDropHandle::new(tokio::spawn(request.granted()));
         Ok(Fence {
             control,
             lock,
@@ -169,22 +167,22 @@ impl Fence {
             self.kill(client).await?;
         }
         record(parts, Evidence::Fenced { before: before.clone(), after: None }).await;
-        let mut locked = match locked {
-            Some(session) => session,
+        let locked = match locked {
+            Some(locked) => locked,
             None => self.drain().await?,
         };
         let after = Some(Committed::read(&mut self.control).await?);
         record(parts, Evidence::Fenced { before, after }).await;
         // Clients that came meanwhile wait for the lock, and have passed the check of `read_only`.
         self.kill_all_but_waiting().await?;
-        server::let_write(&mut locked).await?;
+        within(CONNECT, "UNLOCK TABLES", locked.release()).await?;
         tracing::warn!(code = %Code::FORMER_OPEN, connections = self.killed.len(),
             "closed the client connections of the deposed source and made it read-only");
         Ok(())
     }
 
     /// Waits until the lock is granted, or its request is queued at the server.
-    async fn settle(&mut self) -> Result<Option<Session>, Error> {
+    async fn settle(&mut self) -> Result<Option<ReadLock>, Error> {
         let began = Instant::now();
         while !self.lock.is_finished() && began.elapsed() < DRAIN {
             let all = clients(&mut self.control).await?;
@@ -199,15 +197,15 @@ impl Fence {
         self.locked().await.map(Some)
     }
 
-    async fn locked(&mut self) -> Result<Session, Error> {
+    async fn locked(&mut self) -> Result<ReadLock, Error> {
         let late = server::Error::Deadline { what: "the global read lock".into(), waited: DRAIN };
         let locked = tokio::time::timeout(DRAIN, &mut self.lock).await.map_err(|_| late)?;
         self.awaits_lock = false;
-        Ok(locked.map_err(|_| Error::RoleTask)??)
+        Ok(locked.map_err(|_| Error::RoleTask)?.map_err(tail::Error::from)?)
     }
 
     /// Lets the COMMITs of the disconnected clients finish.
-    async fn drain(&mut self) -> Result<Session, Error> {
+    async fn drain(&mut self) -> Result<ReadLock, Error> {
         let semi_sync = server::semi_sync(&mut self.control).await?;
         let mysql = self.control.family() == Family::Mysql;
         let Some(semi_sync) =
@@ -275,6 +273,16 @@ impl Fence {
         }
         Ok(())
     }
+}
+
+async fn within<T>(
+    waited: Duration,
+    what: &str,
+    work: impl Future<Output = Result<T, protocol::Error>>,
+) -> Result<T, Error> {
+    let done = tokio::time::timeout(waited, Box::pin(work)).await;
+    let done = done.map_err(|_| server::Error::Deadline { what: what.to_owned(), waited })?;
+    Ok(done.map_err(tail::Error::from)?)
 }
 
 /// Not from `information_schema`: that needs a temporary table, and the server's disk may hang.
