@@ -338,7 +338,7 @@ async fn an_older_store_tells_agents_nothing() {
     let coordinator = Running::start(config(folder.path(), &address, 1)).await;
     let mut state = s1.handle.watch_state();
     let refused = state.wait_for(|state| match state {
-        LinkState::Refused { reason } => reason.contains("s1 knows epoch 1"),
+        LinkState::Refused { reason, .. } => reason.contains("s1 knows epoch 1"),
         _ => false,
     });
     tokio::time::timeout(SOON, refused).await.unwrap().unwrap();
@@ -407,7 +407,7 @@ async fn strangers_and_false_names_get_nothing() {
     liar.handle.register(liar.registration.clone());
     let mut state = liar.handle.watch_state();
     let refused = state.wait_for(|state| match state {
-        LinkState::Refused { reason } => reason == "s2 is not allowed to act as s1",
+        LinkState::Refused { reason, .. } => reason == "s2 is not allowed to act as s1",
         _ => false,
     });
     tokio::time::timeout(SOON, refused).await.unwrap().unwrap();

@@ -83,7 +83,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         What::Rebuild(args) => return crate::cli::recovery::rebuild::run(args),
         What::Remove { name, patience } => {
-            warn_of_standby(&name, &patience);
+            warn_of_replica(&name, &patience);
             (name, "remove".to_owned(), patience)
         }
         What::Replace { name, patience } => (name, "replace".to_owned(), patience),
@@ -92,11 +92,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     change(name.as_str(), &format!("/v1/members/{name}/{path}"), patience)
 }
 
-/// A standby without WAL goes on answering queries with old data, and reports no error to its clients.
-fn warn_of_standby(name: &str, patience: &Patience) {
+/// Routers and `/v1/role` stop offering the server, but it goes on answering its direct clients.
+fn warn_of_replica(name: &str, patience: &Patience) {
     let status = Api::new(patience.coordinator()).and_then(|api| api.status());
     // The removal itself reports a coordinator that does not answer.
-    let Some(status) = status.ok().filter(|status| status.log_format.is_postgres()) else { return };
+    let Ok(status) = status else { return };
     let is_native = |member: &MemberStatus| {
         member.alarms.iter().any(|alarm| alarm.code == Code::NATIVE_REPLICATION)
     };
@@ -105,8 +105,8 @@ fn warn_of_standby(name: &str, patience: &Patience) {
     };
     if status.members.iter().any(|member| member.name == name && is_fed(member)) {
         note(format!(
-            "warning: the standby of {name} gets no more WAL, and goes on answering with old data. Stop it, or point its \
-             primary_conninfo at the source at once"
+            "warning: the server of {name} gets no more changes, and answers direct clients with old data. Stop it, or let \
+             it replicate natively from the source"
         ));
     }
 }

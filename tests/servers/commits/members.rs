@@ -215,14 +215,28 @@ async fn a_server_goes_and_comes_back(play: &Playground, ledger: &Ledger) -> Res
     let timestamp_servers =
         async || anyhow::Ok(status(play).await?["timestamps"]["servers"].to_string());
     ensure!(timestamp_servers().await?.contains("\"s3\""));
+    offered_for_reads(play, "s3", 200).await?;
     change(play, ledger, &remove).await?;
+    offered_for_reads(play, "s3", 503).await?;
     let moved = timestamp_servers().await?;
     ensure!(!moved.contains("\"s3\"") && moved.contains("\"w1\""), "{moved}");
     explained(play, "2 of s1, s2, w1, w2 flushed").await?;
     ledger.grows(100, SOON).await.context("without s3")?;
     change(play, ledger, &["member", "add", "s3", "--listen", listen]).await?;
     explained(play, "2 of s1, s2, w1, w2, s3 flushed").await?;
+    offered_for_reads(play, "s3", 200).await?;
     ledger.grows(100, SOON).await.context("with s3")
+}
+
+/// Waits until a load balancer's check gets this status.
+async fn offered_for_reads(play: &Playground, name: &str, wanted: u16) -> Result<()> {
+    let agent = play.server(name)?.agent.http;
+    wait::until("/v1/role follows the membership", SOON, async || {
+        let (status, text) = http::get(&agent, "/v1/role?is=replica").await?;
+        ensure!(status == wanted, "{status}: {text}");
+        Ok(())
+    })
+    .await
 }
 
 /// Two of three members are gone, and with them two of the three that give the time.

@@ -212,7 +212,9 @@ async fn no_client_gets_ok_when_a_former_sources_disk_returns(family: Family) ->
         tokio::time::sleep(Duration::from_secs(3)).await;
         let states = sql::rows::<mysql_async::Row>(&source, "SHOW FULL PROCESSLIST").await?;
         let is_request = |row: &mysql_async::Row| {
-            row.get::<Option<String>, _>("Info").flatten().is_some_and(|sql| sql.contains("READ LOCK"))
+            row.get::<Option<String>, _>("Info")
+                .flatten()
+                .is_some_and(|sql| sql.contains("READ LOCK"))
         };
         ensure!(states.iter().any(is_request), "the lock request has ended with the agent");
         anyhow::Ok(())

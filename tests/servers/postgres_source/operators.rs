@@ -203,6 +203,6 @@ pub async fn detach_and_attach<'a>(
         standby.until_sql(SENDER, "7432").await?;
     }
     let removal = db1.run("plimsoll member remove db5").await?.succeeded()?;
-    ensure!(removal.err.contains("the standby of db5 gets no more WAL"), "{removal:?}");
+    ensure!(removal.err.contains("the server of db5 gets no more changes"), "{removal:?}");
     Ok(())
 }

@@ -9,7 +9,7 @@ use plimsoll_node::certificate::CertificateStatus;
 use plimsoll_node::config::duration;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::http::refuse;
-use plimsoll_replication::report::{MemberRole, Protection};
+use plimsoll_replication::report::{LinkState, MemberRole, Protection, View};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::{LogPoint, Lsn, Timestamp};
@@ -90,11 +90,7 @@ pub(super) async fn status(State(parts): State<Parts>) -> Json<Status> {
         applied: applied.map(|(lsn, _)| lsn),
         applied_timestamp: applied.map(|(_, timestamp)| timestamp),
         no_room: progress.no_room,
-        consumers_need: parts
-            .view
-            .borrow()
-            .as_ref()
-            .and_then(plimsoll_replication::report::View::lowest_needed),
+        consumers_need: parts.view.borrow().as_ref().and_then(View::lowest_needed),
         log: LogStatus {
             first: parts.log.reader().first_lsn(),
             bytes: parts.log.reader().bytes(),
@@ -138,6 +134,7 @@ pub(super) async fn role(
     let lags = max_lag
         .is_some_and(|most| parts.committed.lag(&parts.applied).is_none_or(|lag| lag > most));
     let stale = match state.role {
+        _ if is_removed(&parts) => Some("it was removed from the cluster, and gets no changes"),
         MemberRole::Replica if parts.measured.is_silent() => Some("its server does not answer"),
         MemberRole::Replica if state.delayed => Some("it has recovery_min_apply_delay"),
         MemberRole::Replica if lags => Some("it lags by more than max_lag"),
@@ -156,6 +153,13 @@ pub(super) async fn role(
         && state.drains_until.is_none_or(|until| until < tokio::time::Instant::now());
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(RoleCheck { role: state.role, state: state.phase, stale })).into_response()
+}
+
+/// A member that was cut off during its removal learns of it only from the refusal.
+fn is_removed(parts: &Parts) -> bool {
+    let is_listed = |view: &View| view.members.iter().any(|one| one.member == parts.config.name);
+    parts.view.borrow().as_ref().is_some_and(|view| !is_listed(view))
+        || matches!(parts.link.state(), LinkState::Refused { code: Code::NOT_A_MEMBER, .. })
 }
 
 /// A member's role and activity.

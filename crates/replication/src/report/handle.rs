@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_node::cluster::{Grant, MemberName, Shipper};
+use plimsoll_node::explain::Code;
 use tokio::sync::{mpsc, oneshot, watch};
 use wal::{ClusterId, Incarnation, Lsn};
 
@@ -31,6 +32,8 @@ pub enum LinkState {
     },
     /// The coordinator does not take this member; the link goes on trying.
     Refused {
+        /// The kind of refusal.
+        code: Code,
         /// In its words.
         reason: String,
     },

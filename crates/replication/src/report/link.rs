@@ -186,7 +186,7 @@ impl CoordinatorLink {
                         warn!(%code, coordinator = %address, %reason,
                             "the coordinator rejected this member");
                     }
-                    self.state.send_replace(LinkState::Refused { reason });
+                    self.state.send_replace(LinkState::Refused { code, reason });
                 }
             }
             failures += 1;
