@@ -1,5 +1,6 @@
 //! `plimsoll protect on|off`, `plimsoll pause` and `plimsoll resume`.
 
+mod gtids;
 mod limits;
 
 use std::process::ExitCode;
@@ -27,8 +28,8 @@ const LASTING: [Code; 3] =
 
 /// Make COMMITs wait for the quorum (on), or only observe the source (off).
 ///
-/// Clients keep writing during the switch. The agents set whether their servers start read-only. As root on
-/// the host of a MySQL source that `plimsoll init` or `join` set up, `on` also enables GTIDs.
+/// Clients keep writing during the switch. The agents set whether their servers start read-only. At a MySQL
+/// source that `plimsoll init` or `join` set up, `on` also enables GTIDs.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Whether to protect commits.
@@ -64,18 +65,17 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         (true, false) => "/v1/protect/on",
         (false, _) => "/v1/protect/off",
     })?;
-    if let Some(own) = &own {
-        let saved = own.install_startup(&api.status()?, on);
-        if let Err(error) = saved.and_then(|()| if on { own.set_flushes() } else { Ok(()) }) {
-            note(format!("warning: this host's option file is unchanged: {error:#}"));
-        }
+    if let Some(own) = own
+        && let Err(error) = own.install_startup(&api.status()?, on)
+    {
+        note(format!("warning: this host's option file is unchanged: {error:#}"));
     }
     let began = Instant::now();
     loop {
         let Status { source, protection, reasons, members, .. } = api.get_json("/v1/status")?;
         if on && protection == Protection::Protected {
             say(format!("protection is on: COMMITs at {source} wait for the quorum"))?;
-            if let Some(Err(error)) = own.map(|own| own.enable_gtids(&api.status()?)) {
+            if let Err(error) = gtids::enable(&api) {
                 note(format!("warning: cannot enable GTIDs; run this command again: {error:#}"));
             }
             if let Err(error) = warn_of_limits(&api) {

@@ -1,7 +1,6 @@
 //! A MySQL or MariaDB server's settings, option file and accounts.
 
 pub(crate) mod accounts;
-pub(crate) mod gtid_trial;
 pub(crate) mod late_address;
 pub(crate) mod left_settings;
 pub(crate) mod login;

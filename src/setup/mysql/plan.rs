@@ -143,17 +143,6 @@ impl Plan {
         plan
     }
 
-    /// The flush settings, which `init` leaves to `plimsoll protect on`.
-    pub fn flushes(facts: &Facts) -> Plan {
-        let mut plan = Plan::default();
-        let findings = doctor::quick(facts);
-        findings
-            .iter()
-            .filter(|one| protection::is_flush(one))
-            .for_each(|one| plan.add(facts, one));
-        plan
-    }
-
     fn add(&mut self, facts: &Facts, finding: &Finding) {
         if finding.verdict > Verdict::Warning {
             return;
@@ -391,7 +380,6 @@ mod tests {
         let facts = facts(Role::Source, Family::Mysql, &variables);
         let observed = plan(&facts);
         assert!(observed.statements.is_empty() && observed.options.is_empty(), "{observed:?}");
-        assert_eq!(Plan::flushes(&facts).statements, ["SET PERSIST sync_binlog=1"]);
     }
 
     #[test]

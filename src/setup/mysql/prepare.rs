@@ -2,7 +2,6 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_node::config::ServerConfig;
@@ -26,10 +25,6 @@ use crate::terminal::escape::clean;
 use crate::terminal::output::{note, say, say_lines, with_progress};
 
 pub(crate) const CHECKING: &str = "checking the server's settings and each of its tables";
-
-/// `gtid_mode=ON` is refused until the transactions without a GTID have ended.
-const GTID_ATTEMPTS: u32 = 60;
-const GTID_PAUSE: Duration = Duration::from_millis(500);
 
 /// The member that a server is prepared for.
 pub(crate) struct Member<'a> {
@@ -194,7 +189,8 @@ impl Preparation {
         // First: once a statement has run, a repeated run no longer sees that its line is needed.
         self.option_file.write(&self.plan.options)?;
         for statement in &self.plan.statements {
-            run(&mut admin.session, statement).await?;
+            let done = doctor::run(&mut admin.session, &[statement]).await;
+            done.context(server_refused("cannot change a setting"))?;
             // A restart ends the old connections anyway.
             if statement.ends_with(" binlog_format=ROW")
                 && !statement.contains("PERSIST_ONLY")
@@ -230,16 +226,4 @@ impl Preparation {
         let file = config.with_file_name(format!("plimsoll-{}.json", self.name));
         files::replace(&file, &serde_json::to_string(&change)?, 0o644, None)
     }
-}
-
-pub(crate) async fn run(session: &mut Session, statement: &str) -> anyhow::Result<()> {
-    let mut attempts = if statement.ends_with("gtid_mode=ON") { GTID_ATTEMPTS } else { 1 };
-    while let Err(error) = doctor::run(session, &[statement]).await {
-        attempts -= 1;
-        if attempts == 0 {
-            return Err(error).context(server_refused("cannot change a setting"));
-        }
-        tokio::time::sleep(GTID_PAUSE).await;
-    }
-    Ok(())
 }

@@ -183,6 +183,8 @@ async fn ask_agents(client: &mut Client, play: &Playground, token: &str) -> Resu
         (at_replica, "post /v1/binlog/retention", &json!({ "server_id": 7, "keep": true }), 200),
         (at_replica, "post /v1/binlog/retention", &json!({ "server_id": 0, "keep": true }), 400),
         (at_source, "post /v1/resync", &none, 409),
+        (at_source, "post /v1/gtids/enable", &json!({}), 200),
+        (at_replica, "post /v1/gtids/enable", &json!({}), 409),
         (at_source, "get /v1/status", &none, 200),
         (at_replica, "get /v1/status", &none, 200),
         (at_replica, "delete /v1/consumers/{name}", &none, 204),

@@ -56,8 +56,9 @@ async fn flushes_plugin_and_gtids_wait_for_protection(family: Family) -> Result<
     ensure!(warnings.contains("the account stopped"), "{warnings}");
     ensure!(db1.value(SETTINGS).await? == "OFF OFF 1 1 1");
 
+    // The command has the same effect on another host.
     db1.value("DROP USER stopped").await?;
-    db1.run("plimsoll protect on --force").await?.succeeded()?;
+    db2.run("plimsoll protect on --force").await?.succeeded()?;
     ensure!(db1.value(SETTINGS).await? == "ON ON 1 1 1");
     wait::until("the replica enables GTIDs", PATIENCE, async || {
         ensure!(db2.value(SETTINGS).await? == "ON ON 1 1 1");
@@ -70,15 +71,28 @@ async fn flushes_plugin_and_gtids_wait_for_protection(family: Family) -> Result<
         host.stop_service().await?;
         host.stop_server(Signal::Kill).await?;
         host.start_server().await?;
-        ensure!(host.value(SETTINGS).await? == "ON ON 1 1 1");
-        ensure!(host.value("SELECT @@binlog_row_metadata").await? == "FULL");
+        let lasting = "SELECT CONCAT_WS(' ', @@gtid_mode, @@enforce_gtid_consistency, @@binlog_row_metadata, @@read_only)";
+        ensure!(host.value(lasting).await? == "ON ON FULL 1");
     }
+    ensure!(db2.value(SETTINGS).await? == "ON ON 1 1 1");
+    // The source's agent sets the flushes before it makes the server writable.
+    db1.start_service()?;
+    db2.start_service()?;
+    wait::until("the source is writable", PATIENCE, async || {
+        ensure!(db1.value("SELECT @@read_only").await? == "0");
+        Ok(())
+    })
+    .await?;
+    ensure!(db1.value(SETTINGS).await? == "ON ON 1 1 1");
 
-    // The replica's agent has enabled GTIDs, so its option file does not list them.
-    db2.run("plimsoll leave --all --yes").await?.succeeded()?;
-    db2.stop_server(Signal::Kill).await?;
-    db2.start_server().await?;
-    ensure!(db2.value("SELECT @@gtid_mode").await? == "OFF");
+    // The agents have enabled GTIDs, so the option files do not list them.
+    for host in [&mut db2, &mut db1] {
+        host.stop_service().await?;
+        host.run("plimsoll leave --all --yes").await?.succeeded()?;
+        host.stop_server(Signal::Kill).await?;
+        host.start_server().await?;
+        ensure!(host.value("SELECT @@gtid_mode").await? == "OFF");
+    }
     Ok(())
 }
 

@@ -79,6 +79,8 @@ impl Standing {
         server::make_replica(&mut session).await?;
         if options.server.manage_settings {
             startup::store(&mut session, Startup::ReadOnly).await?;
+            // A former source starts with its owner's values.
+            server::flushes::switch_on(&mut session).await?;
         }
         // Nobody acknowledges here, so any local statement that is logged, even FLUSH, would hang.
         let may_log = match server::disable_semi_sync(&mut session).await {

@@ -1,9 +1,15 @@
 //! Runs what mends a server, and writes what belongs into its option file.
 
+use std::time::Duration;
+
 use plimsoll_mysql::server::Session;
 
 use super::Error;
 use super::finding::{Finding, Mend};
+
+/// `gtid_mode=ON` is refused until the transactions without a GTID have ended.
+const GTID_ATTEMPTS: u32 = 60;
+const GTID_PAUSE: Duration = Duration::from_millis(500);
 
 /// Every statement that `--fix` would run, in order.
 pub fn statements(findings: &[Finding]) -> Vec<&str> {
@@ -22,14 +28,25 @@ pub fn statements(findings: &[Finding]) -> Vec<&str> {
 pub async fn run(session: &mut Session, statements: &[&str]) -> Result<(), Error> {
     session.without_binlog().await?;
     for statement in statements {
-        let waiting = super::waiting::stalled(session).await?;
-        if waiting > 0 {
-            return Err(Error::Waiting { waiting });
+        let mut attempts = if statement.ends_with("gtid_mode=ON") { GTID_ATTEMPTS } else { 1 };
+        while let Err(error) = run_one(session, statement).await {
+            attempts -= 1;
+            if attempts == 0 {
+                return Err(error);
+            }
+            tokio::time::sleep(GTID_PAUSE).await;
         }
-        let done = session.execute(statement).await;
-        done.map_err(|source| Error::Refused { statement: (*statement).to_owned(), source })?;
     }
     Ok(())
+}
+
+async fn run_one(session: &mut Session, statement: &str) -> Result<(), Error> {
+    let waiting = super::waiting::stalled(session).await?;
+    if waiting > 0 {
+        return Err(Error::Waiting { waiting });
+    }
+    let done = session.execute(statement).await;
+    done.map(drop).map_err(|source| Error::Refused { statement: statement.to_owned(), source })
 }
 
 /// The text of an option file with every line that a finding asks for; `None` if there is none.

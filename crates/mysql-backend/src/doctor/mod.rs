@@ -5,7 +5,7 @@
 //! agent before each reign ([`quick`]), and its guard each second ([`unprotected`]).
 //!
 //! Shape: `probe` asks (SQL, read-only) and gives [`Facts`] (plain data); `checks` makes findings of
-//! them (pure); `fix` runs statements, where a person has said so.
+//! them (pure); `fix` runs statements, where a person has said so, and `gtid_mode` those that enable GTIDs.
 //!
 //! Invariants: a probe changes nothing and never waits behind COMMITs that wait for an ACK. No statement
 //! here makes a running source read-only or its COMMITs wait, switches semi-sync off or
@@ -25,6 +25,7 @@ mod facts;
 pub mod filters;
 mod finding;
 mod fix;
+pub mod gtid_mode;
 mod probe;
 #[doc(hidden)]
 pub mod protection;

@@ -62,7 +62,7 @@ impl Cleanup {
             option_file.as_deref().filter(|_| !keeps).map(option_file::own_lines).transpose()?;
         let mut settings = settings.flatten();
         if let Some(lines) = settings.as_mut().filter(|_| agent_set_gtids) {
-            // A replica's agent cannot write the option file.
+            // An agent cannot write the option file.
             let known: Vec<String> = lines.iter().filter_map(|line| variable(line)).collect();
             let lacks = |line: &&str| variable(line).is_some_and(|name| !known.contains(&name));
             lines.extend(gtids::mode::OPTIONS.into_iter().filter(lacks).map(str::to_owned));

@@ -2,6 +2,7 @@
 
 use plimsoll_mysql::server::Upstream;
 use plimsoll_mysql_backend::apply::skip::{ApplierStatus, SkipRequest};
+use plimsoll_mysql_backend::doctor::gtid_mode::GtidChange;
 use plimsoll_mysql_backend::verify;
 use plimsoll_node::openapi::Routes;
 use plimsoll_replication::report::Consumer;
@@ -13,10 +14,11 @@ use crate::engine::mysql::http::adopt::Adopt;
 use crate::engine::mysql::http::binlog_retention::ReaderRetention;
 use crate::engine::mysql::http::feed::{Acknowledged, Consumers};
 use crate::engine::mysql::http::feed_query::Asked;
+use crate::engine::mysql::http::gtid_mode::GtidRequest;
 use crate::engine::mysql::http::rewind::{Rewind, RewindAnswer};
 use crate::engine::mysql::http::verify::Only;
 use crate::engine::mysql::http::{
-    self, adopt, applier, binlog_retention, eligibility, feed, rejoin, resync, rewind,
+    self, adopt, applier, binlog_retention, eligibility, feed, gtid_mode, rejoin, resync, rewind,
 };
 use crate::engine::mysql::rejoin::{held_tail, replay};
 use crate::engine::native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
@@ -311,4 +313,16 @@ fn verification(api: &mut Routes<Engine>) {
         .details("For the source's agent, in observe mode, after the source has purged or lost transactions.")
         .json::<()>(200, "Accepted.")
         .errors(&[(409, "Capture has not stopped here, or the source is protected."), LOG_FAILED]);
+    api.post(
+        "/v1/gtids/enable",
+        gtid_mode::enable,
+        "enableGtids",
+        "Enable GTIDs at a MySQL source",
+    )
+    .details(
+        "Used by `plimsoll protect on`. Changes only a server that `init` or `join` has set up.",
+    )
+    .body::<GtidRequest>(true)
+    .json::<GtidChange>(200, "")
+    .errors(&[(409, "This member is not a protected source, or its server has refused.")]);
 }

@@ -11,6 +11,7 @@ mod feed_request;
 mod feed_rows;
 mod feed_snapshot;
 mod feed_start;
+pub(crate) mod gtid_mode;
 pub(crate) mod rejoin;
 pub(crate) mod resync;
 pub(crate) mod rewind;
