@@ -7,8 +7,8 @@ use crate::servers::failover::follows;
 use crate::support::native_replica::{NativeReplica, change_source};
 use crate::support::operator::{self, SOON, alarm, order, start, stop};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, programs, sql,
-    wait,
+    Context, Family, Playground, Result, Signal, bail, compare, ensure, on_both_families, programs,
+    sql, wait,
 };
 
 on_both_families!(
@@ -31,8 +31,10 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
     ensure!(refused.to_string().contains("replicates natively from"), "{refused}");
     sql::run(&s1, &["RESET REPLICA ALL"]).await?;
 
-    // It is left at the former source.
+    // It returns to the former source after a long absence.
+    stays_away(&play, &native).await?;
     let s2 = promote(&play, "s2").await?;
+    native.follow(&s1).await?;
     insert(&s2, [1]).await?;
     stops_at_the_marker(&native, family, &[]).await?;
     alarm(&play, "PLM271", "server_id 900").await?;
@@ -51,7 +53,7 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
     }
 
     // It lags at a switchover, and has a replication filter.
-    native.stop().await?;
+    stays_away(&play, &native).await?;
     if family == Family::Mariadb {
         sql::run(
             &native.server,
@@ -67,7 +69,51 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
     native.follow(&s1).await?;
     stops_at_the_marker(&native, family, &[1, 2, 3, 4]).await?;
     open_xa_survives_a_failover(&play, &native, "s1").await?;
+    a_reader_that_stays_gets_everything(&play, &native).await?;
     tokio::try_join!(native.play.end(), play.end()).map(drop)
+}
+
+/// It reads s1, the source. A CDC tool would pass a gap without an error.
+async fn a_reader_that_stays_gets_everything(
+    play: &Playground,
+    native: &NativeReplica,
+) -> Result<()> {
+    const NEW: &str = "SELECT id FROM d.t WHERE id BETWEEN 100 AND 199 ORDER BY id";
+    operator::status(play, "the agent has seen the reader", |status| {
+        status["members"][0]["replica_binlog"] == true
+    })
+    .await?;
+    let s2 = promote(play, "s2").await?;
+    insert(&s2, [101]).await?;
+    native.shows(NEW, &[101]).await?;
+    native.stop().await?;
+    play.restart("s1-agent").await?;
+    insert(&s2, [102]).await?;
+    follows(play, "s1").await?;
+    let s1 = promote(play, "s1").await?;
+    insert(&s1, [103]).await?;
+    native.follow(&s1).await?;
+    native.shows(NEW, &[101, 102, 103]).await?;
+    compare::all_equal(play).await
+}
+
+/// Stops the reader, and leaves the source's agent as it is 10 minutes later.
+async fn stays_away(play: &Playground, native: &NativeReplica) -> Result<()> {
+    const DUMPS: &str =
+        "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
+    let source = play.source()?;
+    let agent = format!("{}-agent", source.name);
+    native.stop().await?;
+    stop(play, &[&agent], Signal::Terminate).await?;
+    wait::until("no dump is left", SOON, async || {
+        let Some(id) = sql::rows::<u64>(&source, DUMPS).await?.pop() else { return Ok(()) };
+        sql::run(&source, &[&format!("KILL {id}")]).await?;
+        bail!("{id} was there")
+    })
+    .await?;
+    drop(std::fs::remove_file(source.agent.log.with_file_name("discarded-gtids.json")));
+    start(play, &[&agent]).await?;
+    operator::protected(play, "").await.map(drop)
 }
 
 async fn strict_mode_keeps_every_domain_and_marks_gaps(family: Family) -> Result<()> {
@@ -78,7 +124,7 @@ async fn strict_mode_keeps_every_domain_and_marks_gaps(family: Family) -> Result
     }
     sql::run(&s1, &["SET gtid_domain_id=6", "INSERT INTO d.t VALUES (1)"]).await?;
     native.shows(IDS, &[1]).await?;
-    native.stop().await?;
+    stays_away(&play, &native).await?;
     let before = sql::gtids(&s1, family).await?;
     let after = sql::gtids(&promote(&play, "s2").await?, family).await?;
     ensure!(after == before, "{after} is not {before}");

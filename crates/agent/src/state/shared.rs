@@ -106,6 +106,7 @@ impl Shared {
             release_mark: None,
             migrating: false,
             cannot_start: false,
+            had_readers: false,
             binlog_port: None,
         });
         let (let_go, damage, suspicion, readers) = Default::default();

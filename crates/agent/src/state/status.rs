@@ -122,6 +122,9 @@ pub(crate) struct AgentState {
     /// At the source: epochs keep failing, for a cause on this host.
     #[serde(skip)]
     pub cannot_start: bool,
+    /// The server's own binlog had readers when it was last the source.
+    #[serde(skip)]
+    pub had_readers: bool,
     /// Present once the binlog port is open.
     #[serde(skip)]
     pub binlog_port: Option<BinlogPort>,

@@ -1,7 +1,6 @@
 //! Configures the applier, and runs it up to a given record.
 
 use plimsoll_mysql_backend::apply::{Applied, Applier, ApplierOptions, Exit, Limits, Seen};
-use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::freshness::Shown;
 use plimsoll_replication::log::LogHandle;
@@ -9,28 +8,30 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wal::Lsn;
 
+use super::replica_binlog::logs_applied;
 use crate::error::Error;
+use crate::state::Shared;
 
 /// How this member's server is applied to.
-pub(crate) fn applier_options(member: &MemberName, server: &AgentServer) -> ApplierOptions {
+pub(crate) fn applier_options(shared: &Shared, server: &AgentServer) -> ApplierOptions {
     ApplierOptions {
-        member: member.clone(),
+        member: shared.now().name,
         server: server.connection.clone(),
-        replica_binlog: server.replica_binlog,
+        replica_binlog: logs_applied(shared, server),
         limits: Limits::default(),
     }
 }
 
 /// Applies up to `last`, and ends.
 pub(crate) async fn apply_through(
-    member: &MemberName,
+    shared: &Shared,
     log: &LogHandle,
     server: &AgentServer,
     last: Lsn,
 ) -> Result<(), Error> {
     let (_visible, watched) = watch::channel(Some(last));
     let (applied_to, mut applied) = watch::channel(Applied::unknown());
-    let options = applier_options(member, server);
+    let options = applier_options(shared, server);
     let shown = Shown::default();
     let seen = Seen { visible: watched, written: watch::channel(None).1 };
     let applier = Applier::with_options(options, log.reader().clone(), seen, applied_to, shown);

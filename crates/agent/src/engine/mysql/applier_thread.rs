@@ -98,7 +98,7 @@ impl ApplierThread {
         let (relay, view) =
             (relay.with_epoch_start(running.epoch_start.subscribe()), parts.view.clone());
         let applier = Applier::with_options(
-            applier_options(&parts.config.name, server),
+            applier_options(&parts.shared, server),
             parts.log.reader().clone(),
             Seen { visible, written },
             applied_to,

@@ -28,6 +28,7 @@ pub(crate) mod parts;
 mod queued_ddl;
 pub(crate) mod rejoin;
 pub(crate) mod replica;
+mod replica_binlog;
 pub(crate) mod seed;
 pub(crate) mod semi_sync;
 pub(crate) mod session;

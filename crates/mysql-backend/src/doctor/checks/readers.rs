@@ -109,8 +109,9 @@ pub fn replica_binlog(facts: &Facts, on: bool) -> Vec<Finding> {
         );
     }
     if !on && !readers.is_empty() {
-        let what =
-            format!("while this server is a replica, its binlog readers get no changes: {readers}");
+        let what = format!(
+            "only the source and a former source log changes for these binlog readers: {readers}"
+        );
         let fix =
             "set replica_binlog = true on every member, which makes replicas apply more slowly";
         found.push(warning(&what).code(Code::READER_LEFT).by_hand(fix));

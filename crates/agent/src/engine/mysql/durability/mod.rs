@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use self::level::Level;
 use super::flushed_run;
 use super::parts::MysqlParts;
+use super::replica_binlog::logs_applied;
 use crate::state::Grip;
 
 /// How soon a change of the agent's own state takes effect.
@@ -37,8 +38,7 @@ const LEFT_TO_DUMP: Duration = Duration::from_secs(10);
 
 /// Runs in every role. After `stop` it restores the flushes.
 pub(super) async fn run(parts: MysqlParts, server: AgentServer, stop: CancellationToken) {
-    let now = Flushing { replica_binlog: server.replica_binlog, ..Flushing::default() };
-    let file_sync = parts.file_sync.clone();
+    let (now, file_sync) = (Flushing::default(), parts.file_sync.clone());
     let mut keeper = Keeper { parts, server, now, relaxed_in: None, mark_after: Instant::now() };
     tokio::select! {
         () = stop.cancelled() => {}
@@ -69,6 +69,10 @@ impl Keeper {
         let mut controls = self.parts.link.watch_controls();
         let (mut tried, mut reached, mut due) = (None, false, Instant::now());
         loop {
+            let logs = logs_applied(&self.parts.shared, &self.server);
+            if std::mem::replace(&mut self.now.replica_binlog, logs) != logs {
+                tried = None;
+            }
             let wanted = self.wanted();
             let is_local = controls.borrow_and_update().durability == Durability::Local;
             let is_settled = reached && wanted == Level::Full && is_local;
@@ -84,7 +88,7 @@ impl Keeper {
                 self.report();
                 (tried, due) = (Some(wanted), Instant::now() + POLL);
             } else if is_settled {
-                if controls.changed().await.is_err() {
+                if matches!(timeout(POLL, controls.changed()).await, Ok(Err(_))) {
                     return;
                 }
             } else {
@@ -98,7 +102,11 @@ impl Keeper {
         let is_member = matches!(parts.link.state(), LinkState::Registered { .. })
             && parts.custody.grip() == Grip::Firm;
         let controls = is_member.then(|| parts.link.controls());
-        level::wanted(&parts.shared.now(), controls.as_ref(), self.server.replica_binlog)
+        level::wanted(
+            &parts.shared.now(),
+            controls.as_ref(),
+            logs_applied(&parts.shared, &self.server),
+        )
     }
 
     fn report(&self) {

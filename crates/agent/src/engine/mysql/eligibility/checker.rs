@@ -28,6 +28,7 @@ use super::findings::{Findings, Start};
 use super::handle::{Event, Request};
 use super::inventory::{Inventory, Listing, NEAR, Object, Objects};
 use super::time_zones;
+use crate::engine::mysql::replica_binlog::logs_applied;
 use crate::error::Error;
 use crate::state::Topic;
 
@@ -288,7 +289,7 @@ impl Checker {
 
     async fn check_binlog(&mut self, session: &mut Session) -> Result<(), Error> {
         if let Some(checked) = &self.now.binlog
-            && checked.replica_binlog == self.server.replica_binlog
+            && checked.replica_binlog == logs_applied(&self.parts.shared, &self.server)
             && checked.position == server::binlog_end(session).await?
         {
             return Ok(());
@@ -299,7 +300,8 @@ impl Checker {
         }
         let own_gtids = errant::own_gtids(session).await?;
         let position = server::binlog_end(session).await?;
-        let (log, replica_binlog) = (self.parts.log.reader(), self.server.replica_binlog);
+        let (log, replica_binlog) =
+            (self.parts.log.reader(), logs_applied(&self.parts.shared, &self.server));
         if let Some(from) = &self.now.binlog
             && let Some(found) = errant::first(session, log, replica_binlog, from, &position).await?
             // It may have been promoted or detached meanwhile.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::apply::skip::history::SkippedTransaction;
-use plimsoll_node::config::AgentServer;
 use tokio::sync::{mpsc, oneshot, watch};
 use wal::{BinlogPosition, LogReader};
 
@@ -79,13 +78,13 @@ impl Eligibility {
         &self,
         session: &mut Session,
         log: &LogReader,
-        server: &AgentServer,
+        replica_binlog: bool,
         end: &BinlogPosition,
     ) -> Result<Option<String>, server::Error> {
         let known = self.binlog.borrow().clone();
         match known {
             (Some(from), None) if from.position < *end => {
-                errant::first(session, log, server.replica_binlog, &from, end).await
+                errant::first(session, log, replica_binlog, &from, end).await
             }
             (_, found) => Ok(found),
         }

@@ -24,6 +24,7 @@ use wal::Lsn;
 use super::applier::{outcome, restart};
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::replica_binlog::logs_applied;
 use crate::http::bodies::Adopted;
 
 /// How long an adoption waits to hear from the epoch's shipper what is committed.
@@ -129,7 +130,7 @@ async fn set_position(
     require_verification(parts).await?;
     parts.applied.set(None);
     adoption
-        .correct_gtids(parts.rejoin.discarded.gtids().await, server.replica_binlog)
+        .correct_gtids(parts.rejoin.discarded.gtids().await, logs_applied(&parts.shared, server))
         .await
         .map_err(coded)?;
     let lsn = adoption.commit(&parts.config.name).await.map_err(coded)?;

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::replica_binlog::logs_applied;
 use crate::engine::mysql::session::CONNECT;
 use crate::state::Topic;
 
@@ -135,10 +136,9 @@ fn server(parts: &MysqlParts) -> Result<&AgentServer, Coded> {
 
 fn replica<'a>(parts: &'a MysqlParts, server: &'a AgentServer) -> Replica<'a> {
     let visible = *parts.log.visible().borrow();
-    let AgentServer { connection, replica_binlog, .. } = server;
     Replica {
-        server: connection,
-        replica_binlog: *replica_binlog,
+        server: &server.connection,
+        replica_binlog: logs_applied(&parts.shared, server),
         reader: parts.log.reader(),
         visible,
     }

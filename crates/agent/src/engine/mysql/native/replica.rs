@@ -102,7 +102,7 @@ async fn end_applier<'a>(
             Rest::At(lsn) => return Ok((off, lsn)),
             Rest::Interrupted(lsn) => {
                 session.execute("DO RELEASE_LOCK('plimsoll.applier')").await?;
-                apply_through(&parts.config.name, &parts.log, server, lsn).await?;
+                apply_through(&parts.shared, &parts.log, server, lsn).await?;
             }
             Rest::Prepared(xid) if Instant::now() >= until => {
                 return refused(format!(

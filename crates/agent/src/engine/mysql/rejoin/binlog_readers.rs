@@ -15,6 +15,7 @@ use wal::Gtid;
 
 use super::RejoinParts;
 use super::discarded::list;
+use crate::engine::mysql::replica_binlog::logs_applied;
 use crate::error::Error;
 use crate::inquiry::{Inquiry, ask_once};
 use crate::state::Topic;
@@ -60,12 +61,15 @@ async fn poll(parts: &RejoinParts, server: &AgentServer) -> Result<Infallible, E
         seen.extend(readers.iter().cloned().map(seen_now));
         // A server that is out of service may have a tail that is not recorded yet.
         seen.retain(|_, at| !state.serving || at.elapsed() < REMEMBERED);
-        parts.discarded.set_readers(seen.keys().cloned().collect()).await?;
+        let is_source = state.role == MemberRole::Source && state.serving;
+        parts.discarded.set_readers(seen.keys().cloned().collect(), is_source).await?;
         if began >= source_due && parts.discarded.is_watching().await {
             source_due = began + ASK_SOURCE;
             parts.discarded.suspect(&readers | &at_source(parts).await).await?;
         }
-        let unlogged = state.role == MemberRole::Replica && state.serving && !server.replica_binlog;
+        let unlogged = state.role == MemberRole::Replica
+            && state.serving
+            && !logs_applied(&parts.shared, server);
         if !unlogged || readers.is_empty() {
             alarm_due = began + GRACE;
             parts.shared.alarm(Topic::BinlogReaders, None);

@@ -33,6 +33,8 @@ struct Stored {
     gtids: GtidState,
     /// Who has read the server's binlog lately.
     readers: BTreeSet<String>,
+    /// `readers` was not empty when the server was last the source.
+    had_readers: bool,
     /// The latest tail. One that is held is found again at each start.
     last_tail: String,
     /// The tails that `suspects` may hold.
@@ -87,8 +89,18 @@ impl Discarded {
         self.stored.lock().await.readers.clone()
     }
 
-    pub async fn set_readers(&self, readers: BTreeSet<String>) -> Result<(), Error> {
-        self.change(|stored| stored.readers = readers.into_iter().take(NAMED).collect()).await
+    pub async fn set_readers(
+        &self,
+        readers: BTreeSet<String>,
+        as_source: bool,
+    ) -> Result<(), Error> {
+        self.change(|stored| {
+            if as_source {
+                stored.had_readers = !readers.is_empty();
+            }
+            stored.readers = readers.into_iter().take(NAMED).collect();
+        })
+        .await
     }
 
     /// Before the server loses `gtids`. `tail` describes them for the alarm. `as_source`: the server wrote them as the source.
@@ -164,6 +176,7 @@ impl Discarded {
             Coded::new(Code::READER_AHEAD, text)
         });
         self.shared.alarm(Topic::Discarded, alarm);
+        self.shared.change(|state| state.had_readers = stored.had_readers);
     }
 }
 

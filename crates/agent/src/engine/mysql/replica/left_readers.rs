@@ -8,13 +8,14 @@ use plimsoll_node::config::AgentServer;
 use plimsoll_node::poll;
 
 use crate::engine::mysql::parts::MysqlParts;
+use crate::engine::mysql::replica_binlog::logs_applied;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Returns when a reader that is not yet in `stopped` misses a transaction. The next applier then marks the gap in the
 /// binlog as it starts, while nothing else writes to the server.
 pub(super) async fn due(parts: &MysqlParts, server: &AgentServer, stopped: &mut BTreeSet<String>) {
-    if server.replica_binlog {
+    if logs_applied(&parts.shared, server) {
         return std::future::pending().await;
     }
     loop {

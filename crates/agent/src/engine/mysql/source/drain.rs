@@ -12,6 +12,7 @@ use wal::{BinlogPosition, Lsn};
 use crate::engine::mysql::locks;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::demote::{Rejoined, rejoin};
+use crate::engine::mysql::replica_binlog::logs_applied;
 use crate::engine::mysql::session::CONNECT;
 use crate::error::Error;
 use crate::source::progress::begun;
@@ -66,7 +67,8 @@ pub(crate) async fn drain(
         .await?;
     apply::name_applied(&mut session, parts.log.reader()).await?;
     let end = server::binlog_end(&mut session).await?;
-    let local = parts.eligibility.local_write(&mut session, parts.log.reader(), &server, &end);
+    let logs = logs_applied(&parts.shared, &server);
+    let local = parts.eligibility.local_write(&mut session, parts.log.reader(), logs, &end);
     if let Some(write) = local.await? {
         let problems = format!(
             "it has local writes that the log would lack ({write}). Promote another server, or keep the \
