@@ -1,27 +1,18 @@
 //! Plimsoll: a replication log shipper beside an unmodified MySQL or MariaDB source.
 //!
-//! This crate holds the command line and the playground, and re-exports the public API of the crates in
-//! `crates/`. ARCHITECTURE.md has the data flow, the invariants and the layering.
+//! This crate holds the command line and the playground, and re-exports the crates in `crates/` for them and
+//! the tests. ARCHITECTURE.md has the data flow, the invariants and the layering.
 
+pub use plimsoll_agent as agent;
+pub use plimsoll_coordinator as coordinator;
+pub use plimsoll_mysql::{binlog, changes, protocol, server, tail};
+pub use plimsoll_mysql_backend::{apply, doctor, feed, verify};
 pub use plimsoll_node::{
-    backoff, certificate, cluster, explain, freshness, http, lag, metrics, renewal, token,
-    wall_clock, wire,
+    certificate, cluster, config, explain, freshness, http, metrics, renewal, token, wall_clock,
+    wire,
 };
-
-pub use plimsoll_replication::{ack, archive, log, performance, quorum, ship, stamp, timestamp};
-
-/// An agent's link to the coordinator: reports out, epochs and views in.
-pub mod report {
-    pub use plimsoll_mysql::reach::{REACH_WITHIN, reachable};
-    pub use plimsoll_replication::report::compat::Report;
-    pub use plimsoll_replication::report::*;
-}
-
-pub use plimsoll_mysql::{binlog, changes, protocol};
-pub use plimsoll_mysql_backend::{feed, verify};
-
-mod compat;
-pub use compat::{agent, apply, config, coordinator, doctor, router, server, tail};
+pub use plimsoll_replication::{archive, log, quorum, report, ship, timestamp};
+pub use plimsoll_router as router;
 
 mod backup;
 mod client;

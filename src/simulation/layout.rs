@@ -1,15 +1,13 @@
 //! Who is in a world, and how each of them is configured.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use plimsoll_node::config;
-
 use super::faults::Random;
-use crate::cluster::{AckWhen, MemberName};
+use crate::cluster::MemberName;
 use crate::config::{
-    AgentConfig, AgentServer, ClusterConfig, CoordinatorConfig, HttpAccess, Keep, MemberConfig,
-    Promote, Secret, ServerConfig, StartAt, StoreConfig, TlsMode,
+    AgentConfig, AgentServer, Backend, ClusterConfig, Config, CoordinatorConfig, HttpAccess, Keep,
+    MemberConfig, Secret, ServerConfig, StoreConfig, TlsMode,
 };
 
 /// How many there are of each.
@@ -28,6 +26,16 @@ pub(super) struct Layout {
 pub(super) fn cluster() -> ClusterConfig {
     let secrets = vec![Secret::new("a secret of sixteen bytes and more")];
     ClusterConfig { name: "simulated".to_owned(), secrets, tls: None }
+}
+
+/// A file with only the required keys.
+fn defaults() -> Config {
+    let text = "
+        cluster = { name = 'c', secret_env = 'S' }
+        http = { token_env = 'S' }
+        agent = { name = 'a', data_dir = 'a', listen = 'h:1', http = 'h:2', coordinators = ['h:3'], server.password_env = 'S' }
+        coordinator = { data_dir = 'c', listen = 'h:3', http = 'h:4', source = 'a', tolerate = 0, members = [{ name = 'a', listen = 'h:1' }] }";
+    Config::parse(text, Path::new(""), &|_| Some("x".repeat(16))).unwrap()
 }
 
 impl Layout {
@@ -66,25 +74,13 @@ impl Layout {
         index < self.servers
     }
 
-    pub fn agent_config(self, index: usize) -> config::AgentConfig {
-        let name = self.machine(index);
-        let connection = ServerConfig {
-            host: name.clone(),
-            port: 3306,
-            fallback_port: None,
-            user: "plimsoll".to_owned(),
-            password: Secret::new("secret"),
-            tls: TlsMode::Disabled,
-        };
-        let server = AgentServer {
-            connection,
-            server_id: 100 + index as u32,
-            replica_binlog: false,
-            start: StartAt::Current,
-            heartbeat: Duration::from_secs(1),
-            max_transaction_bytes: 1 << 20,
-            on_fenced: None,
-        };
+    pub fn agent_config(self, index: usize) -> AgentConfig {
+        let (name, defaults) = (self.machine(index), defaults().into_agent().unwrap());
+        let own = defaults.server().unwrap().clone();
+        let connection =
+            ServerConfig { host: name.clone(), tls: TlsMode::Disabled, ..own.connection.clone() };
+        let server_id = 100 + index as u32;
+        let server = AgentServer { connection, server_id, max_transaction_bytes: 1 << 20, ..own };
         AgentConfig {
             cluster: cluster(),
             name: MemberName::new(&name).unwrap(),
@@ -96,13 +92,12 @@ impl Layout {
             segment_bytes: 1 << 16,
             recompress_after: None,
             keep: Keep::default(),
-            archive: None,
-            server: self.has_server(index).then_some(server),
+            backend: if self.has_server(index) { Backend::Mysql(server) } else { Backend::Witness },
+            ..defaults
         }
-        .settings()
     }
 
-    pub fn coordinator_config(self, index: usize) -> config::CoordinatorConfig {
+    pub fn coordinator_config(self, index: usize) -> CoordinatorConfig {
         let named = |index: usize| MemberConfig {
             name: MemberName::new(self.machine(index)).unwrap(),
             listen: format!("{}:7000", self.machine(index)),
@@ -117,17 +112,11 @@ impl Layout {
             access: HttpAccess::default(),
             source: MemberName::new(self.machine(0)).unwrap(),
             tolerate: 1,
-            domains: 1,
-            ack: AckWhen::Flushed,
             timestamps: self.timestamps,
             members: (0..self.members).map(named).collect(),
-            promote: Promote::Auto,
-            silence: Duration::from_millis(600),
             agent_grace: Duration::from_secs(3),
             promote_pause: Duration::from_secs(1),
-            rebalance: false,
-            on_promoted: None,
+            ..defaults().into_coordinator().unwrap()
         }
-        .settings()
     }
 }

@@ -30,7 +30,6 @@ const SEEDS: u64 = 60;
 /// `PLIMSOLL_TEST_LOG=plimsoll=debug` shows what every process says, with the simulation's time.
 fn show_log() {
     if let Ok(filter) = std::env::var("PLIMSOLL_TEST_LOG") {
-        let filter = crate::cli::daemon::log_filter::translate(&filter);
         let shown =
             tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).without_time();
         // Another test's already.

@@ -36,7 +36,6 @@ async fn a_cluster_of_4017f12_resumes(family: Family) -> Result<()> {
     if family == Family::Mariadb {
         postgres_resumes(&play).await?;
     }
-    Box::pin(super::library::a_router_has_the_configured_consistency(&play)).await?;
     play.end().await
 }
 

@@ -4,13 +4,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use plimsoll::cluster::AckWhen;
-use plimsoll::config::{Config, Keep, Promote, StartAt, StoreConfig, TlsMode};
+use plimsoll::config::{
+    Backend, Config, DefaultLevel, Keep, Promote, StartAt, StoreConfig, TlsMode, TypeOverride,
+};
 use plimsoll_node::cluster_ca::{CaSeeds, ClusterCa};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 
-use super::fixture::{FIRST, RELEASES, THIRD, released};
+use super::fixture::{FIRST, RELEASES, SECOND, THIRD, released};
 use crate::support::Result;
 use crate::support::playground::PLIMSOLL;
 
@@ -44,7 +46,7 @@ fn secrets_keep_their_values() {
     let secrets: Vec<&str> = config.cluster.secrets.iter().map(|secret| secret.reveal()).collect();
     assert_eq!(secrets, ["the-current-cluster-secret", "the-previous-cluster-secret"]);
     assert_eq!(config.http.unwrap().tokens[0].reveal(), "an-http-bearer-token");
-    let server = config.agent.unwrap().server.unwrap();
+    let server = config.agent.unwrap().server().unwrap().clone();
     assert_eq!(server.connection.password.reveal(), " spaces count ");
     let web = &config.router.unwrap().users[1];
     assert_eq!(web.password.reveal(), "app-password");
@@ -58,7 +60,7 @@ fn values_and_units_mean_the_same() {
     assert_eq!((agent.segment_bytes, agent.recompress_after), (131_072, Some(90 * MINUTE)));
     let keep = Keep { age: Some(168 * HOUR), bytes: Some(100 << 30), free: Some(512 << 10) };
     assert_eq!(agent.keep, keep);
-    let server = agent.server.unwrap();
+    let server = agent.server().unwrap().clone();
     assert_eq!((server.server_id, server.replica_binlog), (4001, true));
     assert_eq!(server.start, StartAt::Position(wal::BinlogPosition::new("binlog.000007", 4)));
     assert_eq!(server.heartbeat, Duration::from_millis(250));
@@ -82,13 +84,40 @@ fn values_and_units_mean_the_same() {
 }
 
 #[test]
+fn the_keys_of_the_second_release_mean_the_same() {
+    let load = |name| Config::load(&released(SECOND, "config").join(name)).unwrap();
+    let (config, bounded) = (load("mysql.toml"), DefaultLevel::Bounded(Duration::from_secs(2)));
+    let (agent, router) = (config.agent.unwrap(), config.router.unwrap());
+    let socket = agent.server().unwrap().connection.socket();
+    assert_eq!(socket, Some("/run/mysqld/mysqld.sock".as_ref()));
+    assert_eq!(router.consistency_of("app"), DefaultLevel::Strong);
+    assert_eq!(router.consistency_of("reports"), bounded);
+    assert!(!router.self_signed_tls && !router.transactions_on_replicas);
+    assert_eq!(router.http.unwrap().0, "0.0.0.0:7300");
+    let query = router.query.unwrap();
+    assert_eq!(query.consistency, bounded);
+    assert_eq!(query.access.trusted_origins[0].authority(), "app.example");
+    assert_eq!(query.access.read_tokens[0].reveal(), "a-read-only-bearer-token");
+
+    let backend = |name| load(name).agent.unwrap().backend;
+    let Backend::Postgres(server) = backend("postgres.toml") else { panic!("no server") };
+    assert_eq!((server.connection.port, &*server.database), (5433, "admin"));
+    assert_eq!(server.stop_command.as_deref(), Some("pg_ctlcluster 15 main stop"));
+    let Backend::PostgresReplica(replica) = backend("postgres-replica.toml") else {
+        panic!("no replica")
+    };
+    assert_eq!((replica.max_copy_rate, &*replica.exclude[0]), (Some(50 << 20), "shop.sessions"));
+    assert_eq!(replica.types["shop.orders.paid"], TypeOverride::Boolean);
+}
+
+#[test]
 fn defaults_are_the_same_unless_the_changelog_has_a_step() {
     let config = load("defaults.toml");
     let agent = config.agent.unwrap();
     assert_eq!(agent.log_dir(), released(FIRST, "config/s1/log"));
     assert_eq!((agent.segment_bytes, agent.recompress_after), (64 * MIB, Some(HOUR)));
     assert_eq!(agent.keep, Keep { age: None, bytes: None, free: Some(1 << 30) });
-    let server = agent.server.unwrap();
+    let server = agent.server().unwrap().clone();
     assert_eq!((server.start, server.replica_binlog), (StartAt::Current, false));
     assert_eq!((server.heartbeat.as_millis(), server.max_transaction_bytes), (1000, 256 * MIB));
     let login = server.connection;

@@ -4,7 +4,6 @@ mod cluster;
 mod config;
 pub mod fixture;
 mod interface;
-mod library;
 mod schemas;
 mod stored;
 mod wire;

@@ -3,15 +3,20 @@
 use std::path::Path;
 use std::process::Command;
 
+use plimsoll::config::{Config, StoreConfig};
+use plimsoll::coordinator::Coordinator;
 use plimsoll::coordinator::store::{EmbeddedStore, Store};
 use plimsoll::log::PromiseFile;
+use plimsoll::renewal::Renewals;
 use plimsoll::report::{Controls, View};
 use plimsoll::token::Token;
 use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
 
 use super::fixture::{AGENTS, Fixture, RELEASES, includes};
+use crate::roles::process::SOON;
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Result, ensure};
+use crate::support::{Context, Result, ensure, http, wait};
 
 fn on_each_fixture(check: impl Fn(&Fixture) -> Result<()>) -> Result<()> {
     let mysql = RELEASES.map(|release| [(release, "mariadb"), (release, "mysql")]);
@@ -77,6 +82,32 @@ fn the_coordinator_store_loses_no_field() -> Result<()> {
     })
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_coordinator_serves_the_stored_event_history() -> Result<()> {
+    for release in &RELEASES[1..] {
+        Box::pin(serves_the_event_history(release)).await.context(*release)?;
+    }
+    Ok(())
+}
+
+async fn serves_the_event_history(release: &str) -> Result<()> {
+    let fixture = Fixture::unpack(release, "postgresql")?;
+    let mut config = Config::load(&fixture.path("conf/coordinator-1.toml"))?.into_coordinator()?;
+    config.store = StoreConfig::Folder(fixture.path("coordinator-1"));
+    (config.listen, config.http) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());
+    let (bound, stop) = (Coordinator::bind(config).await?, CancellationToken::new());
+    let (address, stored) = (bound.http_address()?.to_string(), &fixture.expected["events"]);
+    ensure!(stored.to_string().contains("switchover"), "{stored}");
+    let check = wait::until("the history begins with the stored events", SOON, async || {
+        let mut now = http::json(&address, "/v1/events").await?;
+        now.as_array_mut().context("no events")?.truncate(stored.as_array().map_or(0, Vec::len));
+        includes(&now, stored)
+    });
+    let check = async { check.await.map(|()| stop.cancel()) };
+    tokio::try_join!(Box::pin(bound.run(Renewals::never(), stop.clone())), Box::pin(check))
+        .map(drop)
+}
+
 /// An agent ignores a view that it cannot parse, so a running cluster would not show the loss.
 #[test]
 fn promises_and_views_lose_no_field() -> Result<()> {
@@ -116,7 +147,7 @@ fn the_configuration_files_of_the_cluster_load() -> Result<()> {
     on_each_fixture(|fixture| {
         let router = fixture.expected["routes"].get("router").map(|_| "router-1");
         for process in AGENTS.into_iter().chain(["coordinator-1"]).chain(router) {
-            plimsoll::config::Config::load(&fixture.path(&format!("conf/{process}.toml")))?;
+            Config::load(&fixture.path(&format!("conf/{process}.toml")))?;
         }
         Ok(())
     })

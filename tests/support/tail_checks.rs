@@ -43,10 +43,10 @@ impl Target {
         ServerConfig {
             host: self.host.clone(),
             port: self.port,
-            fallback_port: None,
             user: user.into(),
             password: Secret::new(password),
             tls,
+            ..ServerConfig::default()
         }
     }
 
@@ -172,12 +172,12 @@ pub async fn accounts_and_tls(target: &Target) -> Outcome {
             }
             let mut options = target.options(4201, StartAt::Position(end.clone()));
             options.server = target.config(user, "s3cret ä", tls.clone());
-            let connected = Tail::connect(options).await;
+            let connected = Tail::open(options).await;
             connected.map_err(|error| format!("{user}, {tls:?}: {error:?}"))?;
         }
         let mut options = target.options(4201, StartAt::Position(end.clone()));
         options.server = target.config(user, "wrong", TlsMode::Disabled);
-        match Tail::connect(options).await {
+        match Tail::open(options).await {
             Err(Error::Connection(protocol::Error::Server { code: 1045 | 1698, .. })) => {}
             other => return Err(format!("{user}, wrong password: {other:?}").into()),
         }
@@ -194,7 +194,7 @@ async fn without_privilege(target: &Target, sql: &mut Conn, end: BinlogPosition)
     sql.query_drop("CREATE USER tail_nothing@'%' IDENTIFIED BY 'pw'").await?;
     let mut options = target.options(4201, StartAt::Position(end));
     options.server = target.config("tail_nothing", "pw", TlsMode::Disabled);
-    match Tail::connect(options).await {
+    match Tail::open(options).await {
         Err(Error::MissingPrivilege { .. }) => Ok(()),
         other => Err(format!("without privilege: {other:?}").into()),
     }
@@ -247,25 +247,25 @@ async fn refuses_certificates(target: &Target, end: BinlogPosition, ca: PathBuf)
     let other = dir.join("other.pem");
     std::fs::write(&other, OTHER_AUTHORITY)?;
     options.server.tls = TlsMode::VerifyCa { ca: other };
-    match Tail::connect(options.clone()).await {
+    match Tail::open(options.clone()).await {
         Err(Error::Connection(protocol::Error::Tls { .. })) => {}
         unexpected => return Err(format!("another authority: {unexpected:?}").into()),
     }
     options.server.tls = TlsMode::VerifyCa { ca: dir.join("none.pem") };
-    match Tail::connect(options.clone()).await {
+    match Tail::open(options.clone()).await {
         Err(Error::Connection(protocol::Error::CertificateFile { .. })) => {}
         unexpected => return Err(format!("no file: {unexpected:?}").into()),
     }
     // The certificate that MySQL makes for itself names no host; MariaDB's is made by the caller, for
     // the address.
     options.server.tls = TlsMode::VerifyFull { ca };
-    match (Tail::connect(options.clone()).await, target.family) {
+    match (Tail::open(options.clone()).await, target.family) {
         (Ok(_), Family::Mariadb)
         | (Err(Error::Connection(protocol::Error::Tls { .. })), Family::Mysql) => {}
         (unexpected, _) => return Err(format!("in full: {unexpected:?}").into()),
     }
     options.server.host = "localhost".to_owned();
-    match Tail::connect(options).await {
+    match Tail::open(options).await {
         Err(Error::Connection(protocol::Error::Tls { .. })) => {}
         unexpected => return Err(format!("another name: {unexpected:?}").into()),
     }
@@ -280,7 +280,7 @@ pub async fn semi_sync_holds_and_releases(target: &Target) -> Outcome {
     let end = target.binlog_end(&mut sql).await?;
     let mut options = target.options(4203, StartAt::Position(end.clone()));
     options.semi_sync = true;
-    let (mut tail, mut acks) = Tail::connect(options).await?;
+    let (mut tail, mut acks) = Tail::open(options).await?;
     let result = hold_and_release(target, &mut tail, &mut acks, &end).await;
     target.semi_sync(&mut sql, false).await?;
     result
@@ -323,9 +323,8 @@ pub async fn starts_by_position_and_gtid(target: &Target) -> Outcome {
     sql.query_drop("FLUSH BINARY LOGS").await?;
     sql.query_drop("INSERT INTO tail_check.t (v) VALUES ('two'), ('three')").await?;
     sql.query_drop("CREATE OR REPLACE VIEW tail_check.w AS SELECT 1 AS one").await?;
-    let (mut by_position, _) = Tail::connect(target.options(4204, StartAt::Position(end))).await?;
-    let (mut by_gtid, _) =
-        Tail::connect(target.options(4205, StartAt::Gtid(gtids.clone()))).await?;
+    let (mut by_position, _) = Tail::open(target.options(4204, StartAt::Position(end))).await?;
+    let (mut by_gtid, _) = Tail::open(target.options(4205, StartAt::Gtid(gtids.clone()))).await?;
     for _ in 0..3 {
         let (one, _) = transaction(&mut by_position).await?;
         let (other, _) = transaction(&mut by_gtid).await?;
@@ -358,7 +357,7 @@ pub async fn large_rows(target: &Target) -> Outcome {
     let insert = "INSERT INTO tail_check.t (v) VALUES (REPEAT('x', 20000000))";
     sql2.query_drop(insert).await?;
     let last = target.binlog_end(&mut sql).await?;
-    let (mut tail, _) = Tail::connect(target.options(4206, StartAt::Position(end.clone()))).await?;
+    let (mut tail, _) = Tail::open(target.options(4206, StartAt::Position(end.clone()))).await?;
     let (large, _) = transaction(&mut tail).await?;
     if large.end != last || large.events.len() < 20_000_000 {
         return Err(format!("{} bytes up to {}", large.events.len(), large.end).into());
@@ -366,7 +365,7 @@ pub async fn large_rows(target: &Target) -> Outcome {
     let mut options = target.options(4206, StartAt::Position(end));
     options.max_transaction_bytes = 10_000_000;
     drop(tail);
-    let (mut tail, _) = Tail::connect(options).await?;
+    let (mut tail, _) = Tail::open(options).await?;
     match transaction(&mut tail).await {
         Err(error) => match error.downcast_ref::<Error>() {
             Some(Error::Binlog(_) | Error::Connection(protocol::Error::PacketTooLarge { .. })) => {
@@ -392,7 +391,7 @@ async fn resume(target: &Target, sql: &mut Conn) -> Outcome {
     let end = target.binlog_end(sql).await?;
     let mut options = target.options(4207, StartAt::Position(end.clone()));
     options.semi_sync = true;
-    let (mut tail, acks) = Tail::connect(options.clone()).await?;
+    let (mut tail, acks) = Tail::open(options.clone()).await?;
     let mut writer = target.sql().await?;
     let commit = tokio::spawn(async move {
         writer.query_drop("INSERT INTO tail_check.t (v) VALUES ('kept')").await
@@ -403,7 +402,7 @@ async fn resume(target: &Target, sql: &mut Conn) -> Outcome {
     if commit.is_finished() {
         return Err("COMMIT returned when the connection was lost".into());
     }
-    let (mut tail, mut acks) = Tail::connect(options).await?;
+    let (mut tail, mut acks) = Tail::open(options).await?;
     let (again, wants_ack) = transaction(&mut tail).await?;
     if again != first || !wants_ack {
         return Err(format!("{again:?}, wants ACK: {wants_ack}, instead of {first:?}").into());
@@ -425,7 +424,7 @@ pub async fn refuses_with_a_reason(target: &Target) -> Outcome {
         (StartAt::Gtid(target.gtids_ahead(&mut sql).await?), DumpRefusal::GtidUnknown),
     ];
     for (start, expected) in cases {
-        let result = Tail::connect(target.options(4208, start.clone())).await;
+        let result = Tail::open(target.options(4208, start.clone())).await;
         match result {
             Err(error) if error.refusal() == Some(expected) => {}
             other => return Err(format!("{start:?}: {other:?} instead of {expected:?}").into()),

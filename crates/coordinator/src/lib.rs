@@ -46,4 +46,4 @@ pub use status::{
     ConsumerStatus, MemberStatus, ServerStatus, Status, TimestampServerStatus, TimestampStatus,
 };
 #[doc(hidden)]
-pub use status::{Mode, Voting, compat};
+pub use status::{Mode, Voting};

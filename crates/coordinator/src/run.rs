@@ -55,7 +55,7 @@ impl Coordinator {
         identity.set_encryption(config.encryption);
         let store = match &config.managed_etcd {
             Some(managed) => StoreSource::Managed(managed.clone()),
-            None => StoreSource::Fixed(Configured::of(&config)?),
+            None => StoreSource::Fixed(Configured::open(&config)?),
         };
         let agents = Listener::bind(&config.listen, identity.clone()).await?;
         let door = Door::open(&config.access)?;

@@ -4,7 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use plimsoll_node::cluster::{AckWhen, DomainName, LogFormat, LogFormats, MemberName, Shipper};
-use plimsoll_node::config::{ClusterConfig, CoordinatorConfig, MemberConfig, Secret, StoreConfig};
+use plimsoll_node::config::{
+    ClusterConfig, Config, CoordinatorConfig, MemberConfig, Secret, StoreConfig,
+};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::renewal::Renewals;
 use plimsoll_node::wire::{Identity, Listener, PeerRole};
@@ -33,26 +35,28 @@ fn config(folder: &Path, listen: &str, members: usize) -> CoordinatorConfig {
         witness: index == 2,
         domain: None,
     };
-    plimsoll_node::compat::CoordinatorConfig {
+    let text = "cluster = { name = 'c', secret_env = 'S' }
+        http = { token_env = 'S' }
+        [coordinator]
+        data_dir = 'c'
+        listen = 'h:1'
+        http = 'h:2'
+        source = 's1'
+        tolerate = 0
+        members = [{ name = 's1', listen = 'h:3' }]";
+    let file = Config::parse(text, Path::new(""), &|_| Some("x".repeat(16))).unwrap();
+    CoordinatorConfig {
         cluster: cluster("a secret of the tests"),
         store: StoreConfig::Folder(folder.to_owned()),
         listen: listen.to_owned(),
         http: "127.0.0.1:0".to_owned(),
         access: Default::default(),
-        source: MemberName::new("s1").unwrap(),
         tolerate: 1,
-        domains: 1,
         ack: AckWhen::Flushed,
         timestamps: 1,
         members: (0..members).map(member).collect(),
-        promote: plimsoll_node::config::Promote::Auto,
-        silence: Duration::from_millis(600),
-        agent_grace: Duration::from_secs(10),
-        promote_pause: Duration::from_secs(5),
-        rebalance: false,
-        on_promoted: None,
+        ..file.into_coordinator().unwrap()
     }
-    .settings()
 }
 
 /// A coordinator in this process.

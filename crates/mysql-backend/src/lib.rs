@@ -9,7 +9,6 @@ pub mod apply;
 pub mod time_zones;
 pub mod verify;
 pub mod feed;
-pub mod compat;
 #[doc(hidden)]
 pub mod gtids;
 #[doc(hidden)]

@@ -19,6 +19,5 @@ pub mod reach;
 pub mod server;
 pub mod tail;
 pub mod changes;
-pub mod compat;
 #[doc(hidden)]
 pub mod fuzzing;

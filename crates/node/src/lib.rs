@@ -19,7 +19,6 @@ pub mod explain;
 #[doc(hidden)]
 pub mod poll;
 pub mod config;
-pub mod compat;
 pub mod lag;
 pub mod metrics;
 #[doc(hidden)]

@@ -14,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::certificate::{CertificateStatus, Expiry};
 use crate::cluster::causes;
-use crate::compat;
 use crate::config::Config;
 use crate::explain::{Code, Coded};
 use crate::http::{self, Door};
@@ -23,10 +22,10 @@ use crate::wire::{self, Identity};
 
 /// The newest configuration that was read after the start.
 #[derive(Debug, Clone)]
-pub struct Renewals(watch::Receiver<Option<Arc<compat::Config>>>, Option<(PathBuf, Editor)>);
+pub struct Renewals(watch::Receiver<Option<Arc<Config>>>, Option<(PathBuf, Editor)>);
 
 /// Where such a configuration is put.
-pub type Renewer = watch::Sender<Option<Arc<compat::Config>>>;
+pub type Renewer = watch::Sender<Option<Arc<Config>>>;
 
 impl Renewals {
     /// Both ends.
@@ -77,7 +76,7 @@ impl Doors {
                 () = stop.cancelled() => return,
                 Ok(()) = renewals.0.changed() => {
                     let config = renewals.0.borrow_and_update().clone();
-                    if let Some(Err(error)) = config.map(|config| self.renew(&config.settings())) {
+                    if let Some(Err(error)) = config.map(|config| self.renew(&config)) {
                         tracing::error!(
                             code = %Code::NOT_RENEWED,
                             error = causes(&error),

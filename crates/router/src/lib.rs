@@ -80,7 +80,7 @@ async fn run_router(
     let door = access.or(http.as_ref().map(|(_, access)| access)).map(Door::open).transpose()?;
     let doors = Doors { identity, http: door.clone() };
     let limit = config.connections;
-    let front = mysql::Front::open(config, fleet.clone()).await?;
+    let front = mysql::Front::bind(config, fleet.clone()).await?;
     let (serving, mut ports) = (stop.child_token(), JoinSet::new());
     let sessions = front.sessions();
     let checks = Box::pin(fleet.clone().check_reachability(move || sessions.count() >= limit));
@@ -95,7 +95,7 @@ async fn run_router(
             ports.spawn(port.serve(routes.clone(), serving.clone()));
         }
         if let Some(query) = query {
-            let port = query::Api::of(query, fleet.clone()).listen(door, routes).await;
+            let port = query::Api::new(query, fleet.clone()).listen(door, routes).await;
             ports.spawn(port.context("router.query.http")?.serve(serving.clone()));
         }
     }

@@ -3,7 +3,6 @@
 pub(crate) mod agent;
 pub(crate) mod coordinator;
 pub(super) mod embedded;
-pub(crate) mod log_filter;
 mod recovery_lock;
 pub(crate) mod role;
 pub(crate) mod up;

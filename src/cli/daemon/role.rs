@@ -83,12 +83,15 @@ pub(super) fn skip_postmaster_id(config: &Config) {
 
 pub(super) fn start_log(json: bool) -> anyhow::Result<()> {
     let filter = match std::env::var("PLIMSOLL_LOG") {
-        Ok(text) => EnvFilter::try_new(super::log_filter::translate(&text))
-            .map_err(anyhow::Error::new)
-            .with_context(|| {
-                let text = format!("PLIMSOLL_LOG={text:?}: write a level or target=level,...");
-                Coded::new(Code::LOG_FILTER, text)
-            })?,
+        // The manual shows this target.
+        Ok(text) => {
+            EnvFilter::try_new(text.replace("plimsoll::ship", "plimsoll_replication::ship"))
+                .map_err(anyhow::Error::new)
+                .with_context(|| {
+                    let text = format!("PLIMSOLL_LOG={text:?}: write a level or target=level,...");
+                    Coded::new(Code::LOG_FILTER, text)
+                })?
+        }
         Err(_) => EnvFilter::new("info"),
     };
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
@@ -133,7 +136,7 @@ fn renew_on_hangup(
                     );
                 }
             }
-            match plimsoll_node::compat::Config::load(&file) {
+            match Config::load(&file) {
                 Ok(config) => drop(renewer.send_replace(Some(Arc::new(config)))),
                 Err(error) => tracing::error!(
                     code = %Code::NOT_RENEWED,

@@ -105,9 +105,9 @@ fn config(server: &Server) -> ServerConfig {
     ServerConfig {
         host: server.host.clone(),
         port: server.port,
-        fallback_port: None,
         user: server.user.clone(),
         password: Secret::new(&server.password),
         tls: TlsMode::Disabled,
+        ..ServerConfig::default()
     }
 }

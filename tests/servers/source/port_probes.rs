@@ -30,7 +30,7 @@ async fn probes_are_no_handshake_errors(family: Family) -> Result<()> {
     for _ in 0..3 {
         let mut to = connect(server.port).await?;
         to.peek(&mut [0]).await?;
-        ensure!(plimsoll::report::reachable(&relay.local_addr()?.to_string()).await);
+        ensure!(plimsoll_mysql::reach::reachable(&relay.local_addr()?.to_string()).await);
         // Either side may reset the connection at its end.
         let _ = tokio::io::copy_bidirectional(&mut relay.accept().await?.0, &mut to).await;
     }

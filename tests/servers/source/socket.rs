@@ -27,7 +27,7 @@ fn configure(play: &Playground, server: &str, more: &str) -> Result<()> {
 
 fn connection(play: &Playground, server: &str) -> Result<ServerConfig> {
     let config = Config::load(&operator::config(play, &format!("{server}-agent")))?;
-    Ok(config.into_agent()?.server.context("no server")?.connection)
+    Ok(config.into_agent()?.server().context("no server")?.connection.clone())
 }
 
 /// Waits until the agent has a session that meets `condition`, and none over TCP.
@@ -94,8 +94,8 @@ async fn a_localhost_account_logs_in(family: Family) -> Result<()> {
 
     std::fs::write(&password, "local \n")?;
     let server = connection(&play, "s1")?;
-    let by_driver = Session::connect(&server, SOON).await.err().context("wrong password")?;
-    let by_us = Box::pin(Connection::open(&server, &Manner::default())).await;
+    let by_driver = Session::open(&server, SOON).await.err().context("wrong password")?;
+    let by_us = Box::pin(Connection::connect(&server, &Manner::default())).await;
     for error in [by_driver.to_string(), by_us.err().context("wrong password")?.to_string()] {
         ensure!(error.contains("ends with a space") && error.contains("REQUIRE SSL"), "{error}");
     }
@@ -106,12 +106,12 @@ async fn a_localhost_account_logs_in(family: Family) -> Result<()> {
     let server = connection(&play, "s1")?;
     // Empties the cache of MySQL's caching_sha2_password, so that each client does the full exchange.
     sql::run(&source, &["FLUSH PRIVILEGES"]).await?;
-    Box::pin(Connection::open(&server, &Manner::default())).await?;
+    Box::pin(Connection::connect(&server, &Manner::default())).await?;
     sql::run(&source, &["FLUSH PRIVILEGES"]).await?;
-    let current = Session::connect(&server, SOON).await?.value("SELECT CURRENT_USER()").await?;
+    let current = Session::open(&server, SOON).await?.value("SELECT CURRENT_USER()").await?;
     ensure!(current == Some(format!("{user}@localhost")), "{current:?}");
 
-    let mut late = Session::connect(&server, SOON).await?;
+    let mut late = Session::open(&server, SOON).await?;
     late.set_deadline(std::time::Duration::from_millis(100));
     ensure!(late.value("SELECT SLEEP(5)").await.is_err());
     late.set_deadline(SOON);
@@ -120,7 +120,7 @@ async fn a_localhost_account_logs_in(family: Family) -> Result<()> {
 
     // While the server answers over TCP, a missing socket file must not count as its death.
     std::fs::remove_file(socket(&play, "s1"))?;
-    let error = Session::connect(&server, SOON).await.err().context("no socket")?;
+    let error = Session::open(&server, SOON).await.err().context("no socket")?;
     ensure!(error.code().to_string() == "PLM201", "{error}");
     ensure!(error.to_string().contains("s1/server.sock: "), "{error}");
     plimsoll_mysql::reach::LocalProbe::connect(&server.settings()).await?.finish();

@@ -9,7 +9,7 @@ mod vetoes;
 use plimsoll_node::cluster::{AckWhen, GrantId, LogFormats, Rule, Voter};
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::{
-    Commits, Controls, LogIdentity, Mark, Probe, Registration, Report, ServerAddress, compat,
+    Commits, Controls, LogIdentity, Mark, Probe, Registration, Report, ServerAddress,
 };
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn, Timestamp};
 
@@ -133,12 +133,12 @@ impl Rig {
     ) {
         let mark = |lsn| Lsn::new(lsn).map(|lsn| Mark { lsn, timestamp: Timestamp::from_bits(9) });
         let before = self.reports.member(&name(member)).map(|entry| entry.report.clone());
-        let mut report = Report {
-            serving: true,
-            applied: mark(applied),
-            commit: mark(1000),
-            ..compat::Report::starting(role).over(before.unwrap_or_default())
-        };
+        let (starting, applied) = (Report::starting(role), mark(applied));
+        let mut message =
+            Report { serving: true, applied, commit: mark(1000), ..starting }.encode();
+        // The details stay from the last report.
+        message["details"] = before.unwrap_or_default().encode()["details"].take();
+        let mut report = Report::decode(message.to_string().as_bytes()).unwrap();
         change(&mut report);
         self.reports.report(&name(member), ConnectionId(1), report, self.now);
     }

@@ -54,7 +54,7 @@ pub async fn recover(
     stop: CancellationToken,
 ) -> anyhow::Result<Option<String>> {
     let settings = settings(&config);
-    let store = Configured::of(&config)?;
+    let store = Configured::open(&config)?;
     let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
     let listener = Listener::bind(&config.listen, identity).await?;
     let rebuilding = async {

@@ -14,7 +14,6 @@ use crate::failover::policy::Policy;
 use crate::observed::cluster::Observed;
 use crate::observed::reports::Reports;
 
-pub mod compat;
 mod findings;
 pub(crate) mod health;
 mod member;

@@ -449,10 +449,7 @@ fn a_blocked_replica_ranks_last_and_one_with_findings_is_not_promotable() {
     rig.reports.amend(&name("s3"), |report| report.findings = findings);
     assert_eq!(best(&rig), name("s2"));
     let body = serde_json::json!(rig.status());
-    assert_eq!(
-        serde_json::from_value::<compat::Status>(body.clone()).unwrap().members[3].role,
-        "witness"
-    );
+    assert_eq!(body["members"][3]["role"], "witness");
     assert_eq!(body["members"][1]["blocked"], "a lock");
     assert_eq!(body["members"][2]["not_promotable"], "no accounts (PLM534)");
     assert_eq!(serde_json::from_value::<Status>(body).unwrap(), rig.status());

@@ -89,11 +89,7 @@ impl Configured {
     ///
     /// # Errors
     /// Those of [`EmbeddedStore::open`] and [`EtcdStore::new`].
-    pub fn open(config: &plimsoll_node::compat::CoordinatorConfig) -> Result<Configured, Error> {
-        Configured::of(&config.settings())
-    }
-
-    pub(crate) fn of(config: &CoordinatorConfig) -> Result<Configured, Error> {
+    pub fn open(config: &CoordinatorConfig) -> Result<Configured, Error> {
         match &config.store {
             StoreConfig::Folder(folder) => EmbeddedStore::open(folder).map(Configured::Embedded),
             StoreConfig::Etcd(etcd) => {

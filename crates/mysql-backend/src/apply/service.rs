@@ -81,7 +81,7 @@ impl Applier {
     /// may be executed, and is committed when it is visible. `applied` hears of every step, `shown` before the server is given anything how far
     /// that goes.
     #[doc(hidden)]
-    pub fn with_options(
+    pub fn new(
         options: ApplierOptions,
         reader: LogReader,
         Seen { visible, written }: Seen,

@@ -150,13 +150,8 @@ impl Restore {
         let (_visible, visible) = watch::channel(Some(last));
         let seen = Seen { visible, written: watch::channel(None).1 };
         let (reports, mut applied) = watch::channel(Applied::unknown());
-        let applier = Applier::with_options(
-            options,
-            self.log.reader.clone(),
-            seen,
-            reports,
-            Shown::default(),
-        );
+        let applier =
+            Applier::new(options, self.log.reader.clone(), seen, reports, Shown::default());
         let mut applying = Box::pin(applier.run(stop.clone()));
         let (mut blocked, mut gave_up) = (None::<(Instant, Coded)>, None);
         let exit = loop {

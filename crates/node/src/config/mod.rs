@@ -9,8 +9,6 @@
 //! Relative paths are relative to the folder of the file. Every [`Error`] says file, key, what is
 //! wrong and the way out.
 //!
-//! The types that [`crate::compat`] has a copy of are internal, and may gain fields.
-//!
 //! Does not: connect, bind, create folders, or look at a server.
 
 mod address;

@@ -4,29 +4,18 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use crate::compat::Original;
 use crate::text_file::{self, BOM};
 
 /// A password or shared secret. Never printed, never serialised; comes from a file or the environment.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
     text: String,
-    /// Set and read only by [`crate::compat`].
-    pub(crate) original: Option<Original>,
 }
-
-impl PartialEq for Secret {
-    fn eq(&self, other: &Secret) -> bool {
-        self.text == other.text
-    }
-}
-
-impl Eq for Secret {}
 
 impl Secret {
     /// Wraps the text.
     pub fn new(text: impl Into<String>) -> Secret {
-        Secret { text: text.into(), original: None }
+        Secret { text: text.into() }
     }
 
     /// The text itself, for the one place that needs it.

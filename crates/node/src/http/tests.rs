@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::compat::HttpAccess;
+use crate::config::HttpAccess;
 use crate::config::{HttpTls, Secret};
 
 const TOKEN: &str = "a-token-of-the-tests";
@@ -52,12 +52,15 @@ impl Authority {
     fn https(&self, client_ca: Option<PathBuf>) -> HttpAccess {
         let (cert, key) = self.sign("server");
         let tls = Some(HttpTls { cert, key, client_ca, ca: Some(self.ca()) });
-        HttpAccess { tokens: Vec::new(), tls }
+        HttpAccess { tls, ..HttpAccess::default() }
     }
 }
 
 fn tokens(tokens: &[&str]) -> HttpAccess {
-    HttpAccess { tokens: tokens.iter().copied().map(Secret::new).collect(), tls: None }
+    HttpAccess {
+        tokens: tokens.iter().copied().map(Secret::new).collect(),
+        ..HttpAccess::default()
+    }
 }
 
 /// A served port; ends with the test.
@@ -78,7 +81,7 @@ async fn open(access: &HttpAccess) -> Port {
 }
 
 async fn open_with_idle(access: &HttpAccess, idle: Duration) -> Port {
-    let door = Door::new(access).unwrap();
+    let door = Door::open(access).unwrap();
     let listener = BoundedListener::bind("127.0.0.1:0", door.clone()).await.unwrap();
     let listener = listener.with_idle(idle);
     let at = listener.address().unwrap().to_string();
@@ -176,11 +179,11 @@ async fn tokens_change_while_connections_live() {
     for (tokens_now, old, new) in
         [(&[next, TOKEN][..], true, true), (&[next], false, true), (&[TOKEN], true, false)]
     {
-        port.door.put(port.door.prepare(&tokens(tokens_now)).unwrap());
+        port.door.put(port.door.reload(&tokens(tokens_now)).unwrap());
         assert_eq!((allowed(TOKEN).await, allowed(next).await), (old, new), "{tokens_now:?}");
     }
     let authority = Authority::new();
-    assert!(matches!(port.door.prepare(&authority.https(None)), Err(Error::TlsSwitched)));
+    assert!(matches!(port.door.reload(&authority.https(None)), Err(Error::TlsSwitched)));
 }
 
 #[tokio::test]
@@ -227,7 +230,7 @@ async fn https_with_a_token_needs_no_certificate_and_takes_a_new_one() {
     let (ca, token_file) = (Path::new("--ca"), Path::new("--token-file"));
     assert_eq!(client(&port.at, &[ca, &old.ca()]).await.unwrap(), 401);
     assert_eq!(client(&port.at, &[ca, &old.ca(), token_file, &token]).await.unwrap(), 200);
-    port.door.put(port.door.prepare(&with_token(&new)).unwrap());
+    port.door.put(port.door.reload(&with_token(&new)).unwrap());
     assert!(client(&port.at, &[ca, &old.ca(), token_file, &token]).await.is_err());
     assert_eq!(client(&port.at, &[ca, &new.ca(), token_file, &token]).await.unwrap(), 200);
     std::fs::write(new.folder.path().join("server.pem"), "no certificate").unwrap();
@@ -235,7 +238,7 @@ async fn https_with_a_token_needs_no_certificate_and_takes_a_new_one() {
     if let Some(tls) = &mut broken.tls {
         std::fs::write(&tls.cert, "no certificate").unwrap();
     }
-    assert!(matches!(port.door.prepare(&broken), Err(Error::File(_))));
+    assert!(matches!(port.door.reload(&broken), Err(Error::File(_))));
     assert_eq!(client(&port.at, &[ca, &new.ca(), token_file, &token]).await.unwrap(), 200);
 }
 

@@ -7,8 +7,7 @@
 //! coordinator of the list in turn.
 //! Does not decide anything: what a report means is the coordinator's, what a view means the agent's.
 
-#[doc(hidden)]
-pub mod compat;
+mod encoding;
 mod consumer;
 mod controls;
 mod coordinators;

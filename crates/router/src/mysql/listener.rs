@@ -10,7 +10,6 @@ use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_mysql::protocol::server::rsa_key::LazyRsaKey;
 use plimsoll_mysql::protocol::server::table;
 use plimsoll_mysql::protocol::server::tls::Tls;
-use plimsoll_node::compat;
 use plimsoll_node::config::RouterConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
@@ -53,11 +52,7 @@ impl Front {
     ///
     /// # Errors
     /// The port is taken, or a file cannot be used.
-    pub async fn bind(config: compat::RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
-        Front::open(config.settings(), fleet).await
-    }
-
-    pub(crate) async fn open(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
+    pub async fn bind(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
         let offers_tls = config.self_signed_tls || config.tls.is_some();
         let tls = offers_tls.then(|| Tls::new(config.tls.as_ref())).transpose()?;
         let mut listeners = Vec::new();

@@ -92,11 +92,7 @@ impl std::ops::Deref for Api {
 
 impl Api {
     /// Connects to nothing yet.
-    pub fn new(config: plimsoll_node::compat::QueryConfig, fleet: Fleet) -> Api {
-        Api::of(config.settings(), fleet)
-    }
-
-    pub(crate) fn of(config: QueryConfig, fleet: Fleet) -> Api {
+    pub fn new(config: QueryConfig, fleet: Fleet) -> Api {
         // The other half is for requests without one.
         let transactions =
             Transactions::new(config.connections.div_ceil(2), config.transaction_idle);

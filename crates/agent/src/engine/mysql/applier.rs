@@ -34,7 +34,7 @@ pub(crate) async fn apply_through(
     let options = applier_options(shared, server);
     let shown = Shown::default();
     let seen = Seen { visible: watched, written: watch::channel(None).1 };
-    let applier = Applier::with_options(options, log.reader().clone(), seen, applied_to, shown);
+    let applier = Applier::new(options, log.reader().clone(), seen, applied_to, shown);
     let stop = CancellationToken::new();
     let mut applying = Box::pin(applier.run(stop.clone()));
     let reached = applied.wait_for(|applied| applied.lsn >= Some(last));

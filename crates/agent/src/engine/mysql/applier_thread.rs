@@ -97,7 +97,7 @@ impl ApplierThread {
             Relay::new(log, parts.hold.clone(), parts.shared.readers.clone());
         let (relay, view) =
             (relay.with_epoch_start(running.epoch_start.subscribe()), parts.view.clone());
-        let applier = Applier::with_options(
+        let applier = Applier::new(
             applier_options(&parts.shared, server),
             parts.log.reader().clone(),
             Seen { visible, written },
