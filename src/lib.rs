@@ -11,7 +11,7 @@ pub use plimsoll_node::{
     certificate, cluster, config, explain, freshness, http, metrics, renewal, token, wall_clock,
     wire,
 };
-pub use plimsoll_replication::{archive, log, quorum, report, ship, timestamp};
+pub use plimsoll_replication::{archive, log, quorum, report, ship, stamp, timestamp};
 pub use plimsoll_router as router;
 
 mod backup;

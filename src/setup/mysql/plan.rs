@@ -8,7 +8,7 @@ use plimsoll_mysql_backend::gtids;
 use serde::{Deserialize, Serialize};
 
 use super::late_address::AddedAddress;
-use crate::doctor::{self, Facts, Finding, Mend, Role, Verdict};
+use crate::doctor::{Facts, Finding, Mend, Role, Verdict};
 use crate::server::version::{is_mysql_5_7, numbers};
 use crate::server::{Family, Variables};
 

@@ -27,7 +27,6 @@ mod tests;
 #[doc(hidden)]
 pub use access::Access;
 pub use access::Door;
-pub(crate) use access::Keys;
 pub use client::{Answer, Client, Credentials, Stream, client_tls};
 #[doc(hidden)]
 pub use described::refuse_unknown_input;

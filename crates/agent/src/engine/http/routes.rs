@@ -40,6 +40,7 @@ pub(super) fn all(api: &mut Routes<Engine>) {
     postgres_source(api);
     migration(api);
     verification(api);
+    source(api);
     holds(api);
 }
 
@@ -309,6 +310,9 @@ fn verification(api: &mut Routes<Engine>) {
     .details("The accepted findings no longer exclude it from promotion.")
     .json::<FindingsChange>(200, "Stored.")
     .errors(&errors);
+}
+
+fn source(api: &mut Routes<Engine>) {
     api.post("/v1/resync", resync::resync, "resync", "Continue the log after a gap")
         .details("For the source's agent, in observe mode, after the source has purged or lost transactions.")
         .json::<()>(200, "Accepted.")
