@@ -76,7 +76,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         if on && protection == Protection::Protected {
             say(format!("protection is on: COMMITs at {source} wait for the quorum"))?;
             if let Err(error) = gtids::enable(&api) {
-                note(format!("warning: cannot enable GTIDs; run this command again: {error:#}"));
+                note(format!(
+                    "warning: cannot make sure that GTIDs are on; run this command again: {error:#}"
+                ));
             }
             if let Err(error) = warn_of_limits(&api) {
                 note(format!("warning: cannot check what protection covers: {error:#}"));

@@ -338,7 +338,7 @@ mod tests {
 
     fn plan(facts: &Facts) -> Plan {
         let needs = Needs { server_id: 7, source: None, unbound: None, spare_port: Some(7003) };
-        Plan::new(facts, &doctor::quick(facts), &needs)
+        Plan::new(facts, &crate::doctor::quick(facts), &needs)
     }
 
     #[test]

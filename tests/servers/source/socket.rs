@@ -123,9 +123,9 @@ async fn a_localhost_account_logs_in(family: Family) -> Result<()> {
     let error = Session::open(&server, SOON).await.err().context("no socket")?;
     ensure!(error.code().to_string() == "PLM201", "{error}");
     ensure!(error.to_string().contains("s1/server.sock: "), "{error}");
-    plimsoll_mysql::reach::LocalProbe::connect(&server.settings()).await?.finish();
+    plimsoll_mysql::reach::LocalProbe::connect(&server).await?.finish();
     play.signal("s1", Signal::Kill).await?;
-    let down = plimsoll_mysql::reach::LocalProbe::connect(&server.settings()).await.err();
+    let down = plimsoll_mysql::reach::LocalProbe::connect(&server).await.err();
     let down = down.map(|error| error.kind());
     ensure!(down == Some(std::io::ErrorKind::ConnectionRefused), "{down:?}");
     play.end().await

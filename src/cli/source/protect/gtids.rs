@@ -1,4 +1,4 @@
-//! Asks a protected MySQL source's agent to enable GTIDs. The replicas follow when they apply one.
+//! Asks a protected source's agent to enable MySQL's GTIDs. The replicas follow when they apply one.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn enable(api: &Api) -> anyhow::Result<()> {
     let agents = Agents::known(&api.discovery, api.status()?, TIMEOUT)?;
-    let source = agents.with_database(&agents.status.source)?;
-    if source.server.as_ref().and_then(|server| server.family.as_deref()) != Some("mysql") {
+    if agents.status.log_format.is_postgres() {
         return Ok(());
     }
+    let source = agents.with_database(&agents.status.source)?;
     let request = serde_json::json!({ "obstacle": obstacle(&agents.status) });
     let change: GtidChange = agents.post(source, "/v1/gtids/enable", &request)?;
     if let Some(why) = change.obstacle {
