@@ -24,4 +24,6 @@ pub mod seed;
 #[doc(hidden)]
 pub mod snapshot;
 #[doc(hidden)]
+pub mod views;
+#[doc(hidden)]
 pub mod xa_branches;

@@ -138,14 +138,7 @@ async fn answers_are_typed_and_never_stale(family: Family) -> Result<()> {
         }
     }
 
-    let view = "CREATE VIEW shop.here AS SELECT CONNECTION_ID() AS id";
-    let token = query(&routers[0], view, json!([]), &[]).await?.ok()?.token.context("no token")?;
-    compare::caught_up(&play).await?;
-    for _ in 0..5 {
-        let after = [("Plimsoll-Timestamp", token.as_str())];
-        let read = query(&routers[1], "SELECT * FROM shop.here", json!([]), &after).await?.ok()?;
-        ensure!(read.server.as_deref() == Some("s1"), "a view was read at {:?}", read.server);
-    }
+    hidden_session_state(&play, &routers, family).await?;
 
     let long = "SELECT a.id, REPEAT('x', 100) FROM shop.t a, shop.t b, shop.t c";
     let long = query(&routers[0], long, json!([]), &[]).await?.ok()?;
@@ -154,6 +147,27 @@ async fn answers_are_typed_and_never_stale(family: Family) -> Result<()> {
     refusals(&routers[0]).await?;
     compare::all_equal(&play).await?;
     play.end().await
+}
+
+/// A view or a virtual column that depends on the session is read at the source.
+async fn hidden_session_state(play: &Playground, routers: &[Router], family: Family) -> Result<()> {
+    let mut objects = vec![("VIEW", "here", "AS SELECT CONNECTION_ID() AS id")];
+    if family == Family::Mariadb {
+        objects.push(("TABLE", "computed", "(n INT, id BIGINT AS (CONNECTION_ID()))"));
+    }
+    for (kind, name, definition) in objects {
+        let create = format!("CREATE {kind} shop.{name} {definition}");
+        let created = query(&routers[0], &create, json!([]), &[]).await?.ok()?;
+        let token = created.token.context("no token")?;
+        compare::caught_up(play).await?;
+        let select = format!("SELECT * FROM shop.{name}");
+        for _ in 0..5 {
+            let after = [("Plimsoll-Timestamp", token.as_str())];
+            let read = query(&routers[1], &select, json!([]), &after).await?.ok()?;
+            ensure!(read.server.as_deref() == Some("s1"), "{name} was read at {:?}", read.server);
+        }
+    }
+    Ok(())
 }
 
 async fn refusals(router: &Router) -> Result<()> {

@@ -19,6 +19,7 @@ use super::read::feed::Seen;
 use super::session::Standing;
 use super::skip::{self, Stop};
 use crate::power_loss::PowerWatch;
+use crate::views::Views;
 
 /// First pause before a new session; doubles up to [`PAUSE_MAX`], and half of it is random, so that
 /// replicas of one source do not come back in step.
@@ -96,6 +97,7 @@ impl Applier {
                 visible,
                 written,
                 shown,
+                views: Views::default(),
                 applying,
                 busy_micros,
                 uninterrupted,
@@ -116,6 +118,13 @@ impl Applier {
     #[doc(hidden)]
     pub fn counting_busy_time(mut self, micros: Arc<AtomicU64>) -> Applier {
         self.parts.busy_micros = micros;
+        self
+    }
+
+    /// Tells `views` of the DDL that it applies.
+    #[doc(hidden)]
+    pub fn noting_ddl_in(mut self, views: Views) -> Applier {
+        self.parts.views = views;
         self
     }
 

@@ -1,5 +1,7 @@
 //! The views that only the source can answer for: their definition, or that of a view in it, is no plain read. Pure.
 //!
+//! A MariaDB table with virtual columns counts as a view that selects their expressions.
+//!
 //! A name counts wherever it stands and whatever its database is, so too many reads may go to the source.
 
 use std::collections::HashMap;
@@ -30,7 +32,7 @@ impl Hidden {
         };
         Some(Hidden {
             trace,
-            source_only: !matches!(usage(definition, facts), Usage::Portable { .. }),
+            source_only: !matches!(usage(definition, facts), Usage::Portable { user_variables: false }),
         })
     }
 
@@ -70,7 +72,7 @@ fn key(name: &[u8]) -> Vec<u8> {
 }
 
 impl Views {
-    /// From the name and the definition of each view, as `information_schema.VIEWS` has them.
+    /// From the name and the definition of each view, as a replica's agent lists them.
     pub fn of(all: &[(String, String)], family: Family) -> Views {
         let (facts, mut views) = (Facts::new(family), Views::default());
         loop {
@@ -124,11 +126,12 @@ mod tests {
             ("plain", "select count(0) AS `n` from `d`.`t`"),
             ("a`b", "select `d`.`f`() AS `one`"),
             ("zo\u{eb}", "select connection_id() AS `id`"),
+            ("computed", "select `a` DIV 2,decode_histogram(`a`,@`x`)"),
         ];
         let all = all.map(|(name, definition)| (name.to_owned(), definition.to_owned()));
         let (views, facts) = (Views::of(&all, Family::Mysql), Facts::new(Family::Mysql));
         let usage = |sql: &str| views.named_in(sql.as_bytes(), &facts).map(Hidden::usage);
-        for sql in ["SELECT * FROM d.`Outer`", "SELECT 1; TABLE `inner`", "SELECT * FROM zo\u{eb}"]
+        for sql in ["SELECT * FROM d.`Outer`", "SELECT 1; TABLE `inner`", "SELECT * FROM zo\u{eb}", "TABLE computed"]
         {
             assert_eq!(usage(sql), Some(Usage::SourceOnly), "{sql}");
         }

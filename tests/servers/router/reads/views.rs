@@ -1,4 +1,4 @@
-//! A view that depends on the session gives the same through the router as at the source. Others are read at a replica.
+//! A view or virtual column that depends on the session gives the same through the router as at the source. Others are read at a replica.
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
@@ -6,6 +6,7 @@ use mysql_async::prelude::Queryable;
 use super::tokens::status;
 use crate::servers::router::{connect, start};
 use crate::support::operator::SOON;
+use crate::support::playground::Server;
 use crate::support::{Family, Result, compare, ensure, on_both_families, sql, wait};
 
 on_both_families!(a_view_answers_as_at_the_source);
@@ -78,5 +79,35 @@ async fn a_view_answers_as_at_the_source(family: Family) -> Result<()> {
         sql::run(&source, &[change]).await?;
         ensure!(read(&mut conn, view).await? == id, "{change}");
     }
+    if family == Family::Mariadb {
+        virtual_columns_count_too(&mut conn, &source).await?;
+    }
     play.end().await
+}
+
+/// `conn` reads at the level `strong`.
+async fn virtual_columns_count_too(conn: &mut Conn, source: &Server) -> Result<()> {
+    let mut direct = sql::connect(source).await?;
+    direct.query_drop("USE d; CREATE TABLE plain (n INT, id INT AS (n DIV 2))").await?;
+    for (change, name) in [
+        ("CREATE TABLE a (n INT, id BIGINT AS (@@server_id)); INSERT INTO a (n) VALUES (1)", "a"),
+        ("CREATE VIEW over_a AS SELECT id FROM a", "over_a"),
+        ("CREATE TABLE b LIKE a; INSERT INTO b (n) VALUES (1)", "b"),
+        ("RENAME TABLE b TO c", "c"),
+        ("CREATE TABLE e SELECT 1 n; ALTER TABLE e ADD id BIGINT AS (@@server_id)", "e"),
+        ("CREATE TABLE `\u{e9}` LIKE a; INSERT INTO `\u{e9}` (n) VALUES (1)", "`\u{e9}`"),
+    ] {
+        direct.query_drop(change).await?;
+        at_replica(conn, "DO 0").await?;
+        let expected = read(&mut direct, name).await?;
+        ensure!(read(conn, name).await? == expected, "{change}");
+        at_replica(conn, "START TRANSACTION READ ONLY").await?;
+        ensure!(read(conn, name).await? == expected, "in a transaction: {change}");
+        conn.query_drop("COMMIT").await?;
+    }
+
+    // Without its virtual column, the table is read at the replica again.
+    direct.query_drop("ALTER TABLE e DROP id, ADD id INT; DROP TABLE plain").await?;
+    direct.query_drop("CREATE VIEW plain AS SELECT id FROM e WHERE FALSE").await?;
+    at_replica(conn, "DO 0").await
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use plimsoll_mysql_backend::apply::{Applied, Applier, ApplierState, Exit, Seen};
 use plimsoll_mysql_backend::power_loss::PowerWatch;
+use plimsoll_mysql_backend::views::Views;
 use plimsoll_node::cluster::AckWhen;
 use plimsoll_node::config::AgentServer;
 use plimsoll_replication::report::Applying;
@@ -33,6 +34,8 @@ pub(crate) struct ApplierThread {
     power: PowerWatch,
     /// The time that appliers have worked at their limit.
     pub busy_micros: Arc<AtomicU64>,
+    /// What routers ask for, kept up to date by the appliers.
+    pub views: Views,
     runtime: Handle,
     agent_stop: CancellationToken,
 }
@@ -59,6 +62,7 @@ impl ApplierThread {
             current: Arc::default(),
             power,
             busy_micros: Arc::default(),
+            views: Views::default(),
             runtime: Handle::current(),
             agent_stop: agent_stop.clone(),
         }
@@ -105,6 +109,7 @@ impl ApplierThread {
             parts.freshness.shown.clone(),
         )
         .checked_by(self.power.clone())
+        .noting_ddl_in(self.views.clone())
         .counting_busy_time(self.busy_micros.clone());
         let (own, parts, ends) =
             (running.clone(), parts.clone(), running.ended.clone().drop_guard());

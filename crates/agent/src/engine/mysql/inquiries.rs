@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Error, binlog_readers, had_position, text};
+use plimsoll_mysql::server::{Error, binlog_readers, had_position};
 use plimsoll_mysql_backend::gtids::recovery::Replica;
 use plimsoll_mysql_backend::gtids::server::ServerGtids;
 use serde_json::{Value, json};
@@ -21,12 +21,6 @@ const LONG_POLL: Duration = Duration::from_secs(5);
 
 /// A router asks about a client's address and its own. Each may cost a DNS lookup.
 const ADDRESSES_MAX: usize = 2;
-
-/// A router sends reads that name a system schema to the source anyway.
-const VIEWS: &str = "SELECT TABLE_NAME, VIEW_DEFINITION FROM information_schema.VIEWS \
-                     WHERE TABLE_SCHEMA NOT IN ('mysql','sys','information_schema','performance_schema')";
-/// MariaDB opens the definition of every table for that.
-const VIEWS_WITHIN: Duration = Duration::from_secs(120);
 
 /// An inventory with another id than `known`.
 pub(crate) async fn inventory(parts: &MysqlParts, known: Option<u32>) -> Option<Arc<Inventory>> {
@@ -50,6 +44,11 @@ pub(crate) async fn ask_server(parts: &MysqlParts, inquiry: Inquiry) -> Result<V
         accounts.list.iter_mut().for_each(|list| list.asker = asker);
         return Ok(json!(accounts));
     }
+    if let Inquiry::Views = inquiry {
+        let life = parts.freshness.shown.now().life;
+        let listing = parts.applier.views.list(life, yielding_session(&server.connection));
+        return Ok(json!(Box::pin(listing).await?));
+    }
     let mut session = yielding_session(&server.connection).await?;
     let answer = match inquiry {
         Inquiry::Gtids => {
@@ -58,11 +57,6 @@ pub(crate) async fn ask_server(parts: &MysqlParts, inquiry: Inquiry) -> Result<V
         }
         Inquiry::HasPosition { file, offset } => {
             json!(had_position(&mut session, &file, offset).await?)
-        }
-        Inquiry::Views => {
-            session.set_deadline(VIEWS_WITHIN);
-            let rows = session.rows(VIEWS).await?;
-            json!(rows.iter().map(|row| [text(row, 0), text(row, 1)]).collect::<Vec<_>>())
         }
         _ => json!(binlog_readers::list(&mut session, &server.connection).await?),
     };

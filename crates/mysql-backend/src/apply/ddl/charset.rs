@@ -14,6 +14,10 @@ impl Charset {
         Charset(name.filter(|&name| !name.starts_with("utf8") && name != "binary"))
     }
 
+    pub fn is_utf8(self) -> bool {
+        self.0.is_none()
+    }
+
     pub async fn decode(self, session: &mut Session, text: Vec<u8>) -> Result<String, Error> {
         let text = convert(session, text, self.0.map(|client| (client, "utf8mb4"))).await?;
         Ok(String::from_utf8_lossy(&text).into_owned())

@@ -66,10 +66,12 @@ impl Worker<'_> {
             self.after_temporary_tables(mark.lsn, changes).await
         };
         let done = Box::pin(done).await;
-        let ddl = changes.statement.as_ref().and_then(|event| self.read(event).ok());
-        let names_view = |word: String| word == "view" || word == "rename";
-        if ddl.is_some_and(|ddl| plimsoll_mysql::sql::words(ddl.query.text).any(names_view)) {
-            self.parts.shown.views_changed();
+        if let Some(ddl) = changes.statement.as_ref().and_then(|event| self.read(event).ok()) {
+            let summary = ddl.statement.ddl(&String::from_utf8_lossy(ddl.query.database));
+            let family = self.session.family();
+            if self.parts.views.note(family, ddl.query.text, summary, ddl.charset.is_utf8()) {
+                self.parts.shown.views_changed();
+            }
         }
         // A DDL may have made any table another one.
         self.engines.forget();

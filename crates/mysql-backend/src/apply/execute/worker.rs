@@ -22,6 +22,7 @@ use crate::apply::position::intent::Intent;
 use crate::apply::read::outlook::Outlook;
 use crate::apply::{Error, Format};
 use crate::power_loss::PowerWatch;
+use crate::views::Views;
 
 /// What an applier is told.
 #[derive(Debug, Clone)]
@@ -62,6 +63,7 @@ pub(crate) struct Parts {
     /// The last record that is written here, committed or not.
     pub written: watch::Receiver<Option<Lsn>>,
     pub shown: Shown,
+    pub views: Views,
     pub applying: watch::Sender<Applying>,
     /// The time that it has worked at its limit.
     pub busy_micros: Arc<AtomicU64>,
