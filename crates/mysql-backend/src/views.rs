@@ -143,7 +143,8 @@ impl Known {
                 self.tables = virtual_columns(session, &all).await?;
             }
             for table @ (database, name) in &self.stale.tables {
-                let one = format!("TABLE_SCHEMA={} AND TABLE_NAME={}", quote(database), quote(name));
+                let one =
+                    format!("TABLE_SCHEMA={} AND TABLE_NAME={}", quote(database), quote(name));
                 let found = virtual_columns(session, &one).await?;
                 self.tables.remove(table);
                 self.tables.extend(found);

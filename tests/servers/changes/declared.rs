@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::feed::{Feed, witness};
-use crate::support::operator::stop;
+use crate::support::operator::{plimsoll, stop};
 use crate::support::playground::Server;
 use crate::support::{
     Context, Family, Playground, Result, Signal, ensure, http, on_one_family, sql,
@@ -69,7 +69,62 @@ async fn integers_without_metadata_are_right_or_an_error(family: Family) -> Resu
         delivers(half, "n").await?;
         sql::run(&source, &["SET GLOBAL binlog_row_metadata=NO_LOG"]).await?;
     }
+    log_dump_shows_both_readings_or_an_error(&source).await?;
+    every_image_ends_the_feed_and_can_be_skipped(&source).await?;
     play.end().await
+}
+
+/// Each table has a row with half of its type's range, logged without metadata.
+async fn log_dump_shows_both_readings_or_an_error(source: &Server) -> Result<()> {
+    let dump = ["log", "dump", &source.agent.log.to_string_lossy(), "--json"];
+    let text = plimsoll(&dump[..3]).await?;
+    let json = plimsoll(&dump).await.err().context("log dump has no error")?.to_string();
+    for bits in [8, 16, 24, 32, 64] {
+        let stored: u64 =
+            sql::rows(source, &format!("SELECT MAX(n) FROM d.t{bits}")).await?.remove(0);
+        let both = format!(r#"d.t{bits} {{"@1":{{"signed":-{stored},"unsigned":{stored}}},"#);
+        ensure!(text.contains(&both), "no {both} in {text}");
+        ensure!(json.contains(&format!("column @1 of d.t{bits} that may be signed")), "{json}");
+        ensure!(!json.contains(&format!("-{stored}")), "{json}");
+    }
+    Ok(())
+}
+
+/// The token that a feed's error offers.
+fn skip_token(error: &str) -> Result<&str> {
+    let rest = error.split_once("the token ").with_context(|| format!("no token in {error}"))?.1;
+    rest.split([' ', ')']).next().context("no token")
+}
+
+async fn every_image_ends_the_feed_and_can_be_skipped(source: &Server) -> Result<()> {
+    let tables = ["CREATE TABLE d.a (n INT UNSIGNED)", "CREATE TABLE d.b (n INT)"];
+    sql::run(source, &[&tables[..], &["INSERT INTO d.a VALUES (1), (3000000001)"]].concat())
+        .await?;
+    for change in [
+        "UPDATE d.a SET n = 3000000000 WHERE n = 1",
+        "UPDATE d.a SET n = 2 WHERE n = 3000000000",
+        "DELETE FROM d.a WHERE n = 3000000001",
+    ] {
+        let start = http::token(&source.agent.http).await?;
+        sql::run(source, &[change, "INSERT INTO d.b VALUES (7)"]).await?;
+        let continues = async |token: &str, flags: &[&str]| {
+            let lines = Feed::after(source, token, flags)?.read().await?;
+            ensure!(lines.len() == 1 && lines[0]["after"]["@1"] == 7, "{change}: {lines:?}");
+            Ok(())
+        };
+        for (flags, why) in [
+            (&[][..], "column @1 of d.a that may be signed"),
+            (&["--exclude-columns=d.t8.n"], "column @1 of d.a that may be signed"),
+            // Without names, any of the columns may be the excluded one.
+            (&["--exclude-columns=d.a.n"], "d.a without column names"),
+        ] {
+            let error = Feed::after(source, &start, flags)?.error().await?;
+            ensure!(error.contains(why), "{change}: {error}");
+            continues(skip_token(&error)?, flags).await?;
+        }
+        continues(&start, &["--tables=d.b"]).await?;
+    }
+    Ok(())
 }
 
 async fn old_temporal_values_are_right_or_an_error(family: Family) -> Result<()> {

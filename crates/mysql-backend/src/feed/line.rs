@@ -12,6 +12,19 @@ use wal::Lsn;
 use super::sql::Unsaid;
 use super::{Error, Language};
 
+/// The JSON line for a change, or the error that ends the feed there.
+pub(super) fn json<'a>(envelope: &'a Envelope, one: &'a Numbered) -> Result<Line<'a>, Error> {
+    Line::new(envelope, one).map_err(|source| undecodable(envelope, source))
+}
+
+/// Ends a feed at a change that cannot be decoded. If its events are valid, it says how to continue.
+pub(super) fn undecodable(envelope: &Envelope, source: changes::Error) -> Error {
+    match source {
+        changes::Error::Untellable { what } => untellable(envelope, &what),
+        source => Error::Changes { lsn: envelope.lsn, source },
+    }
+}
+
 /// The line for a change.
 pub(super) fn format(
     language: &mut Language,
@@ -19,7 +32,7 @@ pub(super) fn format(
     one: &Numbered,
     dialect: Dialect,
 ) -> Result<String, Error> {
-    let Language::Sql(speaker) = language else { return Ok(Line::new(envelope, one).to_string()) };
+    let Language::Sql(speaker) = language else { return Ok(json(envelope, one)?.to_string()) };
     let mut line = json!({
         "token": envelope.token, "lsn": envelope.lsn, "timestamp": envelope.timestamp,
         "index": one.index, "last": one.last, "op": "sql",

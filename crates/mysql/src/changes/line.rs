@@ -8,7 +8,7 @@ use serde::Serialize;
 use wal::{BinlogPosition, Gtid, Lsn, Timestamp, Transaction};
 
 use super::statement::is_dml;
-use super::{Change, Changes, Detail, Error, Operation, Row, Table};
+use super::{Change, Changes, Detail, Error, Operation, Row, RowChange, Table, Value};
 
 /// What all lines of a transaction have in common.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -49,7 +49,7 @@ impl Envelope {
     where
         W: FnMut(&Table) -> bool,
     {
-        numbered(changes, wanted).map(|one| one.map(|one| Line::new(self, &one).to_string()))
+        numbered(changes, wanted).map(|one| Ok(Line::new(self, &one?)?.to_string()))
     }
 }
 
@@ -91,7 +91,10 @@ struct TableName<'a> {
 
 impl<'a> Line<'a> {
     /// Of one change of the transaction.
-    pub fn new(envelope: &'a Envelope, one: &'a Numbered) -> Line<'a> {
+    ///
+    /// # Errors
+    /// [`Error::Untellable`]: the binlog does not say which number a value is.
+    pub fn new(envelope: &'a Envelope, one: &'a Numbered) -> Result<Line<'a>, Error> {
         let mut line = Line {
             envelope,
             index: one.index,
@@ -107,6 +110,7 @@ impl<'a> Line<'a> {
         };
         match &one.change {
             Change::Row(row) => {
+                check_integers(row)?;
                 let table = &row.table;
                 line.op = Op::Known(row.operation);
                 line.table = Some(TableName { database: &table.database, name: &table.name });
@@ -124,8 +128,23 @@ impl<'a> Line<'a> {
                 line.statement = Some(super::credentials::hide(text, event));
             }
         }
-        line
+        Ok(line)
     }
+}
+
+fn check_integers(row: &RowChange) -> Result<(), Error> {
+    let mut values = row.before.iter().chain(&row.after).flat_map(|image| &image.values);
+    let found = values.find(|(_, value)| matches!(value, Value::Ambiguous { .. }));
+    let Some(column) = found.and_then(|(index, _)| row.table.columns.get(*index)) else {
+        return Ok(());
+    };
+    let what = format!(
+        "a value in column {} of {} that may be signed or unsigned (set binlog_row_metadata=FULL \
+         on every server)",
+        column.name,
+        row.table.display()
+    );
+    Err(Error::Untellable { what })
 }
 
 impl Display for Line<'_> {

@@ -36,7 +36,7 @@ pub enum Detail {
     Full,
     /// MINIMAL: signs and character sets; columns are called `@1`, `@2`, …
     Minimal,
-    /// NO_LOG, MariaDB's default: not even those. Whole numbers are read as signed.
+    /// NO_LOG, MariaDB's default: not even those. A negative or large integer is [`Value::Ambiguous`](super::Value::Ambiguous).
     Absent,
 }
 

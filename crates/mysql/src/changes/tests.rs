@@ -34,19 +34,31 @@ fn transaction(events: &[Event]) -> Transaction {
 }
 
 fn lines(of: &Transaction, mariadb: bool) -> Result<Vec<String>, Error> {
+    each_line(of, mariadb)?.into_iter().collect()
+}
+
+fn each_line(of: &Transaction, mariadb: bool) -> Result<Vec<Result<String, Error>>, Error> {
     let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
     let timestamp = Timestamp::new(7, 1).unwrap();
     let envelope = Envelope::new("token".to_owned(), Lsn::FIRST, timestamp, of);
-    envelope.lines(Changes::of(of, dialect)?, |_| true).collect()
+    Ok(envelope.lines(Changes::of(of, dialect)?, |_| true).collect())
 }
 
 #[test]
 fn the_corpus_is_told() {
     for (file, mariadb) in CORPUS {
-        let lines = lines(&transaction(&rows_of(file)), mariadb).unwrap();
-        assert!(lines.len() > 10, "{}", lines.len());
+        let lines = each_line(&transaction(&rows_of(file)), mariadb).unwrap();
+        assert!(lines.iter().flatten().count() > 10, "{lines:?}");
+        // MariaDB's file has negative integers, and no row metadata.
+        assert_eq!(lines.iter().any(Result::is_err), mariadb);
         for (index, line) in lines.iter().enumerate() {
-            let line: serde_json::Value = serde_json::from_str(line).unwrap();
+            let line: serde_json::Value = match line {
+                Ok(line) => serde_json::from_str(line).unwrap(),
+                Err(error) => {
+                    assert!(error.to_string().contains("signed or unsigned"), "{error}");
+                    continue;
+                }
+            };
             assert_eq!(line["index"], index);
             assert_eq!(line["last"], index + 1 == lines.len());
             assert_eq!(line["commit_time"], "1970-01-01T00:00:01.500000Z");
@@ -115,7 +127,7 @@ proptest! {
             raw[at] = byte;
             event.raw = Bytes::from(raw);
         }
-        let _ = lines(&transaction(&all), mariadb);
+        let _ = each_line(&transaction(&all), mariadb);
     }
 
     #[test]

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use wal::{Transaction, TransactionClass};
 
-use super::Detail;
 use super::outline::Outline;
 use super::statement::{excerpt, is_dml, query_body};
 use super::{
@@ -62,25 +61,6 @@ pub struct RowChange {
     pub before: Option<Row>,
     /// Of an insert or an update.
     pub after: Option<Row>,
-}
-
-impl RowChange {
-    /// An integer column whose value depends on whether it is UNSIGNED, if the binlog does not say.
-    pub fn ambiguous_integer(&self) -> Option<&str> {
-        if self.table.detail != Detail::Absent {
-            return None;
-        }
-        let mut values = self.before.iter().chain(&self.after).flat_map(|row| &row.values);
-        values.find_map(|(index, value)| {
-            let column = self.table.columns.get(*index)?;
-            let is_negative = match (column.kind.code, value) {
-                (1..=3 | 9, Value::Integer(number)) => *number < 0,
-                (8, Value::Text(digits)) => digits.starts_with('-'),
-                _ => false,
-            };
-            is_negative.then_some(column.name.as_str())
-        })
-    }
 }
 
 /// An image of a row: the columns that `binlog_row_image` lets the server write.
@@ -418,7 +398,7 @@ impl<'b> Reading<'_, 'b> {
     fn cell(&mut self, cell: Cell<'b>) {
         let Some(column) = self.table.columns.get(cell.column) else { return };
         let before = self.before.iter().find(|(index, _)| *index == cell.column);
-        match Value::read(column, &cell, before.map(|(_, bytes)| *bytes)) {
+        match Value::read(column, self.table.detail, &cell, before.map(|(_, bytes)| *bytes)) {
             Some(value) => self.images.push((cell.image, cell.column, value)),
             None => self.wrong = self.wrong.or(Some(column)),
         }

@@ -6,7 +6,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::charset::Charset;
 use super::json::{self, Difference, Json};
-use super::{Column, compressed, number, temporal};
+use super::{Column, Detail, compressed, number, temporal};
 use crate::binlog::Cell;
 
 /// A value. How each column type is written stands in `schemas/change.md`: by the type alone, never by
@@ -17,6 +17,14 @@ pub enum Value {
     Null,
     /// TINYINT to INT, YEAR, ENUM and SET without their words: a number that every JSON reader holds.
     Integer(i64),
+    /// An integer with its highest bit set, where the binlog does not say whether the column is UNSIGNED.
+    /// People are shown both readings. A [`Line`](super::Line) refuses it.
+    Ambiguous {
+        /// If it is not.
+        signed: i64,
+        /// If it is.
+        unsigned: u64,
+    },
     /// FLOAT: the shortest number that reads back as the same.
     Float(f32),
     /// DOUBLE, the same.
@@ -51,10 +59,21 @@ const UNKNOWN: &str = "unknown";
 impl Value {
     /// Reads a cell. `before` is the same column's bytes before, for JSON differences. `None`: the
     /// bytes are no value of that type.
-    pub(super) fn read(column: &Column, cell: &Cell<'_>, before: Option<&[u8]>) -> Option<Value> {
+    pub(super) fn read(
+        column: &Column,
+        detail: Detail,
+        cell: &Cell<'_>,
+        before: Option<&[u8]>,
+    ) -> Option<Value> {
         let Some(bytes) = cell.value else { return Some(Value::Null) };
         let kind = column.kind;
         Some(match kind.code {
+            1 | 2 | 3 | 8 | 9 if detail == Detail::Absent && number::signed(bytes)? < 0 => {
+                Value::Ambiguous {
+                    signed: number::signed(bytes)?,
+                    unsigned: number::unsigned(bytes)?,
+                }
+            }
             1 | 2 | 3 | 9 if column.unsigned => {
                 Value::Integer(i64::try_from(number::unsigned(bytes)?).ok()?)
             }
@@ -170,6 +189,12 @@ impl Serialize for Value {
         match self {
             Value::Null => to.serialize_none(),
             Value::Integer(number) => to.serialize_i64(*number),
+            Value::Ambiguous { signed, unsigned } => {
+                let mut map = to.serialize_map(Some(2))?;
+                map.serialize_entry("signed", signed)?;
+                map.serialize_entry("unsigned", unsigned)?;
+                map.end()
+            }
             // No server keeps such a number; damaged bytes may hold one.
             Value::Float(number) if !number.is_finite() => to.collect_str(number),
             Value::Double(number) if !number.is_finite() => to.collect_str(number),

@@ -32,7 +32,10 @@ impl Hidden {
         };
         Some(Hidden {
             trace,
-            source_only: !matches!(usage(definition, facts), Usage::Portable { user_variables: false }),
+            source_only: !matches!(
+                usage(definition, facts),
+                Usage::Portable { user_variables: false }
+            ),
         })
     }
 
@@ -131,8 +134,12 @@ mod tests {
         let all = all.map(|(name, definition)| (name.to_owned(), definition.to_owned()));
         let (views, facts) = (Views::of(&all, Family::Mysql), Facts::new(Family::Mysql));
         let usage = |sql: &str| views.named_in(sql.as_bytes(), &facts).map(Hidden::usage);
-        for sql in ["SELECT * FROM d.`Outer`", "SELECT 1; TABLE `inner`", "SELECT * FROM zo\u{eb}", "TABLE computed"]
-        {
+        for sql in [
+            "SELECT * FROM d.`Outer`",
+            "SELECT 1; TABLE `inner`",
+            "SELECT * FROM zo\u{eb}",
+            "TABLE computed",
+        ] {
             assert_eq!(usage(sql), Some(Usage::SourceOnly), "{sql}");
         }
         assert_eq!(usage("SELECT * FROM `a``b`"), Some(Usage::Portable { user_variables: false }));

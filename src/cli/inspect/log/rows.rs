@@ -148,8 +148,8 @@ impl Printer {
             true
         };
         for one in numbered_where(changes, follow) {
-            match one {
-                Ok(one) => writeln!(out, "{}", Line::new(&envelope, &one))?,
+            match one.and_then(|one| Ok(Line::new(&envelope, &one)?.to_string())) {
+                Ok(line) => writeln!(out, "{line}")?,
                 Err(error) => return Ok(Err(error)),
             }
         }

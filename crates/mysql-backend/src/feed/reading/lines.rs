@@ -46,22 +46,13 @@ impl Reading {
         for one in numbered {
             let mut one = one.map_err(|source| match source {
                 changes::Error::Untellable { .. } if self.definitions.take_missed() => NO_SERVER,
-                changes::Error::Untellable { what } => line::untellable(&envelope, &what),
-                source => Error::Changes { lsn, source },
+                source => line::undecodable(&envelope, source),
             })?;
             if std::mem::take(&mut is_first) {
                 self.monitor.silence();
             }
             match (&mut one.change, &self.language) {
                 (Change::Row(row), Language::Json) if dialect.mariadb => {
-                    if let Some(column) = row.ambiguous_integer() {
-                        let what = format!(
-                            "a value in column {column} of {} that may be signed or unsigned (set \
-                             binlog_row_metadata=FULL on every server)",
-                            row.table.display()
-                        );
-                        return Err(line::untellable(&envelope, &what));
-                    }
                     self.numbered.leave_out(row, &self.definitions, &mut self.out.warnings);
                 }
                 (Change::Statement { database, text, event }, Language::Json) => {

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::apply::sql::effect::{Ddl, DeclaredType, TableName};
 use crate::feed::shape::{TableShape, Types};
 use crate::feed::warning::NamedTable;
-use crate::feed::{Definitions, Error, Shape, Warning};
+use crate::feed::{Definitions, Error, Shape, Warning, line};
 
 /// Another agent, or a later attempt, may reach one.
 pub(super) const NO_SERVER: Error =
@@ -83,7 +83,7 @@ impl Shaping {
             }
         }
         let types = shape.as_ref().and_then(|shape| shape.types.as_ref());
-        let line = Shaped { line: Line::new(envelope, &one), types, ddl };
+        let line = Shaped { line: line::json(envelope, &one)?, types, ddl };
         Ok(serde_json::to_string(&line).expect("plain data, written to memory"))
     }
 

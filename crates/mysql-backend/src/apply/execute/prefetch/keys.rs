@@ -78,13 +78,15 @@ fn literal(column: &KeyColumn, kind: ColumnType, value: &Value) -> Option<String
         !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || others.contains(&byte))
     };
     match (kind.code, value) {
-        (_, Value::Integer(number)) => Some(integer(column, kind, i128::from(*number))),
+        (_, Value::Integer(number)) => Some(number.to_string()),
+        (_, Value::Ambiguous { unsigned, .. }) if column.unsigned => Some(unsigned.to_string()),
+        (_, Value::Ambiguous { signed, .. }) => Some(signed.to_string()),
         (_, Value::Float(number)) if number.is_finite() => {
             Some(format!("{:e}", f64::from(*number)))
         }
         (_, Value::Double(number)) if number.is_finite() => Some(format!("{number:e}")),
         // BIGINT and SET.
-        (8 | 248, Value::Text(text)) => Some(integer(column, kind, text.parse().ok()?)),
+        (8 | 248, Value::Text(text)) => Some(text.parse::<i128>().ok()?.to_string()),
         // BIT.
         (16, Value::Text(text)) => Some(u64::from_str_radix(text, 2).ok()?.to_string()),
         // DECIMAL.
@@ -100,18 +102,6 @@ fn literal(column: &KeyColumn, kind: ColumnType, value: &Value) -> Option<String
         (_, Value::Bytes { bytes, .. }) => string(column, kind, bytes),
         _ => None,
     }
-}
-
-/// Without `binlog_row_metadata`, the upper half of an unsigned type is decoded as negative.
-fn integer(column: &KeyColumn, kind: ColumnType, number: i128) -> String {
-    let bits = match kind.code {
-        1 => 8,
-        2 => 16,
-        9 => 24,
-        3 => 32,
-        _ => 64,
-    };
-    if column.unsigned && number < 0 { number + (1 << bits) } else { number }.to_string()
 }
 
 fn string(column: &KeyColumn, kind: ColumnType, bytes: &[u8]) -> Option<String> {
@@ -158,8 +148,8 @@ mod tests {
     fn values_stay_data() {
         let text = |text: &str| Value::Text(text.to_owned());
         for (code, charset, value, expected) in [
-            (3, None, Value::Integer(-1), Some("4294967295")),
-            (8, None, text("-2"), Some("18446744073709551614")),
+            (3, None, Value::Ambiguous { signed: -1, unsigned: 4_294_967_295 }, Some("4294967295")),
+            (8, None, text("18446744073709551614"), Some("18446744073709551614")),
             (8, None, text("1 OR 1"), None),
             (5, None, Value::Double(-0.25), Some("-2.5e-1")),
             (5, None, Value::Double(f64::NAN), None),
