@@ -277,6 +277,11 @@ async fn virtual_columns_are_right_or_left_out(family: Family) -> Result<()> {
     }
     let lines = Feed::with_snapshot(&source, &source, &[])?.snapshot().await?;
     ensure!(inserted(&lines) == [&whole], "{lines:#?}");
+    let mut feed = Feed::open(&source, &[]).await?;
+    let unnamed = ["SET GLOBAL binlog_row_metadata=NO_LOG", "INSERT INTO d.t (at) VALUES (NULL)"];
+    sql::run(&source, &unnamed).await?;
+    let error = feed.error().await?;
+    ensure!(error.contains("twice, more may be logged wrongly"), "{error}");
     // The witness has delivered the change before, so it is in its log.
     let agent = witness(&play)?;
     stop(&play, &["s2-agent", "s1-agent"], Signal::Kill).await?;

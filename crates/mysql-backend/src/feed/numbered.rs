@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use plimsoll_mysql::changes::{Row, RowChange, Table};
+use plimsoll_mysql::changes::{Detail, Row, RowChange, Table};
 use plimsoll_node::explain::Code;
 
 use super::definitions::{Answer, Question, Scope, rows_of};
@@ -80,18 +80,29 @@ impl Numbered {
     }
 
     /// A REPLACE can be logged as an update, and gives the row a new number too.
+    ///
+    /// # Errors
+    /// What cannot be delivered: without names, the wrong columns are not known.
     pub fn leave_out(
         &mut self,
         row: &mut RowChange,
         definitions: &Definitions,
         warnings: &mut Vec<Warning>,
-    ) {
-        let Some(after) = &mut row.after else { return };
+    ) -> Result<(), String> {
+        let Some(after) = &mut row.after else { return Ok(()) };
         let names = self.of(&row.table, definitions, warnings);
         let Some((counter, wrong)) = names.split_first().filter(|(_, wrong)| !wrong.is_empty())
         else {
-            return;
+            return Ok(());
         };
+        if row.table.detail != Detail::Full {
+            return Err(format!(
+                "a row of {} without column names, whose virtual columns {} may be logged wrongly \
+                 (set binlog_row_metadata=FULL on every server)",
+                row.table.display(),
+                wrong.join(", ")
+            ));
+        }
         let columns = &row.table.columns;
         let number = |image: &Row| {
             image.values.iter().find(|(at, _)| columns[*at].name == *counter).cloned()
@@ -99,5 +110,6 @@ impl Numbered {
         if row.before.as_ref().is_none_or(|before| number(before) != number(after)) {
             after.values.retain(|(at, _)| !wrong.contains(&columns[*at].name));
         }
+        Ok(())
     }
 }

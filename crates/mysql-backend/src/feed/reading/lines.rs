@@ -53,7 +53,9 @@ impl Reading {
             }
             match (&mut one.change, &self.language) {
                 (Change::Row(row), Language::Json) if dialect.mariadb => {
-                    self.numbered.leave_out(row, &self.definitions, &mut self.out.warnings);
+                    self.numbered
+                        .leave_out(row, &self.definitions, &mut self.out.warnings)
+                        .map_err(|what| line::untellable(&envelope, &what))?;
                 }
                 (Change::Statement { database, text, event }, Language::Json) => {
                     let ddl = Ddl::of(database, text, event);
