@@ -1,4 +1,6 @@
 //! Refuses SQL over plain HTTP if the account or the server requires TLS.
+//!
+//! A server checks that only at a login, and a request may get a pooled connection that is older than the requirement.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +15,8 @@ use plimsoll_node::config::{ServerConfig, TlsMode};
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::Busy;
 use plimsoll_node::http::refuse;
-use plimsoll_node::server_tls::mode_at;
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::pools::Access;
 use super::{Api, Error};
@@ -25,8 +26,10 @@ use crate::tls_requirement::{self, QUERIES, TlsRequired};
 
 /// A changed requirement applies after this long.
 const CACHED_FOR: Duration = Duration::from_secs(1);
-/// Where TLS is optional, an admission is renewed in the background for this long, so that a lost server delays no read.
+/// Where TLS is optional, an admission is renewed in the background for this long, so that a lost server holds up no read.
 const RENEWED_WITHIN: Duration = Duration::from_secs(60);
+/// The request that starts a renewal waits so long for its verdict.
+const RENEWAL_WAIT: Duration = Duration::from_millis(100);
 /// For each server, before the next is asked.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
@@ -38,8 +41,6 @@ pub struct Cache {
     last: Mutex<Option<(Instant, Verdict)>>,
     /// When that answer admitted requests. It can be read while the next one is awaited.
     admitted: watch::Sender<Option<Instant>>,
-    /// Whether a server is on another host, and when that was found.
-    is_remote: watch::Sender<Option<(Instant, bool)>>,
 }
 
 /// Middleware for the routes that run SQL.
@@ -49,7 +50,7 @@ pub async fn check(
     request: Request,
     next: Next,
 ) -> Response {
-    if busy.is_encrypted() || !Box::pin(api.may_use_tls()).await {
+    if busy.is_encrypted() {
         return next.run(request).await;
     }
     match Box::pin(api.usable_verdict()).await {
@@ -63,29 +64,6 @@ pub async fn check(
 }
 
 impl Api {
-    /// Otherwise the servers see the request's lack of TLS themselves.
-    async fn may_use_tls(&self) -> bool {
-        if self.config.tls != TlsMode::Auto {
-            return self.config.tls != TlsMode::Disabled;
-        }
-        let known = *self.tls_verdict.is_remote.borrow();
-        if let Some((_, found)) = known.filter(|(at, found)| *found || at.elapsed() < CACHED_FOR) {
-            return found;
-        }
-        let addresses: Vec<_> = self.fleet.status().into_iter().map(|one| one.address).collect();
-        let mut is_remote = false;
-        for (host, _) in addresses.iter().flatten().filter_map(|one| one.rsplit_once(':')) {
-            let host = host.trim_matches(['[', ']']);
-            is_remote |= mode_at(&TlsMode::Auto, host).await != TlsMode::Disabled;
-        }
-        if addresses.iter().all(Option::is_none) {
-            // The request may wait for a server that is not known yet.
-            return true;
-        }
-        self.tls_verdict.is_remote.send_replace(Some((Instant::now(), is_remote)));
-        is_remote
-    }
-
     async fn usable_verdict(&self) -> Result<Verdict, Error> {
         let age = self.tls_verdict.admitted.borrow().map(|at| at.elapsed());
         match age.filter(|age| *age < RENEWED_WITHIN && !self.config.tls.is_required()) {
@@ -93,7 +71,10 @@ impl Api {
             Some(age) if age < CACHED_FOR || self.tls_verdict.last.try_lock().is_err() => {}
             Some(_) => {
                 let api = self.clone();
-                tokio::spawn(async move { drop(Box::pin(api.tls_verdict()).await) });
+                let renewal = tokio::spawn(async move { Box::pin(api.tls_verdict()).await.ok() });
+                if let Ok(Ok(Some(verdict))) = timeout(RENEWAL_WAIT, renewal).await {
+                    return Ok(verdict);
+                }
             }
         }
         Ok(Ok(()))

@@ -68,13 +68,7 @@ async fn requirements_apply(family: Family, verifies: bool) -> Result<()> {
             let changed = conn.change_user(to.with_pass(Some(account.password.clone()))).await;
             expect(first_use(changed.map(|()| conn)).await, is_admitted).context(what)?;
         }
-        wait::until(&format!("plain HTTP after {change}"), SOON, async || {
-            let (status, text) =
-                http::post(&router.http, "/v1/query", json!({ "sql": "SELECT 1" })).await?;
-            ensure!(status == if is_admitted { 200 } else { 403 }, "{status} {text}");
-            Ok(())
-        })
-        .await?;
+        plain_http(&play, is_admitted).await.context(change)?;
     }
     expect(unused.query_drop("SET @plimsoll_binlog=1").await, false).context("a hand-over")?;
     https_is_served(&play, &mut admin, &cert, &key).await?;
@@ -97,11 +91,43 @@ async fn start(family: Family, verifies: bool, cert: &Path, key: &Path) -> Resul
     let tls = format!("[agent.server]\n{}", mode("tls"));
     operator::edit(&play, "s1-agent", "[agent.server]", &tls)?;
     play.restart("s1-agent").await?;
+    if !verifies {
+        a_pool_without_tls_admits_no_later_request(&play).await?;
+    }
     let keys = mode("server_tls");
     restart_with(&play, &keys).await?;
     let routed = Server { port: play.router()?.port, ..play.source()? };
     wait::until("the router serves", SOON, async || sql::run(&routed, &["DO 0"]).await).await?;
     Ok(play)
+}
+
+/// By default, the router uses no TLS for a server on its own host.
+async fn a_pool_without_tls_admits_no_later_request(play: &Playground) -> Result<()> {
+    let source = play.source()?;
+    let mut admin = sql::connect(&source).await?;
+    plain_http(play, true).await?;
+    for (change, is_admitted) in [
+        ("ALTER USER player REQUIRE SSL", false),
+        ("ALTER USER player REQUIRE NONE", true),
+        ("SET GLOBAL require_secure_transport = ON", false),
+        ("SET GLOBAL require_secure_transport = OFF", true),
+    ] {
+        admin.query_drop(change).await?;
+        expect(log_in(&source, source.port, false).await, is_admitted)?;
+        plain_http(play, is_admitted).await.context(change)?;
+    }
+    Ok(())
+}
+
+async fn plain_http(play: &Playground, is_admitted: bool) -> Result<()> {
+    let router = play.router()?;
+    wait::until("plain HTTP gets the server's verdict", SOON, async || {
+        let (status, text) =
+            http::post(&router.http, "/v1/query", json!({ "sql": "SELECT 1" })).await?;
+        ensure!(status == if is_admitted { 200 } else { 403 }, "{status} {text}");
+        Ok(())
+    })
+    .await
 }
 
 async fn log_in(account: &Server, port: u16, tls: bool) -> Result<Conn, Error> {
