@@ -90,10 +90,9 @@ async fn a_long_query_blocks_neither_the_snapshot_nor_writers(play: &Playground)
 
 async fn a_write_that_is_logged_late_is_applied_once(play: &Playground) -> Result<()> {
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
-    let setup =
-        ["CREATE TABLE d.plain (n INT) ENGINE=MyISAM", "SET GLOBAL binlog_format=STATEMENT"];
-    sql::run(&s1, &setup).await?;
+    sql::run(&s1, &["CREATE TABLE d.plain (n INT) ENGINE=MyISAM"]).await?;
     let mut open = sql::connect(&s1).await?;
+    open.query_drop("SET binlog_format=STATEMENT").await?;
     open.query_drop("BEGIN; INSERT INTO d.t VALUES (3); INSERT INTO d.plain VALUES (1)").await?;
     rebuild(play, "s2", &["--no-wait"]).await?;
     wait::until("the row is copied", SOON, async || {
@@ -101,7 +100,6 @@ async fn a_write_that_is_logged_late_is_applied_once(play: &Playground) -> Resul
     })
     .await?;
     open.query_drop("COMMIT").await?;
-    sql::run(&s1, &["SET GLOBAL binlog_format=ROW"]).await?;
     operator::promotable(play, "s2").await?;
     compare::all_equal(play).await
 }

@@ -41,7 +41,7 @@ pub use privileges::unreadable_views;
 pub use programs::{Program, ProgramKind};
 pub use reader::{Batch, Scan, Snapshot, receiver_gone};
 pub use table::{Column, Storage, Table};
-pub use writers::Writer;
+pub use writers::has_writer;
 pub use zone::Zone;
 
 /// Each server has its own, as a list for `NOT IN`.

@@ -1,6 +1,6 @@
 //! The open snapshot, and the scan of one table.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::mem::take;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::catalog::{self, Catalog, Contents, RELEASE};
 use super::kept_locks::KeptLocks;
 use super::table::{self, Storage, Table};
-use super::{Checks, Digest, Error, Writer, accounts, labels, programs, watchdog, writers};
+use super::{Checks, Digest, Error, accounts, labels, programs, watchdog};
 use crate::apply::prepared_xids;
 use crate::time_zones::TimeZones;
 use crate::verify::{Key, KeyKind, Range, key};
@@ -301,14 +301,6 @@ impl Snapshot {
         let mut xids = prepared_xids(&self.session.rows("XA RECOVER").await?);
         xids.extend(parked.iter().map(|row| text(row, 0)));
         Ok(xids)
-    }
-
-    /// The transactions that are open now, and may have changed a non-transactional table without logging it yet.
-    ///
-    /// # Errors
-    /// The server's.
-    pub async fn writers(&mut self) -> Result<BTreeSet<Writer>, Error> {
-        writers::list(&mut self.session).await
     }
 
     /// Sends the next range of the table, or all of a table without a key. Returns whether the table is complete.

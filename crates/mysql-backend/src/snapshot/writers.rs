@@ -1,40 +1,42 @@
-//! The transactions that are open at a server and have written or locked something.
+//! Finds out whether an open transaction has written to a non-transactional table.
 //!
-//! In statement format, their writes to non-transactional tables are visible at once, but logged only when they end.
+//! In statement format, such a write is visible at once, but logged only when the transaction ends. Until then the
+//! transaction holds a metadata lock on the table, whatever else it has done.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use plimsoll_mysql::server::{self, Family, Session};
 
-use plimsoll_mysql::server::{Session, text};
+use super::Table;
 
-use super::Error;
-use crate::verify::unheld::PAUSE;
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
+const DEADLOCK: u16 = 1213;
+/// The lock was granted, but the engine cannot export. Or the table is gone, which has waited for its writers too.
+const NO_WRITER: [u16; 3] = [1031, 1049, 1146];
 
-const ATTEMPTS: u32 = 50;
-
-/// A session's id, and when its transaction began.
-pub type Writer = (String, String);
-
-/// `session` has a transaction open.
-pub(super) async fn list(session: &mut Session) -> Result<BTreeSet<Writer>, Error> {
-    for _ in 0..ATTEMPTS {
-        // INNODB_TRX is a cache, which is fresh if it shows this very statement. A detached XA transaction is logged.
-        let sql = format!(
-            "SELECT trx_mysql_thread_id, trx_started, trx_query LIKE 'SELECT%{}%' AND trx_mysql_thread_id=CONNECTION_ID(), \
-             trx_weight>0 AND trx_mysql_thread_id NOT IN (0,CONNECTION_ID()) FROM information_schema.INNODB_TRX",
-            rand::random::<u64>()
-        );
-        let rows = match session.rows(sql).await {
-            // It needs PROCESS, and an external source logs rows.
-            Err(error) if error.is_denial() && session.is_external() => return Ok(BTreeSet::new()),
-            rows => rows?,
-        };
-        if rows.iter().any(|row| text(row, 2) == "1") {
-            let writers = rows.iter().filter(|row| text(row, 3) == "1");
-            return Ok(writers.map(|row| (text(row, 0), text(row, 1))).collect());
-        }
-        tokio::time::sleep(PAUSE + Duration::from_millis(rand::random_range(0..100))).await;
-    }
-    let why = "information_schema.INNODB_TRX is never refreshed, because another session reads it all the time";
-    Err(Error::Failed(why.to_owned()))
+/// Takes a lock that waits for the table's writers only, and frees it at once. New writers wait behind the request
+/// for a second at most. `session` is outside any transaction.
+///
+/// # Errors
+/// The server's.
+pub async fn has_writer(session: &mut Session, table: &Table) -> Result<bool, server::Error> {
+    let lock = match session.family() {
+        // MariaDB's read lock does not wait for transactions. Unlike other flushes, this one does not wait for reads.
+        Family::Mariadb => format!("FLUSH TABLES {} FOR EXPORT", table.quoted()),
+        Family::Mysql => format!("LOCK TABLES {} READ", table.quoted()),
+    };
+    let sql =
+        format!("SET @plimsoll_wait=@@lock_wait_timeout, lock_wait_timeout=1;{lock};UNLOCK TABLES");
+    let found = match session.execute(sql).await {
+        Ok(_) => false,
+        Err(error) => match error.number() {
+            Some(LOCK_WAIT_TIMEOUT | DEADLOCK) => true,
+            Some(number) if NO_WRITER.contains(&number) => false,
+            _ => {
+                return Err(
+                    error.or_privilege("copy a non-transactional table", "RELOAD, LOCK TABLES")
+                );
+            }
+        },
+    };
+    session.execute("UNLOCK TABLES;SET lock_wait_timeout=@plimsoll_wait").await?;
+    Ok(found)
 }

@@ -157,10 +157,8 @@ impl Copy {
         let mut pending = Pending { tables, unproven, complete: Vec::new() };
         order.sort_by_key(|at| (!pending.is_unversioned(at), tables[*at].bytes));
         // A replica's server has only changes that are in the log.
-        let exposed = order
-            .iter()
-            .find(|at| pending.is_unversioned(at))
-            .filter(|_| self.role == MemberRole::Source);
+        let exposed =
+            order.iter().filter(|at| pending.is_unversioned(at) && self.role == MemberRole::Source);
         let mut unlogged = Unlogged::new(exposed.map(|at| &tables[*at]));
         let mut waiting = order.into_iter().map(|at| {
             Scan::new(&tables[at], at, batch_bytes)
@@ -247,15 +245,16 @@ impl Copy {
         let unversioned: Vec<usize> =
             pending.unproven.iter().copied().filter(|at| pending.is_unversioned(at)).collect();
         let are_read = unversioned.iter().all(|at| pending.complete.contains(at));
-        let watched = if are_read { unlogged.look(&mut self.snapshot).await? } else { None };
+        let watched = if are_read { unlogged.look(self.snapshot.outside()).await? } else { None };
         if !pending.complete.is_empty() || watched.is_some() {
             position::catch_up(&self.parts, self.role).await?;
         }
         let later = self.later(watched.is_some() || !unversioned.is_empty()).await?;
         for at in pending.unproven.clone() {
-            later
-                .check_table(&pending.tables[at])
-                .or_else(|error| self.skip(pending, &[at], error))?;
+            if let Err(error) = later.check_table(&pending.tables[at]) {
+                unlogged.forget(&pending.tables[at]);
+                self.skip(pending, &[at], error)?;
+            }
         }
         self.skip_unversioned(
             pending,
@@ -327,8 +326,8 @@ impl Copy {
     /// After the last row, waits for the transactions that may still log a write that the copy has.
     async fn outlast(&mut self, mut unlogged: Unlogged<'_>) -> Result<(), Error> {
         let since = Instant::now();
-        while unlogged.wait(self.snapshot.outside(), since).await?
-            && let Some(table) = unlogged.look(&mut self.snapshot).await?
+        while unlogged.wait(self.snapshot.outside().is_external(), since).await?
+            && let Some(table) = unlogged.look(self.snapshot.outside()).await?
         {
             position::catch_up(&self.parts, self.role).await?;
             self.later(true).await?.check_statements(table)?;
@@ -376,9 +375,10 @@ impl<'a> InOrder<'a> {
             complete = Box::pin(self.copy.snapshot.read(scan, &to)).await?;
         }
         let is_exposed = is_unversioned && self.copy.role == MemberRole::Source;
-        let (mut unlogged, since) = (Unlogged::new(is_exposed.then_some(table)), Instant::now());
+        let (mut unlogged, since) =
+            (Unlogged::new(is_exposed.then_some(table).into_iter()), Instant::now());
         loop {
-            unlogged.look(&mut self.copy.snapshot).await?;
+            unlogged.look(self.copy.outside()).await?;
             position::catch_up(&self.copy.parts, self.copy.role).await?;
             let writes = tables[number..].iter().any(|it| it.storage == Storage::NonTransactional);
             let later = self.copy.later(writes).await?;
@@ -386,7 +386,7 @@ impl<'a> InOrder<'a> {
             for (at, table) in tables.iter().enumerate().skip(number + 1) {
                 self.changed.extend(later.check_table(table).err().map(|error| (at, error)));
             }
-            if !unlogged.wait(self.copy.outside(), since).await? {
+            if !unlogged.wait(self.copy.outside().is_external(), since).await? {
                 return Ok(complete);
             }
         }

@@ -1,60 +1,62 @@
-//! Follows the transactions that were open when the non-transactional tables had been read.
+//! Follows the non-transactional tables that have been read, until no open transaction has written to them.
 //!
-//! In statement format, such a transaction logs its write to one of these tables only when it ends. The copy has that
-//! write already, and the target would apply it again.
+//! In statement format, which any session may choose, such a transaction logs its write only when it ends. The copy has
+//! that write already, and the target would apply it again.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use plimsoll_mysql::server::Session;
-use plimsoll_mysql_backend::snapshot::{Error, Snapshot, Table, Writer};
-use tokio::time::{Instant, sleep};
+use plimsoll_mysql_backend::snapshot::{Error, Table, has_writer};
+use tokio::time::{Instant, sleep_until};
 
-const PAUSE: Duration = Duration::from_millis(200);
+/// After a table was found with a writer. Each check holds up its other writers.
+const PAUSE: Duration = Duration::from_secs(3);
 /// After the last row.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Unlogged<'a> {
-    /// One of the non-transactional tables, for messages. `None` if there is nothing to follow.
-    table: Option<&'a Table>,
-    /// `None` before the first look.
-    open: Option<BTreeSet<Writer>>,
+    /// Those that may have a writer. The last is checked first.
+    tables: Vec<&'a Table>,
+    next_check: Instant,
 }
 
 impl<'a> Unlogged<'a> {
-    pub fn new(table: Option<&'a Table>) -> Unlogged<'a> {
-        Unlogged { table, open: None }
+    pub fn new(tables: impl Iterator<Item = &'a Table>) -> Unlogged<'a> {
+        Unlogged { tables: tables.collect(), next_check: Instant::now() }
     }
 
-    /// If this returns the table, the log must be checked for statements that may have written to it.
-    pub async fn look(&mut self, snapshot: &mut Snapshot) -> Result<Option<&'a Table>, Error> {
-        let Some(table) = self.table else { return Ok(None) };
-        let mut open = snapshot.writers().await?;
-        open.retain(|writer| self.open.as_ref().is_none_or(|before| before.contains(writer)));
-        if open.is_empty() {
-            // A ROLLBACK is logged just after InnoDB has ended the transaction.
-            sleep(PAUSE).await;
-            self.table = None;
-        }
-        self.open = Some(open);
-        Ok(Some(table))
+    /// The copy has given up this table.
+    pub fn forget(&mut self, table: &Table) {
+        self.tables.retain(|one| !std::ptr::eq(*one, table));
     }
 
-    /// Pauses if another look is needed. A long transaction does not hold up the copy of a server that logs rows.
-    pub async fn wait(&self, session: &mut Session, since: Instant) -> Result<bool, Error> {
-        let (Some(table), Some((id, _))) = (self.table, self.open.iter().flatten().next()) else {
-            return Ok(false);
-        };
-        if session.value("SELECT @@GLOBAL.binlog_format").await?.as_deref() != Some("STATEMENT") {
-            return Ok(false);
+    /// If this returns a table, the log must be checked for statements that may have written to it.
+    /// An external source is never locked, so its log is checked until the copy ends.
+    pub async fn look(&mut self, session: &mut Session) -> Result<Option<&'a Table>, Error> {
+        let watched = self.tables.last().copied();
+        while !session.is_external()
+            && self.next_check <= Instant::now()
+            && let Some(table) = self.tables.last()
+        {
+            if has_writer(session, table).await? {
+                self.next_check = Instant::now() + PAUSE;
+            } else {
+                self.tables.pop();
+            }
         }
+        Ok(watched)
+    }
+
+    /// Pauses if another look is needed.
+    pub async fn wait(&self, is_external: bool, since: Instant) -> Result<bool, Error> {
+        let Some(table) = self.tables.last().filter(|_| !is_external) else { return Ok(false) };
         if since.elapsed() > WAIT_MAX {
             return Err(Error::Written(format!(
-                "the open transaction of session {id} may have written to a non-transactional table such as {}: end it",
+                "an open transaction has written to the non-transactional table {}, or locked it: end the transaction",
                 table.quoted()
             )));
         }
-        sleep(PAUSE).await;
+        sleep_until(self.next_check).await;
         Ok(true)
     }
 }
