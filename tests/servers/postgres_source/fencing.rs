@@ -13,6 +13,7 @@ use crate::support::{Result, Signal, ensure, http, wait};
 
 on_postgres!(
     a_former_primary_whose_shutdown_hangs_returns,
+    a_new_cluster_refuses_the_server_of_another,
     a_replaced_or_cut_off_primary_is_closed,
     a_standby_that_was_promoted_by_hand_returns,
     leave_refuses_a_second_primary_that_commits
@@ -47,6 +48,34 @@ async fn leave_refuses_a_second_primary_that_commits() -> Result<()> {
     let left = operator::plimsoll(&["leave", "--yes", "--config", &config.to_string_lossy()]).await;
     let said = left.unwrap_or_else(|error| format!("{error:#}"));
     ensure!(said.contains("is a primary that commits") && config.exists(), "{said}");
+    cluster.end().await
+}
+
+/// The host has lost its `data_dir`, and the first cluster may have another source by now.
+async fn a_new_cluster_refuses_the_server_of_another() -> Result<()> {
+    let cluster = Cluster::start(&["--replicas", "0", "--witnesses", "1"]).await?;
+    cluster.rows("s1", "CREATE TABLE orders (id int)").await?;
+    let lost = ["coordinator-1", "witness-1", "s1-agent"];
+    // The primary still runs, or has restarted as a standby.
+    for (stopped, expected) in [(&[][..], "f|plimsoll"), (&["s1"], "t|plimsoll")] {
+        operator::stop(&cluster, &[&lost, stopped].concat(), Signal::Kill).await?;
+        for name in lost {
+            // The agent's user cannot create the directory.
+            let mut empty = std::process::Command::new("find");
+            empty.arg(cluster.dir().join(name)).args(["-mindepth", "1", "-delete"]);
+            ensure!(empty.status()?.success());
+        }
+        operator::start(&cluster, &[stopped, &lost].concat()).await?;
+        operator::alarm(&cluster, "PLM571", "join --replace").await?;
+        let state =
+            "SELECT concat(pg_is_in_recovery(), '|', current_setting('synchronous_standby_names'))";
+        expect(&cluster.connect("s1").await?, state, &[expected]).await?;
+    }
+    let config = operator::config(&cluster, "s1-agent");
+    operator::plimsoll(&["release", "--force", "--yes", "--config", &config.to_string_lossy()])
+        .await?;
+    cluster.rows("s1", "INSERT INTO orders VALUES (1)").await?;
+    operator::status(&cluster, "the new cluster runs", |now| now["healthy"] == true).await?;
     cluster.end().await
 }
 

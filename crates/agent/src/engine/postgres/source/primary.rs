@@ -144,6 +144,19 @@ impl Primary {
         self.epoch.as_ref().expect("an epoch has resumed")
     }
 
+    /// For a server that waits for an agent: for its acknowledgements, or for WAL. Before the first epoch, that is another
+    /// cluster's doing, and that cluster may have another source by now. A host that has lost its `data_dir`, and
+    /// reaches no other, gets here.
+    fn refuse_in_new_cluster(&self) -> Result<(), Error> {
+        if self.protection.parts.view.borrow().as_ref().is_some_and(|view| view.epoch.is_some()) {
+            return Ok(());
+        }
+        let why = "this server is a standby or the protected primary of another Plimsoll cluster, and this cluster is new. \
+                   If this host has lost its data_dir, delete its configuration and data_dir, and run `plimsoll join \
+                   --replace`. If the other cluster is gone for good, run `plimsoll release --force`";
+        Err(Error::new(Kind::Unfit, why))
+    }
+
     fn start(&self, end: &LogEnd, version: &str) -> EpochStart {
         EpochStart {
             member: self.protection.server.member.to_string(),
@@ -214,7 +227,9 @@ impl Source for Primary {
             }
         }
         (self.prepared, self.closed_standby) = (None, None);
-        let Some((session, facts)) = server.connect_unless_closed().await? else { return Ok(()) };
+        let Some((session, facts)) = server.connect_unless_closed().await? else {
+            return Ok(self.refuse_in_new_cluster()?);
+        };
         let state = State::read(&session).await?;
         // Refusing a source that is protected already would leave its COMMITs waiting.
         if state.in_recovery || !state.names_agent() {
@@ -223,6 +238,9 @@ impl Source for Primary {
         if state.in_recovery && state.primary_conninfo != server.conninfo() {
             let why = "this server is a standby that does not get its WAL from the agent, so it is not promoted: the cluster's source must be the primary";
             return Err(Error::new(Kind::Unfit, why).into());
+        }
+        if state.in_recovery || state.names_agent() {
+            self.refuse_in_new_cluster()?;
         }
         for problem in checks::problems(&facts).iter().filter(|_| !self.warned) {
             tracing::warn!(code = %Code::POSTGRES_UNFIT, problem = problem.sentence(), "PostgreSQL check");
