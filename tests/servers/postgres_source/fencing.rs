@@ -1,6 +1,7 @@
 //! Clients never stay with a second primary, and no commit is erased without an alarm.
 
 use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
 
 use serde_json::Value;
 
@@ -16,6 +17,7 @@ on_postgres!(
     a_new_cluster_refuses_the_server_of_another,
     a_replaced_or_cut_off_primary_is_closed,
     a_standby_that_was_promoted_by_hand_returns,
+    a_timeline_with_the_clusters_number_and_fork_is_noticed,
     leave_refuses_a_second_primary_that_commits
 );
 
@@ -204,17 +206,60 @@ async fn a_standby_that_was_promoted_by_hand_returns() -> Result<()> {
         let mut stored: Value = serde_json::from_slice(&fs::read(&file)?)?;
         stored["step"] = step;
         fs::write(file, stored.to_string())?;
-        let promote =
-            "SELECT split_part(pg_read_file('postmaster.pid'), chr(10), 1) WHERE pg_promote(false)";
-        exits(cluster.rows("s2", promote).await?.concat().parse()?).await?;
+        is_promoted_and_closed(&cluster).await?;
         cluster.restart("s2-agent").await?;
         follows_after_rewinds(&cluster, rewinds).await?;
     }
 
+    // It is a standby again when its agent returns.
+    cluster.signal("s2-agent", Signal::Kill).await?;
+    is_promoted_and_closed(&cluster).await?;
+    restart_as_standby(&cluster).await?;
+    cluster.rows("s1", "CHECKPOINT").await?;
+    cluster.restart("s2-agent").await?;
+    follows_after_rewinds(&cluster, 4).await?;
+
     // Its earlier timelines had the number that it takes now.
     operator::switchover(&cluster, "s2").await?;
     cluster.rows("s2", "INSERT INTO orders VALUES (0)").await?;
-    cluster.shows("s1", "SELECT count(*) FROM orders", &["50004"]).await?;
+    cluster.shows("s1", "SELECT count(*) FROM orders", &["50005"]).await?;
+    cluster.end().await
+}
+
+async fn is_promoted_and_closed(cluster: &Cluster) -> Result<()> {
+    let promote =
+        "SELECT split_part(pg_read_file('postmaster.pid'), chr(10), 1) WHERE pg_promote(false)";
+    exits(cluster.rows("s2", promote).await?.concat().parse()?).await
+}
+
+async fn restart_as_standby(cluster: &Cluster) -> Result<()> {
+    let data = cluster.data("s2")?;
+    fs::write(data.join("standby.signal"), "")?;
+    chown(data.join("standby.signal"), Some(data.metadata()?.uid()), None)?;
+    cluster.restart("s2").await
+}
+
+/// After the primary's shutdown, an operator promotes one standby and the cluster the other.
+async fn a_timeline_with_the_clusters_number_and_fork_is_noticed() -> Result<()> {
+    let cluster = Cluster::start(&[]).await?;
+    cluster.rows("s1", "CREATE TABLE orders (id int)").await?;
+    operator::stop(&cluster, &["s1"], Signal::Terminate).await?;
+    let replayed = async |name| cluster.rows(name, "SELECT pg_last_wal_replay_lsn()").await;
+    wait::until("the standbys are level", SOON, async || {
+        ensure!(replayed("s2").await? == replayed("s3").await?, "not yet");
+        Ok(())
+    })
+    .await?;
+    operator::stop(&cluster, &["s2-agent"], Signal::Kill).await?;
+    cluster.rows("s2", "SELECT pg_promote()").await?;
+    cluster.rows("s2", "SET synchronous_commit = local; INSERT INTO orders VALUES (-1)").await?;
+    restart_as_standby(&cluster).await?;
+
+    operator::switchover(&cluster, "s3").await?;
+    cluster.rows("s3", "INSERT INTO orders VALUES (1)").await?;
+    cluster.restart("s2-agent").await?;
+    operator::alarm(&cluster, "PLM579", "discarded: 1 commit after").await?;
+    cluster.shows("s2", IDS, &["1"]).await?;
     cluster.end().await
 }
 

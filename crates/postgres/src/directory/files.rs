@@ -148,7 +148,7 @@ impl DataDirectory {
     }
 
     /// The history files in `pg_wal` with their timelines, the newest first.
-    pub(super) fn history_files(&self) -> Vec<(u32, PathBuf)> {
+    pub(crate) fn history_files(&self) -> Vec<(u32, PathBuf)> {
         let entries = fs::read_dir(self.path().join("pg_wal")).into_iter().flatten().flatten();
         let number = |name: &str| u32::from_str_radix(name.strip_suffix(".history")?, 16).ok();
         let mut files: Vec<_> = entries

@@ -14,9 +14,19 @@ pub fn read(
     timeline: &Timeline,
     start: u64,
 ) -> Result<Option<Vec<u8>>, Error> {
+    read_part(log, limit, timeline, (start, timeline.system.segment_bytes as usize))
+}
+
+/// The same for `length` bytes from any `start`.
+pub(super) fn read_part(
+    log: &LogReader,
+    limit: Lsn,
+    timeline: &Timeline,
+    (start, length): (u64, usize),
+) -> Result<Option<Vec<u8>>, Error> {
     let Some(first) = timeline.find(log, start)? else { return Ok(None) };
     let (mut cursor, mut stream) = (log.cursor(first)?, Stream::new(timeline.clone(), start));
-    let (mut segment, length) = (Vec::new(), timeline.system.segment_bytes as usize);
+    let mut segment = Vec::new();
     while let Some(frame) = cursor.next_frame(limit)? {
         for record in frame.records()?.iter().filter(|record| record.lsn <= limit) {
             match stream.step(record) {

@@ -14,8 +14,10 @@ use plimsoll_postgres::facts::{Facts, State};
 use plimsoll_postgres::protocol::Feedback;
 use plimsoll_postgres::session::Session;
 use plimsoll_postgres::standby::connection::Standby;
+use plimsoll_postgres::standby::origin::{self, Origin};
 use plimsoll_postgres::timeline::{System, Timeline};
 use plimsoll_postgres::{Error, Kind, NAME, SOCKET_PORT, socket_in};
+use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::Controls;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -351,22 +353,38 @@ impl Server {
         }
     }
 
-    /// A standby without that file was promoted while the agent was away, which nothing would show afterwards.
+    /// A standby without that file was promoted while the agent was away.
     async fn set_standby_signal(&self) -> Result<(), Error> {
         let directory = &self.directory;
         if self.tail().is_none()
             && !directory.has_standby_signal()
             && !directory.is_being_restored()
         {
-            let tail = if directory.commits_would_wait().await {
-                Tail::Unacknowledged
-            } else {
-                Tail::Unprotected
-            };
-            let first_timeline = directory.control().await?.timeline;
-            self.store(|stored| stored.wrote = Some(Wrote { first_timeline, tail }))?;
+            self.record_promotion(directory.control().await?.timeline).await?;
         }
         directory.set_standby_signal(true)
+    }
+
+    /// The same for a server that is a standby again, which only its WAL shows. It is a former primary from then on.
+    pub(super) async fn check_origin(&self, log: &LogHandle) -> Result<Origin, Error> {
+        let standing = log.standing().await;
+        let standing = standing.map_err(|error| Error::new(Kind::Server, error.to_string()))?;
+        let Some((tail, context)) = standing.tail.zip(standing.context) else {
+            return Ok(Origin::Unknown);
+        };
+        let found =
+            origin::of(self.directory.clone(), log.reader().clone(), (tail.lsn, context)).await?;
+        if let Origin::Own(timeline) = found {
+            tracing::info!(timeline, "the standby is on a timeline that is not the cluster's");
+            self.record_promotion(timeline).await?;
+        }
+        Ok(found)
+    }
+
+    async fn record_promotion(&self, first_timeline: u32) -> Result<(), Error> {
+        let waits = self.directory.commits_would_wait().await;
+        let tail = if waits { Tail::Unacknowledged } else { Tail::Unprotected };
+        self.store(|stored| stored.wrote = stored.wrote.or(Some(Wrote { first_timeline, tail })))
     }
 
     /// Starts the stopped server as a standby, and ends the step.

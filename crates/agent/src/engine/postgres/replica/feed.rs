@@ -9,7 +9,9 @@ use std::time::Duration;
 use plimsoll_node::cluster::AckWhen;
 use plimsoll_postgres::directory::failed;
 use plimsoll_postgres::standby::connection::{self, Feed};
+use plimsoll_postgres::standby::origin::Origin;
 use plimsoll_postgres::{Error, Kind, socket_fits};
+use plimsoll_replication::log::LogHandle;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -42,7 +44,7 @@ pub(crate) async fn run(
     let feed = Feed { log: parts.log.reader().clone(), limit: seen.visible, standby, directory };
     let serving = async {
         loop {
-            let Err(error) = listen(&server, &feed).await;
+            let Err(error) = listen(&server, &feed, &parts.log).await;
             feed.disconnected();
             server.standby.send_modify(|standby| standby.error = Some(error));
             sleep(RETRY).await;
@@ -93,7 +95,7 @@ async fn bind(server: &Server) -> Result<(UnixListener, u32), Error> {
     bind().map_err(failed("listen at", &path))
 }
 
-async fn listen(server: &Server, feed: &Feed) -> Result<Infallible, Error> {
+async fn listen(server: &Server, feed: &Feed, log: &LogHandle) -> Result<Infallible, Error> {
     let (listener, user) = bind(server).await?;
     server.standby.send_modify(|standby| standby.error = None);
     let (mut current, mut told) = (None, false);
@@ -124,17 +126,29 @@ async fn listen(server: &Server, feed: &Feed) -> Result<Infallible, Error> {
         // A standby has one WAL receiver, so an earlier connection is dead.
         drop(current.take());
         feed.disconnected();
-        current =
-            Some(AbortOnDropHandle::new(tokio::spawn(serve(socket, server.clone(), feed.clone()))));
+        let serving = serve(socket, server.clone(), feed.clone(), log.clone());
+        current = Some(AbortOnDropHandle::new(tokio::spawn(serving)));
     }
 }
 
-async fn serve(socket: UnixStream, server: Server, feed: Feed) {
-    let mut stored = server.stored.subscribe();
-    let served = if stored.borrow().wrote.is_some() {
+/// Why the standby gets no WAL. That would overwrite its own, and it would count as caught up.
+async fn refusal(server: &Server, log: &LogHandle) -> Option<String> {
+    if server.tail().is_some() {
         server.refused.send_modify(|count| *count += 1);
         let why = "this former primary gets no WAL until it is known not to have diverged";
-        Box::pin(connection::serve(socket, feed.clone(), Some(why))).await
+        return Some(why.to_owned());
+    }
+    match Box::pin(server.check_origin(log)).await {
+        Ok(Origin::Cluster) => None,
+        Ok(_) => Some("this standby has WAL that the member's log lacks".to_owned()),
+        Err(error) => Some(error.text),
+    }
+}
+
+async fn serve(socket: UnixStream, server: Server, feed: Feed, log: LogHandle) {
+    let mut stored = server.stored.subscribe();
+    let served = if let Some(why) = refusal(&server, &log).await {
+        Box::pin(connection::serve(socket, feed.clone(), Some(&why))).await
     } else {
         let promoted = async {
             drop(stored.wait_for(|stored| stored.wrote.is_some()).await);

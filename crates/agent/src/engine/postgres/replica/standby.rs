@@ -6,6 +6,7 @@ use plimsoll_node::backoff::Backoff;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_postgres::facts::{Facts, State};
 use plimsoll_postgres::session::{RELEASE_MARK, Session};
+use plimsoll_postgres::standby::origin::Origin;
 use plimsoll_postgres::timeline::Timeline;
 use plimsoll_postgres::{Error, Kind, checks};
 use plimsoll_replication::report::MemberRole;
@@ -250,6 +251,12 @@ impl Watcher {
         if verdict != Verdict::Follows {
             let former = matches!(verdict, Verdict::Latest | Verdict::Unlogged);
             parts.shared.change(|now| (now.serving, now.former) = (false, former));
+            // Before a rewind, because it may not have asked for WAL yet. Its commits are then saved first.
+            if server.tail().is_none()
+                && matches!(server.check_origin(&parts.log).await?, Origin::Own(_))
+            {
+                return Ok(false);
+            }
             let rewinds = self.rejoin.is_due(verdict, log).await?;
             self.show("waiting for the new source's timeline", None);
             return Ok(rewinds);
