@@ -52,7 +52,7 @@ where
     let config = load(&file)?;
     start_log(args.log_json)?;
     if let Ok(all) = Config::load(&file) {
-        skip_postmaster_id(&all);
+        avoid_postmaster_id(&all)?;
         for problem in all.warnings() {
             tracing::warn!(code = %Code::CONFIG_SECRET, problem, "a secret has a stray character");
         }
@@ -75,10 +75,9 @@ where
 }
 
 /// Call before the first thread or child starts.
-pub(super) fn skip_postmaster_id(config: &Config) {
-    if let Some(server) = config.agent.as_ref().and_then(|agent| agent.postgres_server()) {
-        pid_file::skip_id(&server.data_directory);
-    }
+pub(super) fn avoid_postmaster_id(config: &Config) -> Result<(), Coded> {
+    let server = config.agent.as_ref().and_then(|agent| agent.postgres_server());
+    server.map_or(Ok(()), |server| pid_file::avoid_id(&server.data_directory))
 }
 
 pub(super) fn start_log(json: bool) -> anyhow::Result<()> {

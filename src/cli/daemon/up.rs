@@ -66,7 +66,7 @@ struct Account {
 pub(crate) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
     let file = default_config::or(args.config)?;
     let config = Config::load(&file)?;
-    role::skip_postmaster_id(&config);
+    role::avoid_postmaster_id(&config)?;
     let roles = roles(&config);
     check_not_running(&roles, &file)?;
     role::start_log(args.log_json)?;

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 
 use crate::support::operator::{self, SOON, order};
-use crate::support::playground::send;
+use crate::support::playground::{PLIMSOLL, send};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, http, wait};
 
@@ -25,6 +25,7 @@ async fn commits_go_on_and_status_is_true() -> Result<()> {
     write(&cluster).await?;
     cluster.shows("s2", "SELECT count(*) FROM orders", &["2"]).await?;
     cluster.rows("s1", "CREATE DATABASE postgres").await?;
+    plimsoll_gives_up_the_postmasters_id(&cluster).await?;
     a_smart_shutdown_is_reported(&cluster).await?;
     cluster.end().await
 }
@@ -32,6 +33,22 @@ async fn commits_go_on_and_status_is_true() -> Result<()> {
 async fn write(cluster: &Cluster) -> Result<()> {
     cluster.protected("").await?;
     cluster.primary().await?.batch_execute("INSERT INTO orders DEFAULT VALUES").await?;
+    cluster.caught_up("s2").await
+}
+
+/// As after a power cut, when IDs count from 1 again.
+async fn plimsoll_gives_up_the_postmasters_id(cluster: &Cluster) -> Result<()> {
+    operator::stop(cluster, &["s2-agent", "s2"], Signal::Kill).await?;
+    for subcommand in ["up", "agent"] {
+        let mut shell = tokio::process::Command::new("sh");
+        shell.args(["-ec", r#"sed -i "1s/.*/$$/" "$0"; exec "$@""#]);
+        shell.arg(cluster.data("s2")?.join("postmaster.pid"));
+        shell.args([PLIMSOLL, subcommand, "--config"]).arg(operator::config(cluster, "s2-agent"));
+        let done = tokio::time::timeout(SOON, shell.kill_on_drop(true).output()).await;
+        let said = String::from_utf8(done.context("it keeps the ID")??.stderr)?;
+        ensure!(said.contains("PLM143") && said.contains("postmaster.pid"), "{said}");
+    }
+    operator::start(cluster, &["s2", "s2-agent"]).await?;
     cluster.caught_up("s2").await
 }
 
