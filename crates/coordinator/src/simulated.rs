@@ -171,6 +171,16 @@ impl Store for Client {
         }
     }
 
+    async fn stand_aside(&self) -> Result<Option<Leader>, Error> {
+        sleep(AWAY).await;
+        let mut inside = self.shelf.inside();
+        if inside.cut_off.contains(&self.me.listen) {
+            return Err(Error::Etcd { doing: "look for the leader", why: "no quorum".to_owned() });
+        }
+        inside.lease.take_if(|(leader, until)| *leader == self.me || *until <= now());
+        Ok(inside.lease.as_ref().map(|(leader, _)| leader.clone()))
+    }
+
     async fn load(&self) -> Result<Option<(Revision, State)>, Error> {
         load_state(self).await
     }

@@ -28,7 +28,7 @@ fn cluster(secret: &str) -> ClusterConfig {
     ClusterConfig { name: "orders".to_owned(), secrets: vec![Secret::new(secret)], tls: None }
 }
 
-fn config(folder: &Path, listen: &str, members: usize) -> CoordinatorConfig {
+pub(crate) fn config(folder: &Path, listen: &str, members: usize) -> CoordinatorConfig {
     let member = |index: usize| MemberConfig {
         name: MemberName::new(format!("s{}", index + 1)).unwrap(),
         listen: format!("127.0.0.1:{}", 7001 + index),

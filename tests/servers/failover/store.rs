@@ -136,6 +136,9 @@ fn only_who_has_the_lease_writes() {
         let third = two.write(Some(second), 5).await?;
         ensure!(matches!(one.lease().await, Err(Error::Deposed)), "told once");
         ensure!(matches!(one.lease().await?, Lease::Theirs(_)));
+        ensure!(one.0.stand_aside().await?.is_some_and(|leader| leader.http == "two:1"));
+        ensure!(two.0.stand_aside().await?.is_none() && one.0.stand_aside().await?.is_none());
+        ensure!(matches!(two.lease().await?, Lease::Ours(_)), "standing aside has taken it");
         two.0.release().await;
         ensure!(matches!(one.lease().await?, Lease::Ours(_)), "given back");
         ensure!(one.load().await? == Some((third, state(5))));

@@ -24,6 +24,8 @@ use crate::store::{Configured, DocumentStore, Error, Lease};
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// Between two looks at another one's lease.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// A leader that has lost its lease leaves it free for so long. The others ask several times meanwhile.
+const STAND_ASIDE: Duration = Duration::from_secs(1);
 
 /// What the ports get from whichever store is in use.
 pub(crate) struct Outputs {
@@ -64,8 +66,10 @@ impl<S: DocumentStore> Turns<S> {
         let mut known = None;
         // When a coordinator was first and last seen to lead, without a long gap in between.
         let mut followed: Option<(Instant, Instant)> = None;
+        // The cause may be this host's disk. It could then win again, and keep a working coordinator from leading.
+        let mut has_failed = false;
         let ended = loop {
-            let Some(lease) = stop.run_until_cancelled(self.store.lease()).await else {
+            let Some(lease) = stop.run_until_cancelled(self.ask(has_failed)).await else {
                 break Ok(());
             };
             let now = Instant::now();
@@ -76,10 +80,14 @@ impl<S: DocumentStore> Turns<S> {
                         followed.is_some_and(|(first, _)| now - first >= REGISTERS_WITHIN);
                     let ended = self.term(until, took_over, &mut known, &stop).await;
                     followed = Some((followed.map_or(now, |(first, _)| first), Instant::now()));
+                    has_failed = matches!(ended, Err(Error::Deposed | Error::Etcd { .. }));
                     ended
                 }
                 Ok(Lease::Theirs(leader)) => {
                     followed = Some((followed.map_or(now, |(first, _)| first), now));
+                    // Its own lease is still there if it could not give that back.
+                    has_failed &=
+                        leader.listen == self.config.listen && leader.http == self.config.http;
                     self.sit(Seat::Behind(leader));
                     Ok(())
                 }
@@ -98,6 +106,20 @@ impl<S: DocumentStore> Turns<S> {
         };
         self.store.release().await;
         ended
+    }
+
+    /// Asks for the lease. `stands_aside`: only after it has been free for [`STAND_ASIDE`].
+    async fn ask(&self, stands_aside: bool) -> Result<Lease, Error> {
+        let mut free_since = None;
+        while stands_aside && free_since.is_none_or(|since: Instant| since.elapsed() < STAND_ASIDE)
+        {
+            if let Some(leader) = self.store.stand_aside().await? {
+                return Ok(Lease::Theirs(leader));
+            }
+            free_since.get_or_insert_with(Instant::now);
+            sleep(LOOK_EVERY).await;
+        }
+        self.store.lease().await
     }
 
     /// Tells it once.
@@ -192,5 +214,107 @@ pub(crate) fn settings(config: &CoordinatorConfig) -> Settings {
         members: config.members.iter().map(member).collect(),
         timestamps: config.timestamps,
         shared: matches!(config.store, StoreConfig::Etcd(_)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use super::*;
+    use crate::engine::State;
+    use crate::store::{Document, Leader, Revision, Store, load_state, save_state};
+
+    const LEASE: Duration = Duration::from_secs(4);
+
+    #[derive(Default)]
+    struct Content {
+        holder: Option<Leader>,
+        document: Option<(Revision, Document)>,
+        /// This coordinator's requests for the lease hang.
+        slow: Option<String>,
+    }
+
+    /// A store whose lease outlasts a stall, as etcd's does when only the answers are late.
+    #[derive(Clone)]
+    struct Shared(Arc<Mutex<Content>>, Leader);
+
+    impl Store for Shared {
+        async fn lease(&self) -> Result<Lease, Error> {
+            if self.0.lock().unwrap().slow.take_if(|slow| *slow == self.1.http).is_some() {
+                sleep(2 * LEASE).await;
+            }
+            let holder = self.0.lock().unwrap().holder.get_or_insert(self.1.clone()).clone();
+            Ok(if holder == self.1 {
+                Lease::Ours(Instant::now() + LEASE)
+            } else {
+                Lease::Theirs(holder)
+            })
+        }
+
+        async fn release(&self) {
+            self.0.lock().unwrap().holder.take_if(|holder| *holder == self.1);
+        }
+
+        async fn stand_aside(&self) -> Result<Option<Leader>, Error> {
+            self.release().await;
+            Ok(self.0.lock().unwrap().holder.clone())
+        }
+
+        async fn load(&self) -> Result<Option<(Revision, State)>, Error> {
+            load_state(self).await
+        }
+
+        async fn compare_and_set(
+            &self,
+            expected: Option<Revision>,
+            state: &State,
+        ) -> Result<Revision, Error> {
+            save_state(self, expected, state).await
+        }
+    }
+
+    impl DocumentStore for Shared {
+        async fn load_document(&self) -> Result<Option<(Revision, Document)>, Error> {
+            Ok(self.0.lock().unwrap().document.clone())
+        }
+
+        async fn save_document(
+            &self,
+            expected: Option<Revision>,
+            document: &Document,
+        ) -> Result<Revision, Error> {
+            let next = expected.unwrap_or(0) + 1;
+            self.0.lock().unwrap().document = Some((next, document.clone()));
+            Ok(next)
+        }
+    }
+
+    fn start(content: &Arc<Mutex<Content>>, name: &str) -> watch::Receiver<Seat> {
+        let config = crate::tests::config("unused".as_ref(), name, 1);
+        let config = CoordinatorConfig { http: name.to_owned(), ..config };
+        let store =
+            Shared(content.clone(), Leader { http: name.to_owned(), listen: name.to_owned() });
+        let (seat, seats) = watch::channel(Seat::Begins);
+        tokio::spawn(Turns { config, store, seat }.take(CancellationToken::new()));
+        seats
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_leader_leads_again_only_if_no_other_does() {
+        let content = Arc::default();
+        let first = start(&content, "first:1");
+        sleep(LOOK_EVERY).await;
+        let stall = async || {
+            content.lock().unwrap().slow = Some("first:1".to_owned());
+            sleep(LEASE + Duration::from_secs(2)).await;
+        };
+        stall().await;
+        assert!(first.borrow().term().is_ok(), "a sole coordinator does not lead again");
+
+        let second = start(&content, "second:1");
+        stall().await;
+        assert!(second.borrow().term().is_ok(), "the slow one has kept the lease");
+        assert_eq!(first.borrow().leader().unwrap().http, "second:1");
     }
 }

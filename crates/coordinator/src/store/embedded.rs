@@ -8,7 +8,8 @@ use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, TableDefini
 use tokio::time::Instant;
 
 use super::{
-    Document, DocumentStore, Error, FOR_EVER, Lease, Revision, Store, load_state, save_state,
+    Document, DocumentStore, Error, FOR_EVER, Leader, Lease, Revision, Store, load_state,
+    save_state,
 };
 use crate::engine::State;
 
@@ -96,6 +97,10 @@ impl Store for EmbeddedStore {
     }
 
     async fn release(&self) {}
+
+    async fn stand_aside(&self) -> Result<Option<Leader>, Error> {
+        Ok(None)
+    }
 
     async fn load(&self) -> Result<Option<(Revision, State)>, Error> {
         load_state(self).await

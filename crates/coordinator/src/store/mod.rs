@@ -62,6 +62,9 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Gives the lease back, so that nobody has to wait for its end. Nothing is written afterwards.
     fn release(&self) -> impl Future<Output = ()> + Send;
 
+    /// Says who has the lease, without taking or renewing it. If that is still this coordinator, gives it back.
+    fn stand_aside(&self) -> impl Future<Output = Result<Option<Leader>, Error>> + Send;
+
     /// The state and its revision; `None` for a new store.
     fn load(&self) -> impl Future<Output = Result<Option<(Revision, State)>, Error>> + Send;
 
@@ -112,6 +115,13 @@ impl Store for Configured {
         match self {
             Configured::Embedded(store) => store.release().await,
             Configured::Etcd(store) => store.release().await,
+        }
+    }
+
+    async fn stand_aside(&self) -> Result<Option<Leader>, Error> {
+        match self {
+            Configured::Embedded(store) => store.stand_aside().await,
+            Configured::Etcd(store) => store.stand_aside().await,
         }
     }
 

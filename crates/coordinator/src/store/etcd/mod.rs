@@ -217,6 +217,17 @@ impl Store for EtcdStore {
         }
     }
 
+    async fn stand_aside(&self) -> Result<Option<Leader>, Error> {
+        let Some(leader) = self.read("look for the leader", &self.keys.leader).await? else {
+            *self.held() = None;
+            return Ok(None);
+        };
+        let held = self.held().take().filter(|held| held.since == leader.create_revision);
+        let Some(held) = held else { return self.decode(&leader).map(Some) };
+        self.revoke(&held.lease).await;
+        Ok(None)
+    }
+
     async fn load(&self) -> Result<Option<(Revision, State)>, Error> {
         load_state(self).await
     }
