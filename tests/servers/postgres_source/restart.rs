@@ -124,8 +124,11 @@ async fn a_lagging_or_delayed_standby_is_not_offered() -> Result<()> {
     cluster.rows("s1", "CREATE TABLE orders ()").await?;
     answers("&max_lag=2s", 503).await?;
     answers("&max_lag=1h", 200).await?;
+    operator::alarm(&cluster, "PLM570", "s2: the standby's replay is paused").await?;
+    answers("", 503).await?;
     cluster.rows("s2", "SELECT pg_wal_replay_resume()").await?;
     answers("&max_lag=2s", 200).await?;
+    operator::status(&cluster, "no more PLM570", |now| !now.to_string().contains("PLM570")).await?;
     cluster.signal("s2", Signal::Stop).await?;
     role_check_gives(&agent, 503, r#""following","stale":"its server does not answer""#).await?;
     cluster.signal("s2", Signal::Continue).await?;

@@ -33,7 +33,7 @@ where
         .json::<RoleCheck>(200, "The server has that role and is serving.")
         .json::<RoleCheck>(
             503,
-            "It has another role, is not serving, lags too much, or is a delayed standby.",
+            "It has another role, is not serving, lags too much, or is a delayed or paused standby.",
         );
     api.get(
         "/v1/throttle",

@@ -101,6 +101,10 @@ pub(super) async fn status(State(parts): State<Parts>) -> Json<Status> {
     })
 }
 
+/// As long as PostgreSQL lets a query hold up replay by default. Clients end their queries at a standby that is no
+/// longer offered, which a short pause must not cause.
+const PAUSED_LAG_MAX: std::time::Duration = std::time::Duration::from_secs(30);
+
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Is {
@@ -131,13 +135,15 @@ pub(super) async fn role(
         }
     };
     let state = parts.shared.now();
-    let lags = max_lag
-        .is_some_and(|most| parts.committed.lag(&parts.applied).is_none_or(|lag| lag > most));
+    let lags = |most| parts.committed.lag(&parts.applied).is_none_or(|lag| lag > most);
     let stale = match state.role {
         _ if is_removed(&parts) => Some("it was removed from the cluster, and gets no changes"),
         MemberRole::Replica if parts.measured.is_silent() => Some("its server does not answer"),
         MemberRole::Replica if state.delayed => Some("it has recovery_min_apply_delay"),
-        MemberRole::Replica if lags => Some("it lags by more than max_lag"),
+        MemberRole::Replica if state.replay_paused && lags(PAUSED_LAG_MAX) => {
+            Some("its replay is paused")
+        }
+        MemberRole::Replica if max_lag.is_some_and(lags) => Some("it lags by more than max_lag"),
         _ => None,
     };
     // One that was cut off does not know of its successor, but nothing is committed there any more.

@@ -84,6 +84,7 @@ impl Shared {
             recovering: None,
             drains_until: None,
             delayed: false,
+            replay_paused: false,
             unfit: None,
             seeding: None,
             postgres: None,
@@ -229,7 +230,7 @@ impl Shared {
             self.alarm(*topic, None);
         }
         self.change(|state| {
-            (state.gone, state.unfit) = (false, None);
+            (state.gone, state.unfit, state.replay_paused) = (false, None, false);
             (state.former, state.goes_on) = (false, None);
             (state.event_scheduler, state.drains_until) = (None, None);
             (state.observing, state.commits, state.acknowledges) = (false, None, true);

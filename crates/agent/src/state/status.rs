@@ -58,6 +58,9 @@ pub(crate) struct AgentState {
     /// A PostgreSQL standby has a `recovery_min_apply_delay` of a second or more.
     #[serde(skip)]
     pub delayed: bool,
+    /// A PostgreSQL standby has paused its replay.
+    #[serde(skip)]
+    pub replay_paused: bool,
     /// Replica only: why its server cannot be promoted.
     pub unfit: Option<Coded>,
     /// Present while the server is being seeded.

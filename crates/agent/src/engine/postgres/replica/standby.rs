@@ -70,6 +70,7 @@ pub(crate) async fn run(
                 () = moved, if request.is_none() => parts.shared.phase(MemberRole::Replica, "connecting to the server"),
                 () = work => {}
             }
+            report_pause(&parts, false);
         }
     };
     stop.run_until_cancelled(role).await;
@@ -95,6 +96,13 @@ async fn report_applied(parts: ReplicaParts, server: Server) {
     }
 }
 
+/// A paused standby still receives WAL, and a promotion resumes it. But its data only gets older.
+fn report_pause(parts: &ReplicaParts, paused: bool) {
+    let text = "the standby's replay is paused, so it shows no new commits: run SELECT pg_wal_replay_resume() there";
+    parts.shared.change(|state| state.replay_paused = paused);
+    parts.shared.alarm(Topic::Blocked, paused.then(|| Coded::new(Code::POSTGRES_SERVER, text)));
+}
+
 /// One session after another. Never returns.
 async fn follow(parts: &ReplicaParts, server: &Server) {
     let rejoin = Rejoin {
@@ -115,6 +123,7 @@ async fn follow(parts: &ReplicaParts, server: &Server) {
     loop {
         let ended = Box::pin(watcher.session()).await;
         parts.shared.change(|state| state.serving = false);
+        report_pause(parts, false);
         if watcher.well.elapsed() < PATIENCE {
             pause.reset();
         }
@@ -215,6 +224,7 @@ impl Watcher {
                 if paused {
                     checks::limits(&facts, &server.directory.control().await?)?;
                 }
+                report_pause(&parts, paused);
             }
             if Box::pin(self.check(&session, &state, log)).await? {
                 return server.stop().await;
