@@ -26,5 +26,4 @@ pub mod cli;
 #[cfg(test)]
 mod simulation;
 
-#[doc(hidden)]
 pub mod fuzzing;

@@ -23,7 +23,6 @@ mod hosts;
 mod installation;
 mod layout;
 mod ports;
-#[doc(hidden)]
 pub mod postgres;
 mod process;
 mod ready;
@@ -42,7 +41,6 @@ use self::ready::ReadyFile;
 pub use args::Args;
 pub use installation::ServerFamily;
 pub(crate) use process::die_with_parent;
-#[doc(hidden)]
 pub use {
     installation::Installation, ports::Reserved as ReservedPorts,
     template::copy_to as copy_template,

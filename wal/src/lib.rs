@@ -20,11 +20,9 @@ mod disk;
 #[cfg(test)]
 mod durability;
 mod error;
-#[doc(hidden)]
 pub mod fuzzing;
 mod index;
 mod parallel;
-#[doc(hidden)]
 pub mod postgres;
 mod segment;
 
@@ -48,7 +46,6 @@ pub use ids::position::BinlogPosition;
 pub use ids::timestamp::Timestamp;
 pub use read::cursor::Cursor;
 pub use read::find::Find;
-#[doc(hidden)]
 pub use read::reader::SegmentStart;
 pub use read::reader::{LogReader, SegmentInfo};
 pub use read::survey::{Depth, LARGEST, Survey};

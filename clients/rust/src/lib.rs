@@ -3,6 +3,8 @@
 //! [`TimestampLayer`] puts a [`Timestamp`] into each request's extensions. A [`Connection`] reads
 //! after that timestamp, and advances it with each commit.
 
+#![warn(missing_docs)]
+
 mod layer;
 mod mysql;
 mod options;

@@ -19,7 +19,6 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const ANSWER_MAX: usize = 128 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum Inquiry {
     /// Answered with `null` at once. An older agent closes the connection instead.
     Hello,
@@ -129,7 +128,6 @@ impl Peer {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum Readiness {
     Ready,
     /// Nothing blocks it, but so many records are still to be applied.

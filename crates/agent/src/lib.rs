@@ -22,7 +22,6 @@ mod peers;
 mod replica;
 mod roles;
 #[cfg(feature = "sim")]
-#[doc(hidden)]
 pub mod simulated;
 mod source;
 mod state;
@@ -47,50 +46,33 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wal::{Disk, Log};
 
-#[doc(hidden)]
 pub use coordinator::view_cache::load as last_view;
-#[doc(hidden)]
 pub use engine::http::hold::{HoldAnswer, HoldRequest, HoldStep};
-#[doc(hidden)]
 pub use engine::mysql::capture::gap::CAUSES as RESYNC_CAUSES;
-#[doc(hidden)]
 pub use engine::mysql::eligibility::findings::Verified;
-#[doc(hidden)]
 pub use engine::mysql::eligibility::inventory::Inventory;
-#[doc(hidden)]
 pub use engine::mysql::event_scheduler::scheduler_ran;
 pub use engine::mysql::http::rewind::Rewind;
-#[doc(hidden)]
 pub use engine::mysql::http::rewind::RewindAnswer;
-#[doc(hidden)]
 pub use engine::mysql::rejoin::saved_tail::undecided_tail;
-#[doc(hidden)]
 pub use engine::mysql::rejoin::{evidence, held_tail, replay};
 pub use engine::native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
-#[doc(hidden)]
 pub use engine::postgres::leave::{is_detached_standby, restore_postgres};
-#[doc(hidden)]
 pub use engine::postgres::replica::slots::missing::MissingSlot;
-#[doc(hidden)]
 pub use engine::postgres::restart::{Limit, RestartOutlook};
-#[doc(hidden)]
 pub use engine::postgres::stored::was_primary;
 pub use error::Error;
-#[doc(hidden)]
 pub use inquiry::{Inquiry, Readiness};
-#[doc(hidden)]
 pub use replica::seed_request::{SeedOptions, request_seed};
 
 use coordinator::link;
 use coordinator::timestamp_roster::{self, Timekeeping};
 use engine::Engine;
-#[doc(hidden)]
 pub use http::bodies;
 use parts::Parts;
 use storage::replacement;
 
 /// The agent's OpenAPI document.
-#[doc(hidden)]
 pub fn describe() -> serde_json::Value {
     engine::http::describe().1
 }

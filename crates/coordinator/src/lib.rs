@@ -20,7 +20,6 @@ mod managed;
 mod recover;
 mod run;
 #[cfg(feature = "sim")]
-#[doc(hidden)]
 pub mod simulated;
 mod status;
 pub mod store;
@@ -28,22 +27,16 @@ pub mod store;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use api::http::{bodies, describe};
-#[doc(hidden)]
 pub use database_engine::DatabaseEngine;
 pub use failover::choose::{Candidate, lines as successor_lines};
 pub use failover::forced::Outlook;
-#[doc(hidden)]
 pub use history::HistoryEvent;
-#[doc(hidden)]
 pub use managed::{SHARED_KEYS, etcd_is_installed, has_managed_store};
-#[doc(hidden)]
 pub use observed::coordinators::{CoordinatorState, CoordinatorStatus};
 pub use recover::recover;
 pub use run::Coordinator;
 pub use status::{
     ConsumerStatus, MemberStatus, ServerStatus, Status, TimestampServerStatus, TimestampStatus,
 };
-#[doc(hidden)]
 pub use status::{Mode, Voting};

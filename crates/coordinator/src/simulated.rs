@@ -33,7 +33,6 @@ const MARGIN: Duration = Duration::from_secs(1);
 
 /// Outlives every coordinator. Clones are the same store.
 #[derive(Debug, Clone, Default)]
-#[doc(hidden)]
 pub struct Shelf(Arc<Mutex<Inside>>);
 
 #[derive(Debug, Default)]
@@ -85,7 +84,6 @@ impl Shelf {
 
 /// What an operator wants, asked of whoever leads until it is done. Clones are the same.
 #[derive(Debug, Clone, Default)]
-#[doc(hidden)]
 pub struct Desk(Arc<Mutex<VecDeque<Wish>>>);
 
 #[derive(Debug, Clone)]
@@ -226,7 +224,6 @@ impl DocumentStore for Client {
 }
 
 /// Leads or stands by until its machine dies.
-#[doc(hidden)]
 pub async fn run(config: CoordinatorConfig, shelf: Shelf, desk: Desk) -> anyhow::Result<()> {
     let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
     let listener = Listener::bind(&config.listen, identity.clone()).await?;

@@ -5,25 +5,15 @@
 
 pub mod doctor;
 pub mod apply;
-#[doc(hidden)]
 pub mod time_zones;
 pub mod verify;
 pub mod feed;
-#[doc(hidden)]
 pub mod gtids;
-#[doc(hidden)]
 pub mod port_files;
-#[doc(hidden)]
 pub mod power_loss;
-#[doc(hidden)]
 pub mod restore;
-#[doc(hidden)]
 pub mod schema;
-#[doc(hidden)]
 pub mod seed;
-#[doc(hidden)]
 pub mod snapshot;
-#[doc(hidden)]
 pub mod views;
-#[doc(hidden)]
 pub mod xa_branches;

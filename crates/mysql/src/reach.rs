@@ -33,17 +33,14 @@ pub async fn reachable(address: &str) -> bool {
 }
 
 /// As [`reachable`], for a server that is not MySQL and needs no handshake.
-#[doc(hidden)]
 pub async fn port_is_open(address: &str) -> bool {
     matches!(timeout(REACH_WITHIN, dns::connect(address)).await, Ok(Ok(_)))
 }
 
 /// The errors with which a server greets a host that it has blocked, or that has no account.
-#[doc(hidden)]
 pub const HOST_REFUSED: [u16; 2] = [1129, 1130];
 
 /// Fails if the network or the server keeps this host's clients out. A server that is full or slow does not.
-#[doc(hidden)]
 pub async fn accepts_this_host(host: &str, port: u16, within: Duration) -> io::Result<()> {
     #[cfg(feature = "sim")]
     if turmoil::in_simulation() {
@@ -116,7 +113,6 @@ impl LocalProbe {
 
 /// Ends a port probe with a complete login attempt, in the background. A dropped handshake counts towards
 /// `max_connect_errors`, after which the server blocks every client of this host; a refused login does not.
-#[doc(hidden)]
 pub fn finish_handshake(stream: TcpStream) {
     attempt_login(Box::new(stream), Transport::Tcp);
 }
@@ -137,7 +133,6 @@ fn attempt_login(stream: Box<dyn Stream>, transport: Transport) {
 }
 
 /// The pause before the next probe of a server that has been doubted for `doubted`.
-#[doc(hidden)]
 pub fn probe_pause(doubted: Duration) -> Duration {
     (doubted / 10).clamp(REACH_WITHIN * 2, HANDSHAKE)
 }

@@ -7,7 +7,6 @@ use tokio::task::{JoinError, spawn_blocking};
 ///
 /// # Errors
 /// It panicked, or the runtime is ending.
-#[doc(hidden)]
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

@@ -132,7 +132,6 @@ pub fn key(file: &Path) -> Result<PrivateKeyDer<'static>, Error> {
 ///
 /// # Errors
 /// The file cannot be read.
-#[doc(hidden)]
 pub fn read_pem(file: &Path) -> std::io::Result<Vec<u8>> {
     let bytes = crate::text_file::read_bytes(file)?;
     Ok(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes).to_vec())

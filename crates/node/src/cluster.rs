@@ -261,7 +261,6 @@ impl LogFormat {
     /// The first with frames compressed by Zstandard.
     pub const ZSTD: LogFormat = LogFormat(2);
     /// The first with PostgreSQL's WAL. It is active only in a cluster whose source is PostgreSQL.
-    #[doc(hidden)]
     pub const WAL: LogFormat = LogFormat(3);
 
     /// Its number.
@@ -270,14 +269,12 @@ impl LogFormat {
     }
 
     /// Whether the source of a cluster with this format is PostgreSQL.
-    #[doc(hidden)]
     pub fn is_postgres(self) -> bool {
         self >= LogFormat::WAL
     }
 }
 
 /// The `family` with which a member registers a PostgreSQL server.
-#[doc(hidden)]
 pub const POSTGRES_FAMILY: &str = "postgresql";
 
 impl Default for LogFormat {

@@ -18,7 +18,6 @@ pub const LOG_HELD_BYTES: &str = "plimsoll_log_held_bytes";
 /// Age of the oldest of those.
 pub const LOG_HELD_SECONDS: &str = "plimsoll_log_held_age_seconds";
 /// Bytes that are free on the log's disk.
-#[doc(hidden)]
 pub const LOG_DISK_FREE: &str = "plimsoll_log_disk_free_bytes";
 /// 1 while the log's disk is full.
 pub const LOG_NO_ROOM: &str = "plimsoll_log_no_room";
@@ -39,20 +38,16 @@ pub const LOG_FSYNC: &str = "plimsoll_log_fsync_seconds";
 /// Histogram, at the source: from shipped to released.
 pub const COMMIT: &str = "plimsoll_commit_seconds";
 /// At the source: transactions that the quorum has confirmed.
-#[doc(hidden)]
 pub const TRANSACTIONS: &str = "plimsoll_transactions_total";
 /// Committed up to here, as this member knows.
 pub const COMMIT_LSN: &str = "plimsoll_commit_lsn";
 /// In this member's server up to here.
 pub const APPLIED_LSN: &str = "plimsoll_applied_lsn";
 /// Runs of a backlog that further sessions were given, by `outcome`.
-#[doc(hidden)]
 pub const APPLY_RUNS: &str = "plimsoll_apply_runs_total";
 /// At a replica: the source's write rate as a fraction of what it can apply, once it is near that.
-#[doc(hidden)]
 pub const APPLY_LOAD: &str = "plimsoll_apply_load";
 /// At a replica: how many sessions were applying at the last commit of a backlog.
-#[doc(hidden)]
 pub const APPLY_SESSIONS: &str = "plimsoll_apply_sessions";
 /// At a replica: as `/v1/throttle` counts it.
 pub const LAG: &str = "plimsoll_lag_seconds";
@@ -81,13 +76,10 @@ pub const COORDINATOR_LEADS: &str = "plimsoll_coordinator_leads";
 /// 1 if commits can go on.
 pub const CLUSTER_HEALTHY: &str = "plimsoll_cluster_healthy";
 /// Single failures that would stop writes.
-#[doc(hidden)]
 pub const CLUSTER_RISKS: &str = "plimsoll_cluster_risks";
 /// 1 if a failover is slow, or would be.
-#[doc(hidden)]
 pub const CLUSTER_SLOW_FAILOVER: &str = "plimsoll_cluster_slow_failover";
 /// 1 while `plimsoll pause` suspends automatic failover.
-#[doc(hidden)]
 pub const CLUSTER_FAILOVER_PAUSED: &str = "plimsoll_cluster_failover_paused";
 /// 1 if a COMMIT returns only when the quorum has it.
 pub const CLUSTER_PROTECTED: &str = "plimsoll_cluster_protected";
@@ -110,7 +102,6 @@ pub const MEMBER_COUNTS: &str = "plimsoll_member_counts";
 /// 1 if the member's server may serve reads.
 pub const MEMBER_SERVING: &str = "plimsoll_member_serving";
 /// 1 if the member is a PostgreSQL replica.
-#[doc(hidden)]
 pub const MEMBER_POSTGRES: &str = "plimsoll_member_postgres";
 /// Last record of the member's log.
 pub const MEMBER_WRITTEN: &str = "plimsoll_member_written_lsn";
@@ -123,10 +114,8 @@ pub const MEMBER_LAG_RECORDS: &str = "plimsoll_member_lag_records";
 /// Since when the member lacks one.
 pub const MEMBER_LAG: &str = "plimsoll_member_lag_seconds";
 /// How long a reader of a binlog port has lacked a committed record, by `member` and `server_id`.
-#[doc(hidden)]
 pub const READER_LAG: &str = "plimsoll_binlog_reader_lag_seconds";
 /// Readers of a `member`'s binlog port.
-#[doc(hidden)]
 pub const READERS: &str = "plimsoll_binlog_readers";
 /// Age of the member's newest report.
 pub const MEMBER_REPORT_AGE: &str = "plimsoll_member_report_age_seconds";
@@ -196,7 +185,6 @@ impl Exporter {
 
     /// The counters and histograms, and the gauges that `set` sets now. A gauge of a former role or a removed
     /// member disappears instead of keeping its last value.
-    #[doc(hidden)]
     pub fn render_with(&self, set: impl FnOnce()) -> String {
         let gauges = PrometheusBuilder::new().build_recorder();
         metrics::with_local_recorder(&gauges, set);

@@ -35,7 +35,6 @@ impl Renewals {
     }
 
     /// Also serves [`rotation`] requests, for the configuration in `file`.
-    #[doc(hidden)]
     pub fn with_editor(self, file: PathBuf, editor: Editor) -> Renewals {
         Renewals(self.0, Some((file, editor)))
     }

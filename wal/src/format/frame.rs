@@ -283,7 +283,6 @@ impl Frame {
     }
 
     /// As [`Frame::records`], without [`Body::Chunk`]. Far cheaper for a recent large transaction.
-    #[doc(hidden)]
     pub fn records_without_chunks(&self) -> Result<Vec<Record>, Error> {
         let mut records = if self.only_chunks { Vec::new() } else { self.records()? };
         records.retain(|record| !matches!(record.body, Body::Chunk(_)));

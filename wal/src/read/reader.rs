@@ -43,7 +43,6 @@ pub struct SegmentInfo {
 
 /// The state of the log before a segment's first record.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct SegmentStart {
     pub base: Lsn,
     /// Its first record is an EpochStart.
@@ -79,7 +78,6 @@ impl LogReader {
 
     /// As [`LogReader::open`], for a directory that may have been copied while it grew. The log then ends with its last
     /// whole frame. Also returns the last record that the writer had flushed, if the copy lacks it.
-    #[doc(hidden)]
     pub fn open_copy(dir: &Path) -> Result<(LogReader, Option<Lsn>), Error> {
         let disk = Disk::system();
         // First, because a running writer raises it. The next step reports a failure.
@@ -125,7 +123,6 @@ impl LogReader {
 
     /// The first record from which on a parcel can begin with any frame. That is [`LogReader::first_lsn`], unless
     /// an unfinished deletion has left segments whose format description is gone.
-    #[doc(hidden)]
     pub fn first_archivable(&self) -> Option<Lsn> {
         self.view(|view| {
             let first = view.first_lsn()?;
@@ -228,7 +225,6 @@ impl LogReader {
     }
 
     /// The state before the segment that has `lsn`, from its header. `None` if the log starts later, or is empty.
-    #[doc(hidden)]
     pub fn segment_start(&self, lsn: Lsn) -> Option<SegmentStart> {
         let header = &self.segment_of(lsn)?.header;
         let starts_epoch = header.before.epoch != Some(header.epoch);
@@ -236,7 +232,6 @@ impl LogReader {
     }
 
     /// As [`LogReader::format_at`], for the record before the segment that has `lsn`. That record may be deleted.
-    #[doc(hidden)]
     pub fn format_before_segment(&self, lsn: Lsn) -> Result<(Lsn, Bytes), Error> {
         let segment = self.segment_of(lsn).ok_or(Error::NoFormat(lsn))?;
         self.format_before(&segment, lsn)?.ok_or(Error::NoFormat(lsn))
@@ -316,7 +311,6 @@ impl LogReader {
     }
 
     /// As [`LogReader::segments`], but opens no index file: `indexed` is always false.
-    #[doc(hidden)]
     pub fn segments_in_memory(&self) -> Vec<SegmentInfo> {
         self.view(|view| {
             let ends = view.segments.iter().skip(1).map(|next| next.header.base.previous());

@@ -22,7 +22,6 @@ const FILE: &str = "cluster.json";
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// What was kept in `folder`. A file that cannot be read is as good as none: it is written anew.
-#[doc(hidden)]
 pub fn load(disk: &Disk, folder: &Path) -> Option<View> {
     let text = disk.read(&folder.join(FILE)).ok()??;
     serde_json::from_slice(&text).ok()

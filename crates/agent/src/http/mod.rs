@@ -1,6 +1,5 @@
 //! The agent's HTTP server, with the routes for status and tokens. `engine` adds the others.
 
-#[doc(hidden)]
 pub mod bodies;
 mod metrics;
 pub(crate) mod routes;

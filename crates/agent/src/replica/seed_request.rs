@@ -21,7 +21,6 @@ const LOST_RUN: &str = "seeded-server-start";
 /// How to seed a member's server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[doc(hidden)]
 pub struct SeedOptions {
     /// Replace the server's data and accounts, even if it is a working replica.
     pub overwrite: bool,
@@ -90,7 +89,6 @@ impl Request {
 ///
 /// # Errors
 /// `data_dir` cannot be created or written.
-#[doc(hidden)]
 pub fn request_seed(data_dir: &Path, overwrite: bool) -> io::Result<()> {
     SeedOptions { overwrite, ..SeedOptions::default() }.request(data_dir)
 }

@@ -12,9 +12,6 @@ mod server;
 mod source;
 mod strong_reads;
 
-#[doc(hidden)]
 pub use node::{Host, run};
-#[doc(hidden)]
 pub use server::{CLIENTS, Server};
-#[doc(hidden)]
 pub use strong_reads::StrongReads;

@@ -33,7 +33,6 @@ use crate::storage::open::open_or_make;
 
 /// A machine with a member on it.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct Host {
     pub config: Arc<AgentConfig>,
     pub disk: Disk,
@@ -44,7 +43,6 @@ pub struct Host {
 }
 
 /// Runs the member until it cannot go on, or its machine dies.
-#[doc(hidden)]
 pub async fn run(host: Host) -> anyhow::Result<()> {
     let Host { config, disk, clock, server, reads } = host;
     let (stop, tasks, runtime) = (CancellationToken::new(), TaskTracker::new(), Handle::current());

@@ -17,7 +17,6 @@ use crate::engine::mysql::rejoin::commit_watch::{History, PERIOD, Sample};
 use crate::engine::mysql::rejoin::evidence::{Evidence, Findings};
 
 /// Where a server takes transactions of clients.
-#[doc(hidden)]
 pub const CLIENTS: u16 = 4000;
 
 /// Sent in place of a transaction's number. The answer is 1 if the server commits without ACKs.
@@ -25,7 +24,6 @@ pub(super) const QUESTION: u64 = 0;
 
 /// Why a COMMIT did not return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Refused {
     /// Nothing was written.
     ReadOnly,
@@ -35,7 +33,6 @@ pub enum Refused {
 
 /// Clones are the same server. It outlives the agent beside it.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct Server {
     state: Arc<Mutex<State>>,
     /// Where the binlog ends.

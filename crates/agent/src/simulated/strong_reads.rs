@@ -14,7 +14,6 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Shared by all members of a simulation.
 #[derive(Debug, Clone, Default)]
-#[doc(hidden)]
 pub struct StrongReads {
     /// A planted bug: a source answers without asking its quorum.
     without_quorum: bool,

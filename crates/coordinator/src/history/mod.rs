@@ -23,7 +23,6 @@ const ROUTINE: [&str; 2] = ["consumer", "coordinator"];
 
 /// A failover, an operator's action or a change of the leading coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[doc(hidden)]
 pub struct HistoryEvent {
     /// RFC 3339 in UTC, by the coordinator's clock.
     pub time: String,

@@ -20,7 +20,6 @@ const LOG_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// One failure that the cluster would not survive now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[doc(hidden)]
 pub struct Risk {
     /// The member that would fail.
     pub member: String,

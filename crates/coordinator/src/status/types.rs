@@ -245,7 +245,6 @@ pub struct MemberStatus {
 
 impl MemberStatus {
     /// Whether it applies a binlog to PostgreSQL: its agent runs as a replica, and has registered no server.
-    #[doc(hidden)]
     pub fn is_postgres_replica(&self) -> bool {
         self.role == MemberRole::Replica && self.http.is_some() && self.server.is_none()
     }
@@ -266,7 +265,6 @@ pub struct ServerStatus {
 /// Whether a member counts towards the quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum Voting {
     Counts,
     Joining,
@@ -280,7 +278,6 @@ pub enum Voting {
 /// Whether COMMITs are meant to wait for the quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum Mode {
     /// COMMITs wait for the quorum.
     #[default]
@@ -291,7 +288,6 @@ pub enum Mode {
 
 /// A failover or switchover in progress.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[doc(hidden)]
 pub struct SourceChange {
     /// The member that was the source when it began.
     pub from: String,
@@ -305,7 +301,6 @@ pub struct SourceChange {
 
 /// A router.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[doc(hidden)]
 pub struct RouterStatus {
     /// The address that it connects from.
     pub peer: String,

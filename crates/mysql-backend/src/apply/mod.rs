@@ -25,7 +25,6 @@ mod read;
 mod row_event;
 mod service;
 mod session;
-#[doc(hidden)]
 pub mod skip;
 pub(crate) mod sql;
 mod statements;
@@ -35,36 +34,26 @@ mod undo;
 use bytes::Bytes;
 use wal::{LogReader, Lsn};
 
-#[doc(hidden)]
 pub use ddl::overrides::revert as revert_temporary_changes;
-#[doc(hidden)]
 pub use ddl::{fuzz_statement, rewrite::APPLIER_COMMENT};
 pub use error::{Error, Place};
-#[doc(hidden)]
 pub use execute::barrier::DDL_SECONDS;
 pub use execute::prepared_xa::prepare_parked;
 pub(crate) use execute::prepared_xa::prepared_xids;
-#[doc(hidden)]
 pub use execute::prepared_xa::{
     REPEATED_XA_THREAD, is_prepared_for_promotion, park_prepared, prepare_for_promotion,
 };
-#[doc(hidden)]
 pub use execute::sequences::fuzz_sequence_event;
 pub use execute::worker::ApplierOptions;
-#[doc(hidden)]
 pub use plan::compact::fuzz as fuzz_compaction;
 pub use plan::schedule::Limits;
-#[doc(hidden)]
 pub use position::adopt::Adoption;
 pub use position::adopt::{At, adopt};
 pub(crate) use position::checkpoint::UNFINISHED_SEED;
-#[doc(hidden)]
 pub use position::checkpoint::read_if_any as checkpoint_if_any;
 pub use position::checkpoint::{Checkpoint, Role, mark_source, place, read as read_checkpoint};
 pub use position::lock::APPLIER_IS_FREE;
-#[doc(hidden)]
 pub use position::names::applied_gtids;
-#[doc(hidden)]
 pub use position::names::missed_by_readers;
 pub use position::names::name_applied;
 pub(crate) use position::names::{add_gtids_through, remove_gtids};
@@ -74,13 +63,11 @@ pub use position::rest::{Rest, at_rest, leave};
 pub use read::feed::Seen;
 pub use service::{Applied, Applier, ApplierState, Exit};
 pub use undo::{Obstacle, Undo, finish_undo, undone_up_to};
-#[doc(hidden)]
 pub use {position::backup, sql::statement};
 
 use plimsoll_mysql::binlog::Checksum;
 
 /// Reads the log on a thread that may block.
-#[doc(hidden)]
 pub async fn read_log<T: Send + 'static, E: Into<Error> + Send + 'static>(
     reader: &LogReader,
     read: impl FnOnce(&LogReader) -> Result<T, E> + Send + 'static,

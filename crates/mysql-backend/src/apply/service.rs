@@ -81,7 +81,6 @@ impl Applier {
     /// Visible is what may be applied: committed, and flushed and matched here (I4, I15). What is only written
     /// may be executed, and is committed when it is visible. `applied` hears of every step, `shown` before the server is given anything how far
     /// that goes.
-    #[doc(hidden)]
     pub fn new(
         options: ApplierOptions,
         reader: LogReader,
@@ -108,28 +107,24 @@ impl Applier {
     }
 
     /// Keeps `applying` up to date, for estimates of the remaining time.
-    #[doc(hidden)]
     pub fn reporting_to(mut self, applying: watch::Sender<Applying>) -> Applier {
         self.parts.applying = applying;
         self
     }
 
     /// Adds to `micros` the time that it works at its limit.
-    #[doc(hidden)]
     pub fn counting_busy_time(mut self, micros: Arc<AtomicU64>) -> Applier {
         self.parts.busy_micros = micros;
         self
     }
 
     /// Tells `views` of the DDL that it applies.
-    #[doc(hidden)]
     pub fn noting_ddl_in(mut self, views: Views) -> Applier {
         self.parts.views = views;
         self
     }
 
     /// Makes it exit at a server that `power` does not trust.
-    #[doc(hidden)]
     pub fn checked_by(mut self, power: PowerWatch) -> Applier {
         self.parts.power = Some(power);
         self

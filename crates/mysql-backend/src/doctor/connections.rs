@@ -14,7 +14,6 @@ const START_TOLERANCE_SECONDS: u64 = 2;
 
 /// When `binlog_format` became ROW on a running server.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct FormatChange {
     /// The server's start, in seconds since 1970: a restart ends all old connections.
     server_started: u64,
@@ -24,7 +23,6 @@ pub struct FormatChange {
 
 impl FormatChange {
     /// From a session that was opened right after the change.
-    #[doc(hidden)]
     pub async fn before(session: &mut Session) -> Result<FormatChange, Error> {
         let uptime = text(&session.row("SHOW GLOBAL STATUS LIKE 'Uptime'").await?, 1);
         let row = session.row("SELECT UNIX_TIMESTAMP(), CONNECTION_ID()").await?;

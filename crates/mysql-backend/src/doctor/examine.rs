@@ -16,7 +16,6 @@ use crate::power_loss::{self, Mark};
 const BINLOG_STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Changes nothing.
-#[doc(hidden)]
 pub async fn examine(
     session: &mut Session,
     server: &ServerConfig,

@@ -38,13 +38,11 @@ pub struct Facts {
 
 impl Facts {
     /// An agent reads the binlog.
-    #[doc(hidden)]
     pub fn is_captured(&self) -> bool {
         self.readers.iter().any(|reader| reader.ours)
     }
 
     /// An agent reads the binlog and no COMMIT waits for it, as in observe mode.
-    #[doc(hidden)]
     pub fn is_observed(&self) -> bool {
         self.role == Role::Source && self.is_captured() && self.own_clients == 0
     }

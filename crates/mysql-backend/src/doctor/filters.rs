@@ -19,14 +19,12 @@ const REPLICATION_FILTERS: [&str; 7] = [
 ];
 
 /// The binlog filters in a row of SHOW MASTER STATUS, as `option="value"`.
-#[doc(hidden)]
 pub fn of_binlog(status: &Row) -> Vec<String> {
     let columns = [("binlog-do-db", 2), ("binlog-ignore-db", 3)];
     columns.into_iter().filter_map(|(name, at)| option(name, &text(status, at))).collect()
 }
 
 /// The server-wide replication filters, as `option="value"`. Never waits behind COMMITs.
-#[doc(hidden)]
 pub async fn of_replication(session: &mut Session) -> Result<Vec<String>, Error> {
     let sql = match session.family() {
         Family::Mysql => {
@@ -48,7 +46,6 @@ pub async fn of_replication(session: &mut Session) -> Result<Vec<String>, Error>
 
 /// The replication filters that [`of_replication`] misses: MySQL shows none while its Performance Schema is
 /// off. They are taken from its option files.
-#[doc(hidden)]
 pub async fn hidden(session: &mut Session, server: &ServerConfig) -> Result<Vec<String>, Error> {
     if session.family() == Family::Mariadb
         || session.value("SELECT @@performance_schema").await?.as_deref() == Some("1")
@@ -73,7 +70,6 @@ fn option(name: &str, value: &str) -> Option<String> {
 }
 
 /// One finding for each kind of filter that is set.
-#[doc(hidden)]
 pub fn findings(role: Role, binlog: &[String], replication: &[String]) -> Vec<Finding> {
     let mut found = Vec::new();
     if !binlog.is_empty() {

@@ -55,7 +55,6 @@ pub fn option_file(findings: &[Finding]) -> Option<String> {
 }
 
 /// As [`option_file`], keeping every line of `existing` that no finding replaces.
-#[doc(hidden)]
 pub fn merged_option_file(existing: &str, findings: &[Finding]) -> Option<String> {
     let options = findings.iter().filter_map(|finding| finding.option.as_deref());
     let wanted: Vec<&str> = options.flat_map(str::lines).collect();

@@ -21,13 +21,11 @@ mod error;
 mod examine;
 mod external;
 mod facts;
-#[doc(hidden)]
 pub mod filters;
 mod finding;
 mod fix;
 pub mod gtid_mode;
 mod probe;
-#[doc(hidden)]
 pub mod protection;
 mod settings;
 mod waiting;
@@ -35,27 +33,19 @@ mod waiting;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use checks::replica_binlog;
 pub use checks::{Examined, all, members, quick};
-#[doc(hidden)]
 pub use connection_limit::connection_limit;
-#[doc(hidden)]
 pub use connections::FormatChange;
 pub use error::Error;
-#[doc(hidden)]
 pub use examine::examine;
-#[doc(hidden)]
 pub use external::{binlog_filter as external_binlog_filter, examine_external, missing_to_see_all};
 pub use facts::{Account, AfterRestart, Facts, Inventory, Listing, Reader, Role};
 pub use finding::{Finding, Mend, Verdict, sound};
-#[doc(hidden)]
 pub use fix::merged_option_file;
 pub use fix::{option_file, run, statements};
-#[doc(hidden)]
 pub use probe::lacking_privileges;
 pub use probe::{facts, inventory, writers};
-#[doc(hidden)]
 pub use waiting::read_only_source;
 
 use plimsoll_mysql::server::{Family, Variables};

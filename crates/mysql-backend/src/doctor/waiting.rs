@@ -61,7 +61,6 @@ pub(super) fn finding(facts: &Facts, stalled: u64) -> Option<Finding> {
 }
 
 /// Wrong if a cluster's source has restarted read-only and no agent is there to make it writable.
-#[doc(hidden)]
 pub fn read_only_source(facts: &Facts) -> Option<Finding> {
     let what =
         "the server was last the source, and is read-only while it waits for its absent agent";

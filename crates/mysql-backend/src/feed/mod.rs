@@ -33,36 +33,25 @@ mod pieces;
 mod reading;
 mod select;
 mod shape;
-#[doc(hidden)]
 pub mod snapshot;
 pub mod sql;
 mod unmatched;
 mod warning;
 mod xa;
 
-#[doc(hidden)]
 pub use committed::{Committed, Step};
-#[doc(hidden)]
 pub use definitions::{Answer, Ask, Definitions, Question, Tracked};
 pub use error::Error;
-#[doc(hidden)]
 pub use excluded::ExcludedColumns;
-#[doc(hidden)]
 pub use past::{Older, Past};
-#[doc(hidden)]
 pub use pattern::matches;
-#[doc(hidden)]
 pub use pieces::chunked_changes;
 pub use pieces::{Pieces, pieces};
-#[doc(hidden)]
 pub use reading::Marks;
 pub use reading::{Feed, Feeds, Language};
 pub use select::{BadTables, Tables};
-#[doc(hidden)]
 pub use shape::Shape;
-#[doc(hidden)]
 pub use unmatched::Filters;
-#[doc(hidden)]
 pub use warning::Warning;
 pub use xa::Unfinished;
 pub(crate) use xa::dialect_at;

@@ -20,7 +20,6 @@ const SEGMENT: LogOptions = LogOptions { segment_bytes: 16 << 20 };
 const JOIN_BYTES: usize = 16 << 20;
 
 /// Where the past is, for one feed.
-#[doc(hidden)]
 pub struct Older {
     pub runtime: Handle,
     pub archive: Archive,

@@ -23,7 +23,6 @@ pub fn pieces(reader: &LogReader, first: Option<Lsn>, end: Lsn) -> Result<Pieces
 ///
 /// # Errors
 /// Those of [`pieces`]; [`Error::Changes`].
-#[doc(hidden)]
 pub fn chunked_changes(
     reader: &LogReader,
     first: Option<Lsn>,

@@ -17,7 +17,6 @@
 //! shows; `compare` and `locate` decide; `message` is what verb and agents say.
 //! Does not: hold an applier or the ACKs, keep a lease (agent), walk tables and tell (cli).
 
-#[doc(hidden)]
 pub mod by_rows;
 mod across_versions;
 mod catalog;
@@ -31,12 +30,9 @@ mod place;
 mod reading;
 mod select;
 pub mod snapshot;
-#[doc(hidden)]
 pub mod unheld;
-#[doc(hidden)]
 pub mod xa_commit;
 
-#[doc(hidden)]
 pub use across_versions::fuzz_definition;
 pub use compare::{ObjectDifference, Presence, compare, unseen};
 pub use error::Error;
@@ -46,7 +42,6 @@ pub use message::{
     Ask, Catalog, Chunk, Column, Held, Nothing, Object, ObjectKind, Refusal, Request, RowPrint,
     Rows, Snapshot, Table, TableName,
 };
-#[doc(hidden)]
 pub use place::place_of_gtids;
 pub use place::{Place, UpTo, place, same_data};
 pub use reading::{Reading, settle};

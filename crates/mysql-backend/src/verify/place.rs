@@ -43,7 +43,6 @@ pub fn place(reader: &LogReader, up_to: &UpTo, hint: Option<Lsn>) -> Result<Opti
 }
 
 /// As [`place`], for a snapshot that shows exactly `executed`, none of it after the record `through`.
-#[doc(hidden)]
 pub fn place_of_gtids(
     reader: &LogReader,
     executed: &MysqlGtidSet,

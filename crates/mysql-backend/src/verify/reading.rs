@@ -56,14 +56,12 @@ impl Reading {
     }
 
     /// The same at a replica of a server with this version.
-    #[doc(hidden)]
     pub async fn begin_behind(session: Session, source_version: &str) -> Result<Reading, Error> {
         let has_old_source = is_mysql_5_7(session.family(), source_version);
         Ok(Reading { has_old_source, ..Reading::begin(session).await? })
     }
 
     /// The same at a source, which may be external.
-    #[doc(hidden)]
     pub async fn begin_at(mut session: Session, server: &ServerConfig) -> Result<Reading, Error> {
         let kept_locks = KeptLocks::watch(&mut session, server).await?;
         Ok(Reading { kept_locks, ..Reading::begin(session).await? })
@@ -78,7 +76,6 @@ impl Reading {
     }
 
     /// As [`Reading::catalog`], of `only` these tables if there are any.
-    #[doc(hidden)]
     pub async fn catalog_of(&mut self, only: &[TableName]) -> Result<Catalog, Error> {
         let found = catalog::read(&mut self.session, only).await;
         self.let_go().await?;

@@ -13,11 +13,9 @@ use super::Error;
 use super::snapshot::OPEN;
 
 /// Between attempts: INNODB_TRX is a cache that is refreshed only after 100 ms without a reader.
-#[doc(hidden)]
 pub const PAUSE: Duration = Duration::from_millis(110);
 
 /// One attempt. `None`: a commit came in between.
-#[doc(hidden)]
 pub async fn open(session: &mut Session) -> Result<Option<MysqlGtidSet>, Error> {
     // The cache is fresh if it shows this very statement. One packet keeps the window short.
     let nonce = rand::random::<u64>();

@@ -10,7 +10,6 @@ use super::{
 
 /// The kind of a chunked transaction, as far as its first chunk tells.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Opening {
     /// An ordinary transaction.
     Rows,
@@ -55,7 +54,6 @@ impl Opening {
 }
 
 /// The GTID of the transaction that `chunk` begins. `None` for a later chunk.
-#[doc(hidden)]
 pub fn first_gtid(chunk: &Bytes) -> Option<wal::Gtid> {
     let event = events(chunk).next()?.ok()?;
     // Capture needs checksums.
@@ -70,7 +68,6 @@ pub fn first_gtid(chunk: &Bytes) -> Option<wal::Gtid> {
 }
 
 /// Takes whole events from the front of `rest` until they fill a chunk.
-#[doc(hidden)]
 pub fn take_chunk(rest: &mut Bytes) -> Result<Bytes, Error> {
     let mut len = 0;
     for event in events(rest) {

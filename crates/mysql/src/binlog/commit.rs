@@ -12,7 +12,6 @@ use super::{
 
 /// One transaction, without its data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Commit {
     pub gtid: Option<Gtid>,
     pub end: BinlogPosition,
@@ -24,7 +23,6 @@ pub struct Commit {
 
 /// What the GTID and BEGIN events say about concurrency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum CommitOrder {
     /// `group` is `None` for a group commit of one transaction.
     Mariadb {
@@ -41,7 +39,6 @@ pub enum CommitOrder {
 ///
 /// # Errors
 /// An event is truncated or malformed.
-#[doc(hidden)]
 pub fn commits(
     bytes: &Bytes,
     start: &BinlogPosition,
@@ -98,7 +95,6 @@ fn begin(event: &Event, checksum: Checksum) -> Result<(Option<Gtid>, CommitOrder
 ///
 /// MariaDB writes one more group while a group waits. MySQL writes any number, but a waiting session
 /// sends no second transaction, and the logical clock does not advance.
-#[doc(hidden)]
 pub fn could_all_wait(commits: &[Commit]) -> bool {
     let (mut groups, mut last_group) = (0, None);
     let (mut sessions, mut first) = (HashSet::new(), None);

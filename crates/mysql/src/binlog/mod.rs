@@ -13,17 +13,14 @@
 
 mod assembly;
 mod assembly_group;
-#[doc(hidden)]
 pub mod commit;
 mod chunk;
 mod compressed;
-#[doc(hidden)]
 pub mod context_events;
 mod control;
 mod error;
 mod event;
 mod format_description;
-#[doc(hidden)]
 pub mod gap;
 mod gtid_event;
 pub mod gtid_set;
@@ -32,7 +29,6 @@ mod kind;
 mod payload;
 mod query;
 mod query_role;
-#[doc(hidden)]
 pub mod reader;
 mod rebuild;
 mod rows;
@@ -44,17 +40,14 @@ mod tests;
 
 pub(crate) use assembly::EVENT_MAX;
 pub use assembly::{Assembled, Assembler, AssemblerOptions, PIECE_BYTES};
-#[doc(hidden)]
 pub use chunk::{Opening, first_gtid, take_chunk};
 pub use compressed::{expand_compressed, is_compressed};
 pub use control::{GtidList, Heartbeat, Rotate, XaPrepare, Xid};
 pub use error::Error;
-#[doc(hidden)]
 pub use event::build as build_event;
 pub use event::{Checksum, Event, EventFlags, EventHeader, Events, begins_transaction, events};
 pub use format_description::FormatDescription;
 pub use gtid_event::{MariadbGtidEvent, MariadbXid, MysqlGtidEvent};
-#[doc(hidden)]
 pub use gtid_set::GtidState;
 pub use gtid_set::{BadGtidSet, GtidSet, MariadbGtidList, MysqlGtidSet};
 pub use inverse::inverse;
@@ -62,7 +55,6 @@ pub use kind::EventKind;
 pub use payload::{Payload, PayloadCompression, expand_payload};
 pub use query::QueryEvent;
 pub use query_role::QueryRole;
-#[doc(hidden)]
 pub use rebuild::with_rows;
 pub use rows::{Cell, Image, RowsEvent, decimal_len};
 pub use status_vars::{QueryCharset, StatusVars};

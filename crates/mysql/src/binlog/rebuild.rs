@@ -16,7 +16,6 @@ const FLAGS: usize = 2;
 ///
 /// # Errors
 /// Those of [`RowsEvent::decode`].
-#[doc(hidden)]
 pub fn with_rows(
     like: &Event,
     (before, after): (bool, bool),

@@ -142,7 +142,6 @@ impl<'a> RowsEvent<'a> {
     }
 
     /// As [`RowsEvent::row`], and returns the bytes of the row's images. Only an update has a second one.
-    #[doc(hidden)]
     pub fn row_images(
         &self,
         table: &TableMap,

@@ -18,7 +18,6 @@ const OLD_FRACTION: u16 = 0x100;
 impl ColumnType {
     /// MariaDB 5.3 logs TIME, DATETIME and TIMESTAMP with a fraction under the type codes of those without, in another
     /// format. Only the table's definition has the `digits`.
-    #[doc(hidden)]
     pub fn with_old_fraction(self, digits: u8) -> ColumnType {
         let applies = matches!(self.code, 7 | 11 | 12) && (1..=6).contains(&digits);
         ColumnType {

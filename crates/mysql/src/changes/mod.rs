@@ -18,12 +18,9 @@ mod cascade;
 mod compressed;
 mod charset;
 mod charset_tables;
-#[doc(hidden)]
 pub mod credentials;
-#[doc(hidden)]
 pub mod defined;
 mod error;
-#[doc(hidden)]
 pub mod json;
 mod legacy_charset;
 mod line;
@@ -31,10 +28,8 @@ pub(crate) mod number;
 mod outline;
 mod row_hash;
 mod savepoint;
-#[doc(hidden)]
 pub mod selected;
 mod sql_type;
-#[doc(hidden)]
 pub mod statement;
 mod statement_text;
 mod table;
@@ -44,24 +39,17 @@ mod tests;
 mod transaction;
 mod value;
 
-#[doc(hidden)]
 pub use cascade::CascadeSigns;
 pub use charset::charset_of_collation;
 pub use error::Error;
 pub use json::{DECIMAL, Difference, Json};
-#[doc(hidden)]
 pub use legacy_charset::decode_legacy;
-#[doc(hidden)]
 pub use line::numbered_where;
 pub use line::{Envelope, Line, Numbered, numbered};
-#[doc(hidden)]
 pub use row_hash::DeclaredColumns;
-#[doc(hidden)]
 pub use savepoint::may_set_savepoint;
-#[doc(hidden)]
 pub use statement_text::THREAD_SPECIFIC;
 pub use table::{Column, Detail, Dialect, Table};
-#[doc(hidden)]
 pub use temporal::{clock, day};
 pub use transaction::{Change, Changes, Operation, Row, RowChange, xid};
 pub use value::Value;

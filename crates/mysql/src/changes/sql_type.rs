@@ -9,7 +9,6 @@ use super::selected::Declared;
 impl Column {
     /// Such as `decimal(10,2) unsigned`. Right only with `binlog_row_metadata=FULL`. MariaDB's UUID, INET4 and INET6
     /// are `binary(16)` and `binary(4)`.
-    #[doc(hidden)]
     pub fn sql_type(&self) -> String {
         let meta = self.kind.meta;
         let number = |name: &str| signed(name, self.unsigned);

@@ -61,7 +61,6 @@ pub fn unicode_session(event: &Event) -> (StatusVars<'static>, Family) {
 }
 
 /// As [`is_dml`], for the statement that `lexer` is about to read.
-#[doc(hidden)]
 pub fn changes_rows(lexer: Lexer<'_>) -> bool {
     let mut tokens = tokens(lexer);
     match tokens.next() {

@@ -120,7 +120,6 @@ impl std::fmt::Debug for More {
 
 impl Changes {
     /// The same changes, for a chunked transaction of another class such as CREATE TABLE ... SELECT.
-    #[doc(hidden)]
     pub fn with_class(self, class: TransactionClass) -> Changes {
         Changes { class, ..self }
     }
@@ -139,7 +138,6 @@ impl Changes {
     ///
     /// # Errors
     /// [`Error::Binlog`], and those of the chunks.
-    #[doc(hidden)]
     pub fn in_chunks<I>(
         dialect: Dialect,
         open: impl Fn() -> Result<I, Error>,
@@ -181,38 +179,32 @@ impl Changes {
 
     /// The same with text in legacy character sets (sjis, gbk, cp1251, ...) converted, instead of given as
     /// bytes. [`Changes::verbatim`] overrides it.
-    #[doc(hidden)]
     pub fn convert_charsets(self, convert_charsets: bool) -> Changes {
         Changes { convert_charsets, ..self }
     }
 
     /// The same with DML in statement format as [`Change::Statement`], instead of an error.
-    #[doc(hidden)]
     pub fn report_statements(self, report_statements: bool) -> Changes {
         Changes { report_statements, ..self }
     }
 
     /// The same with what only the tables' definitions say about their columns.
-    #[doc(hidden)]
     pub fn with_declared_columns(self, declared: Arc<dyn DeclaredColumns>) -> Changes {
         Changes { declared: Some(declared), ..self }
     }
 
     /// Savepoints that the transaction set more than once and rolled back to. The changes are right unless a
     /// trigger or stored function set one of them; see [`may_set_savepoint`](super::may_set_savepoint).
-    #[doc(hidden)]
     pub fn reused_savepoints(&self) -> impl Iterator<Item = &str> {
         self.outline.iter().flat_map(|outline| &outline.reused_savepoints).map(String::as_str)
     }
 
     /// The start of the transaction's first DML in statement format, quoted.
-    #[doc(hidden)]
     pub fn first_dml(&self) -> Option<&str> {
         self.outline.as_ref()?.first_dml.as_deref()
     }
 
     /// `None` if the transaction was not read ahead.
-    #[doc(hidden)]
     pub fn cascade_signs(&self) -> Option<&CascadeSigns> {
         self.outline.as_ref().map(|outline| &outline.cascades)
     }

@@ -115,7 +115,6 @@ impl Error {
     }
 
     /// The server does not accept this user and password.
-    #[doc(hidden)]
     pub fn is_refused_login(&self) -> bool {
         matches!(self, Error::Server { code, .. } if crate::server::LOGIN_REFUSED.contains(code))
     }

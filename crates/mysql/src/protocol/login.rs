@@ -105,7 +105,6 @@ impl Connection {
     ///
     /// # Errors
     /// [`Error`]; nothing of the connection is left.
-    #[doc(hidden)]
     pub async fn connect(server: &ServerConfig, manner: &Manner) -> Result<Connection, Error> {
         let attempt = |server: ServerConfig| async move {
             match (Self::open_at(&server, manner, server.port).await, server.fallback_port) {
@@ -352,7 +351,6 @@ impl Connection {
 }
 
 /// A request to use another plugin: its name, then its challenge, which may end with a NUL.
-#[doc(hidden)]
 pub fn switch(rest: &[u8]) -> Result<(Vec<u8>, Vec<u8>), Error> {
     let broken = |_| Error::Malformed { what: "the request for another authentication plugin" };
     let mut reader = Reader::new(rest, "plugin");

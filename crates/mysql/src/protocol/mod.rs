@@ -10,13 +10,9 @@
 //! Outside `server`, does not: understand results, reconnect, or send more than 16 MiB in one packet.
 
 mod error;
-#[doc(hidden)]
 pub mod login;
-#[doc(hidden)]
 pub mod packets;
-#[doc(hidden)]
 pub mod server;
-#[doc(hidden)]
 pub mod transport;
 
 pub use error::Error;

@@ -25,7 +25,6 @@ pub async fn binlog_end(session: &mut Session) -> Result<BinlogPosition, Error> 
 }
 
 /// The status row: file, offset, … MySQL renamed the statement; MariaDB keeps the old spelling.
-#[doc(hidden)]
 pub async fn status(session: &mut Session) -> Result<Row, Error> {
     let spellings: &[&str] = match session.family() {
         Family::Mysql => &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"],

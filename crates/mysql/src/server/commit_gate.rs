@@ -10,7 +10,6 @@ const VARIABLES: &str =
 
 /// Semi-sync and `read_only` at one moment. Reading it needs no privilege and takes no lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct CommitGate {
     /// `None` where MySQL's plugin is not installed.
     pub semi_sync: Option<SemiSync>,

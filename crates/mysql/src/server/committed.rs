@@ -15,7 +15,6 @@ const UNREADABLE_EVENT: u16 = 1220;
 // A client gets OK only after the engine's commit, so none has got it for a transaction outside this.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 #[schemars(rename = "CommittedTransactions")]
 pub enum Committed {
     /// A binlog position.
@@ -62,7 +61,6 @@ impl Committed {
 ///
 /// # Errors
 /// As [`Session::rows`].
-#[doc(hidden)]
 pub async fn crashed_after(session: &mut Session, last: &BinlogPosition) -> Result<bool, Error> {
     if binlog_end(session).await?.file == last.file {
         return Ok(false);

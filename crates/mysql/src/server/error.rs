@@ -202,7 +202,6 @@ const ACCOUNT_LIMIT: [u16; 2] = [1203, 1226];
 
 impl Error {
     /// Whether a login was refused because the account has reached one of its limits.
-    #[doc(hidden)]
     pub fn is_account_limit(&self) -> bool {
         matches!(self, Error::Connect { source, .. }
             if matches!(&**source, mysql_async::Error::Server(error) if ACCOUNT_LIMIT.contains(&error.code)))
@@ -254,7 +253,6 @@ impl Error {
     }
 
     /// Whether the account, its privileges or the TLS settings must change before another attempt can succeed.
-    #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
         use mysql_async::{Error as Driver, IoError};
         match self {

@@ -13,75 +13,55 @@
 
 mod connection;
 mod binlog_end;
-#[doc(hidden)]
 pub mod binlog_readers;
 mod commit_gate;
-#[doc(hidden)]
 pub mod committed;
-#[doc(hidden)]
 pub mod data_directory;
 mod error;
 mod family;
-#[doc(hidden)]
 pub mod flushes;
 mod gtid_state;
 mod identity;
 mod mode;
 mod native;
-#[doc(hidden)]
 pub mod own_gtid;
-#[doc(hidden)]
 pub mod page_cache;
 pub mod read_lock;
 mod release;
 pub mod router_lock;
-#[doc(hidden)]
 pub mod scheduled_events;
 mod schema;
 mod semi_sync;
 mod shared_settings;
 pub mod startup;
 mod variables;
-#[doc(hidden)]
 pub mod version;
 
 pub use crate::sql::quoting::{quote, quote_bytes, quote_name};
-#[doc(hidden)]
 pub use binlog_end::had_position;
-#[doc(hidden)]
 pub use binlog_end::status as binlog_status;
 pub use binlog_end::{binlog_end, first_binlog_file};
-#[doc(hidden)]
 pub use commit_gate::CommitGate;
-#[doc(hidden)]
 pub use connection::external;
-#[doc(hidden)]
 pub use connection::row_stream::RowStream;
 pub(crate) use connection::session::LOGIN_REFUSED;
 pub use connection::session::{Row, Session, driver_options, text};
-#[doc(hidden)]
 pub use connection::session_state;
-#[doc(hidden)]
 pub use connection::tunnel::Tunnel;
 pub use error::Error;
 pub use family::Family;
 pub use gtid_state::{executed_gtids, gtids_before, gtids_in_use, reset_binlog, stand_at};
 pub use identity::{ServerIdentity, identity};
 pub use mode::{hold_writes, is_read_only, let_write, make_replica, set_read_only};
-#[doc(hidden)]
 pub use mysql_async::InfileData;
 pub use native::{Native, Upstream, native, replicate, resume, stop_replicating, withdraw};
-#[doc(hidden)]
 pub use release::{
     RELEASE_MARK_QUERY, RELEASE_VARIABLES, clear_release_mark, release_mark, release_signal,
     signal_release, write_release_mark,
 };
 pub use schema::create_schema;
-#[doc(hidden)]
 pub use schema::{is_own_table, schema_objects};
-#[doc(hidden)]
 pub use semi_sync::install_semi_sync;
 pub use semi_sync::{SemiSync, disable_semi_sync, enable_semi_sync, leave_semi_sync, semi_sync};
-#[doc(hidden)]
 pub use shared_settings::SHARED_SETTINGS;
 pub use variables::Variables;

@@ -5,12 +5,10 @@ use wal::Gtid;
 use crate::binlog::GtidSet;
 
 /// Gives the arguments of [`last`]. Needs no privilege, and does not wait behind COMMITs.
-#[doc(hidden)]
 pub const QUERY: &str =
     "SELECT @@server_uuid, IF(@@GLOBAL.gtid_mode = 'ON', @@GLOBAL.gtid_executed, '')";
 
 /// `None` if the server has generated none, or tagged ones too: their order is not known.
-#[doc(hidden)]
 pub fn last(server_uuid: &str, executed: &str) -> Option<Gtid> {
     let own = executed.split(',').map(str::trim).find(|part| part.starts_with(server_uuid))?;
     let GtidSet::Mysql(own) = own.parse().ok()? else { return None };

@@ -9,7 +9,6 @@ pub(super) const MISSING: [u16; 2] = [1049, 1146];
 const RELEASED_TIMEOUT: &str = "10001";
 
 /// Lets routers see the release while no agent can tell them. After semi-sync was switched off.
-#[doc(hidden)]
 pub async fn signal_release(session: &mut Session) -> Result<(), Error> {
     if let Some(now) = super::semi_sync(session).await? {
         session.execute(format!("SET GLOBAL {}={RELEASED_TIMEOUT}", timeout_name(&now))).await?;
@@ -18,17 +17,14 @@ pub async fn signal_release(session: &mut Session) -> Result<(), Error> {
 }
 
 /// Reads what [`release_signal`] needs, and whether the server takes writes.
-#[doc(hidden)]
 pub const RELEASE_VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl_semi_sync_%' \
      OR Variable_name IN ('read_only', 'super_read_only', 'offline_mode')";
 
 /// Returns a row if the server has the mark.
-#[doc(hidden)]
 pub const RELEASE_MARK_QUERY: &str =
     "SELECT released_at FROM plimsoll.released WHERE server_id = @@GLOBAL.server_id";
 
 /// Whether semi-sync is off because of a release. `None` if only the mark can tell.
-#[doc(hidden)]
 pub fn release_signal(variables: &Variables) -> Option<bool> {
     let now = super::SemiSync::of(variables, &Variables::default())?;
     let is_signaled = variables.get(&timeout_name(&now)) == Some(RELEASED_TIMEOUT);
@@ -41,7 +37,6 @@ fn timeout_name(now: &super::SemiSync) -> String {
 
 /// When this server was released, if the cluster has not taken note of that yet. A row that came
 /// with a backup of another server does not count.
-#[doc(hidden)]
 pub async fn release_mark(session: &mut Session) -> Result<Option<String>, Error> {
     match session.value(RELEASE_MARK_QUERY).await {
         Err(error) if error.number().is_some_and(|number| MISSING.contains(&number)) => Ok(None),
@@ -50,7 +45,6 @@ pub async fn release_mark(session: &mut Session) -> Result<Option<String>, Error
 }
 
 /// Writes the mark, outside the binlog.
-#[doc(hidden)]
 pub async fn write_release_mark(session: &mut Session) -> Result<(), Error> {
     super::create_schema(session).await?;
     let sql = "REPLACE INTO plimsoll.released VALUES (@@GLOBAL.server_id, UTC_TIMESTAMP(6))";
@@ -58,7 +52,6 @@ pub async fn write_release_mark(session: &mut Session) -> Result<(), Error> {
 }
 
 /// Deletes the mark if there is one, outside the binlog.
-#[doc(hidden)]
 pub async fn clear_release_mark(session: &mut Session) -> Result<(), Error> {
     if release_mark(session).await?.is_some() {
         session.without_binlog().await?;

@@ -25,7 +25,6 @@ const SUSPENDED: &str = "STATUS LIKE '%SIDE_DISABLED' AND (EXECUTE_AT IS NULL OR
 const LIST_LIFETIME: Duration = Duration::from_millis(50);
 
 /// Starts or stops the scheduler. `event_scheduler=DISABLED` stays.
-#[doc(hidden)]
 pub async fn set_scheduler(session: &mut Session, on: bool) -> Result<(), Error> {
     let (from, to) = if on { ("OFF", "ON") } else { ("ON", "OFF") };
     if session.value("SELECT @@GLOBAL.event_scheduler").await?.as_deref() != Some(from) {
@@ -37,13 +36,11 @@ pub async fn set_scheduler(session: &mut Session, on: bool) -> Result<(), Error>
 }
 
 /// Marks all enabled events as a replica's.
-#[doc(hidden)]
 pub async fn suspend(session: &mut Session) -> Result<(), Error> {
     alter_all(session, ENABLED, &AS_REPLICA).await
 }
 
 /// As [`suspend`], without listing the other events, unless this one has been renamed or the server refuses.
-#[doc(hidden)]
 pub async fn suspend_one(session: &mut Session, schema: &str, name: &str) -> Result<(), Error> {
     let (table, schema_column, name_column) = match session.family() {
         // Its information_schema reads every event, whatever the condition.
@@ -73,13 +70,11 @@ pub async fn suspend_one(session: &mut Session, schema: &str, name: &str) -> Res
 }
 
 /// Enables the events that were enabled at the previous source.
-#[doc(hidden)]
 pub async fn resume(session: &mut Session) -> Result<(), Error> {
     alter_all(session, SUSPENDED, &["ENABLE"]).await
 }
 
 /// The number of events that [`resume`] would enable.
-#[doc(hidden)]
 pub async fn count_suspended(session: &mut Session) -> Result<usize, Error> {
     Ok(list(session, SUSPENDED).await?.len())
 }

@@ -29,13 +29,11 @@ pub async fn create_schema(session: &mut Session) -> Result<(), Error> {
 }
 
 /// Whether the agent creates a table of this name in the `plimsoll` schema.
-#[doc(hidden)]
 pub fn is_own_table(name: &[u8]) -> bool {
     tables().any(|table| table.as_bytes() == name)
 }
 
 /// What the `plimsoll` schema holds now: `TABLE` or `VIEW`, and the name.
-#[doc(hidden)]
 pub async fn schema_objects(session: &mut Session) -> Result<Vec<(String, String)>, Error> {
     let sql = "SELECT IF(TABLE_TYPE='VIEW','VIEW','TABLE'),TABLE_NAME \
                FROM information_schema.TABLES WHERE TABLE_SCHEMA='plimsoll'";

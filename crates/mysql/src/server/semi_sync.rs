@@ -130,7 +130,6 @@ pub async fn enable_semi_sync(session: &mut Session) -> Result<(), Error> {
 }
 
 /// Installs MySQL's plugin if it is missing, and leaves semi-sync disabled.
-#[doc(hidden)]
 pub async fn install_semi_sync(session: &mut Session) -> Result<(), Error> {
     if known(session).await?.is_none() {
         install(session).await?;

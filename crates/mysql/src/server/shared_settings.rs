@@ -1,7 +1,6 @@
 //! The global variables that should be equal on all servers, because they change an application's results.
 
 /// Each variable, and its name in an option file if `plimsoll join` copies it. A flavor or version lacks some.
-#[doc(hidden)]
 pub const SHARED_SETTINGS: [(&str, Option<&str>); 29] = [
     ("time_zone", Some("default_time_zone")),
     ("sql_mode", Some("sql_mode")),

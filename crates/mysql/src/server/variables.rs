@@ -55,7 +55,6 @@ impl Variables {
 
     /// The global variables whose `VARIABLE_NAME` meets `condition`, and the semi-sync status, in one statement.
     /// On MariaDB it waits for any account statement.
-    #[doc(hidden)]
     pub async fn with_semi_sync_status(
         session: &mut Session,
         condition: &str,

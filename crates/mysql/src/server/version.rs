@@ -6,12 +6,10 @@ use super::{Error, Family};
 pub(super) const UNSUPPORTED: &str = "@@version";
 
 /// The tested versions, for messages.
-#[doc(hidden)]
 pub const SUPPORTED: &str = "MariaDB 10.11 and 11.8, MySQL 8.0 (8.0.22 or later), 8.4 and 9.x";
 
 /// How far a version is supported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Support {
     /// Within the range of the tested versions.
     Supported,
@@ -22,7 +20,6 @@ pub enum Support {
 }
 
 /// Classifies `@@version`.
-#[doc(hidden)]
 pub fn support(family: Family, version: &str) -> Support {
     let Some(found) = numbers(version) else { return Support::Untested };
     let (oldest, tested) = match family {
@@ -47,7 +44,6 @@ pub(crate) fn has_new_account_order(family: Family, version: &str) -> bool {
 }
 
 /// Major, minor and patch number.
-#[doc(hidden)]
 pub fn numbers(version: &str) -> Option<(u32, u32, u32)> {
     let mut parts = version.split(|letter: char| !letter.is_ascii_digit());
     let mut next = || parts.next()?.parse().ok();
@@ -55,7 +51,6 @@ pub fn numbers(version: &str) -> Option<(u32, u32, u32)> {
 }
 
 /// Only an external source can be one.
-#[doc(hidden)]
 pub fn is_mysql_5_7(family: Family, version: &str) -> bool {
     family == Family::Mysql && matches!(numbers(version), Some((5, 7, _)))
 }

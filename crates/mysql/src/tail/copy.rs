@@ -15,7 +15,6 @@ use crate::protocol::login::{Connection, Manner};
 const PACKET_MAX: usize = (1 << 30) + (1 << 20);
 
 /// A dump that does not interpret events, so it also passes those that capture refuses.
-#[doc(hidden)]
 pub struct RawDump {
     connection: Connection,
     silence: Duration,

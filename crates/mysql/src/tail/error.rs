@@ -112,7 +112,6 @@ const ER_SUBQUERY_NO_1_ROW: u16 = 1242;
 
 impl Error {
     /// A refusal by the server, with our own finding after its message.
-    #[doc(hidden)]
     pub fn with_note(mut self, note: &str) -> Error {
         if let Error::Connection(protocol::Error::Server { message, .. }) = &mut self {
             *message = format!("{message} ({note})");
@@ -121,13 +120,11 @@ impl Error {
     }
 
     /// Whether the dump has met a file that ends within an event, as MariaDB leaves one when its disk is full.
-    #[doc(hidden)]
     pub fn is_torn_file(&self) -> bool {
         self.refusal().is_some() && self.to_string().contains("truncated in the middle of event")
     }
 
     /// Whether the address has led to another server than the expected one.
-    #[doc(hidden)]
     pub fn is_other_server(&self) -> bool {
         matches!(self, Error::Connection(protocol::Error::Server { code, .. }) if *code == ER_SUBQUERY_NO_1_ROW)
     }
@@ -146,7 +143,6 @@ impl Error {
     }
 
     /// MySQL sends no anonymous transaction under `gtid_mode=ON`, and none with a GTID under `OFF`.
-    #[doc(hidden)]
     pub fn is_gtid_mode_mismatch(&self) -> bool {
         matches!(self, Error::Connection(protocol::Error::Server { code, message, .. })
             if ER_BINLOG.contains(code) && message.contains("transaction when @@GLOBAL.GTID_MODE"))

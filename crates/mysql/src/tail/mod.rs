@@ -11,12 +11,10 @@
 //! `backoff`, since a new connection may mean a new epoch), switch semi-sync on (`server`).
 
 mod ack;
-#[doc(hidden)]
 pub mod copy;
 mod error;
 mod options;
 mod session;
-#[doc(hidden)]
 pub mod stream;
 #[cfg(test)]
 mod tests;

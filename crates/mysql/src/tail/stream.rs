@@ -56,13 +56,11 @@ impl Tail {
     /// # Errors
     /// [`Error`]; [`Error::refusal`] tells why a start was not accepted. A position inside an event is
     /// found by the server only afterwards, so that the refusal may come from [`Tail::next`].
-    #[doc(hidden)]
     pub async fn open(options: TailOptions) -> Result<(Tail, AckSender), Error> {
         Tail::open_at(options, None).await
     }
 
     /// As [`Tail::open`], but only at the server with this `server_id`. Another's refusal of the start would mislead.
-    #[doc(hidden)]
     pub async fn open_at(
         options: TailOptions,
         server_id: Option<u32>,
@@ -132,21 +130,18 @@ impl Tail {
     }
 
     /// Reads for the log from here on; see [`Assembler::capture`].
-    #[doc(hidden)]
     pub fn capture(&mut self) {
         self.assembler.capture();
         self.packets.set_limit(EVENT_MAX + PACKET_MARGIN);
     }
 
     /// Discards events up to `position`; `false` if no event ends there.
-    #[doc(hidden)]
     pub async fn skip_to(&mut self, position: &BinlogPosition) -> Result<bool, Error> {
         self.skip_until(|assembler| assembler.position() >= position).await?;
         Ok(self.position() == position)
     }
 
     /// Reads the header of the file at whose start the dump began: the GTIDs of all earlier files.
-    #[doc(hidden)]
     pub async fn previous_gtids(&mut self) -> Result<Option<GtidState>, Error> {
         self.skip_until(|assembler| assembler.previous_gtids().is_some()).await?;
         Ok(self.assembler.previous_gtids().cloned())
@@ -265,7 +260,6 @@ impl Tail {
 }
 
 /// The event in a packet of the dump, and whether the server waits for an ACK of its end.
-#[doc(hidden)]
 pub fn dumped(packet: &[u8], semi_sync: bool) -> Result<(&[u8], bool), Error> {
     let raw = match packet.split_first() {
         Some((0, raw)) => raw,

@@ -57,7 +57,6 @@ pub struct AgentConfig {
 /// Whether a member's server is promoted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-#[doc(hidden)]
 pub enum Promotion {
     /// By its ranking.
     #[default]

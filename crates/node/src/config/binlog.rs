@@ -14,7 +14,6 @@ const CONNECTIONS: (usize, usize) = (1, 256);
 
 /// A member's binlog server.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct BinlogConfig {
     pub listen: String,
     pub connections: usize,

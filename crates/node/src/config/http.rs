@@ -27,7 +27,6 @@ pub struct HttpAccess {
 
 /// HTTPS with the cluster's own CA, on the same port as plain HTTP.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct OwnHttps {
     pub ca: CaSeeds,
     /// `cluster.encryption`. A port accepts HTTPS even if it is off.

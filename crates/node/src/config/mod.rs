@@ -109,7 +109,6 @@ pub struct ClusterConfig {
 /// TLS with the cluster's own CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-#[doc(hidden)]
 pub enum Encryption {
     #[default]
     Off,

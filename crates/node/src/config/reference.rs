@@ -10,7 +10,6 @@ const TEMPLATE: &str = include_str!("reference.md");
 const ORDER: [&str; 5] = ["cluster", "http", "agent", "coordinator", "router"];
 
 /// The configuration reference as Markdown: what `plimsoll reference config` prints.
-#[doc(hidden)]
 pub fn reference() -> String {
     let root: Value = serde_json::from_str(&schema()).expect("a schema is plain JSON");
     let mut tables = String::new();

@@ -27,13 +27,11 @@ impl Secret {
     ///
     /// # Errors
     /// The file cannot be read, or is not text.
-    #[doc(hidden)]
     pub fn from_password_file(path: &Path) -> io::Result<Secret> {
         Ok(Secret::new(text_file::read(path)?.trim_end_matches(['\r', '\n'])))
     }
 
     /// Names an invisible character that was probably saved by accident: "ends with a space or tab".
-    #[doc(hidden)]
     pub fn stray_character(&self) -> Option<&'static str> {
         let (first, last) = (self.text.chars().next()?, self.text.chars().next_back()?);
         match (first, last) {

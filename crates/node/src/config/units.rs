@@ -123,7 +123,6 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 ///
 /// # Errors
 /// What the text should look like.
-#[doc(hidden)]
 pub fn size(text: &str) -> Result<u64, String> {
     parse_bytes(text).map_err(|why| format!("invalid size {text:?}: {why}"))
 }

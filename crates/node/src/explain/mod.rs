@@ -20,7 +20,6 @@ use serde::{Deserialize, Serialize};
 
 pub use code::{BadCode, Code};
 pub use disk::of_log;
-#[doc(hidden)]
 pub use mysql_only::MysqlOnly;
 
 /// A message with its error code.

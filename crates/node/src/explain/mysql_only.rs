@@ -4,7 +4,6 @@ use super::{Code, Coded};
 
 /// A feature that needs a binlog, or servers that speak MySQL's protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum MysqlOnly {
     Accept,
     Adopt,

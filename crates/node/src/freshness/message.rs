@@ -38,25 +38,19 @@ pub mod kind {
     /// A timestamp: find out whether the server shows everything up to it.
     pub const SHOW: u8 = 104;
     /// A number: does the quorum have all that the server has committed? Answered by [`FOUND`].
-    #[doc(hidden)]
     pub const CONFIRM: u8 = 105;
     /// The number of a pause: the router admits no new writes, and waits for those in progress.
-    #[doc(hidden)]
     pub const PAUSING: u8 = 106;
     /// The number of a pause: the router has no write in progress.
-    #[doc(hidden)]
     pub const PAUSED: u8 = 107;
     /// A number: to whom is your log promised, and what is your read index?
-    #[doc(hidden)]
     pub const POLL: u8 = 108;
     /// JSON: the answer.
-    #[doc(hidden)]
     pub const VOTE: u8 = 109;
 }
 
 /// The body of [`kind::SERVER`]. Sent again whenever it changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Announcement {
     #[serde(flatten)]
     pub description: Description,
@@ -73,7 +67,6 @@ pub struct Announcement {
 
 /// A member's server, and how it commits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Description {
     #[serde(flatten)]
     pub server: Server,
@@ -87,7 +80,6 @@ pub struct Description {
 
 /// An agent's binlog server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct BinlogPort {
     pub host: String,
     pub port: u16,
@@ -98,7 +90,6 @@ pub struct BinlogPort {
 /// How a member's server commits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct CommitMode {
     /// By the operator's choice, COMMITs wait for no quorum.
     pub observing: bool,

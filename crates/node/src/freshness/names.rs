@@ -75,7 +75,6 @@ impl Names {
     }
 
     /// As [`Names::behind`], up to the first transaction that is not `ready`.
-    #[doc(hidden)]
     pub fn behind_while(
         &self,
         seen: u64,

@@ -23,7 +23,6 @@ use crate::rotation::Jobs;
 /// What the request's credentials allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum Access {
     /// Every route.
     Full,
@@ -52,7 +51,6 @@ impl Door {
     ///
     /// # Errors
     /// A file that cannot be used is named; so are certificate and key that do not fit.
-    #[doc(hidden)]
     pub fn open(access: &HttpAccess) -> Result<Door, Error> {
         Ok(Door(Arc::new(RwLock::new(Arc::new(Keys::load(access)?))), Arc::default()))
     }

@@ -44,7 +44,6 @@ impl Credentials {
     }
 
     /// Whether a flag or the environment gives the token, so that the configuration file need not.
-    #[doc(hidden)]
     pub fn has_token(&self) -> bool {
         let variables = ["PLIMSOLL_HTTP_TOKEN", "PLIMSOLL_HTTP_TOKEN_FILE"];
         self.token_file.is_some() || variables.iter().any(|name| std::env::var_os(name).is_some())
@@ -88,7 +87,6 @@ impl Client {
     }
 
     /// As [`Client::new`], with `access` in place of the `[http]` table of `--config`.
-    #[doc(hidden)]
     pub fn with_access(
         given: &Credentials,
         access: &HttpAccess,

@@ -24,15 +24,12 @@ mod throttle;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use access::Access;
 pub use access::Door;
 pub use client::{Answer, Client, Credentials, Stream, client_tls};
-#[doc(hidden)]
 pub use described::refuse_unknown_input;
 pub use error::Error;
 pub use listener::BoundedListener;
-#[doc(hidden)]
 pub use refusal::{Refusal, refuse};
 pub use serve::{Busy, serve};
 pub use throttle::MaxLag;

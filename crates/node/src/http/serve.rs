@@ -96,7 +96,6 @@ pub struct Busy(UnderWay);
 
 impl Busy {
     /// Whether the request came over TLS.
-    #[doc(hidden)]
     pub fn is_encrypted(&self) -> bool {
         self.0.0.encrypted.load(Ordering::Relaxed)
     }

@@ -41,7 +41,6 @@ impl fmt::Display for Versions {
 
 /// Who speaks, for which cluster, with which nonce.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Hello {
     pub versions: Versions,
     pub role: PeerRole,

@@ -106,7 +106,6 @@ impl Identity {
 
     /// Applies `cluster.encryption` to every clone. Turning it on ends each unencrypted connection at its next
     /// message, and its owner connects again.
-    #[doc(hidden)]
     pub fn set_encryption(&self, encryption: Encryption) {
         self.encrypts.store(encryption != Encryption::Off, Ordering::Relaxed);
     }
@@ -122,7 +121,6 @@ impl Identity {
     }
 
     /// For passing on the messages of a peer that has authenticated here.
-    #[doc(hidden)]
     #[must_use]
     pub fn on_behalf_of(&self, peer: &Peer) -> Identity {
         Identity { role: peer.role, name: peer.name.clone(), ..self.clone() }
@@ -150,7 +148,6 @@ impl Identity {
     }
 
     /// For the managed etcd, which must not accept the certificates of other connections.
-    #[doc(hidden)]
     pub fn etcd_ca(&self) -> CaSeeds {
         CaSeeds::with_purpose(&self.keys().cluster, "etcd CA")
     }

@@ -159,7 +159,6 @@ impl std::fmt::Debug for Receiver {
 }
 
 impl Receiver {
-    #[doc(hidden)]
     pub fn new(reader: Box<dyn AsyncRead + Send + Sync + Unpin>, peer: String) -> Receiver {
         Receiver { reader, peer, limit: MESSAGE_BYTES_DEFAULT, buffer: BytesMut::new() }
     }

@@ -16,7 +16,6 @@
 mod connection;
 mod error;
 mod handshake;
-#[doc(hidden)]
 pub mod hello;
 mod identity;
 mod message;

@@ -25,7 +25,6 @@ pub fn due(segments: &[SegmentInfo], catalog: &Catalog, committed: Option<Lsn>) 
 }
 
 /// [`due`] for the segments of `reader` that can be archived.
-#[doc(hidden)]
 pub fn due_in(reader: &LogReader, catalog: &Catalog, committed: Option<Lsn>) -> Option<Due> {
     let first = reader.first_archivable()?;
     let mut segments = reader.segments_in_memory();

@@ -20,26 +20,22 @@ struct Stored {
 
 /// The mark of one log. Its methods do file I/O.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct CommitMark {
     log: LogHandle,
     path: PathBuf,
 }
 
 impl CommitMark {
-    #[doc(hidden)]
     pub fn new(log: LogHandle, folder: &Path) -> CommitMark {
         CommitMark { log, path: folder.join(FILE) }
     }
 
     /// The newest record known to be committed, now or before a restart.
-    #[doc(hidden)]
     pub fn committed(&self) -> Option<Lsn> {
         self.visible().or_else(|| self.stored())
     }
 
     /// Stores the commit point once it has moved into another segment.
-    #[doc(hidden)]
     pub fn advance(&self) -> Result<(), wal::Error> {
         let Some(visible) = self.visible() else { return Ok(()) };
         let segments = self.log.reader.segments_in_memory();
@@ -54,7 +50,6 @@ impl CommitMark {
     }
 
     /// As [`LogHandle::remove_before`], also before the first epoch after a restart.
-    #[doc(hidden)]
     pub fn remove_before(&self, keep: Lsn) -> Result<Removal, wal::Error> {
         self.log.remover.remove_before(self.committed().map_or(Lsn::FIRST, |lsn| lsn.min(keep)))
     }

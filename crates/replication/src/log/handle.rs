@@ -191,7 +191,6 @@ impl LogHandle {
     }
 
     /// Changes after [`Progress::promised`] has, and not with each flush.
-    #[doc(hidden)]
     pub fn promised(&self) -> watch::Receiver<Option<Shipper>> {
         self.promised.clone()
     }

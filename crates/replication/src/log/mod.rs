@@ -10,22 +10,17 @@
 //! Does not know the quorum, the network or the source; does not decide what is committed.
 
 mod append;
-#[doc(hidden)]
 pub mod commit_mark;
-#[doc(hidden)]
 pub mod commit_point;
 mod error;
 mod gate;
 mod handle;
 pub mod history;
-#[doc(hidden)]
 pub mod promise;
-#[doc(hidden)]
 pub mod reserve;
 mod service;
 
 #[cfg(feature = "sim")]
-#[doc(hidden)]
 #[allow(clippy::unwrap_used)]
 pub mod fixtures;
 #[cfg(test)]

@@ -64,13 +64,11 @@ impl PromiseFile {
     }
 }
 
-#[doc(hidden)]
 pub fn encode(promised: Shipper) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&Stored { promised, crc: checksum(promised) })
 }
 
 /// What a stored promise says; why it says nothing.
-#[doc(hidden)]
 pub fn decode(text: &[u8]) -> Result<Shipper, String> {
     let stored: Stored = serde_json::from_slice(text).map_err(|error| error.to_string())?;
     if stored.crc != checksum(stored.promised) {

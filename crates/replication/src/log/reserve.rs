@@ -17,20 +17,17 @@ const STEP_MAX: u64 = 4 << 20;
 
 /// The reserve of one member.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct Reserve {
     path: PathBuf,
     segment_bytes: u64,
 }
 
 impl Reserve {
-    #[doc(hidden)]
     pub fn new(folder: &Path, segment_bytes: u64) -> Reserve {
         Reserve { path: folder.join(FILE), segment_bytes }
     }
 
     /// Shrinks the reserve by a step if the disk is full, and restores it when there is space again.
-    #[doc(hidden)]
     pub fn adjust(&self, free: u64) -> io::Result<()> {
         let held = std::fs::metadata(&self.path).map_or(0, |file| file.len());
         let wanted = self.wanted(held, free);
@@ -42,7 +39,6 @@ impl Reserve {
     }
 
     /// Gives up all of it, to delete segments. `false` if there was none.
-    #[doc(hidden)]
     pub fn spend(&self) -> bool {
         std::fs::remove_file(&self.path).is_ok()
     }

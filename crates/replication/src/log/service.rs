@@ -64,7 +64,6 @@ impl LogService {
     }
 
     /// What [`LogService::run`] serves on `runtime`.
-    #[doc(hidden)]
     pub fn new(
         folder: &Path,
         log: Log,
@@ -109,7 +108,6 @@ impl LogService {
     }
 
     /// Writes and fsyncs block the thread on purpose: what else is on it waits for them anyway.
-    #[doc(hidden)]
     pub async fn run(&mut self) -> Result<(), Error> {
         while let Some(first) = self.requests.recv().await {
             self.handle(first)?;

@@ -10,7 +10,6 @@
 //! Does not send, wait or store anything.
 
 pub mod explain;
-#[doc(hidden)]
 pub mod read_index;
 pub mod rule;
 mod tracker;

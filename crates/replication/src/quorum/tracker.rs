@@ -93,7 +93,6 @@ impl Tracker {
     }
 
     /// Whether the commit point would move if `voter` alone reported `flushed`.
-    #[doc(hidden)]
     pub fn waits_only_for(&self, voter: &Voter, flushed: Lsn) -> bool {
         let supposed = |one: &Voter| {
             if one == voter { Some(flushed) } else { self.reported.get(one)?.flushed }

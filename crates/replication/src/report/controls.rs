@@ -12,7 +12,6 @@ use super::{Commits, View};
     Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum Durability {
     /// Each server, and the quorum.
     #[default]
@@ -24,7 +23,6 @@ pub enum Durability {
 /// The `controls` object of a view and of the coordinator's store. Older builds have none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct Controls {
     /// Observe mode: COMMITs do not wait for the quorum, and there is no automatic failover.
     pub observe: bool,
@@ -84,7 +82,6 @@ impl Controls {
 
 /// The body of a view message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct ViewMessage {
     #[serde(flatten)]
     pub view: View,

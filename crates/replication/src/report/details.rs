@@ -10,7 +10,6 @@ use wal::Lsn;
 /// A member's binlog server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct BinlogServer {
     /// Its `agent.binlog.listen`.
     pub listen: String,
@@ -21,7 +20,6 @@ pub struct BinlogServer {
 /// A native replica or CDC tool that reads from a binlog port.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct BinlogReader {
     /// The `server_id` in its request.
     pub server_id: u32,
@@ -40,7 +38,6 @@ pub struct BinlogReader {
 /// How a server's configuration differs from the source's, beyond [`Rehearsal::settings`], and from its own files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct Drift {
     /// In words.
     pub differences: Vec<String>,
@@ -51,7 +48,6 @@ pub struct Drift {
 /// What quorum durability has changed at a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct Flushing {
     /// Its COMMITs do not flush.
     pub relaxed: bool,
@@ -65,7 +61,6 @@ pub struct Flushing {
 
 /// What a server is applying. Unlike `Report::applied`, it lasts through a promotion, and is only for estimates.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Applying {
     /// The last applied record.
     pub applied: Option<Lsn>,
@@ -75,7 +70,6 @@ pub struct Applying {
 
 /// A transaction whose duration does not follow from its number of records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct LongTransaction {
     pub first: Lsn,
     /// Its last record, as far as the log has been read.
@@ -87,7 +81,6 @@ pub struct LongTransaction {
 /// What the latest fresh logins have shown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct Rehearsal {
     /// Why the member's own server refuses the agent.
     pub own_refusal: Option<String>,
@@ -127,7 +120,6 @@ impl Rehearsal {
 /// The database of a PostgreSQL replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct PostgresServer {
     /// Name or address.
     pub host: String,
@@ -144,7 +136,6 @@ pub struct PostgresServer {
 /// The progress of seeding a member's server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct Seeding {
     /// The step, such as `waiting`, `checking`, `comparing`, `copying`, `indexing` or `finishing`; `stopped` until an operator acts.
     pub phase: String,
@@ -165,7 +156,6 @@ pub struct Seeding {
 
 /// Counters from which the coordinator derives commit rate and latency. They restart with the source role.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct CommitTotals {
     /// Transactions that the quorum has confirmed.
     pub transactions: u64,
@@ -185,7 +175,6 @@ impl CommitTotals {
 /// Whether the log has everything that the source's clients heard OK for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum Commits {
     /// It has: COMMITs wait for the quorum.
     Protected,
@@ -200,7 +189,6 @@ pub enum Commits {
 /// Whether a source's server can commit without its agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum Probe {
     /// It is writable and semi-sync does not hold its COMMITs, or it carries the mark of a release.
     Unguarded,

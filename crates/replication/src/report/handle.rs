@@ -124,7 +124,6 @@ impl Handle {
     }
 
     /// Changes the report that the link sends. Never waits. New measurements alone go with the next periodic report.
-    #[doc(hidden)]
     pub fn update(&self, change: impl FnOnce(&mut Report)) {
         self.report.send_if_modified(|report| {
             let before = report.clone();
@@ -134,13 +133,11 @@ impl Handle {
     }
 
     /// The controls of the newest view; the defaults before the first.
-    #[doc(hidden)]
     pub fn controls(&self) -> Controls {
         self.controls.borrow().clone()
     }
 
     /// A watch on [`Handle::controls`].
-    #[doc(hidden)]
     pub fn watch_controls(&self) -> watch::Receiver<Controls> {
         self.controls.clone()
     }
@@ -164,7 +161,6 @@ impl Handle {
     }
 
     /// Whether a coordinator is connected, and has accepted this member.
-    #[doc(hidden)]
     pub fn is_registered(&self) -> bool {
         matches!(*self.state.borrow(), LinkState::Registered { .. })
     }

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// The default is a source at which clients commit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct SourceHealth {
     /// Why there is no recent evidence that a client can log in and commit.
     pub problem: Option<String>,
@@ -28,7 +27,6 @@ pub struct SourceHealth {
 /// would be the same at another server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum ServerFault {
     /// It has not committed for a few seconds.
     Stalled,

@@ -126,7 +126,6 @@ impl CoordinatorLink {
     }
 
     /// As [`CoordinatorLink::remember`].
-    #[doc(hidden)]
     pub fn remember_controls(&mut self, controls: Controls) {
         self.remembered_controls = controls;
     }

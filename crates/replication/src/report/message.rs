@@ -318,7 +318,6 @@ pub enum MemberRole {
 
 impl MemberRole {
     /// As in JSON.
-    #[doc(hidden)]
     pub fn as_str(self) -> &'static str {
         match self {
             MemberRole::Source => "source",

@@ -20,24 +20,18 @@ mod link;
 mod member;
 mod message;
 mod router;
-#[doc(hidden)]
 pub mod phase;
-#[doc(hidden)]
 pub mod saved_coordinators;
 
 pub use consumer::{Consumer, ConsumerAsk, FeedStart, Subscription};
-#[doc(hidden)]
 pub use controls::{Controls, Durability, ViewMessage};
-#[doc(hidden)]
 pub use coordinators::{CoordinatorList, LEADER_WITHIN, REDIRECT, RELAY, Redirect, Relay, Route};
-#[doc(hidden)]
 pub use details::{
     Applying, BinlogReader, BinlogServer, CommitTotals, Commits, Drift, Flushing, LongTransaction,
     PostgresServer, Probe, Rehearsal, Seeding,
 };
 pub use error::Error;
 pub use handle::{Handle, LinkState};
-#[doc(hidden)]
 pub use health::{ServerFault, SourceHealth};
 pub use knowledge::Knowledge;
 pub use link::CoordinatorLink;
@@ -46,5 +40,4 @@ pub use message::{
     ANSWER, Answer, Ask, KNOWN, LogIdentity, MAX_BODY, Mark, MemberRole, MemberView, Protection,
     REPORT, REQUEST, Registration, Reply, Request, ServerAddress, Standing, VIEW, View,
 };
-#[doc(hidden)]
 pub use router::{ROUTER_PORTS, RouterPorts};

@@ -42,22 +42,16 @@ pub mod kind {
     /// Empty: it does.
     pub const BEGUN: u8 = 43;
     /// JSON: a question to the agent about its server. Such a connection carries nothing else.
-    #[doc(hidden)]
     pub const INQUIRY: u8 = 44;
     /// JSON: the answer.
-    #[doc(hidden)]
     pub const ANSWER: u8 = 45;
     /// JSON: a request for a snapshot of the agent's server. Such a connection carries nothing else.
-    #[doc(hidden)]
     pub const SEED: u8 = 46;
     /// JSON: the snapshot's catalog, its end, a failure, or a sign of life.
-    #[doc(hidden)]
     pub const SEED_NOTE: u8 = 47;
     /// Compressed rows of one table.
-    #[doc(hidden)]
     pub const SEED_ROWS: u8 = 48;
     /// JSON: a request for a snapshot for another engine, and later the tables to send. Answered like [`SEED`].
-    #[doc(hidden)]
     pub const EXPORT: u8 = 49;
 }
 

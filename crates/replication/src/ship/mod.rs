@@ -19,7 +19,6 @@ mod commit_delay;
 mod error;
 pub mod fence;
 pub mod fetch;
-#[doc(hidden)]
 pub mod latest;
 pub mod mend;
 pub mod message;

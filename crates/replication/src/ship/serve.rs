@@ -29,14 +29,12 @@ pub async fn serve(
 }
 
 /// A member's connection, with its limits.
-#[doc(hidden)]
 pub fn halves(connection: Connection) -> (wire::Sender, wire::Receiver) {
     let (to, from) = connection.split();
     (to.with_deadline(patience(message::LIMIT)), from.with_limit(message::LIMIT))
 }
 
 /// As [`serve`], where the caller has read the `first` message already.
-#[doc(hidden)]
 pub async fn serve_from(
     first: Option<Message>,
     (peer, (to, mut from)): (String, (wire::Sender, wire::Receiver)),

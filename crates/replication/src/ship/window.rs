@@ -36,7 +36,6 @@ impl Window {
     }
 
     /// Whether clients may wait to read the next frames at a replica. If not, their commit point is sent less often.
-    #[doc(hidden)]
     pub fn expect_readers(&self, expected: bool) {
         self.has_readers.store(expected, Ordering::Relaxed);
     }

@@ -12,7 +12,6 @@ pub(super) const BYTES_MAX: usize = 64;
 
 /// Who a server is: its first word on every connection, which is good for that configuration only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Welcome {
     /// The newest configuration that it knows of.
     pub configuration: u64,
@@ -24,7 +23,6 @@ pub struct Welcome {
 
 /// A client asks for a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Tick {
     /// Chosen by the client, comes back with the answer.
     pub request: u64,
@@ -69,7 +67,6 @@ impl Refusal {
 
 /// A server's answer to one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Answer {
     pub request: u64,
     /// Last value of the run.

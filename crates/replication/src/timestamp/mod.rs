@@ -21,7 +21,6 @@ mod clock;
 mod configuration;
 mod error;
 mod link;
-#[doc(hidden)]
 pub mod message;
 mod panel;
 mod reservation;
@@ -41,11 +40,9 @@ pub use configuration::{
 };
 pub use error::{Error, SilentServer};
 pub use message::Refusal;
-#[doc(hidden)]
 pub use reservation::Reservation;
 pub use run::RunOfTimestamps;
 pub use server::Server;
-#[doc(hidden)]
 pub use server::WallClock;
 
 /// Timestamps of one run at most.

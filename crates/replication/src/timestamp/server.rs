@@ -32,7 +32,6 @@ const WITH_CLOCK: u16 = 2;
 
 /// A host's wall clock, in Unix microseconds. The simulation gives each host its own.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct WallClock(pub Arc<dyn Fn() -> i64 + Send + Sync>);
 
 impl std::fmt::Debug for WallClock {
@@ -107,7 +106,6 @@ impl Server {
     }
 
     /// One that serves on `runtime`, and what keeps its state there.
-    #[doc(hidden)]
     pub fn new(
         disk: &Disk,
         clock: WallClock,
@@ -138,7 +136,6 @@ impl Server {
     }
 
     /// Whether `max_clock_skew` is set.
-    #[doc(hidden)]
     pub fn set_commit_wait(&self, is_on: bool) {
         self.shared.core().reserves_short = is_on;
     }
@@ -156,7 +153,6 @@ impl Server {
     }
 
     /// This host's wall clock, in Unix microseconds.
-    #[doc(hidden)]
     pub fn wall_clock(&self) -> i64 {
         self.shared.clock.0()
     }

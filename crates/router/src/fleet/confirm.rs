@@ -24,7 +24,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// What identifies a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Commit {
     /// Its own GTID.
     Own(Gtid),

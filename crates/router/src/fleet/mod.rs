@@ -86,7 +86,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use wal::{Gtid, Timestamp};
 
 pub(crate) use binlog_servers::BinlogServer;
-#[doc(hidden)]
 pub use confirm::Commit;
 pub use error::Unserved;
 pub(crate) use gate::{Intent, Permit};
@@ -222,7 +221,6 @@ impl Fleet {
     }
 
     /// `ports` are for the cluster's status. `data_dir` keeps the coordinators' addresses.
-    #[doc(hidden)]
     pub fn start_with(
         coordinators: Vec<String>,
         identity: Identity,

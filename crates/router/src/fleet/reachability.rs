@@ -136,7 +136,6 @@ impl Fleet {
     }
 
     /// Runs until it is dropped.
-    #[doc(hidden)]
     pub async fn check_reachability(self, is_full: impl Fn() -> bool) {
         let state = &self.shared.reachability;
         let (mut known, mut failing_since): (Option<Target>, Option<Instant>) = (None, None);

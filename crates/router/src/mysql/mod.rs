@@ -15,17 +15,13 @@
 //! client did not ask to be told.
 
 mod backend;
-#[doc(hidden)]
 pub mod builtin;
 mod cancel;
 mod error;
-#[doc(hidden)]
 pub mod fuzzing;
 mod hand_over;
 mod listener;
-#[doc(hidden)]
 pub mod login;
-#[doc(hidden)]
 pub mod prepared;
 mod routing;
 mod session;

@@ -50,7 +50,6 @@ use self::answer::{Begun, Body, Page};
 use self::ask::{Ask, SERVED_BY, TIMESTAMP, key, read_body, wish};
 pub use self::error::Error;
 use self::pools::Pools;
-#[doc(hidden)]
 pub use self::routes::describe;
 use self::transactions::Transactions;
 use crate::fleet::{Fleet, Target};

@@ -18,7 +18,6 @@ mod expressions;
 mod facts;
 mod impact;
 mod judge;
-#[doc(hidden)]
 pub mod read_only;
 pub(crate) mod replication;
 mod set;

@@ -27,7 +27,6 @@ const PENDING_FILE: &str = "events-pending";
 const EVENTS_BEFORE_WRITES: usize = 16;
 
 /// Whether the scheduler ran when this member's server was last seen as a writable source.
-#[doc(hidden)]
 pub fn scheduler_ran(data_dir: &Path) -> Option<bool> {
     serde_json::from_slice(&std::fs::read(data_dir.join(FILE)).ok()?).ok()
 }

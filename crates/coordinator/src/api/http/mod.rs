@@ -1,6 +1,5 @@
 //! The HTTP API. Of several coordinators one answers; the others refuse, and name it as `leader`.
 
-#[doc(hidden)]
 pub mod bodies;
 mod dashboard;
 mod failover;

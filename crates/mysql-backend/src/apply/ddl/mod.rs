@@ -23,7 +23,6 @@ use super::sql::statement::Statement;
 use rewrite::Rewrite;
 
 /// For the fuzzer: reads and rewrites any text as a logged statement. `bits` choose the session.
-#[doc(hidden)]
 pub fn fuzz_statement(bits: u8, sql: &[u8]) {
     let bit = |at: u8| u64::from(bits >> at & 1);
     let family = if bit(0) == 0 { Family::Mariadb } else { Family::Mysql };

@@ -52,7 +52,6 @@ pub(crate) fn is_drop(statement: &Statement<'_>) -> bool {
 }
 
 /// Tells the applier's statements from local writes in a replica's binlog.
-#[doc(hidden)]
 pub const APPLIER_COMMENT: &str = "/* plimsoll applier */ ";
 
 /// What to put before the text. When MariaDB's crash recovery completes one of these statements, it logs the text under

@@ -30,12 +30,10 @@ use crate::snapshot::prepared_at;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The thread id in the `XA END` event of a transaction that a promotion prepares again. No connection has it.
-#[doc(hidden)]
 pub const REPEATED_XA_THREAD: u32 = 0;
 
 /// Prepares the parked transactions before the binlog position at which capture starts. They stay parked until
 /// [`prepare_parked`], in case the promotion fails.
-#[doc(hidden)]
 pub async fn prepare_for_promotion(
     session: &mut Session,
     reader: &LogReader,
@@ -60,7 +58,6 @@ pub async fn prepare_for_promotion(
 
 /// Parks the XA transactions that are prepared at a former source, which has the log up to `last`. Returns false, and
 /// changes nothing, unless the log has each of them as open there.
-#[doc(hidden)]
 pub async fn park_prepared(
     session: &mut Session,
     reader: &LogReader,
@@ -94,7 +91,6 @@ pub(crate) async fn roll_back_prepared(session: &mut Session) -> Result<(), Erro
 
 /// Whether an earlier attempt at a promotion has applied the whole log, and prepared transactions. An applier would roll
 /// those back, and MySQL cannot log them under their GTIDs a second time.
-#[doc(hidden)]
 pub async fn is_prepared_for_promotion(
     session: &mut Session,
     reader: &LogReader,

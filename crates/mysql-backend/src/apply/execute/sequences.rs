@@ -130,7 +130,6 @@ fn complete(raw: &[u8], values: &Values, checksum_len: usize) -> Option<Bytes> {
 }
 
 /// For the fuzzer: reads any bytes as a row event of a sequence.
-#[doc(hidden)]
 pub fn fuzz_sequence_event(raw: &[u8]) {
     let values: Values = [8, 8, 8, 8, 8, 8, 1, 8].map(|width| vec![0; width]).into();
     for checksum in [Checksum::None, Checksum::Crc32] {

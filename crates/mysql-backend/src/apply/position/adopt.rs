@@ -78,7 +78,6 @@ pub async fn adopt(
 }
 
 /// The two steps of [`adopt`]. No applier can start between them.
-#[doc(hidden)]
 pub struct Adoption {
     session: Session,
     reader: LogReader,

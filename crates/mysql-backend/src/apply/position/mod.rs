@@ -1,7 +1,6 @@
 //! Where a server stands in the log, and how that is recorded and found.
 
 pub mod adopt;
-#[doc(hidden)]
 pub mod backup;
 pub mod checkpoint;
 pub mod fingerprint;

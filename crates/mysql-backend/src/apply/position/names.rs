@@ -128,7 +128,6 @@ async fn gtids_through(
 
 /// The GTIDs of a replica at `lsn`, whose open XA transactions begin at the records `parked`. On MySQL their GTIDs
 /// stay free, because a promotion prepares them under those. Blocks.
-#[doc(hidden)]
 pub fn applied_gtids(
     log: &LogReader,
     family: Family,

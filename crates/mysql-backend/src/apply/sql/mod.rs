@@ -2,6 +2,5 @@
 
 pub mod context;
 pub mod effect;
-#[doc(hidden)]
 pub mod statement;
 pub mod subject;

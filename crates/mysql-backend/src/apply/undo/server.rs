@@ -114,7 +114,6 @@ impl Undo {
     ///
     /// # Errors
     /// [`Error::Server`]: nothing has changed, or all of it. [`Error::Busy`].
-    #[doc(hidden)]
     pub async fn execute(
         &self,
         server: &ServerConfig,

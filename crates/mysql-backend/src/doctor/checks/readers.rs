@@ -97,7 +97,6 @@ fn outside_readers(facts: &Facts) -> Vec<String> {
 }
 
 /// What `agent.server.replica_binlog` means for the server's binlog readers and backups.
-#[doc(hidden)]
 pub fn replica_binlog(facts: &Facts, on: bool) -> Vec<Finding> {
     let warning = |what: &str| Finding::new("replica_binlog", Verdict::Warning, what);
     let (mut found, readers) = (Vec::new(), outside_readers(facts).join(", "));

@@ -67,39 +67,33 @@ impl Feeds {
     }
 
     /// The same feeds; JSON feeds opened through the result convert legacy character sets to text.
-    #[doc(hidden)]
     pub fn convert_charsets(&self, convert_charsets: bool) -> Feeds {
         Feeds { convert_charsets, ..self.clone() }
     }
 
     /// The same feeds; those opened through the result report DML in statement format and continue, instead
     /// of ending there.
-    #[doc(hidden)]
     pub fn report_statements(self, report_statements: bool) -> Feeds {
         Feeds { report_statements, ..self }
     }
 
     /// The same feeds; the one feed that is opened through the result asks `definitions` what the binlog leaves open.
-    #[doc(hidden)]
     pub fn definitions(self, definitions: Arc<Definitions>) -> Feeds {
         Feeds { definitions: Some(definitions), ..self }
     }
 
     /// The same feeds; JSON feeds opened through the result have this shape.
-    #[doc(hidden)]
     pub fn shape(self, shape: Shape) -> Feeds {
         Feeds { shape, ..self }
     }
 
     /// The same feeds; those opened through the result have these lines.
-    #[doc(hidden)]
     pub fn marks(self, marks: Marks) -> Feeds {
         Feeds { marks, ..self }
     }
 
     /// The same feeds; one that is opened through the result ends at a snapshot, with an empty chunk, and has only the
     /// changes that `catch_up` lets through.
-    #[doc(hidden)]
     pub fn catch_up(self, catch_up: Option<CatchUp>) -> Feeds {
         Feeds { catch_up, ..self }
     }

@@ -21,7 +21,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 pub use columns::{LIST, Special};
-#[doc(hidden)]
 pub use literal::{address, uuid};
 
 use plimsoll_mysql::binlog::Event;

@@ -14,7 +14,6 @@ use std::str::FromStr;
 
 pub use mariadb::MariadbGtidList;
 pub use mysql::{Interval, MysqlGtidSet};
-#[doc(hidden)]
 pub use state::GtidState;
 use wal::Gtid;
 

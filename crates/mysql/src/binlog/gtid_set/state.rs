@@ -12,7 +12,6 @@ use super::{BadGtidSet, MariadbGtidList, MysqlGtidSet};
 /// MySQL's GTID set, or MariaDB's `gtid_binlog_state`. Unlike [`super::GtidSet`] it has a sequence number
 /// for each MariaDB server: after a failover, two servers have used the same numbers of a domain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct GtidState {
     mysql: MysqlGtidSet,
     /// (domain, server) to sequence number.

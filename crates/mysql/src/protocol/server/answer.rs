@@ -24,7 +24,6 @@ pub enum Expected {
 
 impl Expected {
     /// The answer to a command with this number, other than a binlog dump. `None` if it has none.
-    #[doc(hidden)]
     pub fn after(command: u8) -> Option<Expected> {
         use super::command::{
             FIELD_LIST, PROCESS_INFO, QUIT, STMT_BULK_EXECUTE, STMT_CLOSE, STMT_EXECUTE,

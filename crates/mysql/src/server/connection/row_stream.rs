@@ -5,7 +5,6 @@ use mysql_async::{QueryResult, TextProtocol, Value};
 use crate::server::{Error, Row};
 
 /// The rows of all statements of one packet. Read it to its end before the session is used again.
-#[doc(hidden)]
 pub struct RowStream<'a>(pub(super) QueryResult<'a, 'static, TextProtocol>);
 
 impl RowStream<'_> {

@@ -57,7 +57,6 @@ impl Session {
     ///
     /// # Errors
     /// [`Error::Connect`], [`Error::Login`], [`Error::Full`], [`Error::Deadline`].
-    #[doc(hidden)]
     pub async fn open(config: &ServerConfig, deadline: Duration) -> Result<Session, Error> {
         Session::with_each_password(config, deadline).await
     }
@@ -124,7 +123,6 @@ impl Session {
     }
 
     /// Whether it is at an external source, where it refuses to change anything.
-    #[doc(hidden)]
     pub fn is_external(&self) -> bool {
         self.external
     }
@@ -134,7 +132,6 @@ impl Session {
     }
 
     /// Changes the deadline of later statements.
-    #[doc(hidden)]
     pub fn set_deadline(&mut self, deadline: Duration) {
         self.deadline = deadline;
     }
@@ -168,7 +165,6 @@ impl Session {
     }
 
     /// Whether the server has answered the last `ping`, `execute` or `rows`, if only with an error.
-    #[doc(hidden)]
     pub fn is_reusable(&self) -> bool {
         !self.unanswered
     }
@@ -203,7 +199,6 @@ impl Session {
     ///
     /// # Errors
     /// As [`Session::execute_unbounded`].
-    #[doc(hidden)]
     pub async fn execute_observed(
         &mut self,
         sql: &[u8],
@@ -220,7 +215,6 @@ impl Session {
     ///
     /// # Errors
     /// As [`Session::execute_unbounded`].
-    #[doc(hidden)]
     pub async fn load_local(
         &mut self,
         sql: &[u8],
@@ -261,14 +255,12 @@ impl Session {
     ///
     /// # Errors
     /// As [`Session::execute_unbounded`].
-    #[doc(hidden)]
     pub async fn stream<'a>(&'a mut self, sql: &'a [u8]) -> Result<RowStream<'a>, Error> {
         self.admit(sql)?;
         self.conn.query_iter(sql).await.map(RowStream).map_err(Error::from_driver)
     }
 
     /// As [`Session::rows`], for a query that opens every table of the server. It may take ten minutes.
-    #[doc(hidden)]
     pub async fn catalog_rows(&mut self, sql: impl AsRef<[u8]>) -> Result<Vec<Row>, Error> {
         self.query(sql.as_ref(), self.deadline.max(CATALOG_DEADLINE)).await.map(values)
     }

@@ -25,17 +25,14 @@ const DIALECT: &str = "sql_mode='STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION', sq
     /*!80030 , show_gipk_in_create_table_and_information_schema=1 */ /*M!100502 , sql_if_exists=0 */";
 
 /// Lock timeouts. Code that shortens them goes back to these, not to DEFAULT.
-#[doc(hidden)]
 pub const LOCK_WAITS: &str = "lock_wait_timeout=86400, innodb_lock_wait_timeout=50";
 
 /// For the applier on MySQL, since it needs a privilege. The source logs a generated primary key with its CREATE TABLE.
 /// It does not log whether it allowed a foreign key to a non-unique key, and a native applier always does.
-#[doc(hidden)]
 pub const MYSQL_APPLIER: &str = "SET gtid_next='AUTOMATIC' /*!80030 , sql_generate_invisible_primary_key=0 */ \
     /*!80400 , restrict_fk_on_non_standard_key=0 */";
 
 /// For an applier that writes a binlog, which would otherwise hold each row a second time, in base64.
-#[doc(hidden)]
 pub const NO_STATEMENT_TEXT: &str =
     "SET /*!50708 binlog_rows_query_log_events=0 */ /*M! binlog_annotate_row_events=0 */";
 
@@ -45,7 +42,6 @@ pub(crate) fn variables() -> String {
 }
 
 /// Sets up a session of an agent or a subcommand. COMMIT ends a transaction that `init_connect` has left open.
-#[doc(hidden)]
 pub fn internal() -> String {
     let transactions = "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE";
     format!("{}; COMMIT; {transactions}", variables())
@@ -53,7 +49,6 @@ pub fn internal() -> String {
 
 /// Sets up a session of SQL over HTTP. It runs an application's statements, so the server's isolation level, lock
 /// timeouts, `sql_safe_updates` and `max_join_size` still apply.
-#[doc(hidden)]
 pub fn application(read_only: bool, max_statement: Duration, idle_seconds: usize) -> String {
     let access = if read_only { "READ ONLY" } else { "READ WRITE" };
     format!(

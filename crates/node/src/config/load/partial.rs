@@ -12,7 +12,6 @@ use crate::config::{AgentConfig, ClusterConfig, Error, HttpAccess, Secret, agent
 use crate::text_file;
 
 /// A syntactically valid configuration file whose secrets have not been read.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct ConfigFile {
     path: PathBuf,
@@ -20,7 +19,6 @@ pub struct ConfigFile {
 }
 
 /// The addresses in a configuration file, as written.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct Addresses {
     /// `http.coordinators`.
@@ -36,7 +34,6 @@ pub struct Addresses {
 }
 
 /// The `listen` and `http` keys of a role.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Listeners {
     pub listen: String,
@@ -44,7 +41,6 @@ pub struct Listeners {
 }
 
 /// The files that `plimsoll rotate` and `plimsoll encrypt` write. A secret from a variable has none.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct SecretFiles {
     pub cluster: Option<PathBuf>,
@@ -55,7 +51,6 @@ pub struct SecretFiles {
 }
 
 /// A part of `[agent]` that has a secret of its own.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AgentPart {
     ClusterSecret,

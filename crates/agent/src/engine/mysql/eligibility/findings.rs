@@ -17,7 +17,6 @@ const NAMED: usize = 5;
 /// The result of one run of `plimsoll verify` for one replica. Objects are named like `table db.name`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[doc(hidden)]
 pub struct Verified {
     /// The run's id.
     pub id: String,

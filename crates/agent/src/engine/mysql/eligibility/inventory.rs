@@ -65,7 +65,6 @@ impl fmt::Display for Object {
 
 /// The source's objects, listed between two records of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Inventory {
     /// Random: tells one inventory from the next.
     pub id: u32,

@@ -26,7 +26,6 @@ pub struct Rewind {
 
 /// Where to truncate a replaced source's binlog.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[doc(hidden)]
 #[schemars(rename = "RewindWithEvidence")]
 pub struct RewindAnswer {
     #[serde(flatten)]

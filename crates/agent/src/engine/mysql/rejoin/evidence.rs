@@ -20,7 +20,6 @@ const FILE: &str = "tail-evidence.json";
 /// What the agent knows about which COMMITs its server answered with OK.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum Evidence {
     /// Nothing, for this reason.
     Missing(String),
@@ -36,7 +35,6 @@ pub enum Evidence {
 }
 
 /// What was found at the former source.
-#[doc(hidden)]
 pub struct Findings<'a> {
     /// Where the log ends in its binlog.
     pub end: &'a BinlogPosition,

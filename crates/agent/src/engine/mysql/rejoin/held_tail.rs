@@ -36,7 +36,6 @@ pub(crate) struct Tail {
 
 /// Transactions in a former source's binlog that are not in the cluster's log.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[doc(hidden)]
 #[schemars(rename = "UnreplicatedTransactions")]
 pub struct Summary {
     /// Identifies this set of transactions.
@@ -58,7 +57,6 @@ pub struct Summary {
 /// A step of `plimsoll rejoin`.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
-#[doc(hidden)]
 #[schemars(rename = "RejoinRequest")]
 pub enum Request {
     /// Returns `UnreplicatedTransactions`, or `null` if there are none.

@@ -16,7 +16,6 @@ use crate::engine::mysql::capture::reader::Rest;
 
 /// SQL that must change exactly one row.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[doc(hidden)]
 #[schemars(rename = "ReplayStep")]
 pub struct Step {
     /// The GTID or position of its transaction.

@@ -272,7 +272,6 @@ fn append_key(to: &mut Vec<u8>, cells: &[Cell<'_>], columns: &[usize]) -> Option
 }
 
 /// For the fuzzer: compacts and divides any events, with the first column as each table's primary key.
-#[doc(hidden)]
 pub fn fuzz(bytes: &[u8]) {
     let events = plimsoll_mysql::fuzzing::cut(bytes);
     let maps = events.iter().filter(|event| row_event::is_map(&event.raw));
