@@ -1,7 +1,7 @@
 //! The whole cluster in one process, under a network, disks and clocks that a seed decides.
 //!
 //! In: a seed. Out: what clients saw, or what was broken. Everything between members and coordinators is the
-//! product's own code: log, promises, shipping, quorum, timestamps, reigns, engine, failover. Network and time are
+//! product's own code: log, promises, shipping, quorum, timestamps, epochs, engine, failover. Network and time are
 //! `turmoil`'s; disks lose what was not fsynced (`wal::sim`); the database servers are simulated
 //! (`agent/simulated`), and so is the coordinators' store (`coordinator/simulated`).
 //!

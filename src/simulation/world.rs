@@ -357,7 +357,7 @@ impl World {
         self.sim.step().map_err(|error| format!("at {:?}: {error}", self.sim.elapsed()))?;
         let now = self.sim.elapsed();
         if now.as_millis() % 50 == 0 {
-            check::agree(&self.rows(|server| server.reign().is_none()))
+            check::agree(&self.rows(|server| server.source_epoch().is_none()))
                 .map_err(|broken| format!("at {now:?}: {broken}"))?;
             for index in 0..self.layout.machines() {
                 let name = self.layout.machine(index);

@@ -133,30 +133,30 @@ fn epoch(number: u32) -> Epoch {
 fn make(dir: &Path) -> Result<()> {
     let (cluster, incarnation) = (ClusterId::from_bytes([3; 16]), Incarnation::from_bytes([4; 16]));
     let mut log = Log::create(dir, cluster, incarnation, LogOptions { segment_bytes: 8192 })?;
-    for reign in [1, 2, 9] {
-        let mariadb = reign != 2;
-        append(&mut log, reign, &[start(reign, mariadb)])?;
+    for term in [1, 2, 9] {
+        let mariadb = term != 2;
+        append(&mut log, term, &[start(term, mariadb)])?;
         for number in 1..12 {
             let run: Vec<Body> =
                 (0..number).map(|index| some(number * 40 + index, mariadb)).collect();
-            append(&mut log, reign, &run)?;
+            append(&mut log, term, &run)?;
         }
     }
     log.sync()?;
     Ok(())
 }
 
-fn append(log: &mut Log, reign: u32, bodies: &[Body]) -> Result<()> {
+fn append(log: &mut Log, term: u32, bodies: &[Body]) -> Result<()> {
     let mut counter = log.last_timestamp().map_or(0, Timestamp::counter);
     let mut builder = FrameBuilder::new();
-    builder.set_codec(if reign == 1 { Codec::Lz4 } else { Codec::Zstd });
+    builder.set_codec(if term == 1 { Codec::Lz4 } else { Codec::Zstd });
     for body in bodies {
         // Differences of one byte, and of many.
-        counter += 1 + u64::from(reign) * counter % 100_000_007;
+        counter += 1 + u64::from(term) * counter % 100_000_007;
         builder.push(Timestamp::new(counter, 5).context("a timestamp")?, body)?;
     }
     let first = Lsn::after(log.tail().map(|tail| tail.lsn));
-    let frame = builder.seal(epoch(reign), first, log.chain())?;
+    let frame = builder.seal(epoch(term), first, log.chain())?;
     log.append(&frame)?;
     Ok(())
 }
@@ -169,14 +169,14 @@ fn gtid(number: u64, mariadb: bool) -> Gtid {
     }
 }
 
-fn start(reign: u32, mariadb: bool) -> Body {
+fn start(term: u32, mariadb: bool) -> Body {
     Body::EpochStart(EpochStart {
-        member: format!("s{reign}"),
-        server_uuid: format!("uuid-{reign}"),
+        member: format!("s{term}"),
+        server_uuid: format!("uuid-{term}"),
         server_version: "11.8.3-MariaDB-größer".to_owned(),
-        position: BinlogPosition::new("bin.000001", u64::from(reign) << 33),
-        last_gtid: (reign > 1).then(|| gtid(7, mariadb)),
-        end_crc: (reign > 1).then_some(0xffff_ffff),
+        position: BinlogPosition::new("bin.000001", u64::from(term) << 33),
+        last_gtid: (term > 1).then(|| gtid(7, mariadb)),
+        end_crc: (term > 1).then_some(0xffff_ffff),
         format_description: Bytes::from(vec![15; 90]),
     })
 }

@@ -155,7 +155,7 @@ impl Drop for Storage {
     }
 }
 
-/// A log of one reign and some heartbeats.
+/// A log of one epoch and some heartbeats.
 pub fn small_log(folder: &Path) -> Result<Log> {
     let cluster = ClusterId::from_bytes([7; 16]);
     let incarnation = Incarnation::from_bytes([9; 16]);

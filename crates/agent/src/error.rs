@@ -1,4 +1,4 @@
-//! What ends a reign, an applier or an agent.
+//! What ends an epoch, an applier or an agent.
 
 use plimsoll_mysql::server;
 use plimsoll_mysql::tail;
@@ -117,13 +117,13 @@ pub enum Error {
     /// A file of rejoin in the agent's `data_dir` cannot be written or removed.
     #[error("cannot write to agent.data_dir")]
     Tenure(#[source] std::io::Error),
-    /// A newer reign was promised.
+    /// A newer epoch was promised.
     #[error("this source is fenced: {by} has accepted a newer epoch")]
     Fenced {
         /// Who, or the coordinator.
         by: String,
     },
-    /// The rule was changed without the consent of the one under which this reign begins.
+    /// The rule was changed without the consent of the one under which this epoch begins.
     #[error(
         "the quorum policy was replaced while this epoch was starting: a new epoch starts under \
          the new policy"
@@ -132,7 +132,7 @@ pub enum Error {
     /// The server was restarted under the agent: a new shipper start (I17).
     #[error("the server has stopped or restarted")]
     Restarted,
-    /// What this server had beyond the log was undone in the reign that it began: the place where that
+    /// What this server had beyond the log was undone in the epoch that it began: the place where that
     /// began is no more (I17).
     #[error("the server's binlog was reset after an undo, so a new epoch starts")]
     BeginsAnew,

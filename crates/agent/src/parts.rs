@@ -104,10 +104,10 @@ impl Parts {
 
     /// Nothing that a role has told or held outlives it: as source, this member would hand out tokens
     /// for what a successor has never released; as replica, an alarm would stay that nobody clears.
-    pub fn role_over(&self) {
-        self.shared.role_over();
+    pub fn clear_role(&self) {
+        self.shared.clear_role();
         self.applied.set(None);
-        self.freshness.shown.role_over();
+        self.freshness.shown.clear_role();
         drop(self.freshness.closings.take());
     }
 

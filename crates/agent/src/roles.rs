@@ -57,8 +57,8 @@ pub(crate) async fn play_role(
         term.cancel();
         // With its thread every task of it has ended: nobody tells anything of it any more.
         playing.await.unwrap_or(Err(Error::RoleTask))?;
-        engine.role_over(source_changed).await;
-        parts.role_over();
+        engine.clear_role(source_changed).await;
+        parts.clear_role();
         if stop.is_cancelled() {
             return Ok(());
         }

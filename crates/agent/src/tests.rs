@@ -98,7 +98,7 @@ fn led_by(source: &str) -> Option<View> {
     })
 }
 
-/// As a reign tells it in its time.
+/// As an epoch tells it in its time.
 fn tell_as_source(parts: &Parts) {
     let released = Released {
         epoch: Epoch::FIRST,
@@ -150,18 +150,18 @@ async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
 }
 
 #[tokio::test]
-async fn what_a_reign_has_told_is_gone_while_none_follows() {
+async fn what_an_epoch_has_told_is_gone_while_none_follows() {
     let member = member();
     let shared = &member.parts.shared;
     shared.phase(MemberRole::Source, "shipping");
     tell_as_source(&member.parts);
-    shared.reign_over();
+    shared.clear_epoch();
     let now = shared.now();
     let alarms: Vec<Topic> = now.alarms.keys().copied().collect();
     assert_eq!(
         alarms,
         [Topic::Source, Topic::Applier, Topic::Log, Topic::Room, Topic::Archive, Topic::Filters],
-        "a reign raises none"
+        "an epoch raises none"
     );
     assert_eq!(now.protection().unwrap().0, Protection::Unprotected);
     assert_eq!((now.serving, now.waiting_for.len(), now.peers.len()), (false, 0, 0));

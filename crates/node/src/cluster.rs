@@ -227,7 +227,7 @@ pub struct MemberAddress {
     pub has_server: bool,
 }
 
-/// A granted reign: all that a shipper needs, so that no commit waits for the coordinator.
+/// A granted epoch: all that a shipper needs, so that no commit waits for the coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     /// Who ships.
@@ -323,7 +323,7 @@ pub enum ErrorClass {
     Retry,
     /// The connection is of no more use: make a new one, after a pause.
     Reconnect,
-    /// A newer reign has been promised: this shipper is over.
+    /// A newer epoch has been promised: this shipper is over.
     Fenced,
     /// Going on would risk data, or cannot work until a person acts: stop and say why.
     Fatal,

@@ -25,7 +25,7 @@ use crate::explain::Code;
 pub struct Token {
     /// Whose timestamp it is. The text holds 32 bits of its hash.
     pub cluster: ClusterId,
-    /// The reign in which it was made.
+    /// The epoch in which it was made.
     pub epoch: Epoch,
     /// A reader must have applied up to here.
     pub timestamp: Timestamp,

@@ -45,20 +45,20 @@ impl<const N: usize> Protocol<N> {
         if self.change.is_none() {
             return;
         }
-        let gone_over = state.reign(state.granted()).joint.under == Under::New;
+        let gone_over = state.epoch(state.granted()).joint.under == Under::New;
         match state.under {
             Under::Old => steps.push(Step::Widen),
             Under::Both if gone_over || self.has(Bug::EarlyNarrowing) => steps.push(Step::Narrow),
             _ => {}
         }
         for epoch in self.epochs().filter(|epoch| state.shipper(*epoch).is_some()) {
-            let reign = state.reign(epoch);
-            let Joint { under, told, record } = reign.joint;
+            let term = state.epoch(epoch);
+            let Joint { under, told, record } = term.joint;
             match record {
-                None if told && reign.phase == Phase::Shipping => steps.push(Step::Join { epoch }),
+                None if told && term.phase == Phase::Shipping => steps.push(Step::Join { epoch }),
                 Some(record)
                     if under == Under::Both
-                        && (reign.committed >= record || self.has(Bug::EarlySwitch)) =>
+                        && (term.committed >= record || self.has(Bug::EarlySwitch)) =>
                 {
                     steps.push(Step::Switch { epoch });
                 }
@@ -72,12 +72,12 @@ impl<const N: usize> State<N> {
     /// Only the shipper that was granted last is told: a later one's fence may be the old one.
     pub(crate) fn widen(&mut self) {
         self.under = Under::Both;
-        self.reigns[at(self.granted())].joint.told = true;
+        self.epochs[at(self.granted())].joint.told = true;
     }
 
     pub(crate) fn join(&mut self, epoch: u8) {
-        let reign = &mut self.reigns[at(epoch)];
-        reign.log = reign.log.with(epoch);
-        (reign.joint.under, reign.joint.record) = (Under::Both, Some(reign.log.len()));
+        let term = &mut self.epochs[at(epoch)];
+        term.log = term.log.with(epoch);
+        (term.joint.under, term.joint.record) = (Under::Both, Some(term.log.len()));
     }
 }

@@ -27,7 +27,7 @@ use stateright::{Model, Property};
 pub use change::{Joint, Under};
 pub use log::Log;
 pub use rule::Rule;
-pub use state::{Broken, EPOCHS, Member, Phase, Reign, State, Tie};
+pub use state::{Broken, EPOCHS, EpochState, Member, Phase, State, Tie};
 pub use steps::Step;
 
 /// A small cluster, and what may befall it.
@@ -149,10 +149,10 @@ impl<const N: usize> Model for Protocol<N> {
                 "the last epoch commits all its records",
                 |protocol, state: &State<N>| {
                     let last = *protocol.epochs().end();
-                    let reign = state.reign(last);
+                    let term = state.epoch(last);
                     state.shipper(last).is_some()
                         && (protocol.change.is_none() || state.under == Under::New)
-                        && reign.committed >= reign.adopted + protocol.records
+                        && term.committed >= term.adopted + protocol.records
                 },
             ),
         ]

@@ -1,6 +1,6 @@
 //! What follows by itself from a state: reports, commits, and what servers show.
 
-use crate::state::{Broken, Phase, Reign, State, at};
+use crate::state::{Broken, EpochState, Phase, State, at};
 use crate::{Bug, Log, Protocol};
 
 impl<const N: usize> Protocol<N> {
@@ -10,7 +10,7 @@ impl<const N: usize> Protocol<N> {
             state.members.iter_mut().for_each(|member| member.flushed = member.log.len());
         }
         for epoch in self.epochs() {
-            if state.reign(epoch).phase == Phase::Shipping && state.shipper(epoch).is_some() {
+            if state.epoch(epoch).phase == Phase::Shipping && state.shipper(epoch).is_some() {
                 self.report(state, epoch);
                 self.commit(state, epoch);
             }
@@ -28,18 +28,18 @@ impl<const N: usize> Protocol<N> {
         for epoch in self.epochs() {
             let alive = state.shipper(epoch).is_some();
             let refused = state.disks == 0 && state.members.iter().all(|one| one.durable > epoch);
-            let reign = &mut state.reigns[at(epoch)];
+            let term = &mut state.epochs[at(epoch)];
             // A report of no more than this commits nothing any more.
-            let past = reign.committed.max(reign.adopted);
+            let past = term.committed.max(term.adopted);
             let ties = state.members.iter_mut().map(|member| &mut member.ties[at(epoch)]);
             ties.filter(|tie| tie.reported <= past).for_each(|tie| tie.reported = 0);
             if !alive {
-                reign.adopted = 0;
+                term.adopted = 0;
             }
             if refused {
                 // Whether it was complete the store may still learn.
-                let committed = u8::from(reign.committed > 0 && self.rules_differ());
-                *reign = Reign { phase: Phase::Shipping, committed, ..Reign::default() };
+                let committed = u8::from(term.committed > 0 && self.rules_differ());
+                *term = EpochState { phase: Phase::Shipping, committed, ..EpochState::default() };
             }
         }
     }
@@ -51,7 +51,7 @@ impl<const N: usize> Protocol<N> {
     }
 
     fn report(&self, state: &mut State<N>, epoch: u8) {
-        let shipped = state.reign(epoch).log;
+        let shipped = state.epoch(epoch).log;
         for member in &mut state.members {
             let late = self.has(Bug::LateReport) && member.promised > epoch;
             let counts = !member.stranger || self.has(Bug::EmptyVote);
@@ -70,18 +70,18 @@ impl<const N: usize> Protocol<N> {
 
     fn commit(&self, state: &mut State<N>, epoch: u8) {
         let reported = state.members.map(|member| member.ties[at(epoch)].reported);
-        let rules = self.rules_of(epoch, state.reign(epoch).joint.under);
+        let rules = self.rules_of(epoch, state.epoch(epoch).joint.under);
         let mut committed = rules.map(|rule| rule.committed(reported)).min().unwrap_or(0);
         if self.has(Bug::Reweighed) {
             committed = self.rules.iter().map(|rule| rule.committed(reported)).max().unwrap_or(0);
         }
-        let reign = &mut state.reigns[at(epoch)];
-        let own = committed > reign.adopted || self.has(Bug::OldRecord);
-        if committed <= reign.committed || !own {
+        let term = &mut state.epochs[at(epoch)];
+        let own = committed > term.adopted || self.has(Bug::OldRecord);
+        if committed <= term.committed || !own {
             return;
         }
-        reign.committed = committed;
-        let log = reign.log.up_to(committed);
+        term.committed = committed;
+        let log = term.log.up_to(committed);
         if log.common(state.acknowledged) < log.len().min(state.acknowledged.len()) {
             state.broken.get_or_insert(Broken::Acknowledged);
         } else if log.len() > state.acknowledged.len() {
@@ -93,11 +93,11 @@ impl<const N: usize> Protocol<N> {
 /// A member's server shows what its shipper calls committed, as far as the member has it from there.
 fn show<const N: usize>(state: &mut State<N>, member: usize) {
     let member = &mut state.members[member];
-    let reign = &state.reigns[at(member.promised)];
-    if reign.phase != Phase::Shipping {
+    let term = &state.epochs[at(member.promised)];
+    if term.phase != Phase::Shipping {
         return;
     }
-    let known = reign.committed.min(member.flushed).min(member.log.common(reign.log));
+    let known = term.committed.min(member.flushed).min(member.log.common(term.log));
     let shown: Log = member.log.up_to(known);
     if shown.common(state.acknowledged) < known {
         state.broken.get_or_insert(Broken::Shown);

@@ -50,7 +50,7 @@ pub enum Phase {
 
 /// An epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub struct Reign {
+pub struct EpochState {
     /// How far it is.
     pub phase: Phase,
     /// What its shipper sends. Every record of it may arrive at any time, also after the shipper's death.
@@ -69,7 +69,7 @@ pub struct State<const N: usize> {
     /// Interchangeable, unless they weigh differently.
     pub members: [Member; N],
     /// From the first on.
-    pub reigns: [Reign; EPOCHS],
+    pub epochs: [EpochState; EPOCHS],
     /// What has been acknowledged, by any epoch.
     pub acknowledged: Log,
     /// The last epoch of which the coordinator's store knows that its `EpochStart` is committed.
@@ -101,12 +101,12 @@ impl<const N: usize> State<N> {
 
     /// The last epoch that was granted.
     pub fn granted(&self) -> u8 {
-        self.reigns.iter().map(|reign| u8::from(reign.phase != Phase::Unborn)).sum()
+        self.epochs.iter().map(|term| u8::from(term.phase != Phase::Unborn)).sum()
     }
 
     /// An epoch's state.
-    pub fn reign(&self, epoch: u8) -> &Reign {
-        &self.reigns[at(epoch)]
+    pub fn epoch(&self, epoch: u8) -> &EpochState {
+        &self.epochs[at(epoch)]
     }
 
     /// The shippers of epochs below `below` that run at a member end.

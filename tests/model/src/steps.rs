@@ -1,7 +1,7 @@
 //! What may happen next, and what it does.
 
 use crate::change::{Joint, Under};
-use crate::state::{Broken, EPOCHS, Member, Phase, Reign, State, Tie, at};
+use crate::state::{Broken, EPOCHS, EpochState, Member, Phase, State, Tie, at};
 use crate::{Bug, Log, Protocol};
 
 /// One event. Members and epochs by number; members from 0 on, in their present order.
@@ -53,12 +53,12 @@ impl<const N: usize> Protocol<N> {
         ties[0].ships = true;
         members[0].ties = ties;
         let log = Log::default().with(1);
-        let mut reigns = [Reign::default(); EPOCHS];
-        reigns[0] = Reign { phase: Phase::Shipping, log, ..Reign::default() };
+        let mut epochs = [EpochState::default(); EPOCHS];
+        epochs[0] = EpochState { phase: Phase::Shipping, log, ..EpochState::default() };
         let acknowledged = Log::default();
         let state = State {
             members,
-            reigns,
+            epochs,
             acknowledged,
             complete: 1,
             under: Under::Old,
@@ -74,9 +74,9 @@ impl<const N: usize> Protocol<N> {
         }
         self.of_change(state, steps);
         for epoch in self.epochs() {
-            match state.reign(epoch).phase {
+            match state.epoch(epoch).phase {
                 Phase::Unborn => {
-                    if epoch > 1 && state.reign(epoch - 1).phase != Phase::Unborn {
+                    if epoch > 1 && state.epoch(epoch - 1).phase != Phase::Unborn {
                         steps.extend((0..N).map(|member| Step::Grant { epoch, member }));
                     }
                 }
@@ -92,10 +92,10 @@ impl<const N: usize> Protocol<N> {
             steps.push(Step::Flush { member: number });
         }
         for epoch in self.epochs().filter(|epoch| *epoch >= member.promised) {
-            let reign = state.reign(epoch);
+            let term = state.epoch(epoch);
             let new = epoch > member.promised;
-            let lacks = || member.log.common(reign.log) < reign.log.len();
-            match reign.phase {
+            let lacks = || member.log.common(term.log) < term.log.len();
+            match term.phase {
                 Phase::Fencing if new && state.shipper(epoch).is_some() => {
                     steps.push(Step::Promise { member: number, epoch });
                 }
@@ -116,13 +116,13 @@ impl<const N: usize> Protocol<N> {
     }
 
     fn of_shipper(&self, state: &State<N>, epoch: u8, steps: &mut Vec<Step>) {
-        let reign = state.reign(epoch);
+        let term = state.epoch(epoch);
         // A Membership record is one more: else nothing would be written under the new rule alone.
-        let records = self.records + u8::from(reign.joint.record.is_some());
-        if state.shipper(epoch).is_some() && reign.log.len() < reign.adopted + records {
+        let records = self.records + u8::from(term.joint.record.is_some());
+        if state.shipper(epoch).is_some() && term.log.len() < term.adopted + records {
             steps.push(Step::Ship { epoch });
         }
-        if self.rules_differ() && epoch > state.complete && reign.committed > reign.adopted {
+        if self.rules_differ() && epoch > state.complete && term.committed > term.adopted {
             steps.push(Step::Complete { epoch });
         }
     }
@@ -139,7 +139,7 @@ impl<const N: usize> Protocol<N> {
         });
         let since = if self.has(Bug::LastRule) { epoch - 1 } else { state.complete.min(epoch - 1) };
         let answered = answers.map(|answer| answer.is_some());
-        let under = match state.reign(epoch).joint.under {
+        let under = match state.epoch(epoch).joint.under {
             Under::Both if self.has(Bug::NarrowFence) => Under::Old,
             under => under,
         };
@@ -186,24 +186,24 @@ impl<const N: usize> Protocol<N> {
             Step::Grant { epoch, member } => {
                 state.end_shippers(member, u8::MAX);
                 state.members[member].ties[at(epoch)].ships = true;
-                state.reigns[at(epoch)].phase = Phase::Fencing;
-                state.reigns[at(epoch)].joint = Joint::granted(state.under);
+                state.epochs[at(epoch)].phase = Phase::Fencing;
+                state.epochs[at(epoch)].joint = Joint::granted(state.under);
             }
             Step::Adopt { epoch, member } => {
                 let log = state.members[member].ties[at(epoch)].answer.unwrap_or_default();
                 let (phase, adopted) = (Phase::Shipping, log.len());
-                state.reigns[at(epoch)] =
-                    Reign { phase, log: log.with(epoch), adopted, ..*state.reign(epoch) };
+                state.epochs[at(epoch)] =
+                    EpochState { phase, log: log.with(epoch), adopted, ..*state.epoch(epoch) };
                 state.members.iter_mut().for_each(|member| member.ties[at(epoch)].answer = None);
             }
             Step::Ship { epoch } => {
-                let reign = &mut state.reigns[at(epoch)];
-                reign.log = reign.log.with(epoch);
+                let term = &mut state.epochs[at(epoch)];
+                term.log = term.log.with(epoch);
             }
             Step::Complete { epoch } => state.complete = epoch,
             Step::Widen => state.widen(),
             Step::Join { epoch } => state.join(epoch),
-            Step::Switch { epoch } => state.reigns[at(epoch)].joint.under = Under::New,
+            Step::Switch { epoch } => state.epochs[at(epoch)].joint.under = Under::New,
             Step::Narrow => state.under = Under::New,
         }
     }
@@ -218,7 +218,7 @@ impl<const N: usize> Protocol<N> {
         if epoch > state.members[number].promised {
             self.raise(state, number, epoch);
         }
-        let shipped = state.reign(epoch).log;
+        let shipped = state.epoch(epoch).log;
         let member = &mut state.members[number];
         let matched = member.log.common(shipped);
         if matched == shipped.len() {

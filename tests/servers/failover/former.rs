@@ -197,7 +197,7 @@ pub async fn ready_names_the_source(play: &Playground) -> Result<()> {
     .await
 }
 
-/// It has not heard how its own reign ended when its successor dies: nobody but itself can go on.
+/// It has not heard how its own epoch ended when its successor dies: nobody but itself can go on.
 async fn it_takes_over_from_its_successor(family: Family) -> Result<()> {
     let few = ["--promote", "auto", "--replicas", "1", "--witnesses", "1"];
     let play = Playground::start_with(family, &few).await?;

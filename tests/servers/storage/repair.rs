@@ -22,7 +22,7 @@ async fn mended(family: Family) -> Result<()> {
     let play = Playground::start(family).await?;
     let ledger = Ledger::start(&play.source()?, 4).await?;
     ledger.grows(100, SOON).await?;
-    // A new reign begins a segment: the first one is sealed then.
+    // A new epoch begins a segment: the first one is sealed then.
     play.signal("s1-agent", Signal::Kill).await?;
     play.restart("s1-agent").await?;
     ledger.grows(100, SOON).await?;

@@ -89,7 +89,7 @@ impl SourceContext {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Trace {
     /// The frame's EpochStart: always its first record.
-    start: Option<Reign>,
+    start: Option<EpochOrigin>,
     /// Index of the last record that sets the format.
     format: Option<u32>,
     position: Option<BinlogPosition>,
@@ -104,7 +104,7 @@ pub(crate) struct Trace {
 }
 
 #[derive(Debug, Clone)]
-struct Reign {
+struct EpochOrigin {
     member: String,
     server_uuid: String,
     server_version: String,
@@ -156,7 +156,7 @@ impl Trace {
 
     fn see_start(&mut self, index: u32, start: &Start<'_>) {
         *self = Trace {
-            start: Some(Reign {
+            start: Some(EpochOrigin {
                 member: start.member.to_owned(),
                 server_uuid: start.server_uuid.to_owned(),
                 server_version: start.server_version.to_owned(),
@@ -189,13 +189,13 @@ impl Trace {
     /// Brings `context` from before the frame that starts at `first` to behind it.
     pub fn apply(&self, first: Lsn, context: &mut Option<SourceContext>) {
         let lsn = |index: u32| first.plus(u64::from(index));
-        if let (Some(reign), Some(position)) = (&self.start, &self.position) {
+        if let (Some(origin), Some(position)) = (&self.start, &self.position) {
             let before = context.take();
-            let same = before.filter(|before| before.server_uuid == reign.server_uuid);
+            let same = before.filter(|before| before.server_uuid == origin.server_uuid);
             *context = Some(SourceContext {
-                member: reign.member.clone(),
-                server_uuid: reign.server_uuid.clone(),
-                server_version: reign.server_version.clone(),
+                member: origin.member.clone(),
+                server_uuid: origin.server_uuid.clone(),
+                server_version: origin.server_version.clone(),
                 epoch_start: first,
                 format_lsn: first,
                 position: position.clone(),

@@ -33,7 +33,7 @@ pub struct FrameHeader {
     pub codec: Codec,
     /// Does it hold an EpochStart or FormatDescription?
     pub sets_format: bool,
-    /// The reign that wrote it.
+    /// The epoch that wrote it.
     pub epoch: Epoch,
     /// Number of its first record.
     pub first_lsn: Lsn,

@@ -78,7 +78,7 @@ pub struct Transaction {
     pub events: Bytes,
 }
 
-/// What a new reign rests on (I17).
+/// What a new epoch rests on (I17).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EpochStart {
     /// Name of the member whose agent ships.

@@ -1,4 +1,4 @@
-//! Reigns of one shipper.
+//! The terms of shippers.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Lsn;
 
-/// One reign of one shipper. Granted by the coordinator; grows by one at each start of a shipper;
+/// One term of one shipper. Granted by the coordinator; grows by one at each start of a shipper;
 /// never falls along a log (I13). 32 bits, as on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]

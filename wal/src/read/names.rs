@@ -46,7 +46,7 @@ impl LogReader {
     }
 
     /// Where the source stood in front of the first record of `epoch`, or of the next one that is in
-    /// the log: the end of the reign before. `None` where that is not in the log, or was its beginning.
+    /// the log: the end of the epoch before. `None` where that is not in the log, or was its beginning.
     pub fn context_before(&self, epoch: Epoch) -> Option<SourceContext> {
         self.view(|view| {
             let first = view.segments.iter().find(|segment| segment.header.epoch >= epoch)?;

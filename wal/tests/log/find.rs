@@ -89,8 +89,8 @@ fn piece() -> impl Strategy<Value = Piece> {
 /// Writes the pieces behind one another: binlog files as a server names them, times that stand
 /// still and jump, and after a RESET (here: a new epoch) the same names again.
 fn write(log: &mut Log, pieces: &[Piece]) -> Vec<Record> {
-    let (mut reign, mut file, mut offset, mut clock) = (1, 1u64, 4u64, 1_700_000_000i64);
-    append(log, epoch(reign), &[Body::EpochStart(epoch_start("s1"))]);
+    let (mut term, mut file, mut offset, mut clock) = (1, 1u64, 4u64, 1_700_000_000i64);
+    append(log, epoch(term), &[Body::EpochStart(epoch_start("s1"))]);
     for piece in pieces {
         let bodies = match piece {
             Piece::Heartbeats(count) => {
@@ -101,7 +101,7 @@ fn write(log: &mut Log, pieces: &[Piece]) -> Vec<Record> {
                 event: Bytes::from_static(b"other format"),
             }],
             Piece::NewEpoch => {
-                (reign, file, offset) = (reign + 1, 1, 4);
+                (term, file, offset) = (term + 1, 1, 4);
                 vec![Body::EpochStart(epoch_start("s2"))]
             }
             Piece::Transactions(all) => {
@@ -125,7 +125,7 @@ fn write(log: &mut Log, pieces: &[Piece]) -> Vec<Record> {
                 bodies
             }
         };
-        append(log, epoch(reign), &bodies);
+        append(log, epoch(term), &bodies);
     }
     read_all(log)
 }

@@ -8,13 +8,13 @@ use crate::support::*;
 /// Two epochs, some segments each.
 fn long(folder: &Folder) -> Log {
     let mut log = folder.create();
-    for (reign, count) in [(1, 30), (2, 25)] {
-        append(&mut log, epoch(reign), &[Body::EpochStart(epoch_start("s1"))]);
+    for (term, count) in [(1, 30), (2, 25)] {
+        append(&mut log, epoch(term), &[Body::EpochStart(epoch_start("s1"))]);
         for number in 1..=count {
-            let number = u64::from(reign) * 100 + number;
+            let number = u64::from(term) * 100 + number;
             let one = Transaction { events: noise(number, 300), ..transaction(number, 0) };
             let two = Body::Transaction(hexadecimal(number, 300));
-            append(&mut log, epoch(reign), &[Body::Transaction(one), two]);
+            append(&mut log, epoch(term), &[Body::Transaction(one), two]);
         }
     }
     log.sync().unwrap();

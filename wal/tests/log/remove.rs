@@ -10,12 +10,12 @@ use crate::support::*;
 /// Three epochs, several segments each.
 fn long(folder: &Folder) -> wal::Log {
     let mut log = folder.create();
-    for (reign, count) in [(1, 40), (2, 30), (3, 30)] {
-        append(&mut log, epoch(reign), &[Body::EpochStart(epoch_start("s1"))]);
+    for (term, count) in [(1, 40), (2, 30), (3, 30)] {
+        append(&mut log, epoch(term), &[Body::EpochStart(epoch_start("s1"))]);
         for number in 1..=count {
-            let number = u64::from(reign) * 100 + number;
+            let number = u64::from(term) * 100 + number;
             let one = Transaction { events: noise(number, 700), ..transaction(number, 0) };
-            append(&mut log, epoch(reign), &[Body::Transaction(one)]);
+            append(&mut log, epoch(term), &[Body::Transaction(one)]);
         }
     }
     log.sync().unwrap();

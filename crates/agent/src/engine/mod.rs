@@ -155,7 +155,7 @@ impl Engine {
     }
 
     /// Releases what a role that has ended still holds. A working applier goes on if only the `source_changed`.
-    pub async fn role_over(&self, source_changed: bool) {
+    pub async fn clear_role(&self, source_changed: bool) {
         self.parts.verifications.end_all(&self.parts.hold);
         if !source_changed || self.parts.applier.working().is_none() {
             self.parts.applier.stop().await;

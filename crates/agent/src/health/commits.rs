@@ -166,7 +166,7 @@ mod tests {
             });
             tokio::spawn(watch_between_epochs(shared.clone()));
             tokio::time::sleep(TICK).await;
-            shared.reign_over();
+            shared.clear_epoch();
             tokio::time::sleep(FAILED_AFTER + TICK).await;
             assert_eq!(shared.now().cannot_start, must_return);
         }

@@ -1,6 +1,6 @@
 //! A member of the simulation: the product's agent beside a server that knows the replication protocol and no SQL.
 //!
-//! Real are log, shipping, quorum, acknowledging, timestamps, the reign and the link to the coordinators. Of the
+//! Real are log, shipping, quorum, acknowledging, timestamps, the epoch and the link to the coordinators. Of the
 //! simulation are: the server's rows, its applier, and the way from one role to the next.
 
 mod applied;

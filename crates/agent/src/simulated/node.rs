@@ -124,7 +124,7 @@ async fn play(parts: Parts, server: Option<Server>, stop: CancellationToken) -> 
         }
         term.cancel();
         playing.await.unwrap_or(Err(Error::RoleTask))?;
-        parts.role_over();
+        parts.clear_role();
     }
 }
 
@@ -139,7 +139,8 @@ async fn follow(parts: Parts, server: Server, stop: CancellationToken) -> Result
         let now = *visible.borrow_and_update();
         if let Some(now) = now {
             applied.read(&parts.log, now)?;
-            let decided = server.reign().is_none_or(|reign| applied.epoch > reign);
+            let decided =
+                server.source_epoch().is_none_or(|source_epoch| applied.epoch > source_epoch);
             parts.shared.change(|state| state.former = !decided);
             if let Some(last) = applied.last.as_ref().filter(|_| decided) {
                 server.apply(&applied.numbers);

@@ -54,7 +54,7 @@ pub(super) struct State {
     rows: Vec<u64>,
     read_only: bool,
     /// The epoch in which it was opened last, unless it has followed since.
-    reign: Option<u32>,
+    source_epoch: Option<u32>,
     bypass: Bypass,
 }
 
@@ -75,7 +75,7 @@ impl Server {
             waiting: VecDeque::new(),
             rows: Vec::new(),
             read_only: true,
-            reign: None,
+            source_epoch: None,
             bypass: Bypass::default(),
         };
         let first = BinlogPosition::FIRST_OFFSET + events::format_description().len() as u64;
@@ -147,23 +147,23 @@ impl Server {
 
     pub fn open(&self, epoch: u32) {
         let mut state = self.state();
-        (state.read_only, state.reign) = (false, Some(epoch));
+        (state.read_only, state.source_epoch) = (false, Some(epoch));
         state.opened();
     }
 
     /// The epoch in which it was opened last, unless it has followed since.
-    pub fn reign(&self) -> Option<u32> {
-        self.state().reign
+    pub fn source_epoch(&self) -> Option<u32> {
+        self.state().source_epoch
     }
 
     /// As a replica: it has `all`, in this order. What else a former source had is undone.
     pub fn apply(&self, all: &[u64]) {
         let mut state = self.state();
-        if state.reign.is_some() && !self.blind_rejoin {
+        if state.source_epoch.is_some() && !self.blind_rejoin {
             state.judge_tail(all);
         }
         state.rows = all.to_vec();
-        state.reign = None;
+        state.source_epoch = None;
     }
 
     /// Takes transactions of clients, each a number, and says when their COMMIT has returned.

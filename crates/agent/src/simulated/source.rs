@@ -43,7 +43,7 @@ impl Source for Simulated {
     async fn resume(&mut self, log: &Standing, _: &CancellationToken) -> Result<Resumed, Failure> {
         let (parts, server, context) = (&self.parts, &self.server, log.context.as_ref());
         let ascends = context.is_some_and(|context| {
-            *context.server_uuid != *server.uuid || server.reign().is_none()
+            *context.server_uuid != *server.uuid || server.source_epoch().is_none()
         });
         let resume = match ascends {
             true => Resume::At(server.end()),

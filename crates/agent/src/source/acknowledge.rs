@@ -1,4 +1,4 @@
-//! The other half of a reign: reports in; commit point, ACKs and state out.
+//! The other half of an epoch: reports in; commit point, ACKs and state out.
 //!
 //! A task of its own, so that an ACK does not wait behind transactions that are being read, nor behind a
 //! large one that is being compressed.
@@ -68,7 +68,7 @@ pub(crate) enum FromStamper {
 /// [`FromStamper::WhenReleased`].
 ///
 /// # Errors
-/// [`Error::RoleTask`]: the reign ended first.
+/// [`Error::RoleTask`]: the epoch ended first.
 pub(crate) async fn reaches(
     counter: &mpsc::Sender<FromStamper>,
     when: fn(Lsn, oneshot::Sender<()>) -> FromStamper,
@@ -359,7 +359,7 @@ impl Counter {
 
 fn reached(awaited: &mut Vec<(Lsn, oneshot::Sender<()>)>, now: Lsn) {
     for (_, done) in awaited.extract_if(.., |(lsn, _)| *lsn <= now) {
-        // Who asked may be gone with its reign.
+        // Who asked may be gone with its epoch.
         let _ = done.send(());
     }
 }

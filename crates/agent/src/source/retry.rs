@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_newer_epoch_ends_the_reign() {
+    async fn a_newer_epoch_ends_the_epoch() {
         let shared = Shared::of("s1");
         let told = persist(&shared, Topic::Completion, async || Err(Answer::Fenced)).await;
         assert!(matches!(told, Err(Error::Fenced { .. })));

@@ -1,6 +1,6 @@
-//! The source's agent: one reign after another.
+//! The source's agent: one epoch after another.
 //!
-//! A reign starts with a grant, a fence, an adopted log and a tail that stands exactly behind it (I5 to
+//! An epoch starts with a grant, a fence, an adopted log and a tail that stands exactly behind it (I5 to
 //! I7, I17), in this order; `epoch` then runs it. Whatever ends it, the next one starts the same way.
 
 use std::convert::Infallible;
@@ -26,11 +26,11 @@ use crate::error::{Error, Failure};
 use crate::health::commits::watch_between_epochs;
 use crate::state::{Grip, Topic};
 
-/// Pauses between starts of a reign.
+/// Pauses between starts of an epoch.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// After a reign that lasted so long the next one starts soon; one that ends at once, again and again,
+/// After an epoch that lasted so long the next one starts soon; one that ends at once, again and again,
 /// would only use up epochs.
 const STEADY: Duration = Duration::from_secs(10);
 
@@ -40,7 +40,7 @@ const GIVE_UP: Duration = Duration::from_millis(1500);
 /// COMMITs that wait for a timestamp so long are an alarm. They go on waiting.
 const NO_TIMESTAMP: Duration = Duration::from_secs(1);
 
-/// Runs reigns until `stop`.
+/// Runs epochs until `stop`.
 ///
 /// # Errors
 /// None that a later attempt could mend; those are alarms, and tried again.
@@ -77,7 +77,7 @@ pub(crate) async fn run(
             parts.shared.damage_met();
         }
         match error.class() {
-            // The next reign starts at once; it alone says whether it can.
+            // The next epoch starts at once; it alone says whether it can.
             ErrorClass::Fenced => {
                 tracing::warn!(code = %error.code(), error = text, "the epoch has ended; starting a new one")
             }
@@ -91,7 +91,7 @@ pub(crate) async fn run(
                 parts.shared.alarm(Topic::Source, Some(alarm));
             }
         }
-        parts.shared.reign_over();
+        parts.shared.clear_epoch();
         if let Failure::Agent(error) = error
             && matches!(&error, Error::Log(error) | Error::Ship(ship::Error::Log(error)) if error.class() == ErrorClass::Fatal)
         {
@@ -147,7 +147,7 @@ async fn one(
     ended
 }
 
-/// What a person must know where no COMMIT waits for this reign.
+/// What a person must know where no COMMIT waits for this epoch.
 fn loose(parts: &SourceParts) -> Option<Coded> {
     let text = "an attach or detach has not finished, so the source is replicated but its COMMITs \
                 wait for no quorum: run `plimsoll attach` to protect them again, or `plimsoll \

@@ -22,7 +22,7 @@ pub(crate) struct LetGo {
     /// When something was released last: an idle source commits a heartbeat each second.
     #[serde(skip)]
     pub at: Option<Instant>,
-    /// When the server last sent a transaction, or a piece of one, in this reign; and its record.
+    /// When the server last sent a transaction, or a piece of one, in this epoch; and its record.
     #[serde(skip)]
     pub received: Option<(Instant, Lsn)>,
     /// At an external source: when its last write arrived, or else when the epoch began. A provider's own do not count.

@@ -94,8 +94,8 @@ impl Topic {
     /// Of the log, and the filters: whoever raises them goes on through every role.
     pub const OF_THE_LOG: [Topic; 4] = [Topic::Log, Topic::Room, Topic::Archive, Topic::Filters];
 
-    /// Who raises them, and would clear them, lives no longer than a reign.
-    pub const OF_A_REIGN: [Topic; 10] = [
+    /// Who raises them, and would clear them, lives no longer than an epoch.
+    pub const OF_AN_EPOCH: [Topic; 10] = [
         Topic::LostSlots,
         Topic::Gtids,
         Topic::Protection,

@@ -45,7 +45,7 @@ pub(crate) struct Custody {
     file: PathBuf,
     /// One at a time. Counts the steps.
     pub turn: Arc<Mutex<u64>>,
-    /// Whoever switches semi-sync has it: a reign that begins, or a verb.
+    /// Whoever switches semi-sync has it: an epoch that begins, or a verb.
     switch: Arc<Mutex<()>>,
 }
 

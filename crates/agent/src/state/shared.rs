@@ -201,11 +201,11 @@ impl Shared {
         self.change(|state| change(&mut state.shield));
     }
 
-    /// Takes back what the tasks of a reign have told: they have ended.
-    pub fn reign_over(&self) {
+    /// Takes back what the tasks of an epoch have told: they have ended.
+    pub fn clear_epoch(&self) {
         self.let_go().released = None;
         self.let_go().received = None;
-        for topic in Topic::OF_A_REIGN {
+        for topic in Topic::OF_AN_EPOCH {
             self.alarm(topic, None);
         }
         self.change(|state| {
@@ -221,8 +221,8 @@ impl Shared {
     }
 
     /// Takes back all that a role has told: its tasks have ended, and the next one begins with nothing.
-    pub fn role_over(&self) {
-        self.reign_over();
+    pub fn clear_role(&self) {
+        self.clear_epoch();
         *self.let_go() = LetGo::default();
         self.alarm(Topic::Blocked, None);
         self.alarm(Topic::ApplyLoad, None);

@@ -81,7 +81,7 @@ pub(crate) struct AgentState {
     /// Whether a doubted source's server answers here.
     #[serde(skip)]
     pub reaches: Option<bool>,
-    /// The server was the source and is closed; it waits until the log tells how its reign ended.
+    /// The server was the source and is closed; it waits until the log tells how its epoch ended.
     #[serde(skip)]
     pub former: bool,
     /// When the server was last told to start again as the source that it is.
@@ -133,7 +133,7 @@ pub(crate) struct AgentState {
     pub binlog_port: Option<BinlogPort>,
 }
 
-/// What stands between a COMMIT and a return without the quorum (I3), in this reign.
+/// What stands between a COMMIT and a return without the quorum (I3), in this epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Shield {
     /// We are attached as the semi-synchronous replica.

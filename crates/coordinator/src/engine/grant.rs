@@ -103,7 +103,7 @@ impl Engine {
         Some(Coded::new(Code::STORE_OLD, text))
     }
 
-    /// To a shipper that is not the last one granted. Only a newer grant ends a reign: a store that is an older copy
+    /// To a shipper that is not the last one granted. Only a newer grant ends an epoch: a store that is an older copy
     /// knows none.
     pub(super) fn not_granted(&self, asker: Asker, shipper: Shipper) -> Vec<Command> {
         if Some(shipper.epoch) < self.state.epoch() {

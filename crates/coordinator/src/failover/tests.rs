@@ -73,7 +73,7 @@ impl Rig {
             tail,
         };
         ["s1", "s2", "s3", "w1"].iter().for_each(|member| rig.register(member));
-        rig.reign("s1");
+        rig.begin_epoch("s1");
         let voter = Voter { member: name("s1"), incarnation: LIFE };
         let point = LogPoint { epoch: Epoch::FIRST, lsn: Lsn::FIRST };
         rig.engine.handle(Event::Reached(vec![(voter, point)]));
@@ -114,7 +114,7 @@ impl Rig {
         self.amend(member, |report| report.promotion_steps = Some(0));
     }
 
-    fn reign(&mut self, member: &str) -> Shipper {
+    fn begin_epoch(&mut self, member: &str) -> Shipper {
         self.grants += 1;
         let (asker, fresh) = (Asker(1), GrantId(self.grants));
         let member = name(member);
@@ -207,7 +207,7 @@ fn a_server_that_died_is_followed_at_once_by_whoever_is_writable_soonest() {
     rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
     assert_eq!(rig.promoted().as_deref(), Some("s3"));
     assert_eq!(rig.promoted(), None, "s3 is the source now, and well so far");
-    let shipper = rig.reign("s3");
+    let shipper = rig.begin_epoch("s3");
     rig.report("s3", MemberRole::Source, 1000, |report| report.serving = false);
     assert!(!rig.look().iter().any(|act| matches!(act, Act::Opened(_))));
     rig.report("s3", MemberRole::Source, 1000, |report| report.shipper = Some(shipper));
@@ -253,7 +253,7 @@ fn a_brake_keeps_sources_from_flapping_but_not_a_promotion_from_its_end() {
     assert_eq!(rig.promoted().as_deref(), Some("s2"));
     rig.report("s2", MemberRole::Source, 1000, gone);
     assert_eq!(rig.promoted().as_deref(), Some("s3"), "s2 never took a write");
-    let shipper = rig.reign("s3");
+    let shipper = rig.begin_epoch("s3");
     rig.report("s3", MemberRole::Source, 1000, |report| report.shipper = Some(shipper));
     rig.look();
     rig.report("s1", MemberRole::Replica, 1000, |_| {});
@@ -459,7 +459,7 @@ fn a_successor_is_given_up_only_for_lack_of_progress() {
 #[test]
 fn catching_up_for_a_switchover_does_not_use_up_a_successors_time() {
     let mut rig = Rig::new(Policy::default());
-    let (asker, shipper) = (Asker(1), rig.reign("s1"));
+    let (asker, shipper) = (Asker(1), rig.begin_epoch("s1"));
     rig.engine.handle(Event::AsksSwitchover { asker, to: name("s2"), now: rig.wall });
     let given_up_at = (1..100).find(|second| {
         rig.later(1000);
@@ -493,7 +493,7 @@ fn a_clock_that_was_set_back_holds_nothing_up() {
     let gone = |report: &mut Report| report.gone = true;
     rig.report("s1", MemberRole::Source, 1000, gone);
     assert_eq!(rig.promoted().as_deref(), Some("s2"));
-    let shipper = rig.reign("s2");
+    let shipper = rig.begin_epoch("s2");
     rig.report("s2", MemberRole::Source, 1000, |report| report.shipper = Some(shipper));
     rig.look();
     rig.wall -= 60 * SECOND;

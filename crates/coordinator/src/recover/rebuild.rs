@@ -142,7 +142,7 @@ fn lacks(voter: &Voter, told: &BTreeMap<MemberName, Told>) -> Option<String> {
     (!same).then(|| format!("{} (with its registered log directory)", voter.member))
 }
 
-/// The present reign goes on, if nobody knows of a later one.
+/// The present epoch goes on, if nobody knows of a later one.
 fn granted(
     newest: &View,
     told: &BTreeMap<MemberName, Told>,

@@ -84,7 +84,7 @@ impl Rig {
         self.reports.connected(name(member), ConnectionId(1), Some(incarnation));
     }
 
-    fn reign(&mut self) {
+    fn begin_epoch(&mut self) {
         let (asker, fresh) = (Asker(1), GrantId(1));
         let member = name("s1");
         self.engine.handle(Event::AsksGrant { asker, member, incarnation: LIFE, fresh });
@@ -133,7 +133,7 @@ impl Rig {
 
     fn well() -> Rig {
         let mut rig = Rig::new(&["s1", "s2", "s3", "w1"]);
-        rig.reign();
+        rig.begin_epoch();
         rig.report("s1", MemberRole::Source, 100, 100);
         rig.report("s2", MemberRole::Replica, 100, 90);
         rig.report("s3", MemberRole::Replica, 99, 40);

@@ -114,7 +114,7 @@ pub enum Error {
     FormerSource {
         /// Of which epoch.
         epoch: String,
-        /// Where that reign began in its binlog.
+        /// Where that epoch began in its binlog.
         position: String,
     },
     /// The server belongs to another cluster.

@@ -15,7 +15,7 @@ pub enum Role {
     Replica,
 }
 
-/// A server as its settings and sessions show it: what an agent looks at before each reign.
+/// A server as its settings and sessions show it: what an agent looks at before each epoch.
 #[derive(Debug, Clone)]
 pub struct Facts {
     /// What it is to be.

@@ -68,7 +68,7 @@ pub struct Finding {
     pub mend: Option<Mend>,
     /// The line that belongs into the server's option file, so that it is right after a restart.
     pub option: Option<String>,
-    /// A source's agent starts no reign like this.
+    /// A source's agent starts no epoch like this.
     #[serde(skip)]
     pub refuses: bool,
 }
@@ -106,7 +106,7 @@ impl Finding {
         self
     }
 
-    /// A source's agent starts no reign like this.
+    /// A source's agent starts no epoch like this.
     #[must_use]
     pub fn refusing(mut self) -> Finding {
         self.refuses = true;

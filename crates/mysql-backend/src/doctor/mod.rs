@@ -2,7 +2,7 @@
 //!
 //! In: a SQL session. Out: [`Finding`]s, each good, wrong with the statements that mend it,
 //! impossible, or worth knowing. Three users of one table (`settings`): `plimsoll doctor`, the source's
-//! agent before each reign ([`quick`]), and its guard each second ([`unprotected`]).
+//! agent before each epoch ([`quick`]), and its guard each second ([`unprotected`]).
 //!
 //! Shape: `probe` asks (SQL, read-only) and gives [`Facts`] (plain data); `checks` makes findings of
 //! them (pure); `fix` runs statements, where a person has said so, and `gtid_mode` those that enable GTIDs.

@@ -42,9 +42,9 @@ pub(super) enum How {
 /// What the source's agent does about a wrong value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum AtSource {
-    /// Starts no reign, and says `unprotected` when it happens under way.
+    /// Starts no epoch, and says `unprotected` when it happens under way.
     Demanded,
-    /// Sets it before a reign, and says `unprotected` when it changes under way.
+    /// Sets it before an epoch, and says `unprotected` when it changes under way.
     Guarded,
     /// Logs it.
     Told,
@@ -83,7 +83,7 @@ const DEMANDED: Setting = Setting {
     at_source: AtSource::Demanded,
 };
 
-/// What the agent sets by itself before each reign.
+/// What the agent sets by itself before each epoch.
 const GUARDED: Setting = Setting { at_source: AtSource::Guarded, kept: false, ..DEMANDED };
 
 pub(super) const SETTINGS: [Setting; 16] = [

@@ -20,20 +20,20 @@ pub enum UpTo {
 /// A place in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// The last transaction (or start of the reign) that is shown.
+    /// The last transaction (or start of the epoch) that is shown.
     pub lsn: Lsn,
     /// Where it ends at the source.
     pub end: BinlogPosition,
-    /// Its name, or that of the last transaction before the reign.
+    /// Its name, or that of the last transaction before the epoch.
     pub gtid: Option<Gtid>,
     /// The first transaction that is not shown; `None` where the log has none yet.
     pub next: Option<Lsn>,
 }
 
-/// Finds the place in the present reign's records, searching from `hint` on, and no further back, where
+/// Finds the place in the present epoch's records, searching from `hint` on, and no further back, where
 /// it is given.
 ///
-/// Gives `None` where the reign has nothing at or before it, or where it lies inside a transaction:
+/// Gives `None` where the epoch has nothing at or before it, or where it lies inside a transaction:
 /// then it is no place of this log.
 ///
 /// # Errors
@@ -117,7 +117,7 @@ impl Search<'_> {
     }
 
     fn frame(&mut self, frame: &Frame, epoch: wal::Epoch) -> Result<(), Error> {
-        // Positions of an earlier reign may be another server's.
+        // Positions of an earlier epoch may be another server's.
         if frame.header().epoch != epoch {
             return Ok(());
         }
@@ -221,7 +221,7 @@ mod tests {
             (UpTo::Position(at(300)), Some((8, None))),
             // A new file without a transaction yet.
             (UpTo::Position(BinlogPosition::new("bin.000003", 400)), Some((8, None))),
-            // Inside a transaction, and before the reign.
+            // Inside a transaction, and before the epoch.
             (UpTo::Position(at(250)), None),
             (UpTo::Position(at(50)), None),
             (lsn(7), Some((6, Some(8)))),
@@ -233,7 +233,7 @@ mod tests {
         }
     }
 
-    /// The records of a new reign hide those of the one before, also where the search was told to begin
+    /// The records of a new epoch hide those of the one before, also where the search was told to begin
     /// among these; and a log that does not reach as far as is asked says nothing.
     #[test]
     fn a_log_that_has_gone_on_or_lags_has_no_place() {

@@ -26,7 +26,7 @@ pub use shown::{Shown, Shows};
 pub struct Freshness {
     /// What this member's server shows.
     pub shown: Shown,
-    /// The newest transactions of its reign.
+    /// The newest transactions of its epoch.
     pub names: Names,
     /// Who waits for its shipper to close a timestamp.
     pub closings: Closings,

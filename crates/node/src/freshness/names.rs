@@ -58,7 +58,7 @@ impl Names {
         self.0.count.send_modify(|count| *count += added);
     }
 
-    /// Another reign: the records behind the adopted log are not the same ones any more.
+    /// Another epoch: the records behind the adopted log are not the same ones any more.
     pub fn begin(&self) {
         self.ring().clear();
     }

@@ -80,7 +80,7 @@ impl Shown {
     }
 
     /// Another role begins: nothing is known of what the server shows.
-    pub fn role_over(&self) {
+    pub fn clear_role(&self) {
         self.wanted.send_replace(None);
         self.set(Shows::default());
     }
@@ -100,7 +100,7 @@ mod tests {
         }
         assert_eq!((shown.ceiling(), *shown.wanted().borrow()), (at(9), at(9)));
         shown.set(Shows { life: 3, up_to: at(4) });
-        shown.role_over();
+        shown.clear_role();
         assert_eq!((shown.now(), *shown.wanted().borrow()), (Shows::default(), None));
         assert_eq!(shown.ceiling(), at(9), "the server still has it");
     }

@@ -39,7 +39,7 @@ impl Acknowledger {
         self.waiting.push_back(frame);
     }
 
-    /// A newer reign was promised somewhere: nothing is acknowledged from here on (I3).
+    /// A newer epoch was promised somewhere: nothing is acknowledged from here on (I3).
     pub fn fence(&mut self) {
         self.fenced = true;
     }

@@ -64,11 +64,11 @@ impl Place {
         Log::create(&self.folder.path().join(name), CLUSTER, incarnation, options).unwrap()
     }
 
-    /// Reigns of so many frames each; what is behind the last whole segment is not sealed.
-    fn log(&self, name: &str, reigns: &[(u32, u64)]) -> Log {
+    /// Epochs of so many frames each; what is behind the last whole segment is not sealed.
+    fn log(&self, name: &str, terms: &[(u32, u64)]) -> Log {
         let mut log = self.make(name);
         let mut end = End { point: None, chain: log.chain() };
-        for &(epoch, frames) in reigns {
+        for &(epoch, frames) in terms {
             for _ in 0..frames {
                 log.append(&frame(epoch, &mut end, 5)).unwrap();
             }

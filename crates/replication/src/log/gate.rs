@@ -38,7 +38,7 @@ pub enum Admission {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// A newer reign, or another granting of this one, was promised.
+    /// A newer epoch, or another granting of this one, was promised.
     #[error("fenced: this member has accepted epoch {} under another grant", .promised.epoch)]
     Fenced {
         /// To whom.

@@ -85,14 +85,14 @@ mod tests {
     }
 
     proptest! {
-        /// Reigns one after another: each adopts some member's log, writes, and reaches every member
+        /// Epochs one after another: each adopts some member's log, writes, and reaches every member
         /// with some prefix of what it has (never less than what they share already).
         #[test]
         fn the_last_common_record_is_where_two_logs_really_part(
-            reigns in proptest::collection::vec((0usize..3, 1usize..5, [0usize..12, 0..12, 0..12]), 1..8)
+            terms in proptest::collection::vec((0usize..3, 1usize..5, [0usize..12, 0..12, 0..12]), 1..8)
         ) {
             let mut logs: [Vec<u32>; 3] = Default::default();
-            for (epoch, (adopted, records, reach)) in (1u32..).zip(reigns) {
+            for (epoch, (adopted, records, reach)) in (1u32..).zip(terms) {
                 let mut shipper = logs[adopted].clone();
                 shipper.extend(std::iter::repeat_n(epoch, records));
                 for (log, reach) in logs.iter_mut().zip(reach) {

@@ -16,7 +16,7 @@ pub struct Reported {
     pub applied: Option<Lsn>,
 }
 
-/// Follows one reign from its EpochStart on.
+/// Follows one epoch from its EpochStart on.
 #[derive(Debug, Clone)]
 pub struct Tracker {
     configs: Vec<QuorumConfig>,
@@ -32,7 +32,7 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    /// A reign of `source`, whose EpochStart is record `epoch_start`. Commit needs every one of
+    /// An epoch of `source`, whose EpochStart is record `epoch_start`. Commit needs every one of
     /// `configs`.
     pub fn new(
         configs: Vec<QuorumConfig>,

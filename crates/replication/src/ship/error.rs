@@ -61,7 +61,7 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
-    /// A newer reign was promised: this one is over.
+    /// A newer epoch was promised: this one is over.
     #[error("fenced: member {member} has accepted epoch {}", .promised.epoch)]
     Fenced {
         /// Who.

@@ -155,7 +155,7 @@ impl Fencing {
     /// Waits until the promises make a fence, and gives the log to adopt.
     ///
     /// # Errors
-    /// [`Error::Fenced`]: somebody has promised a newer reign.
+    /// [`Error::Fenced`]: somebody has promised a newer epoch.
     pub async fn chosen(&mut self) -> Result<Standing, Error> {
         loop {
             if let Some(chosen) = self.fence.choose(&self.grant) {

@@ -1,12 +1,12 @@
 //! This member's own log, as the shipper beside it keeps it.
 //!
 //! It counts as one member of the quorum, and the cluster goes on without it as without any other. In
-//! step it takes each frame from the reign's hand, so that no other thread is woken. A disk that is full
+//! step it takes each frame from the epoch's hand, so that no other thread is woken. A disk that is full
 //! or does not answer puts it aside: the window then keeps a frame until the quorum has flushed it, not
 //! until it is written here (I14). When the disk takes something again, what the window has dropped comes
 //! from another member's log (or the archive, where that begins later), and the rest from the window.
 //!
-//! Only records of this reign can be missing here: its adoption has written everything before (I7). One
+//! Only records of this epoch can be missing here: its adoption has written everything before (I7). One
 //! epoch has one shipper (I1), so a record of this epoch is the same in every log, and this log may count
 //! it as matched (I15) whoever gave it.
 
@@ -103,7 +103,7 @@ impl OwnLog {
     /// Waits for the next turn. Cancel-safe.
     ///
     /// # Errors
-    /// The log has stopped, or this reign is over.
+    /// The log has stopped, or this epoch is over.
     pub async fn turn(&mut self) -> Result<Turn, Error> {
         let full = self.stuck.is_some();
         if let Some(aside) = &mut self.aside {

@@ -38,7 +38,7 @@ const SILENCE: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// What a sender tells its reign.
+/// What a sender tells its epoch.
 #[derive(Debug)]
 pub enum PeerEvent {
     /// A member's progress with this shipper.
@@ -48,7 +48,7 @@ pub enum PeerEvent {
         /// How far.
         reported: Reported,
     },
-    /// The member has promised another reign.
+    /// The member has promised another epoch.
     Fenced {
         /// Who.
         member: MemberName,
@@ -69,16 +69,16 @@ pub enum PeerEvent {
         /// Where.
         trouble: String,
     },
-    /// This agent's own log cannot be read: the reign is over.
+    /// This agent's own log cannot be read: the epoch is over.
     Broken(Error),
 }
 
-/// What all senders of a reign share.
+/// What all senders of an epoch share.
 #[derive(Debug, Clone)]
 pub struct SenderContext {
     /// This agent, to the others.
     pub identity: Identity,
-    /// The reign.
+    /// The epoch.
     pub grant: Arc<Grant>,
     /// This member's own log.
     pub log: LogHandle,
@@ -88,22 +88,22 @@ pub struct SenderContext {
     pub window: Arc<Window>,
     /// The commit point.
     pub commit: watch::Receiver<Option<Lsn>>,
-    /// To the reign. Bounded: a reign that is busy counting slows its senders down.
+    /// To the epoch. Bounded: an epoch that is busy counting slows its senders down.
     pub events: mpsc::Sender<PeerEvent>,
 }
 
-/// What a member's log is known to have held in this reign.
+/// What a member's log is known to have held in this epoch.
 #[derive(Debug, Clone)]
 pub struct Reached {
     voter: Voter,
     point: LogPoint,
     /// It came back without that, and perhaps without its promises: filled up again, it still does not
-    /// count in this reign (I16).
+    /// count in this epoch (I16).
     lost: bool,
 }
 
 /// Keeps `member` up to date until stopped or fenced; connects again as often as it takes. `reached`: what
-/// it reported in this reign.
+/// it reported in this epoch.
 pub async fn keep(
     member: MemberAddress,
     reached: &mut Option<Reached>,
@@ -460,7 +460,7 @@ impl Sender<'_> {
     }
 
     async fn tell(&self, event: PeerEvent) {
-        // The reign has ended when nobody listens; `stop` will say so.
+        // The epoch has ended when nobody listens; `stop` will say so.
         let _ = self.context.events.send(event).await;
     }
 

@@ -213,7 +213,7 @@ impl Serving {
     }
 
     /// Sends progress to the shipper it was made for, and to no other (I5): `progress` is one
-    /// consistent view, so a promise to a newer reign silences this connection at once.
+    /// consistent view, so a promise to a newer epoch silences this connection at once.
     async fn report(
         &mut self,
         progress: &Progress,

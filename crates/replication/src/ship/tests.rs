@@ -205,7 +205,7 @@ async fn a_conflicting_tail_is_replaced_and_a_newer_promise_ends_the_shipper() {
 
 /// It may have lost promises too (I16): to fill it up again does not bring those back.
 #[tokio::test]
-async fn a_log_that_was_shorter_than_reported_does_not_count_in_this_reign_again() {
+async fn a_log_that_was_shorter_than_reported_does_not_count_in_this_epoch_again() {
     let (source, mut replica) = (member("s1").await, member("s2").await);
     let by = shipper(1);
     let mut end = origin(&source.log).await;

@@ -12,7 +12,7 @@ use crate::log::history;
 /// Bytes of frames kept for members that are in step. A member further behind is served from disk.
 pub const WINDOW_BYTES: usize = 32 << 20;
 
-/// Recent frames of one reign, shared by the senders.
+/// Recent frames of one epoch, shared by the senders.
 #[derive(Debug)]
 pub struct Window {
     /// Of each epoch in the adopted log its last record.
@@ -94,12 +94,12 @@ impl Window {
         ring.frames.get(index).filter(|frame| frame.header().first_lsn == first).cloned()
     }
 
-    /// The last record of the reign, now and from now on.
+    /// The last record of the epoch, now and from now on.
     pub fn end(&self) -> watch::Receiver<Option<LogPoint>> {
         self.end.subscribe()
     }
 
-    /// Of each epoch in this reign's log its last record: what members' logs are compared with. This
+    /// Of each epoch in this epoch's log its last record: what members' logs are compared with. This
     /// member's own may lack some of it.
     pub fn history(&self) -> Vec<LogPoint> {
         let mut history = self.adopted.clone();
@@ -110,7 +110,7 @@ impl Window {
         history
     }
 
-    /// The record `lsn` of this reign's log.
+    /// The record `lsn` of this epoch's log.
     pub fn point(&self, lsn: Lsn) -> Option<LogPoint> {
         let adopted = history::epoch_of(&self.adopted, lsn);
         let end = *self.end.borrow();

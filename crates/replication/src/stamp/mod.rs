@@ -60,7 +60,7 @@ pub struct Stamped {
     pub shipped: Shipped,
 }
 
-/// Numbers and stamps the records of one reign.
+/// Numbers and stamps the records of one epoch.
 pub struct Stamper {
     epoch: Epoch,
     next: Lsn,

@@ -31,7 +31,7 @@
 //!
 //! *The source* serves what no replica can. It shows a transaction only after our ACK, perhaps later than
 //! a replica does; and a group that was acknowledged in part not at all until the next ACK. So its agent
-//! says that everything up to H is shown only when its reign's quorum has committed H *and* the server
+//! says that everything up to H is shown only when its epoch's quorum has committed H *and* the server
 //! itself, asked by SQL, shows the last transaction before it (`agent/source/mysql/visibility.rs`). A COMMIT that returned
 //! proves the same for its own timestamp, without a question.
 //!

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::state::{Grip, Mode, Topic};
 
 const LOOK: Duration = Duration::from_millis(20);
-/// A reign begins within seconds where it can.
+/// An epoch begins within seconds where it can.
 const BEGINS: Duration = Duration::from_secs(30);
 
 /// The phase of a source that the agent leaves alone.
@@ -29,7 +29,7 @@ pub(crate) fn appliers(parts: &NativeParts) -> usize {
     rules.map(|config| config.rule.members()).max().unwrap_or(0)
 }
 
-/// Returns when the server is open and a reign ships it; one that has just begun is waited for.
+/// Returns when the server is open and an epoch ships it; one that has just begun is waited for.
 pub(crate) async fn is_shipped(parts: &NativeParts) -> Result<(), Error> {
     let until = Instant::now() + BEGINS;
     loop {
@@ -46,7 +46,7 @@ pub(crate) async fn is_shipped(parts: &NativeParts) -> Result<(), Error> {
     }
 }
 
-/// The next reign begins, with another grip. Whoever waits for a server that is shipped waits for that one.
+/// The next epoch begins, with another grip. Whoever waits for a server that is shipped waits for that one.
 pub(crate) fn begin_anew(parts: &NativeParts, grip: Grip) -> Result<(), Error> {
     parts.custody.write(grip)?;
     parts.shared.change(|state| state.serving = false);

@@ -4,13 +4,13 @@ use plimsoll_node::cluster::ErrorClass;
 use tokio::sync::oneshot;
 use wal::Lsn;
 
-use super::context::Reign;
+use super::context::EpochContext;
 use crate::error::{Error, Failure};
 use crate::source::acknowledge::FromStamper;
 use crate::source::interface::{Connection, Source, Stream};
 use crate::state::Shield;
 
-impl<S: Source> Reign<'_, S> {
+impl<S: Source> EpochContext<'_, S> {
     /// A lost connection to the same server process is made anew, where the log ends.
     pub(super) async fn tail_lost(&mut self, error: Failure) -> Result<(), Failure> {
         self.intake.detach();

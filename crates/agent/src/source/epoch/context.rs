@@ -30,7 +30,7 @@ pub(super) async fn finished<T>(running: &mut Running<T>) -> Result<T, Failure> 
     result.map_err(|_| Error::RoleTask)?
 }
 
-pub(super) struct Reign<'a, S: Source> {
+pub(super) struct EpochContext<'a, S: Source> {
     pub source: &'a mut S,
     pub parts: &'a SourceParts,
     pub timestamps: Reservation,
@@ -60,7 +60,7 @@ pub(super) struct Reign<'a, S: Source> {
     pub duties: JoinSet<Result<(), Failure>>,
 }
 
-impl<S: Source> Reign<'_, S> {
+impl<S: Source> EpochContext<'_, S> {
     pub(super) fn progress(&self) -> Progress {
         Progress {
             reached: self.reached.clone(),

@@ -1,4 +1,4 @@
-//! A change of members or of the rule while a reign goes on (I6).
+//! A change of members or of the rule while an epoch goes on (I6).
 
 use plimsoll_node::cluster::{MemberAddress, QuorumConfig, Voter};
 use plimsoll_replication::quorum::rule::missing_for_fence;
@@ -6,14 +6,14 @@ use plimsoll_replication::report::{MemberView, View};
 use tokio::sync::oneshot;
 use wal::Body;
 
-use super::context::Reign;
+use super::context::EpochContext;
 use crate::error::Error;
 use crate::source::acknowledge::FromStamper;
 use crate::source::interface::Source;
 use crate::source::retry::persist;
 use crate::state::Topic;
 
-impl<S: Source> Reign<'_, S> {
+impl<S: Source> EpochContext<'_, S> {
     /// A joint change (I6): commit under old and new, log the Membership record, go over to the new
     /// when that is committed under both, and only then tell the store.
     pub(super) async fn follow_change(&mut self, view: Option<View>) -> Result<(), Error> {
@@ -31,7 +31,7 @@ impl<S: Source> Reign<'_, S> {
         self.change(view.config).await
     }
 
-    /// A store that was rebuilt without some members knows a later epoch than this one, which nobody has. This reign
+    /// A store that was rebuilt without some members knows a later epoch than this one, which nobody has. This epoch
     /// ends for a new one as soon as that could begin, and at once where a person has given up its rule.
     fn give_way(&self, view: &View) -> Result<(), Error> {
         if view.source != self.parts.config.name {

@@ -1,4 +1,4 @@
-//! What the tail has said and the reign has not yet taken.
+//! What the tail has said and the epoch has not yet taken.
 //!
 //! While a large run is stamped and compressed on another thread, the next one is read: in bulk the
 //! two take about as long as each other. Bounded by [`AHEAD_BYTES`]; behind that the server waits.
@@ -14,7 +14,7 @@ use crate::source::interface::Stream;
 /// transaction may be larger.
 const AHEAD_BYTES: usize = 2 << 20;
 
-/// The tail, and what was read ahead of the reign.
+/// The tail, and what was read ahead of the epoch.
 pub(super) struct Intake<S: Stream> {
     tail: Option<S>,
     ahead: VecDeque<S::Item>,
@@ -96,7 +96,7 @@ impl<S: Stream> Intake<S> {
         std::future::pending().await
     }
 
-    /// The tail, where nothing stands between what it has read and what the reign has taken.
+    /// The tail, where nothing stands between what it has read and what the epoch has taken.
     pub fn in_step(&self) -> Option<&S> {
         self.tail.as_ref().filter(|_| self.ahead.is_empty())
     }

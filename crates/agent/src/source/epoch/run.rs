@@ -1,8 +1,8 @@
-//! A reign: the tail's transactions stamped, logged and shipped, until something ends it.
+//! An epoch: the tail's transactions stamped, logged and shipped, until something ends it.
 //!
 //! Three kinds of tasks: this one (tail, stamp, hand to log and window), the counter (reports, commit
 //! point, ACKs), and one sender a member. Facts flow back as channels: the commit point as a watch,
-//! the end of any of them as the end of the reign.
+//! the end of any of them as the end of the epoch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use wal::{Body, EpochStart, Lsn};
 
-use super::context::{Reign, finished};
+use super::context::{EpochContext, finished};
 use super::read_ahead::Intake;
 use super::senders::Senders;
 use crate::error::{Error, Failure};
@@ -43,7 +43,7 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 /// How often the stream's position is published while a task waits for it.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// What a reign begins with.
+/// What an epoch begins with.
 pub(crate) struct Begun {
     pub grant: Grant,
     pub standing: Standing,
@@ -76,7 +76,7 @@ pub(crate) async fn run(
     senders.send_to(&others);
     let own = (parts.config.name.clone(), parts.timekeeping.server.clone());
     let (epoch, adopted) = (grant.shipper.epoch, standing.last_timestamp);
-    let mut reign = Reign {
+    let mut running = EpochContext {
         parts,
         timestamps: Reservation::new(timestamps.clone(), own, epoch, adopted),
         grant: &grant,
@@ -99,7 +99,7 @@ pub(crate) async fn run(
     };
     let mut counted = None;
     let ended = tokio::select! {
-        ended = reign.run(start, ascends) => ended,
+        ended = running.run(start, ascends) => ended,
         done = &mut counting => {
             counted = Some(done.unwrap_or(Err(Error::RoleTask)));
             Ok(())
@@ -107,8 +107,8 @@ pub(crate) async fn run(
         () = term.cancelled() => Ok(()),
     };
     term.cancel();
-    reign.end_tasks().await;
-    drop(reign);
+    running.end_tasks().await;
+    drop(running);
     let ended = cause(counted, counting, ended).await;
     senders.ended().await;
     ended
@@ -137,7 +137,7 @@ fn stamper(grant: &Grant, standing: &Standing) -> Stamper {
     Stamper::new(grant.shipper.epoch, *tail, *chain, *last_timestamp)
 }
 
-/// What ended the reign. A counter that ends leaves the stamper nobody to tell: where both have an
+/// What ended the epoch. A counter that ends leaves the stamper nobody to tell: where both have an
 /// error, the counter's is the cause. `counted` is its end, where that has been seen already.
 async fn cause(
     counted: Option<Result<(), Error>>,
@@ -152,7 +152,7 @@ async fn cause(
     ended
 }
 
-impl<S: Source> Reign<'_, S> {
+impl<S: Source> EpochContext<'_, S> {
     async fn run(&mut self, start: EpochStart, ascends: bool) -> Result<(), Failure> {
         let position = start.position.clone();
         self.begin_freshness();
@@ -168,7 +168,7 @@ impl<S: Source> Reign<'_, S> {
             false => self.attach(first, position).await?,
         }
         if self.configs.len() > 1 {
-            // The change began before this reign, or the one before did not finish it.
+            // The change began before this epoch, or the one before did not finish it.
             self.change(self.configs.clone()).await?;
         }
         let mut view = self.parts.view.clone();

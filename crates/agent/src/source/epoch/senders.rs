@@ -1,4 +1,4 @@
-//! A sender for each other member, also for one that comes while the reign goes on.
+//! A sender for each other member, also for one that comes while the epoch goes on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// What a member reported last in this reign, held by its sender as long as that runs: who goes and comes
+/// What a member reported last in this epoch, held by its sender as long as that runs: who goes and comes
 /// back must still have it (I16).
 type Known = Arc<Mutex<Option<Reached>>>;
 
@@ -54,7 +54,7 @@ impl Senders {
         self.tasks.spawn(async move {
             let mut reached = reached.lock().await;
             sender::keep(member, &mut reached, context, stop).await;
-            // Whoever is sent to no more is no trouble. Nobody listens once the reign is over.
+            // Whoever is sent to no more is no trouble. Nobody listens once the epoch is over.
             let _ = events.send(PeerEvent::State { member: name, trouble: None }).await;
         });
     }

@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use wal::{Body, Codec, Lsn, Timestamp};
 
-use super::context::Reign;
+use super::context::EpochContext;
 use super::timestamps;
 use crate::error::Error;
 use crate::source::acknowledge::FromStamper;
@@ -22,7 +22,7 @@ const BATCH_COUNT: usize = 1024;
 /// share its thread.
 const YIELD_BYTES: usize = 64 << 10;
 
-impl<S: Source> Reign<'_, S> {
+impl<S: Source> EpochContext<'_, S> {
     /// Stamps and ships `first` and whatever else has arrived already, as one run; says whether there
     /// was anything to ship.
     pub(super) async fn take_batch(

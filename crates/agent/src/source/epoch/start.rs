@@ -1,14 +1,14 @@
-//! The beginning of a reign: at a server that goes on as the source, and at one that becomes it.
+//! The beginning of an epoch: at a server that goes on as the source, and at one that becomes it.
 
 use plimsoll_replication::report::{MemberRole, View};
 use wal::{BinlogPosition, Lsn};
 
-use super::context::Reign;
+use super::context::EpochContext;
 use crate::error::Error;
 use crate::source::acknowledge::FromStamper;
 use crate::source::interface::Source;
 
-impl<S: Source> Reign<'_, S> {
+impl<S: Source> EpochContext<'_, S> {
     /// Attaches once everything up to `lsn` is released, and opens the server, whose part of the log
     /// begins at `position` (P0).
     pub(super) async fn attach(&mut self, lsn: Lsn, position: BinlogPosition) -> Result<(), Error> {

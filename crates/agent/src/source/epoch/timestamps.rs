@@ -9,7 +9,7 @@ use plimsoll_node::freshness::{Named, Shows};
 use plimsoll_replication::timestamp;
 use wal::{Body, LogPoint, Lsn, Timestamp};
 
-use super::context::Reign;
+use super::context::EpochContext;
 use crate::error::Error;
 use crate::source::acknowledge::{Closing, FromStamper};
 use crate::source::interface::Source;
@@ -19,8 +19,8 @@ use crate::state::Topic;
 const TIMESTAMP_PAUSE_MIN: Duration = Duration::from_millis(5);
 const TIMESTAMP_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-impl<S: Source> Reign<'_, S> {
-    /// What was known of another reign is not true of this one.
+impl<S: Source> EpochContext<'_, S> {
+    /// What was known of another epoch is not true of this one.
     pub(super) fn begin_freshness(&self) {
         let life = u64::from(self.grant.shipper.epoch.get());
         self.parts.freshness.names.begin();

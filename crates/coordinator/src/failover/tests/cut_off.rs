@@ -22,7 +22,7 @@ impl Rig {
                 });
             }
             let promoted = self.promoted()?;
-            let shipper = self.reign(&promoted);
+            let shipper = self.begin_epoch(&promoted);
             self.engine.handle(Event::Opened(shipper));
             Some(promoted)
         };

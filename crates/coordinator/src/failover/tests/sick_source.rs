@@ -8,7 +8,7 @@ impl Rig {
     /// Only s1 and s2 can be promoted. The source has `fault`, and has been writable for ten seconds.
     pub(super) fn sick(&mut self, fault: ServerFault, has_worked: bool) {
         let source = self.engine.state().source.to_string();
-        let shipper = self.reign(&source);
+        let shipper = self.begin_epoch(&source);
         self.engine.handle(Event::Opened(shipper));
         self.later(10_000);
         self.all_well(&source);

@@ -62,7 +62,7 @@ impl Pace {
 pub enum Kind {
     /// Nothing to do at the server; it only moves the watermark.
     Control,
-    /// Likewise, and what was begun before it was never committed: a new reign.
+    /// Likewise, and what was begun before it was never committed: a new epoch.
     Start,
     /// Rows: may share a server transaction with its neighbours.
     Share,

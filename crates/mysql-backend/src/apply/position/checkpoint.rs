@@ -19,7 +19,7 @@ pub enum Role {
     Replica,
     /// It was opened as source of this epoch, at this place of its own binlog.
     Source {
-        /// The reign; `None` if the row does not say.
+        /// The epoch; `None` if the row does not say.
         epoch: Option<Epoch>,
         /// P0.
         position: BinlogPosition,

@@ -19,7 +19,7 @@ pub(super) use replica::inbound_channel;
 pub(super) use server::binlog_number;
 pub(super) use settings::demanded;
 
-/// What an agent looks at before a reign: settings, running and kept, and who reads the binlog.
+/// What an agent looks at before an epoch: settings, running and kept, and who reads the binlog.
 pub fn quick(facts: &Facts) -> Vec<Finding> {
     let mut found = settings::settings(facts);
     found.extend(server::server_id(facts));

@@ -11,7 +11,7 @@ pub(in super::super) fn settings(facts: &Facts) -> Vec<Finding> {
     SETTINGS.iter().filter_map(|setting| one(setting, facts)).collect()
 }
 
-/// What a reign rests on and is not so, as the server runs now: looked at each second.
+/// What an epoch rests on and is not so, as the server runs now: looked at each second.
 pub(in super::super) fn demanded(family: Family, variables: &Variables) -> Vec<Finding> {
     let of_source = |setting: &&Setting| setting.at_source != AtSource::Told;
     SETTINGS

@@ -16,7 +16,7 @@ use plimsoll_node::config::ServerConfig;
 
 use super::facts::{Facts, Inventory, Role};
 
-/// What an agent looks at before a reign; quick.
+/// What an agent looks at before an epoch; quick.
 ///
 /// # Errors
 /// As [`Session::rows`].

@@ -1,6 +1,6 @@
 //! Attaches as the semi-synchronous replica, and not a moment too early (I3).
 //!
-//! A task of its own: it waits until everything before is released, which may need what the reign does
+//! A task of its own: it waits until everything before is released, which may need what the epoch does
 //! meanwhile (heartbeats, a change of members).
 
 use std::time::Duration;

@@ -148,7 +148,7 @@ impl Reader {
     ///
     /// Not as a semi-synchronous one: both families take the position that such a replica asks for as
     /// an ACK of everything before it ("let's assume this replica has already received all binlog
-    /// events before"), and nothing of this reign is committed yet (I3; seen on both).
+    /// events before"), and nothing of this epoch is committed yet (I3; seen on both).
     ///
     /// # Errors
     /// The server cannot be reached, or its binlog does not go on there.

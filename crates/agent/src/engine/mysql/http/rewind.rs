@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use wal::BinlogPosition;
 
 use crate::engine::mysql::parts::MysqlParts;
-use crate::engine::mysql::rejoin::demote::{Reigns, end_of};
+use crate::engine::mysql::rejoin::demote::{SourceHistory, end_of};
 use crate::engine::mysql::rejoin::evidence::Evidence;
 use crate::engine::mysql::rejoin::source_marker::Tenure;
 
@@ -42,10 +42,10 @@ pub(crate) async fn rewind(State(parts): State<MysqlParts>) -> Response {
     };
     let source = parts.view.borrow().as_ref().map(|view| view.source.clone());
     let visible = parts.log.progress().borrow().visible;
-    let reigns = visible
+    let history = visible
         .map(|visible| end_of(parts.log.reader(), tenure.epoch, &tenure.server_uuid, visible));
-    match reigns.transpose() {
-        Ok(Some(Reigns::Over(end))) => {
+    match history.transpose() {
+        Ok(Some(SourceHistory::Over(end))) => {
             let rewind = Rewind { end: end.map(|end| end.context.position) };
             let evidence = Some(Evidence::of_epoch(&parts.rejoin, tenure.epoch));
             Json(RewindAnswer { rewind, evidence }).into_response()

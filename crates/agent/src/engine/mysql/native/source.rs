@@ -173,7 +173,7 @@ async fn catch_up(parts: &NativeParts, session: &mut Session) -> Result<(), Erro
     refused("the log is still catching up with the binlog: retry later")
 }
 
-/// COMMITs wait for the quorum from here on: the reign that begins now switches semi-sync on.
+/// COMMITs wait for the quorum from here on: the epoch that begins now switches semi-sync on.
 pub(crate) async fn hold(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
     let mut session = Session::open(&server.connection, DEADLINE).await?;

@@ -1,6 +1,6 @@
 //! Rejoin: a server that was the source follows again, with nothing that the log lacks (I8).
 //!
-//! Its checkpoint says "source of E from P0". The log says where the last reign of that server ended in
+//! Its checkpoint says "source of E from P0". The log says where the last epoch of that server ended in
 //! its binlog, once the start of the next one is committed; where its binlog ends there too, everything up
 //! to that record is in it, and nothing else. What is beyond, its tail, is on no other server: `undo` removes
 //! it or holds it for an operator, unless `plimsoll rewind` cut it before the server started.
@@ -27,7 +27,7 @@ use crate::engine::mysql::session::{CONNECT, prepared};
 use crate::engine::mysql::startup;
 use crate::error::Error;
 
-/// Where a server's last reign ended.
+/// Where a server's last epoch ended.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct End {
     /// The last record before the next source's first.
@@ -49,7 +49,7 @@ pub(crate) enum Rejoined {
 }
 
 /// Makes the server a replica if it was the source, once `decided`, up to where the log is committed, tells
-/// how its reign ended. Done at once where it is one, or was never placed.
+/// how its epoch ended. Done at once where it is one, or was never placed.
 ///
 /// # Errors
 /// [`Error::StillOpen`]: clients may still write there. [`Error::Ahead`]: it has more than the log, and that
@@ -179,7 +179,7 @@ pub(crate) async fn closed(session: &mut Session) -> Result<(), Error> {
 }
 
 /// Waits until the next source's start is visible here: only then is it decided what of this server's
-/// binlog is in the log for good. `None` where the log does not hold that reign (any more).
+/// binlog is in the log for good. `None` where the log does not hold that epoch (any more).
 async fn ended(
     parts: &RejoinParts,
     epoch: Epoch,
@@ -189,7 +189,7 @@ async fn ended(
     loop {
         let now = *decided.borrow_and_update();
         if let Some(now) = now
-            && let Reigns::Over(end) = end_of(parts.log.reader(), epoch, uuid, now)?
+            && let SourceHistory::Over(end) = end_of(parts.log.reader(), epoch, uuid, now)?
         {
             return Ok(end);
         }
@@ -197,16 +197,16 @@ async fn ended(
     }
 }
 
-/// What the log says of a server's reigns.
+/// What the log says of a server's epochs.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Reigns {
+pub(crate) enum SourceHistory {
     /// No other server's start is known to be committed.
     GoOn,
     /// Over; `None` where the log does not hold their end.
     Over(Option<Box<End>>),
 }
 
-/// The end of the reigns of server `uuid` that began with `epoch`.
+/// The end of the epochs of server `uuid` that began with `epoch`.
 ///
 /// # Errors
 /// The log cannot be read.
@@ -215,7 +215,7 @@ pub(crate) fn end_of(
     epoch: Epoch,
     uuid: &str,
     visible: Lsn,
-) -> Result<Reigns, Error> {
+) -> Result<SourceHistory, Error> {
     let epochs = reader.epochs();
     for (before, next) in epochs.iter().zip(epochs.iter().skip(1)) {
         let first = before.lsn.next();
@@ -227,7 +227,7 @@ pub(crate) fn end_of(
         }
         let record = reader.record_at(first).map_err(plimsoll_replication::ship::Error::Read)?;
         // A log that begins behind it does not say whose it was.
-        let Some(record) = record else { return Ok(Reigns::Over(None)) };
+        let Some(record) = record else { return Ok(SourceHistory::Over(None)) };
         let Body::EpochStart(EpochStart { server_uuid, .. }) = record.body else { continue };
         if server_uuid == uuid {
             continue;
@@ -235,11 +235,11 @@ pub(crate) fn end_of(
         let last = reader.record_at(before.lsn).map_err(plimsoll_replication::ship::Error::Read)?;
         let context = reader.context_before(next.epoch).filter(|known| known.server_uuid == uuid);
         let end = last.zip(context);
-        return Ok(Reigns::Over(
+        return Ok(SourceHistory::Over(
             end.map(|(last, context)| End { last: (last.lsn, last.timestamp), context }.into()),
         ));
     }
-    Ok(Reigns::GoOn)
+    Ok(SourceHistory::GoOn)
 }
 
 /// Where to read the binlog, and what must stand there first.
@@ -259,8 +259,8 @@ mod tests {
 
     use super::*;
 
-    /// One reign after another: an EpochStart and a heartbeat each, by these servers.
-    fn reigns(folder: &std::path::Path, servers: &[&str]) -> Log {
+    /// One epoch after another: an EpochStart and a heartbeat each, by these servers.
+    fn log_of(folder: &std::path::Path, servers: &[&str]) -> Log {
         let (cluster, life) = (ClusterId::from_bytes([1; 16]), Incarnation::from_bytes([2; 16]));
         let mut log = Log::create(folder, cluster, life, LogOptions::default()).unwrap();
         for (epoch, server) in (1..).zip(servers) {
@@ -287,18 +287,20 @@ mod tests {
 
     /// Were it taken for the source that goes on, it would lack what the other one committed.
     #[test]
-    fn a_reign_that_another_followed_is_over_also_when_this_server_has_begun_again() {
+    fn an_epoch_that_another_followed_is_over_also_when_this_server_has_begun_again() {
         let folder = tempfile::tempdir().unwrap();
-        let log = reigns(&folder.path().join("log"), &["a", "a", "b", "a"]);
+        let log = log_of(&folder.path().join("log"), &["a", "a", "b", "a"]);
         let end = |epoch, visible| {
             let (epoch, visible) = (Epoch::new(epoch).unwrap(), Lsn::new(visible).unwrap());
             end_of(&log.reader(), epoch, "a", visible).unwrap()
         };
-        assert_eq!(end(1, 4), Reigns::GoOn, "the start of b's is not committed");
+        assert_eq!(end(1, 4), SourceHistory::GoOn, "the start of b's is not committed");
         for (epoch, visible) in [(1, 5), (1, 8), (2, 8)] {
-            let Reigns::Over(Some(end)) = end(epoch, visible) else { panic!("{epoch} {visible}") };
+            let SourceHistory::Over(Some(end)) = end(epoch, visible) else {
+                panic!("{epoch} {visible}")
+            };
             assert_eq!((end.last.0.get(), end.context.position.offset), (4, 200));
         }
-        assert_eq!(end(4, 8), Reigns::GoOn, "nobody followed");
+        assert_eq!(end(4, 8), SourceHistory::GoOn, "nobody followed");
     }
 }

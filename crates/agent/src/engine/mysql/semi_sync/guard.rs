@@ -40,7 +40,7 @@ impl Guard {
         Ok(Guard { monitor: monitor.clone(), memory: Memory::default(), rollover })
     }
 
-    /// Watches until `stop`; gives itself back, for the next reign.
+    /// Watches until `stop`; gives itself back, for the next epoch.
     pub async fn run(
         mut self,
         server: ServerConfig,

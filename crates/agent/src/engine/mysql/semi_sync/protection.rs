@@ -29,7 +29,7 @@ pub(crate) struct Told {
     pub passed: u64,
 }
 
-/// What is remembered between looks, also from one reign to the next.
+/// What is remembered between looks, also from one epoch to the next.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     /// COMMITs without an ACK, as the server counted them at the last look.

@@ -31,7 +31,7 @@ const CONNECT: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Opens the server in the reign that started at `from`; tries until it is done or the reign ends.
+/// Opens the server in the epoch that started at `from`; tries until it is done or the epoch ends.
 /// Then keeps its checkpoint right.
 ///
 /// # Errors

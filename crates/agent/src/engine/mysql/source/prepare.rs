@@ -25,7 +25,7 @@ use crate::engine::mysql::capture::other_server::{self, Repeats};
 use crate::engine::mysql::capture::reader::{Reader, replica_uuid};
 use crate::engine::mysql::capture::resume::{Resume, resume};
 use crate::engine::mysql::parts::MysqlParts;
-use crate::engine::mysql::rejoin::demote::{Reigns, end_of};
+use crate::engine::mysql::rejoin::demote::{SourceHistory, end_of};
 use crate::engine::mysql::semi_sync::switch;
 use crate::error::{Error, Failure};
 use crate::source::interface::Resumed;
@@ -180,10 +180,10 @@ async fn is_replica(
         Some(apply::Role::Replica) => return Ok(true),
         Some(apply::Role::Source { epoch, .. }) => epoch,
     };
-    // By the whole log: a reign of this server that ended before it had drained is the last one there.
+    // By the whole log: an epoch of this server that ended before it had drained is the last one there.
     let (Some(epoch), Some(tail)) = (epoch, tail) else { return Ok(false) };
-    let reigns = end_of(parts.log.reader(), epoch, uuid, tail.lsn)?;
-    Ok(matches!(reigns, Reigns::Over(_)))
+    let history = end_of(parts.log.reader(), epoch, uuid, tail.lsn)?;
+    Ok(matches!(history, SourceHistory::Over(_)))
 }
 
 /// Waits until nothing is applied any more. A session that was abandoned goes on at the server with its last
@@ -201,7 +201,7 @@ async fn is_applying(control: &mut Session) -> Result<bool, Error> {
     Ok(control.value(apply::APPLIER_IS_FREE).await?.as_deref() == Some("0"))
 }
 
-/// A closed server is opened by the reign. Not one that another server writes to: that one takes writes, too.
+/// A closed server is opened by the epoch. Not one that another server writes to: that one takes writes, too.
 async fn takes_writes_itself(control: &mut Session) -> Result<(), Error> {
     if !server::is_read_only(control).await? {
         return Ok(());

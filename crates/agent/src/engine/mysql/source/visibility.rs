@@ -2,7 +2,7 @@
 //!
 //! A transaction is seen at the source only after our ACK has reached it, and a group that was acknowledged
 //! in part not before the next one: replicas may show it earlier. So the server itself is asked, through a
-//! session of its own, whether it shows the last transaction that this reign has released. MariaDB says
+//! session of its own, whether it shows the last transaction that this epoch has released. MariaDB says
 //! where a new snapshot stands in the binlog, MySQL which GTIDs it has executed, or how many transactions
 //! without one are committing; neither waits for a COMMIT.
 //!
@@ -63,7 +63,7 @@ async fn find_out(
     goal: Option<Timestamp>,
     session: &mut Option<Session>,
 ) -> Result<(), verify::Error> {
-    // Released by this reign's quorum: an old source that is cut off waits here.
+    // Released by this epoch's quorum: an old source that is cut off waits here.
     let mut applied = parts.applied.watch();
     let released = applied.wait_for(|applied| applied.map(|(_, timestamp)| timestamp) >= goal);
     if released.await.is_err() {
