@@ -105,8 +105,8 @@ fn tell_as_source(parts: &Parts) {
         lsn: Lsn::FIRST,
         timestamp: Timestamp::from_bits(7).unwrap(),
     };
-    parts.shared.let_go().released = Some(released);
-    parts.shared.let_go().acknowledged = Some(BinlogPosition::new("binlog.000001", 4));
+    parts.shared.ack_state().released = Some(released);
+    parts.shared.ack_state().acknowledged = Some(BinlogPosition::new("binlog.000001", 4));
     parts.applied.set(Some((released.lsn, released.timestamp)));
     for topic in Topic::ALL {
         parts.shared.alarm(topic, Some(Coded::new(Code::DEFECT, "as it was")));
@@ -115,7 +115,7 @@ fn tell_as_source(parts: &Parts) {
         state.serving = true;
         state.waiting_for = vec![MemberName::new("s2").unwrap()];
         state.peers.insert(MemberName::new("s2").unwrap(), "away".to_owned());
-        (state.shield.attached, state.shield.looked) = (true, true);
+        (state.protection_state.attached, state.protection_state.looked) = (true, true);
     });
 }
 
@@ -142,8 +142,8 @@ async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
     assert_eq!(alarms, expected, "its server is away; the log is as it was");
     assert_ne!(now.alarms[&Topic::Applier].text, "as it was");
     assert_eq!((now.serving, now.waiting_for.len(), now.peers.len()), (false, 0, 0));
-    assert_eq!(now.shield, state::Shield::default());
-    assert_eq!(*shared.let_go(), state::LetGo::default());
+    assert_eq!(now.protection_state, state::ProtectionState::default());
+    assert_eq!(*shared.ack_state(), state::AckState::default());
     assert_eq!(member.parts.applied.now(), None);
     stop.cancel();
     playing.await.unwrap().unwrap();
@@ -165,8 +165,8 @@ async fn what_an_epoch_has_told_is_gone_while_none_follows() {
     );
     assert_eq!(now.protection().unwrap().0, Protection::Unprotected);
     assert_eq!((now.serving, now.waiting_for.len(), now.peers.len()), (false, 0, 0));
-    assert_eq!(shared.let_go().released, None, "no tokens");
-    assert!(shared.let_go().acknowledged.is_some(), "the same server's, of the same role");
+    assert_eq!(shared.ack_state().released, None, "no tokens");
+    assert!(shared.ack_state().acknowledged.is_some(), "the same server's, of the same role");
 }
 
 /// The log's thread waits for its disk, or is kept busy: whoever knocks meanwhile is answered, and takes
@@ -257,9 +257,9 @@ async fn a_deposed_source_that_does_not_know_it_yet_gives_no_read_index() {
 
         let (index, parts) =
             (ReadIndex::default(), source.parts.peers(Arc::new(source.engine(&stop))));
-        parts.shared.let_go().released = Some(Released { epoch: Epoch::FIRST, lsn, timestamp });
+        parts.shared.ack_state().released = Some(Released { epoch: Epoch::FIRST, lsn, timestamp });
         let take = async || {
-            parts.shared.let_go().at = Some(Instant::now());
+            parts.shared.ack_state().at = Some(Instant::now());
             index.take(&parts).await
         };
         // On a busy machine the quorum may be too slow at first.

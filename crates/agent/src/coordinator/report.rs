@@ -67,7 +67,7 @@ fn update_report(parts: &CoordinatorParts) {
     let progress = parts.log.progress().borrow().clone();
     let applied = parts.applied.now();
     let mark = |(lsn, timestamp)| Mark { lsn, timestamp: Some(timestamp) };
-    let commit = match parts.shared.let_go().released {
+    let commit = match parts.shared.ack_state().released {
         Some(released) => Some(mark((released.lsn, released.timestamp))),
         None => progress.visible.map(|lsn| Mark { lsn, timestamp: None }),
     };
@@ -88,8 +88,8 @@ fn update_report(parts: &CoordinatorParts) {
     let performance = parts.measured.figures(&progress, reached);
     let writable = state.role == MemberRole::Source && state.serving;
     let log_stalled =
-        writable && parts.shared.let_go().at.is_some_and(|at| at.elapsed() >= FRESH_FOR);
-    let totals = (state.role == MemberRole::Source).then(|| parts.shared.let_go().totals);
+        writable && parts.shared.ack_state().at.is_some_and(|at| at.elapsed() >= FRESH_FOR);
+    let totals = (state.role == MemberRole::Source).then(|| parts.shared.ack_state().totals);
     let promotion_steps = Some(*parts.shared.promotion_steps.borrow());
     let (serving, hold) =
         (state.serves_reads(), parts.hold.by_operator().filter(|_| state.serving));
@@ -124,7 +124,7 @@ fn update_report(parts: &CoordinatorParts) {
         seeding: state.seeding,
         postgres: state.postgres,
         log_stalled,
-        dump_lost: writable && !state.shield.attached,
+        dump_lost: writable && !state.protection_state.attached,
         commits: if state.bypassed { Some(Commits::Asynchronous) } else { state.commits },
         health: state.health.filter(|_| writable && !state.gone),
         cannot_start: state.cannot_start,

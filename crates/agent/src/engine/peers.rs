@@ -45,7 +45,7 @@ impl LocalServer for Engine {
                 to_vec(&())
             }
             (Inquiry::SourceLog, _) => {
-                to_vec(&parts.shared.let_go().released.map(|released| SourceLog {
+                to_vec(&parts.shared.ack_state().released.map(|released| SourceLog {
                     first: parts.log.reader().first_lsn(),
                     committed: released.lsn,
                     paused: parts.link.controls().paused,

@@ -107,15 +107,15 @@ async fn report(
     evidence: &watch::Sender<Evidence>,
     load: &watch::Sender<Load>,
 ) -> Infallible {
-    let mut before = shared.let_go().clone();
+    let mut before = shared.ack_state().clone();
     loop {
         publish(shared, &evidence.borrow());
         let due = Instant::now() + TICK;
         sleep_until(due).await;
         evidence.send_modify(|evidence| evidence.delayed(due.elapsed()));
-        let now = shared.let_go().clone();
+        let now = shared.ack_state().clone();
         let (received_at, received) = now.received.unzip();
-        let bypassed_at = shared.watch().borrow().shield.bypassed_at();
+        let bypassed_at = shared.watch().borrow().protection_state.bypassed_at();
         let tick = Tick {
             client_commit: now.totals.transactions > before.totals.transactions,
             changes: now.received != before.received,

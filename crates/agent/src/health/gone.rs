@@ -59,7 +59,7 @@ pub(crate) async fn watch<F: Future<Output = Port>>(shared: &Shared, check_port:
 async fn flushed_to_quorum(shared: &Shared) {
     let began = Instant::now();
     let in_flight = || {
-        let now = shared.let_go();
+        let now = shared.ack_state();
         now.is_fresh()
             && now.received.map(|(_, lsn)| lsn) > now.released.map(|released| released.lsn)
     };

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use wal::{LogPoint, Lsn, Timestamp};
 
 use crate::parts::Parts;
-use crate::state::{AgentState, LetGo};
+use crate::state::{AckState, AgentState};
 use crate::storage::archived::Archived;
 use crate::storage::held::Held;
 
@@ -26,7 +26,7 @@ pub(super) struct Status {
     #[serde(flatten)]
     state: AgentState,
     #[serde(flatten)]
-    let_go: LetGo,
+    ack_state: AckState,
     /// Source only: whether COMMITs wait for the quorum.
     protection: Option<Protection>,
     /// Why COMMITs are not protected.
@@ -74,11 +74,11 @@ pub(super) async fn status(State(parts): State<Parts>) -> Json<Status> {
     let applied = parts.applied.now();
     let state = parts.shared.now();
     let (protection, reasons) = state.protection().unzip();
-    let quiet = parts.shared.let_go().client_write.map(|at| at.elapsed().as_millis());
+    let quiet = parts.shared.ack_state().client_write.map(|at| at.elapsed().as_millis());
     Json(Status {
         quiet_ms: quiet.and_then(|millis| millis.try_into().ok()),
         state: AgentState { serving: state.serves_reads(), ..state },
-        let_go: parts.shared.let_go().clone(),
+        ack_state: parts.shared.ack_state().clone(),
         protection,
         reasons: reasons.unwrap_or_default(),
         cluster: parts.log.cluster(),
@@ -148,7 +148,7 @@ pub(super) async fn role(
     };
     // One that was cut off does not know of its successor, but nothing is committed there any more.
     let alive =
-        state.role != MemberRole::Source || state.observing || parts.shared.let_go().is_fresh();
+        state.role != MemberRole::Source || state.observing || parts.shared.ack_state().is_fresh();
     let right = state.role == is.unwrap_or(MemberRole::Source)
         && (state.serves_reads() || state.observing && state.writable)
         && stale.is_none()

@@ -68,7 +68,7 @@ pub(super) async fn token(
     {
         return refuse(StatusCode::SERVICE_UNAVAILABLE, Code::NO_TOKEN, format!("no token: {why}"));
     }
-    let released = parts.shared.let_go().released;
+    let released = parts.shared.ack_state().released;
     match released {
         Some(released) => {
             let token = Token {
@@ -91,7 +91,7 @@ pub(super) async fn token(
 
 /// At the source, commits a record with a new timestamp, so that the log shows that time has passed (I11).
 async fn append_record(parts: &Parts) -> Option<Timestamp> {
-    parts.shared.let_go().released?;
+    parts.shared.ack_state().released?;
     // Without a quorum, the token is an older one.
     tokio::time::timeout(WAIT_DEFAULT, parts.freshness.closings.ask()).await.ok()?.ok()
 }
@@ -103,7 +103,7 @@ pub(super) async fn clock(State(parts): State<Parts>) -> Response {
 
 /// Any PostgreSQL session can switch `synchronous_commit` off unnoticed, so that source is always asked.
 async fn catch_up(parts: &Parts) -> Result<(), &'static str> {
-    let is_source = parts.shared.let_go().released.is_some();
+    let is_source = parts.shared.ack_state().released.is_some();
     if is_source && parts.config.postgres_server().is_some() {
         parts.catch_up.wait_always().await;
         return Ok(());

@@ -46,12 +46,12 @@ pub(crate) async fn serve(
 
 /// As for a router's strong read. `None` unless this member is the source, and a quorum confirms that.
 async fn latest_commit(parts: &PeerParts, read_index: &ReadIndex) -> Option<Timestamp> {
-    parts.shared.let_go().released?;
+    parts.shared.ack_state().released?;
     let _reader = parts.shared.readers.enter();
     // Any PostgreSQL session can switch `synchronous_commit` off.
     if parts.config.postgres_server().is_some() {
         timeout(routers::ANSWER_WITHIN, parts.catch_up.wait_always()).await.ok()?;
     }
-    let acknowledged = parts.shared.let_go().released?.timestamp;
+    let acknowledged = parts.shared.ack_state().released?.timestamp;
     Some(routers::close(parts, read_index).await?.max(acknowledged))
 }

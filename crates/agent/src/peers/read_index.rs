@@ -95,7 +95,7 @@ fn voter(parts: &PeerParts) -> Voter {
 
 /// `None` unless this member ships, and has shipped a transaction.
 fn unconfirmed(parts: &PeerParts) -> Option<read_index::ReadIndex> {
-    let epoch = Some(parts.shared.let_go()).filter(|sent| sent.is_fresh())?.released?.epoch;
+    let epoch = Some(parts.shared.ack_state()).filter(|sent| sent.is_fresh())?.released?.epoch;
     let timestamp = parts.freshness.names.last(Lsn::new(u64::MAX)?)?.timestamp.bits();
     let shipper = parts.log.progress().borrow().promised.filter(|own| own.epoch == epoch)?;
     // The shipper takes changes of the policy from this view, so the view is never behind it.

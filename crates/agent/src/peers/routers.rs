@@ -128,7 +128,7 @@ impl Telling {
 
     /// Sends the GTIDs that the quorum has, and no others: the router takes them as proof (I4).
     async fn commits(&mut self, parts: &PeerParts) -> Result<(), Error> {
-        let released = parts.shared.let_go().released.map(|released| released.lsn);
+        let released = parts.shared.ack_state().released.map(|released| released.lsn);
         loop {
             let (names, named) =
                 parts
@@ -291,7 +291,7 @@ pub(crate) async fn find(
     gtid: Gtid,
 ) -> Option<(Epoch, Timestamp)> {
     let (reader, visible) = (log.reader().clone(), *log.visible().borrow());
-    let released = shared.let_go().released.map(|released| released.lsn);
+    let released = shared.ack_state().released.map(|released| released.lsn);
     let committed = visible.max(released);
     let find = move || {
         let lsn = reader.find(&Find::Gtid(gtid)).ok()?.filter(|lsn| Some(*lsn) <= committed)?;

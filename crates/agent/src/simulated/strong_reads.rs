@@ -87,6 +87,6 @@ impl StrongReads {
 }
 
 fn last_acknowledged(parts: &PeerParts) -> Option<Timestamp> {
-    let released = parts.shared.let_go().released?;
+    let released = parts.shared.ack_state().released?;
     Some(parts.freshness.names.last(released.lsn)?.timestamp)
 }

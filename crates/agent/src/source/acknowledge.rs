@@ -190,7 +190,7 @@ impl Counter {
         };
         // Whoever was fenced hands out no token and acknowledges nothing (I3, I4).
         self.acknowledger.fence();
-        self.shared.let_go().released = None;
+        self.shared.ack_state().released = None;
         ended
     }
 
@@ -283,7 +283,7 @@ impl Counter {
             let waited = since.elapsed();
             self.commit_seconds.record(waited);
             self.transactions.increment(count);
-            self.shared.let_go().totals.add(count, waited);
+            self.shared.ack_state().totals.add(count, waited);
         }
         let newest = self.acknowledger.release(release);
         if let Some((lsn, timestamp)) = self.acknowledger.released() {
@@ -291,9 +291,9 @@ impl Counter {
             let epoch: Epoch = self.shipper.epoch;
             let released = Some(Released { epoch, lsn, timestamp });
             {
-                let mut let_go = self.shared.let_go();
-                if let_go.released != released {
-                    (let_go.released, let_go.at) = (released, Some(Instant::now()));
+                let mut ack_state = self.shared.ack_state();
+                if ack_state.released != released {
+                    (ack_state.released, ack_state.at) = (released, Some(Instant::now()));
                 }
             }
             if self.drained {
@@ -313,14 +313,14 @@ impl Counter {
     /// connection: the stamper learns from its own half that this one is lost.
     async fn acknowledge(&mut self, position: BinlogPosition) {
         self.repeat = true;
-        if self.shared.let_go().semi_sync_off {
+        if self.shared.ack_state().semi_sync_off {
             return;
         }
         let Some(ack) = &mut self.ack else { return };
         match ack.acknowledge(&position).await {
             Ok(()) => {
                 self.repeat = false;
-                self.shared.let_go().acknowledged = Some(position);
+                self.shared.ack_state().acknowledged = Some(position);
             }
             Err(error) => {
                 tracing::warn!(code = %error.code(), error = causes(&error), "an ACK was not sent");

@@ -50,7 +50,7 @@ impl Target {
 
     async fn ask(&mut self, parts: &SourceParts) -> Readiness {
         let Some(peer) = &mut self.peer else { return Readiness::Ready };
-        let released = parts.shared.let_go().released.map(|released| released.lsn);
+        let released = parts.shared.ack_state().released.map(|released| released.lsn);
         // Replicas learn late that a heartbeat is committed, and do not need it.
         let last = released.and_then(|lsn| parts.freshness.names.last(lsn));
         let through = last.map(|last| last.lsn).or(released);

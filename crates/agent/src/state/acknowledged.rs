@@ -12,7 +12,7 @@ use super::binlog_file::CurrentFile;
 
 /// What the source has let go. Changes with every ACK: looked at, never waited for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) struct LetGo {
+pub(crate) struct AckState {
     /// Source only: the last acknowledged record, which a token covers.
     pub released: Option<Released>,
     /// Source only: the last acknowledged binlog position.
@@ -42,7 +42,7 @@ pub(crate) struct LetGo {
 /// Three heartbeats are missing.
 pub(crate) const FRESH_FOR: Duration = Duration::from_secs(3);
 
-impl LetGo {
+impl AckState {
     /// Whether commits were seen to go on a moment ago.
     pub fn is_fresh(&self) -> bool {
         self.released.is_some() && self.at.is_some_and(|at| at.elapsed() < FRESH_FOR)

@@ -15,7 +15,7 @@ mod router_pause;
 mod shared;
 mod status;
 
-pub(crate) use acknowledged::{FRESH_FOR, LetGo, Released};
+pub(crate) use acknowledged::{AckState, FRESH_FOR, Released};
 pub(crate) use alarm::Topic;
 pub(crate) use applied::AppliedWatch;
 pub(crate) use attachment::{Custody, Grip, KeptOff};
@@ -28,4 +28,4 @@ pub(crate) use mode::Mode;
 pub(crate) use readers::Readers;
 pub(crate) use router_pause::PausedRouter;
 pub(crate) use shared::{AppliedTables, Shared};
-pub(crate) use status::{AgentState, Shield};
+pub(crate) use status::{AgentState, ProtectionState};

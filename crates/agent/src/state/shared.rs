@@ -9,12 +9,12 @@ use plimsoll_node::explain::Coded;
 use plimsoll_replication::report::{Applying, Commits, MemberRole};
 use tokio::sync::{Notify, watch};
 
-use super::acknowledged::LetGo;
+use super::acknowledged::AckState;
 use super::alarm::Topic;
 use super::eligibility::Decision;
 use super::readers::Readers;
 use super::router_pause::RouterPause;
-use super::status::{AgentState, Shield};
+use super::status::{AgentState, ProtectionState};
 
 /// The phase of a member that has not been told its role.
 const UNDECIDED: &str = "waiting for the coordinator";
@@ -34,7 +34,7 @@ pub(crate) struct AppliedTables {
 #[derive(Clone)]
 pub(crate) struct Shared {
     state: watch::Sender<AgentState>,
-    let_go: Arc<Mutex<LetGo>>,
+    ack_state: Arc<Mutex<AckState>>,
     damage: Arc<Notify>,
     suspicion: Arc<Notify>,
     pub readers: Readers,
@@ -94,7 +94,7 @@ impl Shared {
             reaches: None,
             former: false,
             goes_on: None,
-            shield: Shield::default(),
+            protection_state: ProtectionState::default(),
             observing: false,
             bypassed: false,
             event_scheduler: None,
@@ -110,10 +110,10 @@ impl Shared {
             had_readers: false,
             binlog_port: None,
         });
-        let (let_go, damage, suspicion, readers) = Default::default();
+        let (ack_state, damage, suspicion, readers) = Default::default();
         Shared {
             state,
-            let_go,
+            ack_state,
             damage,
             suspicion,
             readers,
@@ -146,9 +146,9 @@ impl Shared {
     }
 
     /// What the source has let go so far.
-    pub fn let_go(&self) -> MutexGuard<'_, LetGo> {
+    pub fn ack_state(&self) -> MutexGuard<'_, AckState> {
         // No code that can panic runs under the lock.
-        self.let_go.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ack_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps the coordinator from giving this member's promotion up.
@@ -197,20 +197,20 @@ impl Shared {
     }
 
     /// Changes what is known of the source's protection.
-    pub fn protect(&self, change: impl FnOnce(&mut Shield)) {
-        self.change(|state| change(&mut state.shield));
+    pub fn protect(&self, change: impl FnOnce(&mut ProtectionState)) {
+        self.change(|state| change(&mut state.protection_state));
     }
 
     /// Takes back what the tasks of an epoch have told: they have ended.
     pub fn clear_epoch(&self) {
-        self.let_go().released = None;
-        self.let_go().received = None;
+        self.ack_state().released = None;
+        self.ack_state().received = None;
         for topic in Topic::OF_AN_EPOCH {
             self.alarm(topic, None);
         }
         self.change(|state| {
             state.serving = false;
-            state.shield = Shield::default();
+            state.protection_state = ProtectionState::default();
             (state.locked, state.recovering) = (None, None);
             (state.health, state.stuck, state.refuses_writes) = (None, false, false);
             state.waiting_for.clear();
@@ -223,7 +223,7 @@ impl Shared {
     /// Takes back all that a role has told: its tasks have ended, and the next one begins with nothing.
     pub fn clear_role(&self) {
         self.clear_epoch();
-        *self.let_go() = LetGo::default();
+        *self.ack_state() = AckState::default();
         self.alarm(Topic::Blocked, None);
         self.alarm(Topic::ApplyLoad, None);
         for topic in Topic::ALL.iter().filter(|topic| !Topic::OF_THE_LOG.contains(topic)) {
@@ -282,8 +282,9 @@ mod tests {
             (true, true, vec![foreign.clone()], Some(foreign.code)),
             (true, true, vec![], None),
         ] {
-            shared.protect(|shield| {
-                *shield = Shield { attached, looked, reasons, ..Shield::default() }
+            shared.protect(|protection_state| {
+                *protection_state =
+                    ProtectionState { attached, looked, reasons, ..ProtectionState::default() }
             });
             let (protection, reasons) = shared.now().protection().unwrap();
             let first = reasons.first().map(|reason| reason.code);

@@ -89,7 +89,7 @@ pub(crate) struct AgentState {
     pub goes_on: Option<Instant>,
     /// At the source: what is known of its COMMITs' protection.
     #[serde(skip)]
-    pub shield: Shield,
+    pub protection_state: ProtectionState,
     /// Source only: COMMITs do not wait for the quorum, by design or not yet.
     pub observing: bool,
     /// At the source: whether the event scheduler ran when the server was last seen writable.
@@ -135,7 +135,7 @@ pub(crate) struct AgentState {
 
 /// What stands between a COMMIT and a return without the quorum (I3), in this epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Shield {
+pub(crate) struct ProtectionState {
     /// We are attached as the semi-synchronous replica.
     pub attached: bool,
     /// The guard has looked at the server.
@@ -150,7 +150,7 @@ pub(crate) struct Shield {
     pub was_reset: bool,
 }
 
-impl Shield {
+impl ProtectionState {
     /// The last time at which a COMMIT may have returned without the quorum.
     pub fn bypassed_at(&self) -> Option<tokio::time::Instant> {
         self.found_unprotected.then(tokio::time::Instant::now).or(self.unprotected_until)
@@ -182,7 +182,7 @@ impl AgentState {
         if self.role != MemberRole::Source {
             return None;
         }
-        let Shield { attached, looked, reasons, .. } = &self.shield;
+        let ProtectionState { attached, looked, reasons, .. } = &self.protection_state;
         let mut reasons = reasons.clone();
         reasons.extend(self.alarms.get(&Topic::Filters).cloned());
         if self.external {

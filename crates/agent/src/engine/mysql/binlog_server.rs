@@ -126,9 +126,9 @@ async fn announce_readers(parts: MysqlParts, server: Arc<BinlogServer>) {
 /// At a source whose epoch is running: its last committed and its last written record.
 pub(crate) async fn log_end(parts: &MysqlParts) -> Option<(Lsn, Lsn)> {
     // In observe mode, the server is ahead of the log.
-    parts.shared.let_go().released?;
+    parts.shared.ack_state().released?;
     timeout(SOURCE_ANSWERS, parts.catch_up.wait()).await.ok()?;
-    let committed = parts.shared.let_go().released?.lsn;
+    let committed = parts.shared.ack_state().released?.lsn;
     Some((committed, parts.log.reader().written()?.lsn.max(committed)))
 }
 

@@ -71,7 +71,7 @@ pub(crate) async fn unblock(shared: Shared, server: Server) {
         server.tail().is_some()
             && directory.is_stopping()
             && directory.is_running()
-            && !shared.let_go().is_fresh()
+            && !shared.ack_state().is_fresh()
     };
     let mut rounds = 0;
     loop {
@@ -85,8 +85,10 @@ pub(crate) async fn unblock(shared: Shared, server: Server) {
             directory.quit();
         } else if rounds > 1 {
             let awaited = directory.configured(AWAITED_SLOTS).await;
-            let (own, logical) =
-                (shared.now().shield.attached, awaited.is_some_and(|list| awaits_agent(&list)));
+            let (own, logical) = (
+                shared.now().protection_state.attached,
+                awaited.is_some_and(|list| awaits_agent(&list)),
+            );
             if own || logical {
                 tracing::info!("the server is shutting down, and the quorum lacks its last WAL");
                 directory.terminate_senders(own, logical);

@@ -8,14 +8,14 @@ use super::context::EpochContext;
 use crate::error::{Error, Failure};
 use crate::source::acknowledge::FromStamper;
 use crate::source::interface::{Connection, Source, Stream};
-use crate::state::Shield;
+use crate::state::ProtectionState;
 
 impl<S: Source> EpochContext<'_, S> {
     /// A lost connection to the same server process is made anew, where the log ends.
     pub(super) async fn tail_lost(&mut self, error: Failure) -> Result<(), Failure> {
         self.intake.detach();
         self.parts.shared.suspect();
-        self.parts.shared.protect(|shield| shield.attached = false);
+        self.parts.shared.protect(|protection_state| protection_state.attached = false);
         if error.class() == ErrorClass::Fatal {
             return Err(error);
         }
@@ -30,7 +30,7 @@ impl<S: Source> EpochContext<'_, S> {
             return Ok(());
         }
         self.intake.detach();
-        self.parts.shared.protect(|shield| shield.attached = false);
+        self.parts.shared.protect(|protection_state| protection_state.attached = false);
         self.reconnect().await
     }
 
@@ -60,7 +60,7 @@ impl<S: Source> EpochContext<'_, S> {
         self.source.connected(Ok(&stream));
         self.intake.attach(stream);
         if let Some(ack) = ack {
-            self.parts.shared.protect(Shield::attach);
+            self.parts.shared.protect(ProtectionState::attach);
             self.tell(FromStamper::Connection(ack)).await?;
         }
         self.follow_mode().await

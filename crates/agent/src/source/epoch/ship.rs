@@ -52,7 +52,7 @@ impl<S: Source> EpochContext<'_, S> {
             return Ok(false);
         }
         let last = self.ship_counted(bodies, transactions).await?;
-        self.parts.shared.let_go().received = Some((Instant::now(), last));
+        self.parts.shared.ack_state().received = Some((Instant::now(), last));
         if bytes >= YIELD_BYTES {
             tokio::task::yield_now().await;
         }

@@ -64,12 +64,12 @@ mod tests {
     fn a_source_relaxes_only_while_every_commit_waits_for_the_quorum() {
         let (mut source, controls) = permitted();
         (source.role, source.commits) = (MemberRole::Source, Some(Commits::Protected));
-        (source.shield.attached, source.shield.looked) = (true, true);
+        (source.protection_state.attached, source.protection_state.looked) = (true, true);
         assert_eq!(wanted(&source, Some(&controls), false), Level::Marked);
         let faults: [fn(&mut AgentState); 6] = [
             |state| state.serving = false,
-            |state| state.shield.attached = false,
-            |state| state.shield.reasons = vec![Coded::new(Code::UNPROTECTED_OFF, "off")],
+            |state| state.protection_state.attached = false,
+            |state| state.protection_state.reasons = vec![Coded::new(Code::UNPROTECTED_OFF, "off")],
             |state| state.commits = Some(Commits::Asynchronous),
             |state| state.commits = Some(Commits::AgentStopped),
             |state| state.release_mark = Some("now".to_owned()),

@@ -65,7 +65,7 @@ async fn take(
     hostname: &str,
     time_zones: Option<String>,
 ) -> Result<Duration, server::Error> {
-    let Some(from) = parts.shared.let_go().released else { return Ok(RETRY) };
+    let Some(from) = parts.shared.ack_state().released else { return Ok(RETRY) };
     // DDL reaches the dictionary and the binlog at different moments, but both while it is running.
     let mut running = Ddl::default();
     add_running(&mut session, &mut running).await?;
@@ -77,7 +77,7 @@ async fn take(
     drop(session);
     let pause = listing.pause();
     let caught_up = timeout(CAPTURE_TIMEOUT, parts.catch_up.wait()).await.is_ok();
-    let released = parts.shared.let_go().released;
+    let released = parts.shared.ack_state().released;
     if let Some(released) = released.filter(|_| caught_up) {
         let mut objects = listing.objects;
         objects.retain(|object| !object.is_local(agent, hostname));

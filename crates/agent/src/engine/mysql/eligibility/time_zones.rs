@@ -75,13 +75,13 @@ pub(crate) async fn at_source(
     catch_up: &CatchUp,
     server: &ServerConfig,
 ) -> Option<AtSource> {
-    let from = shared.let_go().released?.lsn;
+    let from = shared.ack_state().released?.lsn;
     let mut session = Session::open(server, DEADLINE).await.ok()?;
     let zones = TimeZones::read(&mut session).await;
     session.close().await;
     // Other sessions see a write to MariaDB's tables before its COMMIT has returned.
     timeout(LOG_WITHIN, catch_up.wait_always()).await.ok()?;
-    let released = shared.let_go().released?;
+    let released = shared.ack_state().released?;
     let through = LogPoint { epoch: released.epoch, lsn: released.lsn };
     Some(AtSource { from, through, zones: zones.ok()?? })
 }

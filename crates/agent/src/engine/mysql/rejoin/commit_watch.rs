@@ -34,7 +34,7 @@ const STALLED: u32 = 2;
 const UNWATCHED: &str = "the server ran on while its agent was not watching";
 
 fn takes_writes(state: &AgentState) -> bool {
-    state.role == MemberRole::Source && (state.shield.attached || state.serving)
+    state.role == MemberRole::Source && (state.protection_state.attached || state.serving)
 }
 
 /// Watches whenever this member is the source, until `stop`.
@@ -159,10 +159,11 @@ impl Sample {
         let count = |name| get(name).and_then(|text| text.parse().ok()).unwrap_or(0);
         // The samples tell these more exactly than the guard.
         let sampled = [Code::UNPROTECTED_UNKNOWN, Code::UNPROTECTED_PASSED];
-        let sound = state.shield.reasons.iter().all(|reason| sampled.contains(&reason.code));
+        let sound =
+            state.protection_state.reasons.iter().all(|reason| sampled.contains(&reason.code));
         Sample {
             waits: sound && get("status") == Some("ON"),
-            attached: state.shield.attached,
+            attached: state.protection_state.attached,
             replicas: count("clients"),
             waiting: count("wait_sessions"),
             acknowledged: count("yes_tx"),

@@ -12,7 +12,7 @@ use super::protection::{Look, Memory};
 use super::rollover::{Detector, Sample};
 use crate::engine::mysql::monitor::Monitor;
 use crate::engine::mysql::startup;
-use crate::state::{Shared, Shield, Topic};
+use crate::state::{ProtectionState, Shared, Topic};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// With these, every COMMIT can return before the quorum has it although semi-sync is on.
@@ -57,7 +57,7 @@ impl Guard {
             tracing::debug!(error = %error, "the session for the semi-sync check was lost");
             let text = format!("the server does not answer the semi-sync check: {error}");
             let unknown = Coded::new(Code::UNPROTECTED_UNKNOWN, text);
-            shared.protect(|shield| shield.reasons = vec![unknown]);
+            shared.protect(|protection_state| protection_state.reasons = vec![unknown]);
         }
     }
 
@@ -77,7 +77,7 @@ impl Guard {
             self.memory.forget_commits();
             return Ok(());
         }
-        let let_go = shared.let_go().clone();
+        let ack_state = shared.ack_state().clone();
         let mut told = self.memory.look(&Look {
             family: session.family(),
             variables: &variables,
@@ -91,7 +91,7 @@ impl Guard {
             return Ok(());
         }
         let (file, sample) =
-            (shared.let_go().file.take(), Sample::new(&variables, let_go.acknowledged));
+            (shared.ack_state().file.take(), Sample::new(&variables, ack_state.acknowledged));
         match observing || file.switched_off {
             // Switching semi-sync off is the fix for a rollover.
             true => self.rollover = Detector::new(sample),
@@ -111,23 +111,25 @@ impl Guard {
                 state.commits = Some(Commits::Asynchronous);
             }
         });
-        shared.protect(|shield| {
-            record(shield, told.reasons);
-            shield.reasons = reasons;
+        shared.protect(|protection_state| {
+            record(protection_state, told.reasons);
+            protection_state.reasons = reasons;
         });
         Ok(())
     }
 }
 
 /// After a RESET the log can never catch up with earlier COMMITs, so waiting for that would only prolong the outage (I19).
-fn record(shield: &mut Shield, reasons: Vec<Coded>) {
+fn record(protection_state: &mut ProtectionState, reasons: Vec<Coded>) {
     let was_reset = reasons.iter().any(|reason| reason.code == Code::UNPROTECTED_RESET);
     let unprotected = reasons.iter().any(|reason| !(was_reset && OF_RESET.contains(&reason.code)));
     if !unprotected {
-        shield.unprotected_until = shield.bypassed_at().filter(|_| !was_reset || shield.was_reset);
+        protection_state.unprotected_until =
+            protection_state.bypassed_at().filter(|_| !was_reset || protection_state.was_reset);
     }
-    shield.found_unprotected = unprotected;
-    (shield.looked, shield.was_reset, shield.reasons) = (true, was_reset, reasons);
+    protection_state.found_unprotected = unprotected;
+    (protection_state.looked, protection_state.was_reset, protection_state.reasons) =
+        (true, was_reset, reasons);
 }
 
 /// All reasons in one alarm, under the code of the first.
@@ -152,11 +154,14 @@ mod tests {
             (vec![vec![off], vec![off, reset], vec![reset]], true),
             (vec![vec![reset], vec![off, reset], vec![reset]], true),
         ] {
-            let mut shield = Shield::default();
+            let mut protection_state = ProtectionState::default();
             for codes in &checks {
-                record(&mut shield, codes.iter().map(|code| Coded::new(*code, "")).collect());
+                record(
+                    &mut protection_state,
+                    codes.iter().map(|code| Coded::new(*code, "")).collect(),
+                );
             }
-            assert_eq!(shield.bypassed_at().is_some(), prevents_failover, "{checks:?}");
+            assert_eq!(protection_state.bypassed_at().is_some(), prevents_failover, "{checks:?}");
         }
     }
 }

@@ -51,7 +51,7 @@ pub(crate) async fn inspect(
         state.commits = Some(if behind { Commits::Asynchronous } else { Commits::Protected });
         state.observing = behind && !gate.holds() && (intended || state.observing);
     });
-    parts.shared.let_go().semi_sync_off = !gate.enabled();
+    parts.shared.ack_state().semi_sync_off = !gate.enabled();
     switch_to(parts, session, mode, &gate).await?;
     Ok(gate)
 }
@@ -68,7 +68,7 @@ async fn switch_to(
         shared
             .change(|state| (state.commits, state.observing) = (Some(Commits::Asynchronous), true));
         if !parts.link.controls().never_protected
-            && waits_for_us(gate, shared.now().shield.attached)
+            && waits_for_us(gate, shared.now().protection_state.attached)
         {
             gate.force_off(session).await?;
             tracing::info!("protection is off: COMMITs do not wait for the quorum");
@@ -134,7 +134,8 @@ async fn try_arm(parts: &SemiSyncParts, session: &mut Session) -> Result<bool, E
     {
         let _switching = parts.custody.switches().await;
         read_mark(parts, session).await?;
-        let ready = parts.shared.now().shield.attached && parts.shared.let_go().is_fresh();
+        let ready =
+            parts.shared.now().protection_state.attached && parts.shared.ack_state().is_fresh();
         if !ready || mode(parts) != Mode::Protect {
             return Ok(false);
         }
@@ -142,7 +143,7 @@ async fn try_arm(parts: &SemiSyncParts, session: &mut Session) -> Result<bool, E
             // Before protection is reported. If it fails, the watcher repeats it and raises the alarm.
             drop(startup::store(&server.connection, Startup::ReadOnly).await);
         }
-        parts.shared.let_go().semi_sync_off = false;
+        parts.shared.ack_state().semi_sync_off = false;
         server::enable_semi_sync(session).await?;
         // A release may have come in between.
         read_mark(parts, session).await?;
@@ -157,7 +158,7 @@ async fn confirm(parts: &SemiSyncParts) -> bool {
         tracing::info!("protection is on: COMMITs wait for the quorum");
         parts.shared.change(|state| {
             (state.commits, state.observing) = (Some(Commits::Protected), false);
-            (state.shield.looked, state.cannot_start) = (false, false);
+            (state.protection_state.looked, state.cannot_start) = (false, false);
         });
     }
     protected
@@ -188,7 +189,7 @@ pub(crate) async fn watch(parts: SemiSyncParts, server: ServerConfig, control: C
         {
             tracing::info!("the server is shutting down and commits nothing more");
             // Once the dump has ended, `port_check` decides.
-            watcher.parts.shared.change(|state| state.gone |= state.shield.attached);
+            watcher.parts.shared.change(|state| state.gone |= state.protection_state.attached);
         }
     }
 }
@@ -243,7 +244,7 @@ impl Watcher {
         let protected = gate.holds()
             && state.acknowledges
             && state.commits == Some(Commits::Protected)
-            && !parts.shared.let_go().semi_sync_off;
+            && !parts.shared.ack_state().semi_sync_off;
         let same = state.writable != gate.read_only
             && event_scheduler::wanted(sample).is_none_or(|on| state.event_scheduler == Some(on));
         let is_stored = self.startup == Some((Startup::ReadOnly, state.serving));
@@ -262,7 +263,7 @@ impl Watcher {
             shared.change(|state| state.event_scheduler = Some(on));
         }
         let gate = CommitGate::of(&sample);
-        shared.let_go().semi_sync_off = !gate.enabled();
+        shared.ack_state().semi_sync_off = !gate.enabled();
         shared.change(|state| state.writable = !gate.read_only);
         if gate.is_open() {
             shared.change(|state| state.commits = Some(Commits::Asynchronous));
@@ -314,7 +315,7 @@ impl Watcher {
             return Ok(());
         }
         // A record committed after the request proves that the quorum is there now.
-        let proven = self.requested.is_some() && parts.shared.let_go().at > self.requested;
+        let proven = self.requested.is_some() && parts.shared.ack_state().at > self.requested;
         if proven && try_arm(parts, &mut *parts.monitor.quick.lock(server).await?).await? {
             self.requested = None;
         } else if gate.holds() {

@@ -49,7 +49,7 @@ impl Confirming {
             return Some(timestamp);
         }
         let began = Instant::now();
-        let epoch = parts.shared.let_go().released?.epoch;
+        let epoch = parts.shared.ack_state().released?.epoch;
         let mut session = match checker.session.take() {
             Some(session) => session,
             None => Session::open(&parts.config.server()?.connection, CONNECT).await.ok()?,
@@ -62,14 +62,14 @@ impl Confirming {
         if !covered {
             parts.catch_up.wait_always().await;
         }
-        let released = parts.shared.let_go().released.filter(|now| now.epoch == epoch)?;
+        let released = parts.shared.ack_state().released.filter(|now| now.epoch == epoch)?;
         checker.confirmed = Some((began, released.timestamp));
         Some(released.timestamp)
     }
 }
 
 fn acknowledged(parts: &MysqlParts) -> Option<Named> {
-    let released = parts.shared.let_go().released?;
+    let released = parts.shared.ack_state().released?;
     parts.freshness.names.last(released.lsn)
 }
 

@@ -27,7 +27,7 @@ pub(super) fn note_write(parts: &MysqlParts, body: &Body) {
         _ => false,
     };
     if is_write {
-        parts.shared.let_go().client_write = Some(Instant::now());
+        parts.shared.ack_state().client_write = Some(Instant::now());
     }
 }
 
@@ -41,7 +41,7 @@ pub(super) struct StoppedWrites {
 
 impl StoppedWrites {
     fn is_quiet(&self) -> bool {
-        self.parts.shared.let_go().client_write.is_some_and(|at| at.elapsed() >= QUIET_MIN)
+        self.parts.shared.ack_state().client_write.is_some_and(|at| at.elapsed() >= QUIET_MIN)
     }
 }
 

@@ -89,7 +89,7 @@ pub(crate) fn last_transaction(
 
 impl Dump {
     pub fn new(shared: &Shared, reader: Reader, from: From, start: &wal::EpochStart) -> Dump {
-        shared.let_go().file = CurrentFile::new(&start.position.file);
+        shared.ack_state().file = CurrentFile::new(&start.position.file);
         Dump {
             reader,
             from,
@@ -166,7 +166,7 @@ impl Dump {
 
     /// Tells the guard which binlog file is read, and warns before its number rolls over.
     fn reads_file(&self, file: &str) {
-        self.shared.let_go().file.rotate(file, self.reader.acknowledges);
+        self.shared.ack_state().file.rotate(file, self.reader.acknowledges);
         if let Some(rotations_left) = rollover::rotations_left(file)
             && !self.reader.server.connection.external
         {

@@ -65,7 +65,7 @@ pub(super) fn observe(parts: &MysqlParts) {
         (state.commits, state.observing) = (Some(Commits::Asynchronous), true);
         state.acknowledges = false;
     });
-    parts.shared.let_go().semi_sync_off = true;
+    parts.shared.ack_state().semi_sync_off = true;
 }
 
 /// Puts the member into service once the epoch, which begins at `start`, has a quorum. Runs until the epoch ends.
@@ -77,7 +77,7 @@ pub(super) async fn serve(
 ) -> Result<(), Error> {
     progress.committed(&start).await?;
     gap::settle(&parts.config.data_dir)?;
-    parts.shared.let_go().client_write = Some(Instant::now());
+    parts.shared.ack_state().client_write = Some(Instant::now());
     parts.shared.change(|state| (state.serving, state.cannot_start) = (true, false));
     parts.shared.phase(MemberRole::Source, "shipping");
     Box::pin(recorder.run()).await;
@@ -100,7 +100,7 @@ pub(super) async fn watch_dump(
         let end =
             async { server::binlog_end(&mut *parts.monitor.quick.lock(&server).await?).await };
         let Ok(end) = end.await else { continue };
-        let received = parts.shared.let_go().received.map(|(when, _)| when);
+        let received = parts.shared.ack_state().received.map(|(when, _)| when);
         behind = behind.filter(|(before, since)| *before == at && received < Some(*since));
         let stands =
             end > at && behind.get_or_insert((at.clone(), Instant::now())).1.elapsed() > STANDS_MAX;

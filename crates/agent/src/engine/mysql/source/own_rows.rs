@@ -28,7 +28,7 @@ pub(crate) async fn watch(parts: &MysqlParts, server: &ServerConfig, start: &Bin
     let (mut missing, mut checked) = (0, None);
     loop {
         tokio::time::sleep(EVERY).await;
-        let position = parts.shared.let_go().received.map(|(_, lsn)| lsn);
+        let position = parts.shared.ack_state().received.map(|(_, lsn)| lsn);
         // Twice for each position: a transaction becomes visible some time after it is logged.
         let again = match &checked {
             Some((at, true)) if *at == position => continue,

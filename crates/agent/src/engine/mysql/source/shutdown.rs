@@ -24,8 +24,10 @@ pub(crate) async fn before_exit(parts: &SourceParts, server: &ServerConfig) {
         match Session::open(server, ANSWER).await {
             Err(server::Error::Connect { .. } | server::Error::Lost { .. }) => {
                 tracing::info!("the server is shutting down: shipping until it is done");
-                if !until(parts, SERVER_SHUTDOWN, |state| !state.shield.attached || state.gone)
-                    .await
+                if !until(parts, SERVER_SHUTDOWN, |state| {
+                    !state.protection_state.attached || state.gone
+                })
+                .await
                 {
                     return record_stop(parts).await;
                 }

@@ -69,7 +69,7 @@ async fn find_out(
     if released.await.is_err() {
         return Ok(());
     }
-    let released = || parts.shared.let_go().released;
+    let released = || parts.shared.ack_state().released;
     let Some(Released { epoch, lsn, timestamp }) = released() else {
         sleep(LOOK).await;
         return Ok(());

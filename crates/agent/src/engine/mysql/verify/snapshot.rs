@@ -112,9 +112,9 @@ fn holds_commits(parts: &VerifyParts) -> bool {
 pub(crate) async fn logged(parts: &VerifyParts) -> Result<Lsn, Error> {
     let logged = async {
         // Without a quorum, asking MariaDB for its position would hang.
-        parts.shared.let_go().is_fresh().then_some(())?;
+        parts.shared.ack_state().is_fresh().then_some(())?;
         parts.catch_up.wait_always().await;
-        let lsn = parts.shared.let_go().released?.lsn;
+        let lsn = parts.shared.ack_state().released?.lsn;
         parts.log.written().wait_for(|written| *written >= Some(lsn)).await.ok()?;
         Some(lsn)
     };
@@ -164,7 +164,8 @@ async fn mysql_unheld(parts: &VerifyParts, session: &mut Session) -> Result<Opti
 async fn mysql(parts: &VerifyParts, session: &mut Session) -> Result<Option<Place>, Error> {
     // A commit needs no flush here: this log may be behind what its quorum has released.
     let released = || {
-        let (released, written) = (parts.shared.let_go().released?, parts.log.reader().written()?);
+        let (released, written) =
+            (parts.shared.ack_state().released?, parts.log.reader().written()?);
         let here = written.epoch == released.epoch && written.lsn >= released.lsn;
         here.then_some(released.lsn)
     };

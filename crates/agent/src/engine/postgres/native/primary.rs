@@ -39,7 +39,7 @@ pub(crate) async fn place(parts: &NativeParts, server: &Server) -> Result<Option
 async fn catch_up(parts: &NativeParts, server: &Server) -> Result<wal::BinlogPosition, Failure> {
     let end = Session::connect(server.config()).await?.wal_end(false).await?;
     let logged = async {
-        while parts.shared.let_go().acknowledged.as_ref() < Some(&end) {
+        while parts.shared.ack_state().acknowledged.as_ref() < Some(&end) {
             sleep(PAUSE).await;
         }
     };
@@ -75,7 +75,7 @@ pub(crate) async fn release(parts: &NativeParts, server: &Server) -> Result<Stri
 /// Drops the slots and restores the settings. The agent does nothing with the server afterwards.
 pub(crate) async fn leave(parts: &NativeParts, server: &Server) -> Result<String, Failure> {
     Box::pin(release(parts, server)).await?;
-    let (name, session) = (&parts.config.name, let_go(parts, server).await?);
+    let (name, session) = (&parts.config.name, ack_state(parts, server).await?);
     if session.in_recovery().await? {
         return Ok(format!("{name} is detached, and has become a standby since"));
     }
@@ -94,7 +94,7 @@ pub(crate) async fn leave(parts: &NativeParts, server: &Server) -> Result<String
 }
 
 /// Ends the source role, and drops its slots.
-async fn let_go(parts: &NativeParts, server: &Server) -> Result<Session, Failure> {
+async fn ack_state(parts: &NativeParts, server: &Server) -> Result<Session, Failure> {
     if parts.custody.grip() != Grip::Gone {
         parts.custody.take(Grip::Gone)?;
     }
@@ -133,7 +133,7 @@ pub(crate) async fn take(parts: &NativeParts, server: &Server) -> Result<String,
             }
             begin_anew(parts, Grip::Loose)?;
             if let Err(error) = is_shipped(parts).await {
-                let_go(parts, server).await?;
+                ack_state(parts, server).await?;
                 refused::<()>(format!("{error}. {name} stays detached"))?;
             }
         }

@@ -40,7 +40,7 @@ pub(super) async fn close_when_cut_off(protection: Protection) {
         if let Err(error) = server.store(|stored| stored.paused = Some(paused)) {
             tracing::debug!(%error, "cannot record the pause");
         }
-        let commits = parts.shared.let_go().is_fresh();
+        let commits = parts.shared.ack_state().is_fresh();
         let is_cut_off = !commits && !parts.link.is_registered();
         let may_be_replaced =
             protection.mode() == Mode::Protect && !parts.shared.server_may_be_ahead() && !paused;

@@ -81,7 +81,9 @@ async fn check_port(shared: &Shared, server: &Server) -> Port {
         // The agent itself has stopped it, or is starting it.
         _ if server.step().is_some() => Port::Answers,
         // The epoch waits for crash recovery, and has this checked again when it gives up.
-        Err(Kind::Down) if server.directory.has_started() && shared.let_go().released.is_some() => {
+        Err(Kind::Down)
+            if server.directory.has_started() && shared.ack_state().released.is_some() =>
+        {
             Port::Answers
         }
         Err(Kind::Down) => Port::Refuses,

@@ -165,9 +165,9 @@ impl Protection {
             let _switching = self.parts.custody.switches().await;
             let state = State::read(session).await?;
             shared.change(|now| now.release_mark.clone_from(&state.release_mark));
-            if !shared.now().shield.attached
+            if !shared.now().protection_state.attached
                 || shared.now().passive_stream
-                || !shared.let_go().is_fresh()
+                || !shared.ack_state().is_fresh()
                 || self.mode() != Mode::Protect
                 || !state.names_agent() && session.reload_error().await?.is_some()
             {
@@ -201,7 +201,7 @@ impl Protection {
             tracing::info!("protection is on: COMMITs wait for the quorum");
             shared.change(|now| {
                 (now.commits, now.observing) = (Some(Commits::Protected), false);
-                (now.shield.looked, now.cannot_start) = (false, false);
+                (now.protection_state.looked, now.cannot_start) = (false, false);
             });
         }
         self.server.set_tail(self.tail())?;
@@ -236,7 +236,7 @@ impl Protection {
             drop(self.parts.shared.watch().wait_for(|now| now.commits.is_some()).await);
             let Err(error) = Box::pin(self.poll(&mut request)).await;
             tracing::debug!(%error, "cannot check the source's protection");
-            self.parts.shared.protect(|shield| shield.looked = false);
+            self.parts.shared.protect(|protection_state| protection_state.looked = false);
             // Only this session ends the agent's others for a smart shutdown, which refuses logins.
             // So it connects as soon as the source role has, not up to a poll later.
             let (mut state, phase) = (self.parts.shared.watch(), self.parts.shared.now().phase);
@@ -272,7 +272,7 @@ impl Protection {
                     request.1.get_or_insert_with(Instant::now);
                 }
                 // A record committed after the request proves that the quorum is there now.
-                let proven = request.1.is_some() && shared.let_go().at > request.1;
+                let proven = request.1.is_some() && shared.ack_state().at > request.1;
                 let unconfirmed =
                     state.names_agent() && !state.is_bypassed() && shared.is_asynchronous();
                 if (proven || unconfirmed) && self.try_arm(&session).await? {
@@ -316,6 +316,8 @@ impl Protection {
         if raised.map(|raised| raised.code) != alarm.as_ref().map(|alarm| alarm.code) {
             shared.alarm(Topic::Binlog, alarm);
         }
-        shared.protect(|shield| (shield.looked, shield.reasons) = (now.serving, reasons));
+        shared.protect(|protection_state| {
+            (protection_state.looked, protection_state.reasons) = (now.serving, reasons)
+        });
     }
 }

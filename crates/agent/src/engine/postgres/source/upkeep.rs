@@ -27,7 +27,7 @@ const FEEDBACK_FOR: Duration = Duration::from_secs(10);
 /// Moves the rewind slot to each checkpoint that the quorum has. Runs until it is dropped with its role.
 pub(super) async fn follow_checkpoints(shared: Shared, server: Server) {
     loop {
-        drop(shared.watch().wait_for(|now| now.shield.attached).await);
+        drop(shared.watch().wait_for(|now| now.protection_state.attached).await);
         let Err(error) = in_one_session(&shared, &server).await;
         tracing::debug!(%error, "cannot advance the rewind slot");
         sleep(EVERY).await;
@@ -51,7 +51,7 @@ async fn in_one_session(shared: &Shared, server: &Server) -> Result<Infallible, 
             parse_lsn(text(&session.row("SELECT redo_lsn FROM pg_control_checkpoint()").await?, 0));
         let Some(redo) = redo.filter(|redo| advanced != Some(*redo)) else { continue };
         let end = session.wal_end(false).await?;
-        while shared.let_go().acknowledged.as_ref() < Some(&end) {
+        while shared.ack_state().acknowledged.as_ref() < Some(&end) {
             sleep(EVERY).await;
             session.in_recovery().await?;
         }
@@ -74,7 +74,7 @@ fn lost_slots(slots: &Slots) -> Option<Coded> {
 /// A passive stream does not move the agent's slot.
 async fn advance_unused_slot(shared: &Shared, session: &Session) -> Result<(), Error> {
     let (timeline, acknowledged) =
-        (session.wal_end(false).await?.file, shared.let_go().acknowledged.clone());
+        (session.wal_end(false).await?.file, shared.ack_state().acknowledged.clone());
     match acknowledged {
         Some(position) if position.file == timeline => {
             session.advance_slot(SLOT, position.offset).await
