@@ -27,7 +27,7 @@ use crate::replica::ReplicaParts;
 use crate::replica::pause::Hold;
 use crate::replica::seed_request::Requests;
 use crate::source::SourceParts;
-use crate::state::{AppliedWatch, CatchUp, Committed, Custody, Measured, Shared};
+use crate::state::{AppliedWatch, AttachmentState, CatchUp, Committed, Measured, Shared};
 use crate::storage::StorageParts;
 use crate::storage::archived::Archived;
 use crate::storage::held::HeldNow;
@@ -54,7 +54,7 @@ pub(crate) struct Parts {
     pub adopted: Arc<Notify>,
     pub seed_requests: Requests,
     /// Whether the server is ours, or its own replication's.
-    pub custody: Custody,
+    pub attachment: AttachmentState,
     /// Who holds it, holds the ACKs back: for milliseconds only.
     pub acks: Arc<Mutex<()>>,
     /// Holds the applier back.
@@ -81,7 +81,7 @@ impl Parts {
             catch_up: CatchUp::new(shared.clone()),
             seed_requests: Requests::load(&config.data_dir, shared.clone()),
             shared,
-            custody: Custody::new(&config),
+            attachment: AttachmentState::new(&config),
             config,
             identity,
             doors,
@@ -129,7 +129,7 @@ impl Parts {
             applied: self.applied.clone(),
             catch_up: self.catch_up.clone(),
             archived: self.archived.clone(),
-            custody: self.custody.clone(),
+            attachment: self.attachment.clone(),
             acks: self.acks.clone(),
             freshness: self.freshness.clone(),
             timekeeping: self.timekeeping.clone(),

@@ -5,7 +5,7 @@ use tokio_util::sync::CancellationToken;
 use crate::engine::{Engine, native};
 use crate::error::Error;
 use crate::parts::Parts;
-use crate::state::Grip;
+use crate::state::Attachment;
 
 /// Source, replica or witness, as the coordinator says.
 pub(crate) async fn play_role(
@@ -18,19 +18,19 @@ pub(crate) async fn play_role(
         return engine.start_role(false, stop).await.unwrap_or(Err(Error::RoleTask));
     }
     let mut view = parts.view.clone();
-    let mut held = parts.custody.watch();
+    let mut held = parts.attachment.watch();
     loop {
         let source = view.borrow_and_update().as_ref().map(|view| view.source.clone());
         if source.as_ref().is_some_and(|source| *source != parts.config.name) {
-            parts.custody.forget()?;
+            parts.attachment.forget()?;
         } else if source.is_some() {
             parts.seed_requests.drop_unstarted().map_err(Error::Tenure)?;
         }
-        let grip = *held.borrow_and_update();
+        let attachment = *held.borrow_and_update();
         let term = stop.child_token();
         let mut playing = match source.as_ref() {
             None => engine.await_role(term.clone()),
-            Some(source) if *source == parts.config.name && grip == Grip::Gone => {
+            Some(source) if *source == parts.config.name && attachment == Attachment::Detached => {
                 tokio::spawn(native::source::leave_alone(engine.native(), term.clone()))
             }
             Some(source) => engine.start_role(*source == parts.config.name, term.clone()),

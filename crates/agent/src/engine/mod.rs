@@ -180,7 +180,7 @@ impl Engine {
             shared: parts.shared.clone(),
             applied: parts.applied.clone(),
             adopted: parts.adopted.clone(),
-            custody: parts.custody.clone(),
+            attachment: parts.attachment.clone(),
         }
     }
 

@@ -26,7 +26,7 @@ use plimsoll_replication::report::{Handle, View};
 use tokio::sync::{Mutex, watch};
 
 use crate::coordinator::timestamp_roster::Timekeeping;
-use crate::state::{AppliedWatch, CatchUp, Custody, Shared};
+use crate::state::{AppliedWatch, AttachmentState, CatchUp, Shared};
 use crate::storage::archived::Archived;
 
 /// The handles that this folder uses.
@@ -41,7 +41,7 @@ pub(crate) struct SourceParts {
     pub applied: AppliedWatch,
     pub catch_up: CatchUp,
     pub archived: Option<Archived>,
-    pub custody: Custody,
+    pub attachment: AttachmentState,
     pub acks: Arc<Mutex<()>>,
     pub freshness: Freshness,
     pub timekeeping: Timekeeping,

@@ -24,7 +24,7 @@ use super::interface::Source;
 use crate::coordinator::timestamp_roster::Timekeeping;
 use crate::error::{Error, Failure};
 use crate::health::commits::watch_between_epochs;
-use crate::state::{Grip, Topic};
+use crate::state::{Attachment, Topic};
 
 /// Pauses between starts of an epoch.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -131,7 +131,7 @@ async fn one(
     parts.shared.phase(MemberRole::Source, format!("fencing for epoch {epoch}"));
     let standing = adopt(parts, &grant).await?;
     parts.shared.phase(MemberRole::Source, format!("starting epoch {epoch}"));
-    if parts.custody.grip() == Grip::Loose {
+    if parts.attachment.now() == Attachment::Migrating {
         // Replicas that go or come apply nothing: no COMMIT waits for that.
         grant.ack = AckWhen::Flushed;
     }
@@ -152,7 +152,7 @@ fn loose(parts: &SourceParts) -> Option<Coded> {
     let text = "an attach or detach has not finished, so the source is replicated but its COMMITs \
                 wait for no quorum: run `plimsoll attach` to protect them again, or `plimsoll \
                 detach` to return to native replication";
-    let loose = parts.custody.grip() == Grip::Loose && !parts.shared.now().acknowledges;
+    let loose = parts.attachment.now() == Attachment::Migrating && !parts.shared.now().acknowledges;
     loose.then(|| Coded::new(Code::HANDED_BACK, text))
 }
 

@@ -12,45 +12,45 @@ use crate::error::Error;
 /// Beside the log of a source whose COMMITs do not wait for the quorum.
 const FILE: &str = "native";
 
-/// How the source's server is held.
+/// Whether the source's server belongs to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Grip {
+pub(crate) enum Attachment {
     /// Its COMMITs wait for the quorum.
-    Firm,
-    /// It is shipped, and its COMMITs wait for nobody.
-    Loose,
-    /// It was handed back.
-    Gone,
+    Attached,
+    /// It is replicated, but its COMMITs do not wait: an attach or detach has not finished.
+    Migrating,
+    /// It has returned to native replication.
+    Detached,
 }
 
-impl Grip {
+impl Attachment {
     const LOOSE: &'static str = "loose";
 
-    fn read(file: &Path) -> Grip {
+    fn read(file: &Path) -> Attachment {
         match std::fs::read_to_string(file) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Grip::Firm,
-            Ok(text) if text == Grip::LOOSE => Grip::Loose,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Attachment::Attached,
+            Ok(text) if text == Attachment::LOOSE => Attachment::Migrating,
             // Whatever it is: a server that is left alone is not opened by mistake.
-            _ => Grip::Gone,
+            _ => Attachment::Detached,
         }
     }
 }
 
-/// Who has this member's server.
+/// The attachment, and the locks that `attach` and `detach` take.
 #[derive(Clone)]
-pub(crate) struct Custody {
-    /// The applier is to keep off for a moment.
+pub(crate) struct AttachmentState {
+    /// The applier must pause.
     off: watch::Sender<bool>,
-    pub grip: watch::Sender<Grip>,
+    pub current: watch::Sender<Attachment>,
     file: PathBuf,
-    /// One at a time. Counts the steps.
+    /// Serializes the steps of `attach` and `detach`, and counts them.
     pub turn: Arc<Mutex<u64>>,
-    /// Whoever switches semi-sync has it: an epoch that begins, or a verb.
+    /// Held while semi-sync is switched, by a starting epoch or a subcommand.
     switch: Arc<Mutex<()>>,
 }
 
 /// Lets the applier begin again when it is dropped.
-pub(crate) struct KeptOff<'a>(&'a Custody);
+pub(crate) struct KeptOff<'a>(&'a AttachmentState);
 
 impl Drop for KeptOff<'_> {
     fn drop(&mut self) {
@@ -58,23 +58,21 @@ impl Drop for KeptOff<'_> {
     }
 }
 
-impl Custody {
-    /// As it was left.
-    pub fn new(config: &AgentConfig) -> Custody {
+impl AttachmentState {
+    /// Reads the stored attachment.
+    pub fn new(config: &AgentConfig) -> AttachmentState {
         let file = config.data_dir.join(FILE);
-        let grip = watch::Sender::new(Grip::read(&file));
+        let current = watch::Sender::new(Attachment::read(&file));
         let (turn, switch) = Default::default();
-        Custody { off: watch::Sender::new(false), grip, file, turn, switch }
+        AttachmentState { off: watch::Sender::new(false), current, file, turn, switch }
     }
 
-    /// How the source is held now.
-    pub fn grip(&self) -> Grip {
-        *self.grip.borrow()
+    pub fn now(&self) -> Attachment {
+        *self.current.borrow()
     }
 
-    /// Hears when that changes.
-    pub fn watch(&self) -> watch::Receiver<Grip> {
-        self.grip.subscribe()
+    pub fn watch(&self) -> watch::Receiver<Attachment> {
+        self.current.subscribe()
     }
 
     /// Until it is dropped nobody else switches the source's semi-sync.
@@ -95,30 +93,30 @@ impl Custody {
         KeptOff(self)
     }
 
-    /// Durable on return. The role that the agent plays begins anew.
+    /// Durable on return. The agent's role restarts.
     ///
     /// # Errors
     /// The agent's folder cannot be written: nothing has changed.
-    pub fn take(&self, grip: Grip) -> Result<(), Error> {
-        self.write(grip)?;
-        self.grip.send_replace(grip);
+    pub fn take(&self, current: Attachment) -> Result<(), Error> {
+        self.write(current)?;
+        self.current.send_replace(current);
         Ok(())
     }
 
-    /// Another server is the source: what was agreed with this one is over.
+    /// Another server is the source, so this one's attachment no longer applies.
     ///
     /// # Errors
     /// The agent's folder cannot be written.
     pub fn forget(&self) -> Result<(), Error> {
-        if self.grip() == Grip::Firm { Ok(()) } else { self.take(Grip::Firm) }
+        if self.now() == Attachment::Attached { Ok(()) } else { self.take(Attachment::Attached) }
     }
 
     /// Durable on return, for the agent's next start.
-    pub fn write(&self, grip: Grip) -> Result<(), Error> {
-        let text = match grip {
-            Grip::Firm => return self.remove(),
-            Grip::Loose => Grip::LOOSE,
-            Grip::Gone => "gone",
+    pub fn write(&self, current: Attachment) -> Result<(), Error> {
+        let text = match current {
+            Attachment::Attached => return self.remove(),
+            Attachment::Migrating => Attachment::LOOSE,
+            Attachment::Detached => "gone",
         };
         let written = Disk::system().replace(&self.file, text.as_bytes());
         Ok(written.map_err(plimsoll_replication::log::Error::Log)?)
@@ -144,16 +142,31 @@ mod tests {
     fn how_a_source_is_held_outlives_its_agent() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join(FILE);
-        let grip = watch::Sender::new(Grip::read(&file));
+        let current = watch::Sender::new(Attachment::read(&file));
         let (turn, switch) = Default::default();
-        let custody =
-            Custody { off: watch::Sender::new(false), grip, file: file.clone(), turn, switch };
-        assert_eq!(custody.grip(), Grip::Firm);
-        for grip in [Grip::Loose, Grip::Gone, Grip::Loose, Grip::Firm, Grip::Firm, Grip::Gone] {
-            custody.take(grip).unwrap();
-            assert_eq!((custody.grip(), Grip::read(&file)), (grip, grip));
+        let attachment = AttachmentState {
+            off: watch::Sender::new(false),
+            current,
+            file: file.clone(),
+            turn,
+            switch,
+        };
+        assert_eq!(attachment.now(), Attachment::Attached);
+        for current in [
+            Attachment::Migrating,
+            Attachment::Detached,
+            Attachment::Migrating,
+            Attachment::Attached,
+            Attachment::Attached,
+            Attachment::Detached,
+        ] {
+            attachment.take(current).unwrap();
+            assert_eq!((attachment.now(), Attachment::read(&file)), (current, current));
         }
-        custody.forget().unwrap();
-        assert_eq!((custody.grip(), Grip::read(&file)), (Grip::Firm, Grip::Firm));
+        attachment.forget().unwrap();
+        assert_eq!(
+            (attachment.now(), Attachment::read(&file)),
+            (Attachment::Attached, Attachment::Attached)
+        );
     }
 }

@@ -18,7 +18,7 @@ mod status;
 pub(crate) use acknowledged::{AckState, FRESH_FOR, Released};
 pub(crate) use alarm::Topic;
 pub(crate) use applied::AppliedWatch;
-pub(crate) use attachment::{Custody, Grip, KeptOff};
+pub(crate) use attachment::{Attachment, AttachmentState, KeptOff};
 pub(crate) use binlog_file::CurrentFile;
 pub(crate) use catch_up::CatchUp;
 pub(crate) use eligibility::Decision;

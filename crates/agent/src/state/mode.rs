@@ -3,7 +3,7 @@
 use plimsoll_node::cluster::MemberName;
 use plimsoll_replication::report::Controls;
 
-use super::attachment::Grip;
+use super::attachment::Attachment;
 
 /// What the operator wants of this source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,12 +18,17 @@ pub(crate) enum Mode {
 
 impl Mode {
     /// Of the source `name`, whose server has the release mark `mark`.
-    pub fn of(name: &MemberName, controls: &Controls, mark: Option<String>, grip: Grip) -> Mode {
+    pub fn of(
+        name: &MemberName,
+        controls: &Controls,
+        mark: Option<String>,
+        attachment: Attachment,
+    ) -> Mode {
         // An order for a successor must not release the COMMITs that wait at its predecessor.
         let ordered = controls.observe && controls.source.as_ref() == Some(name);
         if ordered || mark.is_some() && mark != controls.released {
             Mode::Observe
-        } else if grip == Grip::Firm {
+        } else if attachment == Attachment::Attached {
             Mode::Protect
         } else {
             Mode::Migrating

@@ -43,7 +43,7 @@ pub(super) async fn native(
 
 async fn answer(engine: &Engine, ask: Ask) -> Result<Response, Failure> {
     let parts = &engine.native();
-    let mut step = parts.custody.turn.lock().await;
+    let mut step = parts.attachment.turn.lock().await;
     *step += 1;
     let name = &parts.config.name;
     let source = parts.view.borrow().as_ref().map(|view| view.source.clone());

@@ -139,7 +139,7 @@ impl Running {
         let exit = loop {
             tokio::select! {
                 exit = &mut applying => break exit,
-                () = parts.custody.keeps_off(true), if !self.cancel.is_cancelled() => self.cancel.cancel(),
+                () = parts.attachment.keeps_off(true), if !self.cancel.is_cancelled() => self.cancel.cancel(),
                 Ok(()) = applied.changed() => self.notify(),
             }
         };

@@ -79,7 +79,7 @@ impl MysqlParts {
                 shared: agent.shared.clone(),
                 monitor: monitor.clone(),
                 catch_up: agent.catch_up.clone(),
-                custody: agent.custody.clone(),
+                attachment: agent.attachment.clone(),
             },
             file_sync: FileSync::default(),
             applier: ApplierThread::new(power.clone(), stop),

@@ -3,7 +3,7 @@
 //! In: what the verb asks, one server after another. Out: a replica that replicates natively from exactly where its
 //! applier stood, and the reverse; a source whose COMMITs wait for nobody. Writes go on.
 //!
-//! While replicas go or come, the source is shipped and its COMMITs wait for nobody (`Grip::Loose`): no quorum of
+//! While replicas go or come, the source is shipped and its COMMITs wait for nobody (`Attachment::Migrating`): no quorum of
 //! appliers is missed, no backlog is waited for, and whatever was acknowledged before is in every server that goes.
 //!
 //! Invariants: a server has one master of its rows. Whoever applies sees native replication at the server, and
@@ -20,7 +20,7 @@ use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::{Handle, View};
 use tokio::sync::{Notify, watch};
 
-use crate::state::{AppliedWatch, Custody, Shared};
+use crate::state::{AppliedWatch, AttachmentState, Shared};
 
 /// The handles that this folder uses.
 #[derive(Clone)]
@@ -31,6 +31,6 @@ pub(crate) struct NativeParts {
     pub shared: Shared,
     pub applied: AppliedWatch,
     pub adopted: Arc<Notify>,
-    pub custody: Custody,
+    pub attachment: AttachmentState,
     pub link: Handle,
 }

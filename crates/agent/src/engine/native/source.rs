@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::NativeParts;
 use super::request::refused;
 use crate::error::Error;
-use crate::state::{Grip, Mode, Topic};
+use crate::state::{Attachment, Mode, Topic};
 
 const LOOK: Duration = Duration::from_millis(20);
 /// An epoch begins within seconds where it can.
@@ -24,7 +24,7 @@ pub(crate) const HANDED_BACK: &str = "handed back to native replication";
 pub(crate) fn appliers(parts: &NativeParts) -> usize {
     let view = parts.view.borrow();
     let view = view.as_ref().filter(|view| view.ack == AckWhen::Applied);
-    let view = view.filter(|_| parts.custody.grip() == Grip::Firm);
+    let view = view.filter(|_| parts.attachment.now() == Attachment::Attached);
     let rules = view.map_or(&[][..], |view| &view.config).iter();
     rules.map(|config| config.rule.members()).max().unwrap_or(0)
 }
@@ -46,11 +46,11 @@ pub(crate) async fn is_shipped(parts: &NativeParts) -> Result<(), Error> {
     }
 }
 
-/// The next epoch begins, with another grip. Whoever waits for a server that is shipped waits for that one.
-pub(crate) fn begin_anew(parts: &NativeParts, grip: Grip) -> Result<(), Error> {
-    parts.custody.write(grip)?;
+/// The next epoch begins, with another attachment. Whoever waits for a server that is shipped waits for that one.
+pub(crate) fn begin_anew(parts: &NativeParts, attachment: Attachment) -> Result<(), Error> {
+    parts.attachment.write(attachment)?;
     parts.shared.change(|state| state.serving = false);
-    parts.custody.grip.send_replace(grip);
+    parts.attachment.current.send_replace(attachment);
     Ok(())
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn begin_anew(parts: &NativeParts, grip: Grip) -> Result<(), Error> {
 pub(crate) fn held(parts: &NativeParts) -> String {
     let name = &parts.config.name;
     let mark = parts.shared.now().release_mark;
-    if Mode::of(name, &parts.link.controls(), mark, parts.custody.grip()) == Mode::Observe {
+    if Mode::of(name, &parts.link.controls(), mark, parts.attachment.now()) == Mode::Observe {
         return format!(
             "{name} is in observe mode: its COMMITs wait for the quorum after `plimsoll protect on`"
         );

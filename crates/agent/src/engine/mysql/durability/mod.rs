@@ -25,7 +25,7 @@ use self::level::Level;
 use super::flushed_run;
 use super::parts::MysqlParts;
 use super::replica_binlog::logs_applied;
-use crate::state::Grip;
+use crate::state::Attachment;
 
 /// How soon a change of the agent's own state takes effect.
 const TICK: Duration = Duration::from_millis(100);
@@ -100,7 +100,7 @@ impl Keeper {
     fn wanted(&self) -> Level {
         let parts = &self.parts;
         let is_member = matches!(parts.link.state(), LinkState::Registered { .. })
-            && parts.custody.grip() == Grip::Firm;
+            && parts.attachment.now() == Attachment::Attached;
         let controls = is_member.then(|| parts.link.controls());
         level::wanted(
             &parts.shared.now(),
@@ -199,7 +199,7 @@ impl Keeper {
             Family::Mysql => None,
         };
         // Its holder may be waiting for the session.
-        let Ok(_switching) = timeout(TICK, parts.custody.switches()).await else {
+        let Ok(_switching) = timeout(TICK, parts.attachment.switches()).await else {
             return Ok(false);
         };
         // The agent hears of `plimsoll release` only a moment later.

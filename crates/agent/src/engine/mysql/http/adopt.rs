@@ -121,7 +121,7 @@ async fn set_position(
     }
     // A running applier refuses adoption, but a replica with findings is expected to be restored under it.
     let restored = parts.shared.now().in_doubt().is_some();
-    let _applier_off = restored.then(|| parts.custody.keep_off());
+    let _applier_off = restored.then(|| parts.attachment.keep_off());
     if restored {
         let ended = "DO GET_LOCK('plimsoll.applier', 3), RELEASE_LOCK('plimsoll.applier')";
         session.execute(ended).await.map_err(coded)?;

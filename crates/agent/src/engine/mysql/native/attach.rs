@@ -39,7 +39,7 @@ async fn attach_when_protected(parts: NativeParts, server: AgentServer, step: u6
     if parts.link.watch_controls().wait_for(|now| !now.observe).await.is_err() {
         return;
     }
-    let last_step = parts.custody.turn.lock().await;
+    let last_step = parts.attachment.turn.lock().await;
     let attached = async {
         if *last_step == step && !source_needs_acks(&parts, &server.connection).await? {
             replica::take(&parts, &server).await?;

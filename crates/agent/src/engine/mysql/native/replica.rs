@@ -97,7 +97,7 @@ async fn end_applier<'a>(
 ) -> Result<(KeptOff<'a>, Option<Lsn>), Error> {
     let until = Instant::now() + XA_ENDS;
     loop {
-        let off = parts.custody.keep_off();
+        let off = parts.attachment.keep_off();
         match apply::at_rest(session, parts.log.reader()).await? {
             Rest::At(lsn) => return Ok((off, lsn)),
             Rest::Interrupted(lsn) => {
@@ -197,7 +197,7 @@ pub(super) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
             return refused(format!("{name} replicates natively from {several} sources"));
         }
     };
-    let _off = parts.custody.keep_off();
+    let _off = parts.attachment.keep_off();
     let until = Instant::now() + MEETS_THE_LOG;
     loop {
         server::stop_replicating(&mut session).await?;

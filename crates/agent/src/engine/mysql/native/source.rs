@@ -14,7 +14,7 @@ use crate::engine::native::NativeParts;
 use crate::engine::native::request::{Place, refused};
 use crate::engine::native::source::{appliers, begin_anew, held, is_shipped};
 use crate::error::Error;
-use crate::state::Grip;
+use crate::state::Attachment;
 
 /// One statement.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -36,7 +36,7 @@ pub(crate) async fn place(
     parts: &NativeParts,
     server: &AgentServer,
 ) -> Result<Option<Place>, Error> {
-    if parts.custody.grip() == Grip::Gone {
+    if parts.attachment.now() == Attachment::Detached {
         return Ok(None);
     }
     is_shipped(parts).await?;
@@ -78,26 +78,26 @@ async fn record_at(parts: &NativeParts, end: &BinlogPosition) -> Result<Option<w
 /// first: an agent that dies in between ships on, and holds COMMITs until it is asked again.
 pub(crate) async fn release(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
-    let before = parts.custody.grip();
-    if before != Grip::Gone {
+    let before = parts.attachment.now();
+    if before != Attachment::Detached {
         let mut session = Session::open(&server.connection, DEADLINE).await?;
         let held = waits(&mut session).await?;
         if held {
             // Those under way have to end.
             is_shipped(parts).await?;
         }
-        let _switch = parts.custody.switches().await;
+        let _switch = parts.attachment.switches().await;
         let mut done = Ok(());
         if held {
             server::hold_writes(&mut session).await?;
-            parts.custody.write(Grip::Loose)?;
+            parts.attachment.write(Attachment::Migrating)?;
             done = server::leave_semi_sync(&mut session).await;
             // On an error the lock goes with the session.
             done = done.and(server::let_write(&mut session).await);
         }
-        if held || before == Grip::Firm {
+        if held || before == Attachment::Attached {
             // It looks for itself whether COMMITs wait.
-            begin_anew(parts, Grip::Loose)?;
+            begin_anew(parts, Attachment::Migrating)?;
         }
         done?;
         session.close().await;
@@ -113,10 +113,10 @@ async fn waits(session: &mut Session) -> Result<bool, Error> {
 /// The agent does nothing with the server any more.
 pub(crate) async fn leave(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     release(parts, server).await?;
-    if parts.custody.grip() != Grip::Gone {
+    if parts.attachment.now() != Attachment::Detached {
         let scheduler_was_off = parts.shared.now().event_scheduler == Some(false);
         startup::store(&server.connection, Startup::AsConfigured { scheduler_was_off }).await?;
-        parts.custody.take(Grip::Gone)?;
+        parts.attachment.take(Attachment::Detached)?;
     }
     Ok(format!("{} is detached", parts.config.name))
 }
@@ -125,11 +125,11 @@ pub(crate) async fn leave(parts: &NativeParts, server: &AgentServer) -> Result<S
 /// goes back to there. No COMMIT waits for that, however much there is to ship.
 pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
-    if parts.custody.grip() == Grip::Firm {
+    if parts.attachment.now() == Attachment::Attached {
         return Ok(format!("{name} is the source"));
     }
     let mut session = Session::open(&server.connection, DEADLINE).await?;
-    if parts.custody.grip() == Grip::Gone {
+    if parts.attachment.now() == Attachment::Detached {
         if let Some(native) = server::native(&mut session).await?.first() {
             return refused(format!(
                 "{name} replicates natively from {}: another server became the source after \
@@ -146,9 +146,9 @@ pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
                  on it, then retry"
             ));
         }
-        begin_anew(parts, Grip::Loose)?;
+        begin_anew(parts, Attachment::Migrating)?;
         if let Err(error) = is_shipped(parts).await {
-            parts.custody.take(Grip::Gone)?;
+            parts.attachment.take(Attachment::Detached)?;
             return refused(format!(
                 "{error}. {name} stays detached. If its binlog was purged past the end of the \
                  log, create a new cluster with new data directories (docs/start/mysql.md)"
@@ -177,14 +177,14 @@ async fn catch_up(parts: &NativeParts, session: &mut Session) -> Result<(), Erro
 pub(crate) async fn hold(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
     let mut session = Session::open(&server.connection, DEADLINE).await?;
-    match parts.custody.grip() {
-        Grip::Firm => {}
-        Grip::Loose => {
+    match parts.attachment.now() {
+        Attachment::Attached => {}
+        Attachment::Migrating => {
             catch_up(parts, &mut session).await?;
-            begin_anew(parts, Grip::Firm)?;
+            begin_anew(parts, Attachment::Attached)?;
             is_shipped(parts).await?;
         }
-        Grip::Gone => return refused(format!("{name} was detached meanwhile: retry")),
+        Attachment::Detached => return refused(format!("{name} was detached meanwhile: retry")),
     }
     session.close().await;
     Ok(held(parts))

@@ -115,7 +115,7 @@ async fn follow(
             let Exit::Failed(error) = exit else {
                 // Somebody else needs the server for a moment, or this is the end: it cannot be the source now.
                 parts.shared.change(|state| state.serving = false);
-                stop.run_until_cancelled(parts.custody.keeps_off(false)).await;
+                stop.run_until_cancelled(parts.attachment.keeps_off(false)).await;
                 continue;
             };
             if parts.link.controls().durability == Durability::Quorum

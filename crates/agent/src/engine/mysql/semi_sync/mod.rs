@@ -12,7 +12,7 @@ use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::Handle;
 
 use super::monitor::Monitor;
-use crate::state::{CatchUp, Custody, Shared};
+use crate::state::{AttachmentState, CatchUp, Shared};
 
 /// The handles that this folder uses.
 #[derive(Clone)]
@@ -23,5 +23,5 @@ pub(crate) struct SemiSyncParts {
     pub shared: Shared,
     pub monitor: Monitor,
     pub catch_up: CatchUp,
-    pub custody: Custody,
+    pub attachment: AttachmentState,
 }

@@ -31,7 +31,7 @@ pub(crate) fn mode(parts: &SemiSyncParts) -> Mode {
         &parts.config.name,
         &parts.link.controls(),
         parts.shared.now().release_mark,
-        parts.custody.grip(),
+        parts.attachment.now(),
     )
 }
 
@@ -40,7 +40,7 @@ pub(crate) async fn inspect(
     parts: &SemiSyncParts,
     session: &mut Session,
 ) -> Result<CommitGate, Error> {
-    let _switching = parts.custody.switches().await;
+    let _switching = parts.attachment.switches().await;
     let gate = CommitGate::read(session).await?;
     read_mark(parts, session).await?;
     let recorded = parts.link.controls().commits_at(&parts.config.name);
@@ -118,7 +118,7 @@ pub(crate) async fn hold_diverged(
     parts: &SemiSyncParts,
     session: &mut Session,
 ) -> Result<(), Error> {
-    let _switching = parts.custody.switches().await;
+    let _switching = parts.attachment.switches().await;
     read_mark(parts, session).await?;
     if mode(parts) == Mode::Protect && !parts.shared.now().observing {
         server::enable_semi_sync(session).await?;
@@ -132,7 +132,7 @@ async fn try_arm(parts: &SemiSyncParts, session: &mut Session) -> Result<bool, E
         return Ok(false);
     }
     {
-        let _switching = parts.custody.switches().await;
+        let _switching = parts.attachment.switches().await;
         read_mark(parts, session).await?;
         let ready =
             parts.shared.now().protection_state.attached && parts.shared.ack_state().is_fresh();
@@ -254,7 +254,7 @@ impl Watcher {
     /// Records what the server does now, and disables semi-sync in observe mode.
     async fn follow(&mut self, server: &ServerConfig) -> Result<(Mode, CommitGate), Error> {
         let (parts, shared) = (&self.parts, &self.parts.shared);
-        let _switching = parts.custody.switches().await;
+        let _switching = parts.attachment.switches().await;
         let session = &mut *parts.monitor.quick.lock(server).await?;
         let serving = shared.now().serving;
         let sample = CommitGate::sample(session).await?;
@@ -337,7 +337,7 @@ fn startup_in(parts: &SemiSyncParts, mode: Mode) -> Startup {
 /// In observe mode, a new source must start without its agent once its promotion is reported. After a failure, the watcher
 /// tries again.
 pub(crate) async fn store_startup_unless_protected(parts: &SemiSyncParts, server: &ServerConfig) {
-    let _switching = parts.custody.switches().await;
+    let _switching = parts.attachment.switches().await;
     let wanted = startup_in(parts, mode(parts));
     if wanted != Startup::ReadOnly {
         drop(startup::store(server, wanted).await);

@@ -13,7 +13,7 @@ use crate::engine::native::source::{HANDED_BACK, appliers, begin_anew, held, is_
 use crate::engine::postgres::former_settings::{self as settings, NAMES};
 use crate::engine::postgres::server::Server;
 use crate::error::{Error, Failure};
-use crate::state::Grip;
+use crate::state::Attachment;
 
 /// For the source role to end.
 const ROLE_ENDS: Duration = Duration::from_secs(30);
@@ -25,7 +25,7 @@ const CATCHES_UP: Duration = Duration::from_secs(540);
 
 /// The end of the WAL, and the last committed record. `None` if the server is detached.
 pub(crate) async fn place(parts: &NativeParts, server: &Server) -> Result<Option<Place>, Failure> {
-    if parts.custody.grip() == Grip::Gone {
+    if parts.attachment.now() == Attachment::Detached {
         return Ok(None);
     }
     is_shipped(parts).await?;
@@ -53,15 +53,15 @@ async fn catch_up(parts: &NativeParts, server: &Server) -> Result<wal::BinlogPos
 
 /// COMMITs stop waiting for the quorum. The WAL is still shipped.
 pub(crate) async fn release(parts: &NativeParts, server: &Server) -> Result<String, Failure> {
-    if parts.custody.grip() != Grip::Gone {
+    if parts.attachment.now() != Attachment::Detached {
         is_shipped(parts).await?;
-        if parts.custody.grip() == Grip::Firm {
+        if parts.attachment.now() == Attachment::Attached {
             // First, so that the coordinator hears of it and promotes no standby from here on (I19).
-            begin_anew(parts, Grip::Loose)?;
+            begin_anew(parts, Attachment::Migrating)?;
             is_shipped(parts).await?;
         }
         let (session, _switching) =
-            (Session::connect(server.config()).await?, parts.custody.switches().await);
+            (Session::connect(server.config()).await?, parts.attachment.switches().await);
         parts.shared.change(|state| state.commits = Some(Commits::Asynchronous));
         if State::read(&session).await?.names_agent() {
             server.set_synchronous(&session, false).await?;
@@ -95,8 +95,8 @@ pub(crate) async fn leave(parts: &NativeParts, server: &Server) -> Result<String
 
 /// Ends the source role, and drops its slots.
 async fn ack_state(parts: &NativeParts, server: &Server) -> Result<Session, Failure> {
-    if parts.custody.grip() != Grip::Gone {
-        parts.custody.take(Grip::Gone)?;
+    if parts.attachment.now() != Attachment::Detached {
+        parts.attachment.take(Attachment::Detached)?;
     }
     let mut state = parts.shared.watch();
     if timeout(ROLE_ENDS, state.wait_for(|now| now.phase == HANDED_BACK)).await.is_err() {
@@ -121,17 +121,17 @@ async fn standbys_stream(session: &Session, names: &str) -> Result<bool, Failure
 /// have passed.
 pub(crate) async fn take(parts: &NativeParts, server: &Server) -> Result<String, Failure> {
     let name = &parts.config.name;
-    match parts.custody.grip() {
-        Grip::Firm => return Ok(format!("{name} is the source")),
-        Grip::Loose => is_shipped(parts).await?,
-        Grip::Gone => {
+    match parts.attachment.now() {
+        Attachment::Attached => return Ok(format!("{name} is the source")),
+        Attachment::Migrating => is_shipped(parts).await?,
+        Attachment::Detached => {
             if Session::connect(server.config()).await?.in_recovery().await? {
                 refused::<()>(format!(
                     "{name} is a standby: another server became the primary after `plimsoll detach`. Create a new cluster \
                      there, with new data directories for the agents (docs/start/postgresql.md)"
                 ))?;
             }
-            begin_anew(parts, Grip::Loose)?;
+            begin_anew(parts, Attachment::Migrating)?;
             if let Err(error) = is_shipped(parts).await {
                 ack_state(parts, server).await?;
                 refused::<()>(format!("{error}. {name} stays detached"))?;
@@ -144,14 +144,16 @@ pub(crate) async fn take(parts: &NativeParts, server: &Server) -> Result<String,
 
 /// COMMITs wait for the quorum again, unless the cluster is in observe mode.
 pub(crate) async fn hold(parts: &NativeParts, server: &Server) -> Result<String, Failure> {
-    match parts.custody.grip() {
-        Grip::Firm => {}
-        Grip::Loose => {
+    match parts.attachment.now() {
+        Attachment::Attached => {}
+        Attachment::Migrating => {
             catch_up(parts, server).await?;
-            begin_anew(parts, Grip::Firm)?;
+            begin_anew(parts, Attachment::Attached)?;
             is_shipped(parts).await?;
         }
-        Grip::Gone => refused(format!("{} was detached meanwhile: retry", parts.config.name))?,
+        Attachment::Detached => {
+            refused(format!("{} was detached meanwhile: retry", parts.config.name))?
+        }
     }
     Ok(held(parts))
 }

@@ -35,7 +35,7 @@ use crate::source::acknowledge::{Ack, Sending};
 use crate::source::interface::{Connection, Resumed, Source, Stream, Task};
 use crate::source::progress::{Progress, begun};
 use crate::source::{SourceParts, catch_up, role};
-use crate::state::{Grip, Shared};
+use crate::state::{Attachment, Shared};
 
 /// After the crash of one process, the postmaster ends the others within this.
 const CRASH_SPREADS: Duration = Duration::from_secs(1);
@@ -198,7 +198,7 @@ impl Primary {
             );
             return Err(Error::new(Kind::Missing, why));
         }
-        if parts.custody.grip() == Grip::Loose {
+        if parts.attachment.now() == Attachment::Migrating {
             // `plimsoll attach`: the standbys have had that WAL by native replication.
             tracing::info!(from = %end.position(), "the log goes on after a gap");
         } else {

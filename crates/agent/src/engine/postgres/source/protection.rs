@@ -39,7 +39,7 @@ impl Protection {
             &parts.config.name,
             &parts.link.controls(),
             parts.shared.now().release_mark,
-            parts.custody.grip(),
+            parts.attachment.now(),
         )
     }
 
@@ -110,7 +110,7 @@ impl Protection {
 
     /// Records what the server does now, and ends its protection in observe mode.
     async fn follow(&self, session: &Session) -> Result<State, Error> {
-        let (shared, _switching) = (&self.parts.shared, self.parts.custody.switches().await);
+        let (shared, _switching) = (&self.parts.shared, self.parts.attachment.switches().await);
         let state = State::read(session).await?;
         shared.change(|now| now.release_mark.clone_from(&state.release_mark));
         let (mode, is_restored) = (self.mode(), self.is_restored(&state));
@@ -162,7 +162,7 @@ impl Protection {
             return Ok(false);
         }
         {
-            let _switching = self.parts.custody.switches().await;
+            let _switching = self.parts.attachment.switches().await;
             let state = State::read(session).await?;
             shared.change(|now| now.release_mark.clone_from(&state.release_mark));
             if !shared.now().protection_state.attached
@@ -194,7 +194,7 @@ impl Protection {
             if !self.a_commit_waits(session).await? || !self.caught_up().await {
                 return Ok(false);
             }
-            let _switching = self.parts.custody.switches().await;
+            let _switching = self.parts.attachment.switches().await;
             if self.mode() != Mode::Protect {
                 return Ok(false);
             }
