@@ -42,10 +42,10 @@ impl Source for Simulated {
 
     async fn resume(&mut self, log: &Standing, _: &CancellationToken) -> Result<Resumed, Failure> {
         let (parts, server, context) = (&self.parts, &self.server, log.context.as_ref());
-        let ascends = context.is_some_and(|context| {
+        let was_replica = context.is_some_and(|context| {
             *context.server_uuid != *server.uuid || server.source_epoch().is_none()
         });
-        let resume = match ascends {
+        let resume = match was_replica {
             true => Resume::At(server.end()),
             false => resume(context, last_transaction(parts, context)?.as_ref(), &server.uuid)?,
         };
@@ -60,7 +60,7 @@ impl Source for Simulated {
             server_version: "9.7.4".to_owned(),
             position,
             last_gtid: context.and_then(|context| context.last_gtid.clone()),
-            end_crc: context.filter(|_| !ascends).and_then(|context| context.end_crc),
+            end_crc: context.filter(|_| !was_replica).and_then(|context| context.end_crc),
             format_description: events::format_description(),
         };
         let config = parts.config.server().cloned().ok_or(Error::RoleTask)?;
@@ -71,7 +71,7 @@ impl Source for Simulated {
             From { start: StartAt::Position(from), known },
             &start,
         ));
-        Ok(Resumed { start, ascends })
+        Ok(Resumed { start, was_replica })
     }
 
     fn drain(&self, start: Lsn, committed: oneshot::Receiver<()>) -> Task<BinlogPosition> {
@@ -111,7 +111,12 @@ impl Source for Simulated {
         self.dump.as_mut().expect("an epoch has resumed").record(tailed)
     }
 
-    fn duties(&self, shipper: Shipper, _: BinlogPosition, progress: Progress) -> Vec<Task<()>> {
+    fn epoch_tasks(
+        &self,
+        shipper: Shipper,
+        _: BinlogPosition,
+        progress: Progress,
+    ) -> Vec<Task<()>> {
         let (shared, server) = (self.parts.shared.clone(), self.server.clone());
         vec![Box::pin(async move {
             progress.committed(&server.end()).await?;

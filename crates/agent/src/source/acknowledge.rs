@@ -1,7 +1,7 @@
-//! The other half of an epoch: reports in; commit point, ACKs and state out.
+//! Computes the commit point from the members' reports, and sends the semi-sync ACKs.
 //!
-//! A task of its own, so that an ACK does not wait behind transactions that are being read, nor behind a
-//! large one that is being compressed.
+//! It is a task of its own, so that an ACK waits neither for reading nor for compression. A record is *released* once its
+//! COMMIT may return: when it is committed, or with `ack = "applied"` when a quorum has also applied it.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -25,13 +25,13 @@ use super::commit_wait::CommitWait;
 use crate::error::{Error, Failure};
 use crate::state::{AppliedWatch, Released, Shared, Topic};
 
-/// A quorum that lets COMMITs wait so long is worth an alarm.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// COMMITs that wait this long for the quorum raise an alarm.
+const QUORUM_STALL_ALARM: Duration = Duration::from_secs(1);
 
-/// An acknowledgement on its way.
+/// The sending of an ACK.
 pub(crate) type Sending<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + Send + 'a>>;
 
-/// The way back to the server.
+/// The half of the replication connection that sends ACKs.
 pub(crate) trait Ack: Send {
     /// Releases every COMMIT up to `position` (I3).
     fn acknowledge<'a>(&'a mut self, position: &'a BinlogPosition) -> Sending<'a>;
@@ -44,46 +44,45 @@ pub(crate) struct Closing {
     pub routers: Vec<oneshot::Sender<Timestamp>>,
 }
 
-/// What the stamping half tells the counting half, in order.
-pub(crate) enum FromStamper {
-    /// A frame goes to the log and the members. It completes so many transactions, and has a commit wait until then.
+/// Messages from the task that stamps and ships, in log order.
+pub(crate) enum ToAckTask {
+    /// A frame was handed to the log and the senders, with its number of transactions and the end of its commit wait (I27).
     Shipped(Shipped, u64, Option<Instant>),
-    /// The tail is connected: acknowledge there from now on, what was released before too.
+    /// A new replication connection. The last ACK is repeated on it.
     Connection(Box<dyn Ack>),
     /// The dump connection is being replaced: close its sending half.
     Disconnected,
-    /// Commit needs these from now on (I6); say when it does.
+    /// Commits need these configurations from now on (I6). Answers when they are in use.
     Configs(Vec<QuorumConfig>, oneshot::Sender<()>),
-    /// Say when everything up to here is committed.
+    /// Answers when the log is committed up to this LSN.
     WhenCommitted(Lsn, oneshot::Sender<()>),
     /// Routers wait for the next record.
     Close(Closing),
-    /// The server has everything that was committed before: a replica that became the source.
+    /// A promoted replica has applied all earlier records.
     Drained,
-    /// Say when COMMITs up to here may return.
+    /// Answers when the COMMITs up to this LSN may return.
     WhenReleased(Lsn, oneshot::Sender<()>),
 }
 
-/// Waits until the counting half has got to `lsn`, as `when` asks: [`FromStamper::WhenCommitted`] or
-/// [`FromStamper::WhenReleased`].
+/// Waits for `lsn`. `when` is [`ToAckTask::WhenCommitted`] or [`ToAckTask::WhenReleased`].
 ///
 /// # Errors
 /// [`Error::RoleTask`]: the epoch ended first.
 pub(crate) async fn reaches(
-    counter: &mpsc::Sender<FromStamper>,
-    when: fn(Lsn, oneshot::Sender<()>) -> FromStamper,
+    ack_task: &mpsc::Sender<ToAckTask>,
+    when: fn(Lsn, oneshot::Sender<()>) -> ToAckTask,
     lsn: Lsn,
 ) -> Result<(), Error> {
     let (done, reached) = oneshot::channel();
-    counter.send(when(lsn, done)).await.map_err(|_| Error::RoleTask)?;
+    ack_task.send(when(lsn, done)).await.map_err(|_| Error::RoleTask)?;
     reached.await.map_err(|_| Error::RoleTask)
 }
 
-pub(crate) struct Counter {
+pub(crate) struct AckTask {
     pub shipper: Shipper,
     pub me: Voter,
     pub tracker: Tracker,
-    /// `None` while the tail is not connected.
+    /// `None` without a replication connection.
     ack: Option<Box<dyn Ack>>,
     pub shared: Shared,
     pub applied: AppliedWatch,
@@ -91,12 +90,14 @@ pub(crate) struct Counter {
     pub commit: watch::Sender<Option<Lsn>>,
     acknowledger: Acknowledger,
     commit_wait: CommitWait,
-    /// What is released is in the server too.
+    /// The server has all released records. `false` while a promoted replica applies its backlog.
     drained: bool,
     await_commit: Vec<(Lsn, oneshot::Sender<()>)>,
     await_release: Vec<(Lsn, oneshot::Sender<()>)>,
     closings: VecDeque<Closing>,
+    /// The last shipped record.
     tail: Option<Lsn>,
+    /// The last ACK may not have reached the server.
     repeat: bool,
     /// Frames by their last record, when they were handed to the members, and their transactions.
     shipped_at: VecDeque<(Lsn, Instant, u64)>,
@@ -106,16 +107,16 @@ pub(crate) struct Counter {
     transactions: metrics::Counter,
 }
 
-impl Counter {
+impl AckTask {
     pub fn new(
         parts: &SourceParts,
         shipper: Shipper,
         me: Voter,
         tracker: Tracker,
         drained: bool,
-    ) -> (Counter, watch::Receiver<Option<Lsn>>) {
+    ) -> (AckTask, watch::Receiver<Option<Lsn>>) {
         let (commit, watched) = watch::channel(None);
-        let counter = Counter {
+        let ack_task = AckTask {
             shipper,
             me,
             tracker,
@@ -137,34 +138,34 @@ impl Counter {
             commit_seconds: metrics::histogram!(plimsoll_node::metrics::COMMIT),
             transactions: metrics::counter!(plimsoll_node::metrics::TRANSACTIONS),
         };
-        (counter, watched)
+        (ack_task, watched)
     }
 
-    /// Counts until stopped.
+    /// Runs until `stop`.
     ///
     /// # Errors
     /// [`Error::Fenced`], or this agent's own log failed.
     pub async fn run(
         mut self,
-        mut stamper: mpsc::Receiver<FromStamper>,
+        mut stamper: mpsc::Receiver<ToAckTask>,
         mut peers: mpsc::Receiver<PeerEvent>,
         log: LogHandle,
         stop: CancellationToken,
     ) -> Result<(), Error> {
-        let mut look = tokio::time::interval(PATIENCE);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut stall_check = tokio::time::interval(QUORUM_STALL_ALARM);
+        stall_check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut own, mut promised) = (log.progress(), log.promised());
         let mut stuck_at = None;
         let ended = loop {
-            let mut looks = false;
+            let mut is_check_due = false;
             // A flush that completes no quorum is read with the next report, which saves a wake-up per commit.
             let needs_own =
                 self.tail.is_some_and(|tail| self.tracker.waits_only_for(&self.me, tail));
             tokio::select! {
                 () = stop.cancelled() => break Ok(()),
-                Some(told) = stamper.recv() => self.told(told),
+                Some(message) = stamper.recv() => self.on_stamper_message(message),
                 Some(event) = peers.recv() => {
-                    if let Err(error) = self.heard(event) {
+                    if let Err(error) = self.on_peer_event(event) {
                         break Err(error);
                     }
                 }
@@ -175,57 +176,56 @@ impl Counter {
                     }
                 }
                 () = self.commit_wait.next(self.tracker.commit()) => {}
-                _ = look.tick() => looks = true,
+                _ = stall_check.tick() => is_check_due = true,
             }
             let progress = Some(own.borrow_and_update()).filter(watch::Ref::has_changed);
             if let Some(Err(error)) = progress.map(|it| it.clone()).map(|it| self.flushed(&it)) {
                 break Err(error);
             }
-            if let Err(error) = self.count().await {
+            if let Err(error) = self.advance().await {
                 break Err(error);
             }
-            if looks {
-                stuck_at = self.look(stuck_at);
+            if is_check_due {
+                stuck_at = self.check_stall(stuck_at);
             }
         };
-        // Whoever was fenced hands out no token and acknowledges nothing (I3, I4).
+        // After the end of its epoch, a shipper gives no token and sends no ACK (I3, I4).
         self.acknowledger.fence();
         self.shared.ack_state().released = None;
         ended
     }
 
-    fn told(&mut self, told: FromStamper) {
-        match told {
-            FromStamper::Shipped(shipped, transactions, wait) => {
+    fn on_stamper_message(&mut self, message: ToAckTask) {
+        match message {
+            ToAckTask::Shipped(shipped, transactions, wait) => {
                 self.commit_wait.shipped(shipped.last, wait);
                 self.tail = Some(shipped.last);
                 self.shipped_at.push_back((shipped.last, Instant::now(), transactions));
                 self.acknowledger.shipped(shipped);
             }
-            FromStamper::Connection(ack) => {
-                // The last ACK may have been lost with the old connection, and what was released while
-                // there was none was not told at all.
+            ToAckTask::Connection(ack) => {
+                // The last ACK may have been lost with the old connection, or not sent for lack of one.
                 self.ack = Some(ack);
                 self.repeat = true;
             }
-            FromStamper::Configs(configs, done) => {
+            ToAckTask::Configs(configs, done) => {
                 self.tracker.set_configs(configs);
-                // Whoever asked may be over.
+                // The receiver may have ended with its epoch.
                 let _ = done.send(());
             }
-            FromStamper::Disconnected => self.ack = None,
-            FromStamper::Close(closing) => {
+            ToAckTask::Disconnected => self.ack = None,
+            ToAckTask::Close(closing) => {
                 // Without a quorum, routers give up and ask again (I14).
                 self.closings.retain(|old| old.routers.iter().any(|router| !router.is_closed()));
                 self.closings.push_back(closing);
             }
-            FromStamper::Drained => self.drained = true,
-            FromStamper::WhenCommitted(lsn, done) => self.await_commit.push((lsn, done)),
-            FromStamper::WhenReleased(lsn, done) => self.await_release.push((lsn, done)),
+            ToAckTask::Drained => self.drained = true,
+            ToAckTask::WhenCommitted(lsn, done) => self.await_commit.push((lsn, done)),
+            ToAckTask::WhenReleased(lsn, done) => self.await_release.push((lsn, done)),
         }
     }
 
-    fn heard(&mut self, event: PeerEvent) -> Result<(), Error> {
+    fn on_peer_event(&mut self, event: PeerEvent) -> Result<(), Error> {
         match event {
             PeerEvent::Reported { voter, reported } => self.tracker.report(voter, reported),
             PeerEvent::Fenced { member, promised } => {
@@ -259,7 +259,7 @@ impl Counter {
         Ok(())
     }
 
-    async fn count(&mut self) -> Result<(), Error> {
+    async fn advance(&mut self) -> Result<(), Error> {
         let passed = self.commit_wait.passed();
         let Some(commit) = self.tracker.commit().min(passed) else { return Ok(()) };
         self.commit.send_if_modified(|now| {
@@ -309,8 +309,8 @@ impl Counter {
         Ok(())
     }
 
-    /// Lets the master's COMMITs go up to `position`. What cannot be sent is sent on the next
-    /// connection: the stamper learns from its own half that this one is lost.
+    /// Sends the ACK for `position`. After a failure it is repeated on the next connection, which the shipping task opens
+    /// when its reads fail too.
     async fn acknowledge(&mut self, position: BinlogPosition) {
         self.repeat = true;
         if self.shared.ack_state().semi_sync_off {
@@ -329,8 +329,9 @@ impl Counter {
         }
     }
 
-    /// Once a second: does anything wait for the quorum? An alarm names for whom.
-    fn look(&self, stuck_at: Option<Lsn>) -> Option<Lsn> {
+    /// Raises an alarm with the lagging members if `stuck_at`, the tail at the last check, is still not released.
+    /// Returns the value for the next check.
+    fn check_stall(&self, stuck_at: Option<Lsn>) -> Option<Lsn> {
         let waiting = self.acknowledger.waiting() > 0;
         let tail = self.tail.filter(|_| waiting);
         let stuck = tail.is_some() && stuck_at.is_some() && self.tracker.release() < stuck_at;
@@ -348,7 +349,7 @@ impl Counter {
         });
         self.shared.alarm(Topic::Quorum, alarm);
         self.shared.change(|state| {
-            // Else it names the timestamp servers that do not answer.
+            // Otherwise it lists the timestamp servers that do not answer.
             if !state.alarms.contains_key(&Topic::Timestamps) {
                 state.waiting_for = names;
             }
@@ -359,7 +360,7 @@ impl Counter {
 
 fn reached(awaited: &mut Vec<(Lsn, oneshot::Sender<()>)>, now: Lsn) {
     for (_, done) in awaited.extract_if(.., |(lsn, _)| *lsn <= now) {
-        // Who asked may be gone with its epoch.
+        // The receiver may have ended with its epoch.
         let _ = done.send(());
     }
 }

@@ -32,7 +32,7 @@ pub(crate) trait Stream: Send + 'static {
     fn size(item: &Self::Item) -> usize;
 }
 
-/// A stream, and its way back if the server takes acknowledgements.
+/// A stream, and the half that sends ACKs if the server takes them.
 pub(crate) type Connection<S> = (S, Option<Box<dyn Ack>>);
 
 /// How an epoch begins.
@@ -40,7 +40,7 @@ pub(crate) struct Resumed {
     /// Its first record.
     pub start: EpochStart,
     /// The server was a replica, and may lack some of the log.
-    pub ascends: bool,
+    pub was_replica: bool,
 }
 
 /// The server of the member that is the source. It lives through all epochs of that role.
@@ -93,7 +93,7 @@ pub(crate) trait Source: Send + Sync + 'static {
     }
 
     /// Makes the server writable, and whatever else lasts as long as the epoch. Its own changes begin at `position`.
-    fn duties(
+    fn epoch_tasks(
         &self,
         shipper: Shipper,
         position: BinlogPosition,
@@ -103,7 +103,7 @@ pub(crate) trait Source: Send + Sync + 'static {
     /// Stops the server's writes for a switchover, through [`super::switchover::hand_over`].
     fn hand_over(&self, shipper: Shipper, progress: Progress) -> Task<()>;
 
-    /// Takes back what the epoch's tasks have held.
+    /// Recovers the sessions that the epoch's tasks have held.
     fn epoch_ended(&mut self) -> impl Future<Output = ()> + Send {
         async {}
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::{Notify, mpsc, watch};
 use wal::{BinlogPosition, Lsn};
 
-use super::acknowledge::{FromStamper, reaches};
+use super::acknowledge::{ToAckTask, reaches};
 use crate::error::Error;
 
 /// How far the stream has been read, and the last record that was shipped.
@@ -17,7 +17,7 @@ pub(crate) struct Progress {
     pub(super) reached: watch::Sender<Reached>,
     /// Tells the shipper of a new receiver.
     pub(super) watched: Arc<Notify>,
-    pub counter: mpsc::Sender<FromStamper>,
+    pub ack_task: mpsc::Sender<ToAckTask>,
 }
 
 impl Progress {
@@ -38,13 +38,13 @@ impl Progress {
     /// Waits until everything up to `end` is committed.
     pub async fn committed(&self, end: &BinlogPosition) -> Result<Lsn, Error> {
         let lsn = self.shipped(end).await?;
-        reaches(&self.counter, FromStamper::WhenCommitted, lsn).await.map(|()| lsn)
+        reaches(&self.ack_task, ToAckTask::WhenCommitted, lsn).await.map(|()| lsn)
     }
 
     /// Waits until the COMMITs up to `end` may return.
     pub async fn released(&self, end: &BinlogPosition) -> Result<Lsn, Error> {
         let lsn = self.shipped(end).await?;
-        reaches(&self.counter, FromStamper::WhenReleased, lsn).await.map(|()| lsn)
+        reaches(&self.ack_task, ToAckTask::WhenReleased, lsn).await.map(|()| lsn)
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the coordinator must have noted, told until it has.
+//! Repeats a request to the coordinator until it is stored.
 
 use std::time::Duration;
 
@@ -14,20 +14,19 @@ use crate::state::{Shared, Topic};
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Tells the coordinator until it has noted it: commits do not wait for that, and go on also where it
-/// does not understand, as one of another version may not; that is an alarm of `topic`, which is this
-/// duty's alone, until it does.
+/// Calls `send` until it succeeds. Commits do not wait for that. While the coordinator refuses the request, as one of
+/// another version may, `topic` has an alarm.
 pub(crate) async fn persist<F>(
     shared: &Shared,
     topic: Topic,
-    mut tell: impl FnMut() -> F,
+    mut send: impl FnMut() -> F,
 ) -> Result<(), Error>
 where
     F: Future<Output = Result<(), report::Error>>,
 {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
-        let error = match tell().await {
+        let error = match send().await {
             Ok(()) => {
                 shared.alarm(topic, None);
                 return Ok(());

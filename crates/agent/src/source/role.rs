@@ -1,7 +1,8 @@
-//! The source's agent: one epoch after another.
+//! The source's role: starts one epoch after another.
 //!
-//! An epoch starts with a grant, a fence, an adopted log and a tail that stands exactly behind it (I5 to
-//! I7, I17), in this order; `epoch` then runs it. Whatever ends it, the next one starts the same way.
+//! As in Raft's leader change, the coordinator grants the epoch, a quorum promises to refuse older shippers (the fence),
+//! and the most advanced of their logs is adopted (I5 to I7). The server's stream resumes at that log's end (I17), and
+//! `epoch` runs it. Whatever ends an epoch, the next one starts in the same way.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -30,8 +31,7 @@ use crate::state::{Attachment, Topic};
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// After an epoch that lasted so long the next one starts soon; one that ends at once, again and again,
-/// would only use up epochs.
+/// An epoch that has lasted this long resets the backoff.
 const STEADY: Duration = Duration::from_secs(10);
 
 /// After failing for so long the agent asks to be failed over.
@@ -43,7 +43,7 @@ const NO_TIMESTAMP: Duration = Duration::from_secs(1);
 /// Runs epochs until `stop`.
 ///
 /// # Errors
-/// None that a later attempt could mend; those are alarms, and tried again.
+/// The log has failed. Any other error raises an alarm, and is retried.
 pub(crate) async fn run(
     parts: SourceParts,
     mut source: impl Source,
@@ -61,7 +61,7 @@ pub(crate) async fn run(
         let started = Instant::now();
         let ended = tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            ended = Box::pin(one(&parts, &mut source, &timestamps, &stop)) => ended,
+            ended = Box::pin(run_epoch(&parts, &mut source, &timestamps, &stop)) => ended,
         };
         if started.elapsed() > STEADY {
             pause.reset();
@@ -77,7 +77,7 @@ pub(crate) async fn run(
             parts.shared.damage_met();
         }
         match error.class() {
-            // The next epoch starts at once; it alone says whether it can.
+            // No alarm: the next attempt shows whether this member is still the source.
             ErrorClass::Fenced => {
                 tracing::warn!(code = %error.code(), error = text, "the epoch has ended; starting a new one")
             }
@@ -115,7 +115,7 @@ fn is_local(error: &Failure) -> bool {
 }
 
 /// One epoch, from the first connection to its end.
-async fn one(
+async fn run_epoch(
     parts: &SourceParts,
     source: &mut impl Source,
     timestamps: &Arc<TimestampClient>,
@@ -129,34 +129,35 @@ async fn one(
     parts.shared.change(|state| state.granted = Some(epoch));
     tracing::info!(%epoch, "the coordinator assigned an epoch");
     parts.shared.phase(MemberRole::Source, format!("fencing for epoch {epoch}"));
-    let standing = adopt(parts, &grant).await?;
+    let adopted_log = adopt(parts, &grant).await?;
     parts.shared.phase(MemberRole::Source, format!("starting epoch {epoch}"));
     if parts.attachment.now() == Attachment::Migrating {
-        // Replicas that go or come apply nothing: no COMMIT waits for that.
+        // Replicas apply nothing during an attach or detach, so COMMITs must not wait for that.
         grant.ack = AckWhen::Flushed;
     }
     let term = stop.child_token();
-    let resumed = source.resume(&standing, &term).await?;
-    let loose = loose(parts);
-    parts.shared.change(|state| state.migrating = loose.is_some());
-    parts.shared.alarm(Topic::Source, loose);
+    let resumed = source.resume(&adopted_log, &term).await?;
+    let migration = migration_alarm(parts);
+    parts.shared.change(|state| state.migrating = migration.is_some());
+    parts.shared.alarm(Topic::Source, migration);
     let ended =
-        Box::pin(run::run(parts, source, timestamps, Begun { grant, standing, resumed }, term))
+        Box::pin(run::run(parts, source, timestamps, Begun { grant, adopted_log, resumed }, term))
             .await;
     source.epoch_ended().await;
     ended
 }
 
-/// What a person must know where no COMMIT waits for this epoch.
-fn loose(parts: &SourceParts) -> Option<Coded> {
+/// The alarm for an unfinished attach or detach.
+fn migration_alarm(parts: &SourceParts) -> Option<Coded> {
     let text = "an attach or detach has not finished, so the source is replicated but its COMMITs \
                 wait for no quorum: run `plimsoll attach` to protect them again, or `plimsoll \
                 detach` to return to native replication";
-    let loose = parts.attachment.now() == Attachment::Migrating && !parts.shared.now().acknowledges;
-    loose.then(|| Coded::new(Code::HANDED_BACK, text))
+    let is_due =
+        parts.attachment.now() == Attachment::Migrating && !parts.shared.now().acknowledges;
+    is_due.then(|| Coded::new(Code::HANDED_BACK, text))
 }
 
-/// Fences, chooses, fetches: this log then is the chosen one, flushed (I5 to I7).
+/// Fences, and makes the local log equal to the most advanced one, flushed (I5 to I7).
 async fn adopt(parts: &SourceParts, grant: &Grant) -> Result<Standing, Error> {
     let me = Voter { member: parts.config.name.clone(), incarnation: parts.log.incarnation() };
     let own = parts.log.promise(grant.shipper).await?;
@@ -167,11 +168,11 @@ async fn adopt(parts: &SourceParts, grant: &Grant) -> Result<Standing, Error> {
         let chosen = {
             let chosen = fencing.chosen();
             tokio::pin!(chosen);
-            let patience = tokio::time::sleep(Duration::from_secs(2));
-            tokio::pin!(patience);
+            let timeout = tokio::time::sleep(Duration::from_secs(2));
+            tokio::pin!(timeout);
             tokio::select! {
                 chosen = &mut chosen => Some(chosen?),
-                () = &mut patience => None,
+                () = &mut timeout => None,
             }
         };
         let Some(chosen) = chosen else {
@@ -220,7 +221,7 @@ async fn report_fetching(parts: &SourceParts) -> Infallible {
 fn given_up(parts: &SourceParts, grant: &Grant) -> bool {
     let view = parts.view.borrow();
     let ours = view.as_ref().filter(|view| view.shipper == Some(grant.shipper));
-    // An ordinary change goes from one rule to the next, with one of the two in force all the time.
+    // An ordinary change goes from one policy to the next, with one of the two active all the time.
     ours.is_some_and(|view| !grant.commit.iter().any(|config| view.config.contains(config)))
 }
 

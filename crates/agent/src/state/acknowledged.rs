@@ -10,7 +10,7 @@ use wal::{BinlogPosition, Epoch, Lsn, Timestamp};
 
 use super::binlog_file::CurrentFile;
 
-/// What the source has let go. Changes with every ACK: looked at, never waited for.
+/// What the source has acknowledged. It changes with every ACK, so it is polled and not watched.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct AckState {
     /// Source only: the last acknowledged record, which a token covers.
@@ -19,10 +19,10 @@ pub(crate) struct AckState {
     #[serde(serialize_with = "as_text")]
     #[schemars(with = "Option<String>")]
     pub acknowledged: Option<BinlogPosition>,
-    /// When something was released last: an idle source commits a heartbeat each second.
+    /// When a record was last released. An idle source commits a heartbeat each second.
     #[serde(skip)]
     pub at: Option<Instant>,
-    /// When the server last sent a transaction, or a piece of one, in this epoch; and its record.
+    /// When the server last sent a transaction, or a chunk of one, in this epoch; and its record.
     #[serde(skip)]
     pub received: Option<(Instant, Lsn)>,
     /// At an external source: when its last write arrived, or else when the epoch began. A provider's own do not count.
@@ -43,7 +43,7 @@ pub(crate) struct AckState {
 pub(crate) const FRESH_FOR: Duration = Duration::from_secs(3);
 
 impl AckState {
-    /// Whether commits were seen to go on a moment ago.
+    /// Whether a record was released within [`FRESH_FOR`].
     pub fn is_fresh(&self) -> bool {
         self.released.is_some() && self.at.is_some_and(|at| at.elapsed() < FRESH_FOR)
     }

@@ -16,7 +16,7 @@ use super::readers::Readers;
 use super::router_pause::RouterPause;
 use super::status::{AgentState, ProtectionState};
 
-/// The phase of a member that has not been told its role.
+/// The phase of a member that does not know its role yet.
 const UNDECIDED: &str = "waiting for the coordinator";
 
 /// How far the tables of a PostgreSQL replica are, where one can be behind the others.
@@ -135,7 +135,7 @@ impl Shared {
         self.state.borrow().clone()
     }
 
-    /// Whether the source's clients may have heard OK for transactions that the log lacks.
+    /// Whether the source's clients may have received OK for transactions that the log lacks.
     pub fn is_asynchronous(&self) -> bool {
         self.state.borrow().commits == Some(Commits::Asynchronous)
     }
@@ -145,7 +145,7 @@ impl Shared {
         self.is_asynchronous() || self.state.borrow().bypassed
     }
 
-    /// What the source has let go so far.
+    /// Locks the state of the ACKs.
     pub fn ack_state(&self) -> MutexGuard<'_, AckState> {
         // No code that can panic runs under the lock.
         self.ack_state.lock().unwrap_or_else(PoisonError::into_inner)
@@ -156,7 +156,7 @@ impl Shared {
         self.promotion_steps.send_modify(|steps| *steps += 1);
     }
 
-    /// Somebody met damage in the log.
+    /// Reports corruption in the log.
     pub fn damage_met(&self) {
         self.damage.notify_one();
     }
@@ -166,7 +166,7 @@ impl Shared {
         self.damage.notified().await;
     }
 
-    /// A connection to the source's server was lost: is it there?
+    /// Asks for a check of the source's server, after a connection to it was lost.
     pub fn suspect(&self) {
         self.suspicion.notify_one();
     }
@@ -176,7 +176,7 @@ impl Shared {
         self.suspicion.notified().await;
     }
 
-    /// Changes the state; nobody is woken where nothing changed.
+    /// Changes the state; watchers are woken only if it differs.
     pub fn change(&self, change: impl FnOnce(&mut AgentState)) {
         self.state.send_if_modified(|state| {
             let before = state.clone();
@@ -201,7 +201,7 @@ impl Shared {
         self.change(|state| change(&mut state.protection_state));
     }
 
-    /// Takes back what the tasks of an epoch have told: they have ended.
+    /// Clears the state of the epoch that has ended.
     pub fn clear_epoch(&self) {
         self.ack_state().released = None;
         self.ack_state().received = None;
@@ -220,7 +220,7 @@ impl Shared {
         self.router_pause.end();
     }
 
-    /// Takes back all that a role has told: its tasks have ended, and the next one begins with nothing.
+    /// Clears the state of the role that has ended.
     pub fn clear_role(&self) {
         self.clear_epoch();
         *self.ack_state() = AckState::default();
@@ -240,7 +240,7 @@ impl Shared {
         self.phase(MemberRole::Replica, UNDECIDED);
     }
 
-    /// Raises or clears the alarm of a topic; said in the log once, at each change.
+    /// Raises or clears the alarm of a topic; each change is logged once.
     pub fn alarm(&self, topic: Topic, alarm: Option<Coded>) {
         self.change(|state| {
             if state.alarms.get(&topic) == alarm.as_ref() {

@@ -1,10 +1,10 @@
-//! (6) The master's semi-sync ACK: the one place where a COMMIT is let go.
+//! Decides the source's semi-sync ACK, which lets its COMMITs return. [pure]
 //!
 //! In: frames as they are shipped (their last record, their end in the binlog) and the LSN up to
 //! which the quorum has released them. Out: the binlog position to acknowledge.
 //!
 //! Home of I3: position P is acknowledged only when every record up to P is committed (and applied,
-//! where the cluster asks for that) and the epoch is not fenced. Positions only grow; one ACK lets go
+//! where the cluster asks for that) and the epoch is not fenced. Positions only grow; one ACK covers
 //! every COMMIT at or before it, so only the newest is sent.
 //!
 //! Does not count (that is `quorum`'s), nor speak to the server (that is `tail`'s).
@@ -24,7 +24,7 @@ pub struct Shipped {
     pub end: Option<BinlogPosition>,
 }
 
-/// Decides what the master is told.
+/// Maps the released LSN to a binlog position.
 #[derive(Debug, Default)]
 pub struct Acknowledger {
     waiting: VecDeque<Shipped>,
@@ -65,7 +65,7 @@ impl Acknowledger {
         self.released
     }
 
-    /// The last position that the master was told.
+    /// The last acknowledged position.
     pub fn acknowledged(&self) -> Option<&BinlogPosition> {
         self.acknowledged.as_ref()
     }

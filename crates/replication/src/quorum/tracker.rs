@@ -1,4 +1,4 @@
-//! Reports in, `commit_lsn` out: the shipper's side of the rule. [pure]
+//! Computes the commit point from the members' reports, as a Raft leader does from its match indexes. [pure]
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use wal::Lsn;
 
 use super::rule;
 
-/// What one member said last.
+/// One member's last report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reported {
     /// Fsynced, and matched with this shipper (I15).
@@ -20,8 +20,7 @@ pub struct Reported {
 #[derive(Debug, Clone)]
 pub struct Tracker {
     configs: Vec<QuorumConfig>,
-    /// The same for those who have applied. Weights are for logs: the heavy ones may be witnesses', or one
-    /// server that is away could hold up every COMMIT.
+    /// The same without weights, for `ack = "applied"`. A heavy member may be a witness, or its server may be down.
     appliers: Vec<QuorumConfig>,
     epoch_start: Lsn,
     source: MemberName,
@@ -53,7 +52,7 @@ impl Tracker {
         }
     }
 
-    /// Takes a member's report. What it says only grows: reports may overtake each other.
+    /// Takes a member's report. Reports may overtake each other, so positions only grow.
     pub fn report(&mut self, voter: Voter, said: Reported) {
         let known = self.reported.entry(voter).or_default();
         known.flushed = known.flushed.max(said.flushed);
@@ -72,14 +71,14 @@ impl Tracker {
         self.count();
     }
 
-    /// The rules that commit needs.
+    /// The configurations that a commit needs.
     pub fn configs(&self) -> &[QuorumConfig] {
         &self.configs
     }
 
     fn count(&mut self) {
         let flushed = |voter: &Voter| self.reported.get(voter)?.flushed;
-        // I2: by counting a record of this epoch only; an older tail comes with the EpochStart.
+        // Only a record of this epoch is counted. An older tail is committed with the EpochStart (I2).
         let commit =
             rule::committed_all(&self.configs, flushed).filter(|&lsn| lsn >= self.epoch_start);
         self.commit = self.commit.max(commit);
@@ -113,7 +112,7 @@ impl Tracker {
         self.commit
     }
 
-    /// The master's COMMITs may return up to here: committed, and applied where `ack` asks for it.
+    /// The source's COMMITs may return up to here: committed, and applied where `ack` asks for it.
     pub fn release(&self) -> Option<Lsn> {
         self.release
     }

@@ -1,11 +1,11 @@
-//! (4) The log between members: frames out, reports back.
+//! Replicates the log between members: frames out, reports back.
 //!
 //! In: the shipper's frames ([`Window`]) and its log; on the other side a member's connection. Out:
 //! the same frames, byte for byte, in every member's log; each member's reports; its promises.
 //!
 //! Shipper: [`fence`] collects promises, [`adopt`] chooses the log, [`fetch`] gets what is missing,
 //! [`sender`] keeps one member up to date, [`OwnLog`] the shipper's own. Member: [`serve`] answers one
-//! connection; [`mend`] writes a damaged segment anew. What a lagging member needs and this log has let go
+//! connection; [`mend`] repairs a corrupt segment. What a lagging member needs and this log has deleted
 //! comes from the archive.
 //!
 //! Invariants: an append names the record before it (I15); a report is sent only to the shipper it
@@ -32,5 +32,5 @@ mod window;
 mod tests;
 
 pub use error::Error;
-pub use own::{OwnLog, Turn};
+pub use own::{OwnLog, OwnLogChange};
 pub use window::Window;

@@ -1,8 +1,8 @@
-//! This member's own log, as the shipper beside it keeps it.
+//! Appends to the shipper's own log.
 //!
-//! It counts as one member of the quorum, and the cluster goes on without it as without any other. In
-//! step it takes each frame from the epoch's hand, so that no other thread is woken. A disk that is full
-//! or does not answer puts it aside: the window then keeps a frame until the quorum has flushed it, not
+//! It counts as one member of the quorum, and the cluster goes on without it as without any other. While it
+//! is current, the epoch appends each frame directly, so that no other thread is woken. If its disk is full or hangs,
+//! it is put aside: the window then keeps a frame until the quorum has flushed it, not
 //! until it is written here (I14). When the disk takes something again, what the window has dropped comes
 //! from another member's log (or the archive, where that begins later), and the rest from the window.
 //!
@@ -25,8 +25,7 @@ use super::fetch::{self, Missing};
 use super::sender::SenderContext;
 use crate::log::{self, Append, Progress, Refusal};
 
-/// A log that takes nothing for so long while COMMITs wait for it is put aside. Some disks are as long
-/// over one fsync now and then.
+/// A log that writes nothing for this long, while COMMITs wait for it, is put aside. Some fsyncs take nearly as long.
 const HANGS: Duration = Duration::from_secs(2);
 
 /// Pauses between attempts to write again.
@@ -47,9 +46,9 @@ pub struct OwnLog {
     stuck: Option<(Option<LogPoint>, Instant)>,
 }
 
-/// What becomes of it.
+/// A change of its state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Turn {
+pub enum OwnLogChange {
     /// It is as it was; the window may have room.
     Same,
     /// It is put aside, and why.
@@ -76,13 +75,17 @@ impl OwnLog {
     ///
     /// # Errors
     /// The log has stopped.
-    pub async fn take(&mut self, before: Option<LogPoint>, frame: Frame) -> Result<Turn, Error> {
+    pub async fn take(
+        &mut self,
+        before: Option<LogPoint>,
+        frame: Frame,
+    ) -> Result<OwnLogChange, Error> {
         if self.aside.is_some() {
-            return Ok(Turn::Same);
+            return Ok(OwnLogChange::Same);
         }
         let append = append(&self.context, before, vec![frame], &self.refusals);
         match timeout(HANGS, self.context.log.append(append)).await {
-            Ok(taken) => taken.map(|()| Turn::Same).map_err(Error::Log),
+            Ok(taken) => taken.map(|()| OwnLogChange::Same).map_err(Error::Log),
             Err(_) => Ok(self.put_aside(hangs())),
         }
     }
@@ -104,12 +107,12 @@ impl OwnLog {
     ///
     /// # Errors
     /// The log has stopped, or this epoch is over.
-    pub async fn turn(&mut self) -> Result<Turn, Error> {
+    pub async fn turn(&mut self) -> Result<OwnLogChange, Error> {
         let full = self.stuck.is_some();
         if let Some(aside) = &mut self.aside {
             return tokio::select! {
-                ended = aside => ended.map_err(|_| log::Error::Stopped)?.map(|()| Turn::Takes),
-                Ok(()) = self.commit.changed(), if full => Ok(Turn::Same),
+                ended = aside => ended.map_err(|_| log::Error::Stopped)?.map(|()| OwnLogChange::Takes),
+                Ok(()) = self.commit.changed(), if full => Ok(OwnLogChange::Same),
             };
         }
         let hangs_at = self.stuck.map_or_else(Instant::now, |(_, since)| since + HANGS);
@@ -119,17 +122,17 @@ impl OwnLog {
                 refusal => Err(log::Error::Refused(refusal).into()),
             },
             changed = self.progress.changed(), if full => {
-                changed.map(|()| Turn::Same).map_err(|_| log::Error::Stopped.into())
+                changed.map(|()| OwnLogChange::Same).map_err(|_| log::Error::Stopped.into())
             }
             () = sleep_until(hangs_at), if full => Ok(self.put_aside(hangs())),
         }
     }
 
-    fn put_aside(&mut self, why: String) -> Turn {
+    fn put_aside(&mut self, why: String) -> OwnLogChange {
         self.stuck = None;
         let catching_up = tokio::spawn(catch_up(self.context.clone(), self.others.clone()));
         self.aside = Some(AbortOnDropHandle::new(catching_up));
-        Turn::Aside(why)
+        OwnLogChange::Aside(why)
     }
 
     /// Hands over everything that the window has and the log has not: it is in step then. `false`: the

@@ -29,7 +29,7 @@ struct Ring {
 }
 
 impl Window {
-    /// An empty window behind the adopted log, of which `adopted` is the history.
+    /// An empty window after the adopted log, of which `adopted` is the history.
     pub fn new(adopted: Vec<LogPoint>) -> Window {
         let end = watch::Sender::new(adopted.last().copied());
         Window { adopted, ring: Mutex::default(), end, has_readers: AtomicBool::new(true) }
@@ -59,8 +59,8 @@ impl Window {
         self.end.send_replace(Some(end));
     }
 
-    /// Drops what is too much, but nothing behind `kept`: up to there a slow member's sender, or this
-    /// member's own log, will find it elsewhere. `false`: still too much.
+    /// Drops frames beyond the size limit, but none after `kept`, up to which they can be read from a log.
+    /// `false` if the window is still too large.
     pub fn shrink(&self, kept: Option<Lsn>) -> bool {
         let mut ring = self.ring();
         while ring.bytes > WINDOW_BYTES {
@@ -75,7 +75,7 @@ impl Window {
         true
     }
 
-    /// Everything behind the record `tail`; `None` where what follows it has been dropped.
+    /// Everything after the record `tail`; `None` if what follows it has been dropped.
     pub fn behind(&self, tail: Option<Lsn>) -> Option<Vec<Frame>> {
         let first = Lsn::after(tail);
         if self.end.borrow().is_none_or(|end| end.lsn < first) {

@@ -1,6 +1,6 @@
-//! (2) Transactions and timestamps in, numbered frames out. [pure]
+//! Transactions and timestamps in, numbered frames out. [pure]
 //!
-//! In: what the tail gave, in binlog order, and as many ascending timestamps. Out: sealed
+//! In: the records, in binlog order, and as many ascending timestamps. Out: sealed
 //! frames, each with the binlog position at which its last transaction ends.
 //!
 //! Home of I1: binlog order = LSN order = timestamp order. A format description, an EpochStart and a
@@ -71,7 +71,7 @@ pub struct Stamper {
 }
 
 impl Stamper {
-    /// Goes on behind an adopted log that ends at `tail` with this `chain` and `last` timestamp.
+    /// Continues after an adopted log that ends at `tail` with this `chain` and `last` timestamp.
     pub fn new(
         epoch: Epoch,
         tail: Option<LogPoint>,
@@ -114,7 +114,7 @@ impl Stamper {
                 self.seal(&mut frames)?;
             }
             match &body {
-                // The pieces of a large one acknowledge nothing: its end does (I14).
+                // Only the last chunk of a large transaction acknowledges it (I14).
                 Body::Transaction(transaction) | Body::ChunkEnd(transaction) => {
                     self.end = Some(transaction.end.clone());
                 }

@@ -6,13 +6,13 @@ use wal::Lsn;
 
 use super::context::EpochContext;
 use crate::error::{Error, Failure};
-use crate::source::acknowledge::FromStamper;
+use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::{Connection, Source, Stream};
 use crate::state::ProtectionState;
 
 impl<S: Source> EpochContext<'_, S> {
-    /// A lost connection to the same server process is made anew, where the log ends.
-    pub(super) async fn tail_lost(&mut self, error: Failure) -> Result<(), Failure> {
+    /// Reconnects to the same server process, at the end of the log.
+    pub(super) async fn stream_lost(&mut self, error: Failure) -> Result<(), Failure> {
         self.intake.detach();
         self.parts.shared.suspect();
         self.parts.shared.protect(|protection_state| protection_state.attached = false);
@@ -36,19 +36,19 @@ impl<S: Source> EpochContext<'_, S> {
 
     async fn reconnect(&mut self) -> Result<(), Error> {
         // MariaDB deadlocks, and takes no more logins, if a new dump replaces one whose socket is open and silent.
-        self.tell(FromStamper::Disconnected).await?;
-        // The pieces of a transaction whose end is still to come are applied nowhere, so with
-        // `ack = "applied"` never released; the dump begins in front of them anyway.
-        let last = self.before.map_or(Lsn::FIRST, |point| point.lsn);
-        let whole = self.whole.take().unwrap_or(last);
-        self.open_when_released(whole).await
+        self.send(ToAckTask::Disconnected).await?;
+        // No replica applies the chunks of an unfinished transaction, so `ack = "applied"` would never release them.
+        // The new stream starts before them anyway.
+        let last = self.last_shipped.map_or(Lsn::FIRST, |point| point.lsn);
+        let before_chunks = self.before_chunks.take().unwrap_or(last);
+        self.open_when_released(before_chunks).await
     }
 
     /// Connects as the semi-synchronous replica, once everything up to `lsn` is released: the server
     /// takes the position that is asked for as our ACK (I3).
     pub(super) async fn open_when_released(&mut self, lsn: Lsn) -> Result<(), Error> {
         let (done, released) = oneshot::channel();
-        self.tell(FromStamper::WhenReleased(lsn, done)).await?;
+        self.send(ToAckTask::WhenReleased(lsn, done)).await?;
         self.opening = Some(tokio::spawn(self.source.connect(released, &self.term)));
         Ok(())
     }
@@ -61,7 +61,7 @@ impl<S: Source> EpochContext<'_, S> {
         self.intake.attach(stream);
         if let Some(ack) = ack {
             self.parts.shared.protect(ProtectionState::attach);
-            self.tell(FromStamper::Connection(ack)).await?;
+            self.send(ToAckTask::Connection(ack)).await?;
         }
         self.follow_mode().await
     }
@@ -76,12 +76,12 @@ impl<S: Source> EpochContext<'_, S> {
         }
     }
 
-    /// Tells the opener how far the tail has been read, and which record that is.
-    pub(super) fn tell_opener(&self) {
-        let Some(tail) = self.intake.in_step() else { return };
+    /// Publishes the stream's position and its record, if a task waits for them.
+    pub(super) fn publish_position(&self) {
+        let Some(stream) = self.intake.in_step() else { return };
         if self.reached.receiver_count() > 0 {
-            let last = self.before.map_or(Lsn::FIRST, |point| point.lsn);
-            self.reached.send_replace(Some((tail.position().clone(), last)));
+            let last = self.last_shipped.map_or(Lsn::FIRST, |point| point.lsn);
+            self.reached.send_replace(Some((stream.position().clone(), last)));
         }
     }
 }

@@ -15,7 +15,7 @@ use super::read_ahead::Intake;
 use super::senders::Senders;
 use crate::error::{Error, Failure};
 use crate::source::SourceParts;
-use crate::source::acknowledge::FromStamper;
+use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::{Connection, Source};
 use crate::source::progress::{Progress, Reached};
 
@@ -35,29 +35,31 @@ pub(super) struct EpochContext<'a, S: Source> {
     pub parts: &'a SourceParts,
     pub timestamps: Reservation,
     pub grant: &'a Grant,
+    /// Cancelled when the epoch ends.
     pub term: CancellationToken,
-    /// Here while it does not stamp a large transaction elsewhere.
+    /// `None` while it compresses a large batch on another thread.
     pub stamper: Option<Stamper>,
     pub window: Arc<Window>,
     pub own_log: OwnLog,
     pub senders: &'a mut Senders,
-    pub to_counter: mpsc::Sender<FromStamper>,
-    pub before: Option<wal::LogPoint>,
-    /// The last record before the pieces of a transaction whose end has not come; `None` between
-    /// transactions.
-    pub whole: Option<Lsn>,
+    pub to_ack_task: mpsc::Sender<ToAckTask>,
+    /// The last record of the log.
+    pub last_shipped: Option<wal::LogPoint>,
+    /// The last record before the chunks of an unfinished transaction.
+    pub before_chunks: Option<Lsn>,
     pub intake: Intake<S::Stream>,
+    /// While the replication connection is being opened.
     pub opening: Running<Connection<S::Stream>>,
-    /// While a server that becomes the source still applies.
+    /// While a promoted replica applies its backlog.
     pub draining: Running<BinlogPosition>,
-    /// The server is being closed for another.
-    pub closing: bool,
-    /// The rules that commit needs, as last told to the counter.
+    /// A switchover is making the server read-only.
+    pub is_handing_over: bool,
+    /// The configurations that a commit needs, as last sent to the ACK task.
     pub configs: Vec<QuorumConfig>,
-    /// To the opener: where the tail stands, and the record shipped last.
+    /// The stream's position and the last shipped record, for [`Progress`].
     pub reached: watch::Sender<Reached>,
-    /// What is told to the coordinator once something is committed.
-    pub duties: JoinSet<Result<(), Failure>>,
+    /// Further tasks of the epoch, such as making the server writable. An error in one ends the epoch.
+    pub tasks: JoinSet<Result<(), Failure>>,
 }
 
 impl<S: Source> EpochContext<'_, S> {
@@ -65,18 +67,18 @@ impl<S: Source> EpochContext<'_, S> {
         Progress {
             reached: self.reached.clone(),
             watched: self.parts.catch_up.position_wanted.clone(),
-            counter: self.to_counter.clone(),
+            ack_task: self.to_ack_task.clone(),
         }
     }
 
-    pub(super) async fn tell(&self, told: FromStamper) -> Result<(), Error> {
-        // The counter ends only with an error of its own, which `run` reports.
-        self.to_counter.send(told).await.map_err(|_| Error::RoleTask)
+    pub(super) async fn send(&self, message: ToAckTask) -> Result<(), Error> {
+        // The ACK task ends only with an error of its own, which `run` reports.
+        self.to_ack_task.send(message).await.map_err(|_| Error::RoleTask)
     }
 
     pub(super) async fn when_committed(&self, lsn: Lsn) -> Result<oneshot::Receiver<()>, Error> {
         let (done, committed) = oneshot::channel();
-        self.tell(FromStamper::WhenCommitted(lsn, done)).await?;
+        self.send(ToAckTask::WhenCommitted(lsn, done)).await?;
         Ok(committed)
     }
 }

@@ -1,4 +1,4 @@
-//! A change of members or of the rule while an epoch goes on (I6).
+//! Changes the members or the quorum policy during an epoch (I6).
 
 use plimsoll_node::cluster::{MemberAddress, QuorumConfig, Voter};
 use plimsoll_replication::quorum::rule::missing_for_fence;
@@ -8,14 +8,14 @@ use wal::Body;
 
 use super::context::EpochContext;
 use crate::error::Error;
-use crate::source::acknowledge::FromStamper;
+use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::Source;
 use crate::source::retry::persist;
 use crate::state::Topic;
 
 impl<S: Source> EpochContext<'_, S> {
-    /// A joint change (I6): commit under old and new, log the Membership record, go over to the new
-    /// when that is committed under both, and only then tell the store.
+    /// A joint change (I6): commit under old and new, log the Membership record, switch to the new one
+    /// when that is committed under both, and only then report it to the coordinator.
     pub(super) async fn follow_change(&mut self, view: Option<View>) -> Result<(), Error> {
         let Some(view) = view else { return Ok(()) };
         if view.shipper != Some(self.grant.shipper) {
@@ -32,7 +32,7 @@ impl<S: Source> EpochContext<'_, S> {
     }
 
     /// A store that was rebuilt without some members knows a later epoch than this one, which nobody has. This epoch
-    /// ends for a new one as soon as that could begin, and at once where a person has given up its rule.
+    /// ends for a new one as soon as that could begin, and at once if an operator has given up its quorum policy.
     fn give_way(&self, view: &View) -> Result<(), Error> {
         if view.source != self.parts.config.name {
             return Ok(());
@@ -60,23 +60,23 @@ impl<S: Source> EpochContext<'_, S> {
             "changing members or quorum policy; commits need both configurations"
         );
         self.configs.clone_from(&configs);
-        let (counts, counted) = oneshot::channel();
-        self.tell(FromStamper::Configs(configs, counts)).await?;
-        // Only then the record: members' reports of it come another way, and by the old rule alone they could commit it.
-        counted.await.map_err(|_| Error::RoleTask)?;
-        let record = serde_json::to_vec(&new).expect("a rule is plain data");
+        let (done, in_use) = oneshot::channel();
+        self.send(ToAckTask::Configs(configs, done)).await?;
+        // The record comes after that. Reports take another channel, and could commit it under the old policy alone.
+        in_use.await.map_err(|_| Error::RoleTask)?;
+        let record = serde_json::to_vec(&new).expect("a configuration is plain data");
         let lsn = self.ship(vec![Body::Membership(record.into())]).await?;
         let committed = self.when_committed(lsn).await?;
         let (link, shipper) = (self.parts.link.clone(), self.grant.shipper);
         let shared = self.parts.shared.clone();
-        let to_counter = self.to_counter.clone();
-        self.duties.spawn(async move {
+        let to_ack_task = self.to_ack_task.clone();
+        self.tasks.spawn(async move {
             if committed.await.is_err() {
                 return Ok(());
             }
             let generation = new.generation;
-            let over = FromStamper::Configs(vec![new], oneshot::channel().0);
-            to_counter.send(over).await.map_err(|_| Error::RoleTask)?;
+            let over = ToAckTask::Configs(vec![new], oneshot::channel().0);
+            to_ack_task.send(over).await.map_err(|_| Error::RoleTask)?;
             tracing::info!(generation, %lsn, "the change is committed under both configurations");
             Ok(persist(&shared, Topic::Change, || link.config_committed(shipper, generation))
                 .await?)

@@ -1,8 +1,7 @@
-//! What the tail has said and the epoch has not yet taken.
+//! Reads the server's stream ahead of the epoch.
 //!
-//! While a large run is stamped and compressed on another thread, the next one is read: in bulk the
-//! two take about as long as each other. Bounded by [`AHEAD_BYTES`]; behind that the server waits.
-//! Order is the tail's, and a tail that is lost is told of only behind everything that came before.
+//! While a large batch is compressed on another thread, the next one is read, up to [`AHEAD_BYTES`]. The two take about
+//! equally long. The order is kept, and a lost connection is reported after everything that was read before.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -10,65 +9,64 @@ use std::convert::Infallible;
 use crate::error::Failure;
 use crate::source::interface::Stream;
 
-/// Read ahead until there is so much: the next run, and some of the one behind it. The last
-/// transaction may be larger.
+/// Room for the next batch, and some of the one after it. The last transaction may exceed it.
 const AHEAD_BYTES: usize = 2 << 20;
 
-/// The tail, and what was read ahead of the epoch.
+/// The stream, and what was read ahead.
 pub(super) struct Intake<S: Stream> {
-    tail: Option<S>,
+    stream: Option<S>,
     ahead: VecDeque<S::Item>,
     bytes: usize,
-    /// What ended the tail while it was read ahead.
+    /// The error that ended the stream while it was read ahead.
     lost: Option<Failure>,
 }
 
 impl<S: Stream> Default for Intake<S> {
     fn default() -> Self {
-        Intake { tail: None, ahead: VecDeque::new(), bytes: 0, lost: None }
+        Intake { stream: None, ahead: VecDeque::new(), bytes: 0, lost: None }
     }
 }
 
 impl<S: Stream> Intake<S> {
-    /// A new connection, where the last one's words end.
-    pub fn attach(&mut self, tail: S) {
-        *self = Intake { tail: Some(tail), ..Intake::default() };
+    /// A new stream, which continues after the last record.
+    pub fn attach(&mut self, stream: S) {
+        *self = Intake { stream: Some(stream), ..Intake::default() };
     }
 
-    /// The tail is of no more use.
+    /// Drops the stream and what was read ahead.
     pub fn detach(&mut self) {
         *self = Intake::default();
     }
 
-    /// The next word; waits for ever while there is no tail. Cancel-safe.
+    /// The next item. Waits for ever without a stream. Cancel-safe.
     pub async fn next(&mut self) -> Result<S::Item, Failure> {
-        if let Some(tailed) = self.take_ahead() {
-            return Ok(tailed);
+        if let Some(item) = self.take_ahead() {
+            return Ok(item);
         }
-        match (self.lost.take(), &mut self.tail) {
+        match (self.lost.take(), &mut self.stream) {
             (Some(error), _) => Err(error),
-            (None, Some(tail)) => tail.next().await,
+            (None, Some(stream)) => stream.next().await,
             (None, None) => std::future::pending().await,
         }
     }
 
-    /// What has already come, without waiting. That the tail is lost is `next`'s to say.
+    /// An item that has arrived already. Only `next` reports an error.
     pub fn try_next(&mut self) -> Option<S::Item> {
-        if let Some(tailed) = self.take_ahead() {
-            return Some(tailed);
+        if let Some(item) = self.take_ahead() {
+            return Some(item);
         }
-        let tailed = self.tail.as_mut()?.try_next();
-        tailed.unwrap_or_else(|error| self.lose(error))
+        let item = self.stream.as_mut()?.try_next();
+        item.unwrap_or_else(|error| self.lose(error))
     }
 
     fn take_ahead(&mut self) -> Option<S::Item> {
-        let tailed = self.ahead.pop_front()?;
-        self.bytes -= S::size(&tailed);
-        Some(tailed)
+        let item = self.ahead.pop_front()?;
+        self.bytes -= S::size(&item);
+        Some(item)
     }
 
     fn lose(&mut self, error: Failure) -> Option<S::Item> {
-        self.tail = None;
+        self.stream = None;
         self.lost = Some(error);
         None
     }
@@ -76,7 +74,7 @@ impl<S: Stream> Intake<S> {
     /// Waits for `work`, and reads ahead meanwhile.
     pub async fn beside<T>(&mut self, work: impl Future<Output = T>) -> T {
         tokio::select! {
-            // The work first: what is read ahead is of use only behind it.
+            // The work first: what is read ahead is needed only after it.
             biased;
             done = work => done,
             never = self.read_ahead() => match never {},
@@ -84,11 +82,11 @@ impl<S: Stream> Intake<S> {
     }
 
     async fn read_ahead(&mut self) -> Infallible {
-        while let Some(tail) = self.tail.as_mut().filter(|_| self.bytes < AHEAD_BYTES) {
-            match tail.next().await {
-                Ok(tailed) => {
-                    self.bytes += S::size(&tailed);
-                    self.ahead.push_back(tailed);
+        while let Some(stream) = self.stream.as_mut().filter(|_| self.bytes < AHEAD_BYTES) {
+            match stream.next().await {
+                Ok(item) => {
+                    self.bytes += S::size(&item);
+                    self.ahead.push_back(item);
                 }
                 Err(error) => drop(self.lose(error)),
             }
@@ -96,8 +94,8 @@ impl<S: Stream> Intake<S> {
         std::future::pending().await
     }
 
-    /// The tail, where nothing stands between what it has read and what the epoch has taken.
+    /// The stream, if the epoch has taken everything that was read from it.
     pub fn in_step(&self) -> Option<&S> {
-        self.tail.as_ref().filter(|_| self.ahead.is_empty())
+        self.stream.as_ref().filter(|_| self.ahead.is_empty())
     }
 }

@@ -1,8 +1,8 @@
-//! An epoch: the tail's transactions stamped, logged and shipped, until something ends it.
+//! Runs one epoch: stamps the server's transactions, and appends them to the log of every member.
 //!
-//! Three kinds of tasks: this one (tail, stamp, hand to log and window), the counter (reports, commit
-//! point, ACKs), and one sender a member. Facts flow back as channels: the commit point as a watch,
-//! the end of any of them as the end of the epoch.
+//! This task reads and stamps, and hands the frames to the local log and the window. One sender for each other member
+//! takes them from the window. The ACK task gets the members' reports, and publishes the commit point in a `watch`.
+//! The end of this task or the ACK task ends the epoch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,27 +26,27 @@ use super::read_ahead::Intake;
 use super::senders::Senders;
 use crate::error::{Error, Failure};
 use crate::source::SourceParts;
-use crate::source::acknowledge::Counter;
+use crate::source::acknowledge::AckTask;
 use crate::source::interface::{Resumed, Source};
 use crate::source::retry::persist;
 use crate::state::Topic;
 
-/// Frames shipped and not yet seen by the counter.
+/// Frames shipped and not yet seen by the ACK task.
 const SHIPPED_QUEUE: usize = 1024;
 
 /// Reports not yet counted, of all members.
 const REPORT_QUEUE: usize = 256;
 
-/// An idle source writes a heartbeat as often: it shows that a commit still finds its quorum.
+/// An idle source logs a heartbeat this often, which shows that the quorum still commits.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// How often the stream's position is published while a task waits for it.
-const LOOK: Duration = Duration::from_millis(5);
+const POSITION_PERIOD: Duration = Duration::from_millis(5);
 
 /// What an epoch begins with.
 pub(crate) struct Begun {
     pub grant: Grant,
-    pub standing: Standing,
+    pub adopted_log: Standing,
     pub resumed: Resumed,
 }
 
@@ -55,18 +55,18 @@ pub(crate) async fn run(
     parts: &SourceParts,
     source: &mut impl Source,
     timestamps: &Arc<TimestampClient>,
-    Begun { grant, standing, resumed: Resumed { start, ascends } }: Begun,
+    Begun { grant, adopted_log, resumed: Resumed { start, was_replica } }: Begun,
     term: CancellationToken,
 ) -> Result<(), Failure> {
     let me = Voter { member: parts.config.name.clone(), incarnation: parts.log.incarnation() };
-    let first = Lsn::after(standing.tail.map(|tail| tail.lsn));
+    let first = Lsn::after(adopted_log.tail.map(|tail| tail.lsn));
     let tracker = Tracker::new(grant.commit.clone(), first, me.member.clone(), grant.ack);
-    let (counter, commit) = Counter::new(parts, grant.shipper, me, tracker, !ascends);
-    let (to_counter, from_stamper) = mpsc::channel(SHIPPED_QUEUE);
-    let (events, heard) = mpsc::channel(REPORT_QUEUE);
-    let window = Arc::new(Window::new(standing.epochs.clone()));
-    let mut counting =
-        tokio::spawn(counter.run(from_stamper, heard, parts.log.clone(), term.clone()));
+    let (ack_task, commit) = AckTask::new(parts, grant.shipper, me, tracker, !was_replica);
+    let (to_ack_task, from_stamper) = mpsc::channel(SHIPPED_QUEUE);
+    let (events, peer_events) = mpsc::channel(REPORT_QUEUE);
+    let window = Arc::new(Window::new(adopted_log.epochs.clone()));
+    let mut ack_handle =
+        tokio::spawn(ack_task.run(from_stamper, peer_events, parts.log.clone(), term.clone()));
     let grant = Arc::new(grant);
     let context = shared_by_senders(parts, (&grant, &window), commit.clone(), events);
     let others: Vec<MemberAddress> =
@@ -75,33 +75,33 @@ pub(crate) async fn run(
     let mut senders = Senders::new(context, &term);
     senders.send_to(&others);
     let own = (parts.config.name.clone(), parts.timekeeping.server.clone());
-    let (epoch, adopted) = (grant.shipper.epoch, standing.last_timestamp);
+    let (epoch, adopted) = (grant.shipper.epoch, adopted_log.last_timestamp);
     let mut running = EpochContext {
         parts,
         timestamps: Reservation::new(timestamps.clone(), own, epoch, adopted),
         grant: &grant,
         term: term.clone(),
-        stamper: Some(stamper(&grant, &standing)),
+        stamper: Some(stamper(&grant, &adopted_log)),
         window,
         own_log,
         senders: &mut senders,
-        to_counter,
-        before: standing.tail,
+        to_ack_task,
+        last_shipped: adopted_log.tail,
         source,
-        whole: None,
+        before_chunks: None,
         intake: Intake::default(),
         opening: None,
         draining: None,
-        closing: false,
+        is_handing_over: false,
         configs: grant.commit.clone(),
         reached: watch::Sender::new(None),
-        duties: JoinSet::new(),
+        tasks: JoinSet::new(),
     };
-    let mut counted = None;
+    let mut ack_result = None;
     let ended = tokio::select! {
-        ended = running.run(start, ascends) => ended,
-        done = &mut counting => {
-            counted = Some(done.unwrap_or(Err(Error::RoleTask)));
+        ended = running.run(start, was_replica) => ended,
+        done = &mut ack_handle => {
+            ack_result = Some(done.unwrap_or(Err(Error::RoleTask)));
             Ok(())
         }
         () = term.cancelled() => Ok(()),
@@ -109,7 +109,7 @@ pub(crate) async fn run(
     term.cancel();
     running.end_tasks().await;
     drop(running);
-    let ended = cause(counted, counting, ended).await;
+    let ended = cause(ack_result, ack_handle, ended).await;
     senders.ended().await;
     ended
 }
@@ -131,29 +131,29 @@ fn shared_by_senders(
     }
 }
 
-/// Goes on behind the adopted log.
-fn stamper(grant: &Grant, standing: &Standing) -> Stamper {
-    let Standing { tail, chain, last_timestamp, .. } = standing;
+/// Continues after the adopted log.
+fn stamper(grant: &Grant, adopted_log: &Standing) -> Stamper {
+    let Standing { tail, chain, last_timestamp, .. } = adopted_log;
     Stamper::new(grant.shipper.epoch, *tail, *chain, *last_timestamp)
 }
 
-/// What ended the epoch. A counter that ends leaves the stamper nobody to tell: where both have an
-/// error, the counter's is the cause. `counted` is its end, where that has been seen already.
+/// Why the epoch has ended. If both tasks have failed, the ACK task's error is the cause: the other could no longer send
+/// to it. `ack_result` is `None` if it has not been awaited yet.
 async fn cause(
-    counted: Option<Result<(), Error>>,
-    counting: JoinHandle<Result<(), Error>>,
+    ack_result: Option<Result<(), Error>>,
+    ack_handle: JoinHandle<Result<(), Error>>,
     ended: Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let counted = match counted {
-        Some(counted) => counted,
-        None => counting.await.unwrap_or(Err(Error::RoleTask)),
+    let ack_result = match ack_result {
+        Some(ack_result) => ack_result,
+        None => ack_handle.await.unwrap_or(Err(Error::RoleTask)),
     };
-    counted?;
+    ack_result?;
     ended
 }
 
 impl<S: Source> EpochContext<'_, S> {
-    async fn run(&mut self, start: EpochStart, ascends: bool) -> Result<(), Failure> {
+    async fn run(&mut self, start: EpochStart, was_replica: bool) -> Result<(), Failure> {
         let position = start.position.clone();
         self.begin_freshness();
         let mut controls = self.parts.link.watch_controls();
@@ -163,8 +163,8 @@ impl<S: Source> EpochContext<'_, S> {
             self.ship(vec![record]).await?;
         }
         self.complete_when_committed(first).await?;
-        match ascends {
-            true => self.ascend(first).await?,
+        match was_replica {
+            true => self.promote(first).await?,
             false => self.attach(first, position).await?,
         }
         if self.configs.len() > 1 {
@@ -178,22 +178,22 @@ impl<S: Source> EpochContext<'_, S> {
         heartbeat.reset();
         let mut clocks = poll::interval(HEARTBEAT);
         loop {
-            // Behind that the server waits: what is shipped is kept until the quorum has it (I14).
+            // Shipped frames stay in the window until the quorum has them. A full window stops reading (I14).
             let room = self.own_log.has_room();
             tokio::select! {
-                tailed = self.intake.next(), if room => match tailed {
-                    Ok(tailed) => {
+                item = self.intake.next(), if room => match item {
+                    Ok(item) => {
                         // The server's own heartbeats come as often: they must not hold ours up.
-                        if self.take_batch(tailed).await? {
+                        if self.take_batch(item).await? {
                             heartbeat.reset();
                         }
                     }
-                    Err(error) => self.tail_lost(error).await?,
+                    Err(error) => self.stream_lost(error).await?,
                 },
                 opened = finished(&mut self.opening) => self.opened(opened?).await?,
-                turn = self.own_log.turn() => self.own_log_turned(turn?).await?,
+                turn = self.own_log.turn() => self.on_own_log_change(turn?).await?,
                 drained = finished(&mut self.draining) => self.drained(drained?).await?,
-                Some(done) = self.duties.join_next() => done.map_err(|_| Error::RoleTask)??,
+                Some(done) = self.tasks.join_next() => done.map_err(|_| Error::RoleTask)??,
                 Ok(()) = view.changed() => {
                     let view = view.borrow_and_update().clone();
                     self.follow_handover(view.as_ref());
@@ -213,22 +213,22 @@ impl<S: Source> EpochContext<'_, S> {
                 _ = clocks.tick() => self.report_clocks(),
                 Ok(()) = state.changed() => self.follow_mode().await?,
                 () = self.parts.catch_up.position_wanted() => {}
-                () = tokio::time::sleep(LOOK), if self.reached.receiver_count() > 0 => {}
+                () = tokio::time::sleep(POSITION_PERIOD), if self.reached.receiver_count() > 0 => {}
             }
-            let last = self.before.filter(|_| room);
+            let last = self.last_shipped.filter(|_| room);
             if let Some(record) = last.and_then(|last| self.source.state_record(last.lsn)) {
                 self.ship(vec![record]).await?;
             }
-            self.tell_opener();
+            self.publish_position();
         }
     }
 
-    /// The store learns that this epoch is complete: later fences need not satisfy older rules (I6).
+    /// The store learns that this epoch is complete: later fences need not satisfy older quorum policies (I6).
     async fn complete_when_committed(&mut self, lsn: Lsn) -> Result<(), Error> {
         let committed = self.when_committed(lsn).await?;
         let (link, shipper) = (self.parts.link.clone(), self.grant.shipper);
         let shared = self.parts.shared.clone();
-        self.duties.spawn(async move {
+        self.tasks.spawn(async move {
             if committed.await.is_err() {
                 return Ok(());
             }

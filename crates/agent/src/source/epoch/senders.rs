@@ -1,4 +1,4 @@
-//! A sender for each other member, also for one that comes while the epoch goes on.
+//! A sender for each other member, also for one that is added during the epoch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,14 +9,13 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// What a member reported last in this epoch, held by its sender as long as that runs: who goes and comes
-/// back must still have it (I16).
+/// A member's last report in this epoch. A member that is removed and added again must still have those records (I16).
 type Known = Arc<Mutex<Option<Reached>>>;
 
 pub(super) struct Senders {
     context: SenderContext,
     term: CancellationToken,
-    /// To whom, and what ends it.
+    /// Each sender's member, and the token that stops it.
     running: BTreeMap<MemberName, (MemberAddress, CancellationToken)>,
     reached: BTreeMap<MemberName, Known>,
     tasks: JoinSet<()>,
@@ -29,8 +28,7 @@ impl Senders {
         Senders { context, term: term.clone(), running, reached, tasks: JoinSet::new() }
     }
 
-    /// Sends to `others` and to nobody else, whether they count or not: a new member's log has to grow before it
-    /// does.
+    /// Sends to `others` and to nobody else, voters or not: a new member must catch up before it votes.
     pub fn send_to(&mut self, others: &[MemberAddress]) {
         self.running.retain(|_, (member, stop)| {
             let stays = others.contains(member);
@@ -54,7 +52,7 @@ impl Senders {
         self.tasks.spawn(async move {
             let mut reached = reached.lock().await;
             sender::keep(member, &mut reached, context, stop).await;
-            // Whoever is sent to no more is no trouble. Nobody listens once the epoch is over.
+            // Clears the member's error. The receiver may have ended with its epoch.
             let _ = events.send(PeerEvent::State { member: name, trouble: None }).await;
         });
     }

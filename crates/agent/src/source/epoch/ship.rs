@@ -2,7 +2,7 @@
 
 use plimsoll_node::cluster::LogFormat;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::ship::Turn;
+use plimsoll_replication::ship::OwnLogChange;
 use plimsoll_replication::stamp::{self, Stamped};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -11,11 +11,11 @@ use wal::{Body, Codec, Lsn, Timestamp};
 use super::context::EpochContext;
 use super::timestamps;
 use crate::error::Error;
-use crate::source::acknowledge::FromStamper;
+use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::{Source, Stream};
 use crate::state::Topic;
 
-/// Transactions that are stamped together: they were waiting already.
+/// Limits of a batch. It takes only transactions that have arrived already.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_COUNT: usize = 1024;
 /// A batch of this size suggests a backlog, during which this task never has to wait. The senders and the ACKs
@@ -23,8 +23,7 @@ const BATCH_COUNT: usize = 1024;
 const YIELD_BYTES: usize = 64 << 10;
 
 impl<S: Source> EpochContext<'_, S> {
-    /// Stamps and ships `first` and whatever else has arrived already, as one run; says whether there
-    /// was anything to ship.
+    /// Stamps and ships `first` and whatever else has arrived, as one batch. `false` if none of it needs a record.
     pub(super) async fn take_batch(
         &mut self,
         first: <S::Stream as Stream>::Item,
@@ -35,10 +34,10 @@ impl<S: Source> EpochContext<'_, S> {
             if let Some((body, completed)) = self.source.record(item) {
                 match body {
                     Body::Chunk(_) => {
-                        let before = self.before.map_or(Lsn::FIRST, |point| point.lsn);
-                        self.whole.get_or_insert(before.plus(bodies.len() as u64));
+                        let last_shipped = self.last_shipped.map_or(Lsn::FIRST, |point| point.lsn);
+                        self.before_chunks.get_or_insert(last_shipped.plus(bodies.len() as u64));
                     }
-                    Body::ChunkEnd(_) => self.whole = None,
+                    Body::ChunkEnd(_) => self.before_chunks = None,
                     _ => {}
                 }
                 (bytes, transactions) = (bytes + stamp::size(&body), transactions + completed);
@@ -59,7 +58,7 @@ impl<S: Source> EpochContext<'_, S> {
         Ok(true)
     }
 
-    /// Stamps `bodies` and hands them to the log and to every member; gives the last one's number.
+    /// Stamps `bodies` and hands them to the log and to every member; returns the last LSN.
     pub(super) async fn ship(&mut self, bodies: Vec<Body>) -> Result<Lsn, Error> {
         self.ship_counted(bodies, 0).await
     }
@@ -71,35 +70,34 @@ impl<S: Source> EpochContext<'_, S> {
     ) -> Result<Lsn, Error> {
         let timestamps = self.close(bodies.len()).await?;
         // Before they can be acknowledged: routers are sent their GTIDs at that moment.
-        self.parts.freshness.names.add(timestamps::named(&bodies, &timestamps, self.before));
+        self.parts.freshness.names.add(timestamps::named(&bodies, &timestamps, self.last_shipped));
         self.window.expect_readers(self.parts.shared.readers.expected());
-        let mut last = self.before.map_or(Lsn::FIRST, |point| point.lsn);
+        let mut last = self.last_shipped.map_or(Lsn::FIRST, |point| point.lsn);
         for Stamped { frame, shipped } in self.stamp(bodies, timestamps).await? {
             last = shipped.last;
             // A batch of several frames is counted with its first one.
             let wait = self.timestamps.passed_at(shipped.timestamp);
-            self.tell(FromStamper::Shipped(shipped, std::mem::take(&mut transactions), wait))
-                .await?;
-            let before = self.before.replace(frame.last());
+            self.send(ToAckTask::Shipped(shipped, std::mem::take(&mut transactions), wait)).await?;
+            let last_shipped = self.last_shipped.replace(frame.last());
             self.window.push(frame.clone());
-            let turn = self.own_log.take(before, frame).await?;
-            self.own_log_turned(turn).await?;
+            let turn = self.own_log.take(last_shipped, frame).await?;
+            self.on_own_log_change(turn).await?;
         }
         Ok(last)
     }
 
     /// The cluster goes on without this member's log, as without any other's.
-    pub(super) async fn own_log_turned(&mut self, turn: Turn) -> Result<(), Error> {
+    pub(super) async fn on_own_log_change(&mut self, turn: OwnLogChange) -> Result<(), Error> {
         let shared = &self.parts.shared;
         match turn {
-            Turn::Same => {}
-            Turn::Aside(why) => {
+            OwnLogChange::Same => {}
+            OwnLogChange::Aside(why) => {
                 let text = format!(
                     "this member's own log does not count toward the quorum for now: {why}"
                 );
                 shared.alarm(Topic::OwnLog, Some(Coded::new(Code::OWN_LOG_ASIDE, text)));
             }
-            Turn::Takes => {
+            OwnLogChange::Takes => {
                 if self.own_log.rejoin().await? {
                     shared.alarm(Topic::OwnLog, None);
                 }
@@ -108,8 +106,8 @@ impl<S: Source> EpochContext<'_, S> {
         Ok(())
     }
 
-    /// A large run is stamped and compressed on another thread: nothing else waits for that, least of
-    /// all the ACKs of what came before it, and the next run is read meanwhile.
+    /// A large batch is stamped and compressed on another thread, so that earlier ACKs do not wait for it. The next
+    /// batch is read meanwhile.
     async fn stamp(
         &mut self,
         bodies: Vec<Body>,
@@ -134,18 +132,17 @@ impl<S: Source> EpochContext<'_, S> {
         Ok(stamped?)
     }
 
-    /// What comes in bulk is compressed more: then the disk and the network are what it waits for, and
-    /// no COMMIT waits for the difference. Only once every member reads such frames.
+    /// Disk and network limit large batches, so they get stronger compression, once every member can read it.
     fn bulk_codec(&self) -> Codec {
         let view = self.parts.view.borrow();
         let format = view.as_ref().map(|view| view.log_format).unwrap_or_default();
         if format >= LogFormat::ZSTD { Codec::Zstd } else { Codec::Lz4 }
     }
 
-    /// Transactions that have come answer as well as a heartbeat, and cost nothing more.
+    /// Ships a record for the routers that wait for a closed timestamp: a transaction if one has arrived, or a heartbeat.
     pub(super) async fn answer_closings(&mut self) -> Result<(), Error> {
         let shipped = match self.intake.try_next() {
-            Some(tailed) => self.take_batch(tailed).await?,
+            Some(item) => self.take_batch(item).await?,
             None => false,
         };
         if shipped { Ok(()) } else { self.heartbeat().await }

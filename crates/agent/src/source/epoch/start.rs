@@ -1,26 +1,26 @@
-//! The beginning of an epoch: at a server that goes on as the source, and at one that becomes it.
+//! The beginning of an epoch: at a server that stays the source, and at a promoted replica.
 
 use plimsoll_replication::report::{MemberRole, View};
 use wal::{BinlogPosition, Lsn};
 
 use super::context::EpochContext;
 use crate::error::Error;
-use crate::source::acknowledge::FromStamper;
+use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::Source;
 
 impl<S: Source> EpochContext<'_, S> {
-    /// Attaches once everything up to `lsn` is released, and opens the server, whose part of the log
+    /// Attaches once everything up to `lsn` is released, and makes the server writable. Its part of the log
     /// begins at `position` (P0).
     pub(super) async fn attach(&mut self, lsn: Lsn, position: BinlogPosition) -> Result<(), Error> {
         self.open_when_released(lsn).await?;
-        for duty in self.source.duties(self.grant.shipper, position, self.progress()) {
-            self.duties.spawn(duty);
+        for task in self.source.epoch_tasks(self.grant.shipper, position, self.progress()) {
+            self.tasks.spawn(task);
         }
         Ok(())
     }
 
-    /// This server was a replica: first it gets what it lacks, once the EpochStart `start` is committed.
-    pub(super) async fn ascend(&mut self, start: Lsn) -> Result<(), Error> {
+    /// This server was a replica: it first applies its backlog, once the EpochStart `start` is committed.
+    pub(super) async fn promote(&mut self, start: Lsn) -> Result<(), Error> {
         self.parts.shared.phase(MemberRole::Source, "applying what is left");
         let committed = self.when_committed(start).await?;
         self.draining = Some(tokio::spawn(self.source.drain(start, committed)));
@@ -31,22 +31,22 @@ impl<S: Source> EpochContext<'_, S> {
     pub(super) async fn drained(&mut self, position: BinlogPosition) -> Result<(), Error> {
         let lsn = match self.source.drained(&position) {
             Some(record) => self.ship(vec![record]).await?,
-            None => self.before.map_or(Lsn::FIRST, |point| point.lsn),
+            None => self.last_shipped.map_or(Lsn::FIRST, |point| point.lsn),
         };
-        self.tell(FromStamper::Drained).await?;
+        self.send(ToAckTask::Drained).await?;
         self.parts.shared.phase(MemberRole::Source, "opening");
         self.attach(lsn, position).await
     }
 
-    /// A planned change of source: closes the server once for each time that it is asked for, and not
-    /// before it is open: the opener would open it again behind the coordinator's back.
+    /// Starts a switchover, once for each request. It waits until the server is writable, or the task that makes it so
+    /// could undo the switchover's `read_only`.
     pub(super) fn follow_handover(&mut self, view: Option<&View>) {
         let view = view.filter(|view| view.shipper == Some(self.grant.shipper));
         if view.is_none_or(|view| view.handover.is_none()) {
-            self.closing = false;
-        } else if !self.closing && self.parts.shared.now().serving {
-            self.closing = true;
-            self.duties.spawn(self.source.hand_over(self.grant.shipper, self.progress()));
+            self.is_handing_over = false;
+        } else if !self.is_handing_over && self.parts.shared.now().serving {
+            self.is_handing_over = true;
+            self.tasks.spawn(self.source.hand_over(self.grant.shipper, self.progress()));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Takes timestamps, closes them for routers, and names what is shipped.
+//! Takes timestamps, closes them for routers, and lists the GTIDs of shipped transactions.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use wal::{Body, LogPoint, Lsn, Timestamp};
 
 use super::context::EpochContext;
 use crate::error::Error;
-use crate::source::acknowledge::{Closing, FromStamper};
+use crate::source::acknowledge::{Closing, ToAckTask};
 use crate::source::interface::Source;
 use crate::state::Topic;
 
@@ -20,7 +20,7 @@ const TIMESTAMP_PAUSE_MIN: Duration = Duration::from_millis(5);
 const TIMESTAMP_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 impl<S: Source> EpochContext<'_, S> {
-    /// What was known of another epoch is not true of this one.
+    /// Resets what routers know of earlier epochs.
     pub(super) fn begin_freshness(&self) {
         let life = u64::from(self.grant.shipper.epoch.get());
         self.parts.freshness.names.begin();
@@ -33,8 +33,8 @@ impl<S: Source> EpochContext<'_, S> {
         let timestamps = self.take_timestamps(count).await?;
         let routers = self.parts.freshness.closings.take();
         if let Some(&timestamp) = timestamps.first().filter(|_| !routers.is_empty()) {
-            let lsn = Lsn::after(self.before.map(|point| point.lsn));
-            self.tell(FromStamper::Close(Closing { lsn, timestamp, routers })).await?;
+            let lsn = Lsn::after(self.last_shipped.map(|point| point.lsn));
+            self.send(ToAckTask::Close(Closing { lsn, timestamp, routers })).await?;
         }
         Ok(timestamps)
     }
@@ -88,14 +88,14 @@ impl<S: Source> EpochContext<'_, S> {
     }
 }
 
-/// The transactions among `bodies`, which follow the record `before`. An EpochStart stands for the log's
+/// The transactions among `bodies`, which follow the record `last_shipped`. An EpochStart stands for the log's
 /// last one: the COMMITs that waited through the change of shippers are acknowledged with it.
 pub(super) fn named(
     bodies: &[Body],
     timestamps: &[Timestamp],
-    before: Option<LogPoint>,
+    last_shipped: Option<LogPoint>,
 ) -> Vec<Named> {
-    let first = Lsn::after(before.map(|point| point.lsn));
+    let first = Lsn::after(last_shipped.map(|point| point.lsn));
     let numbered = (0u64..).zip(bodies).zip(timestamps);
     let named = numbered.filter_map(|((index, body), &timestamp)| {
         let (gtid, end) = match body {

@@ -24,7 +24,7 @@ use crate::engine::mysql::rejoin::source_marker::Tenure;
 use crate::engine::mysql::semi_sync::switch;
 use crate::engine::mysql::session::BINLOG_STATUS_WAIT;
 use crate::error::Error;
-use crate::source::acknowledge::{FromStamper, reaches};
+use crate::source::acknowledge::{ToAckTask, reaches};
 use crate::source::progress::Reached;
 
 const CONNECT: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ pub(crate) async fn open(
     server: ServerConfig,
     from: (Epoch, BinlogPosition),
     reached: watch::Receiver<Reached>,
-    counter: mpsc::Sender<FromStamper>,
+    counter: mpsc::Sender<ToAckTask>,
 ) -> Result<(), Error> {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
@@ -70,7 +70,7 @@ async fn once(
     server: &ServerConfig,
     (epoch, from): &(Epoch, BinlogPosition),
     mut reached: watch::Receiver<Reached>,
-    counter: &mpsc::Sender<FromStamper>,
+    counter: &mpsc::Sender<ToAckTask>,
 ) -> Result<(), Error> {
     // While the quorum is away, SHOW MASTER STATUS would only pile up sessions that hang.
     reached.wait_for(Option::is_some).await.map_err(|_| Error::RoleTask)?;
@@ -87,7 +87,7 @@ async fn once(
         // It is open already: a new agent beside a server that went on.
         reached.borrow().as_ref().map(|(_, last)| *last)
     };
-    reaches(counter, FromStamper::WhenCommitted, last.unwrap_or(Lsn::FIRST)).await?;
+    reaches(counter, ToAckTask::WhenCommitted, last.unwrap_or(Lsn::FIRST)).await?;
     gap::settle(&parts.config.data_dir)?;
     let server_uuid = server::identity(&mut session).await?.uuid;
     let noted = Tenure { epoch: *epoch, server_uuid }.begin(&parts.config);

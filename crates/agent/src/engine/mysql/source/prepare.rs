@@ -68,11 +68,11 @@ pub(super) async fn resume_at(
 ) -> Result<(Resumed, Dump), Failure> {
     let (context, data_dir) = (standing.context.as_ref(), &parts.config.data_dir);
     let last = last_transaction(&parts.source(), context)?;
-    let mut ascends = false;
+    let mut was_replica = false;
     if !server.connection.external {
-        ascends =
+        was_replica =
             context.is_some() && is_replica(parts, control, &identity.uuid, standing.tail).await?;
-        if !ascends {
+        if !was_replica {
             end_applier(parts, control).await?;
         }
     }
@@ -80,11 +80,11 @@ pub(super) async fn resume_at(
         .with_log(&parts.log, data_dir);
     reader.sender = server.connection.external.then_some(identity.server_id);
     // Someone else decides which server is behind this agent.
-    let observed =
-        context.filter(|it| !ascends && it.member == parts.config.name.as_str() && observes(parts));
+    let observed = context
+        .filter(|it| !was_replica && it.member == parts.config.name.as_str() && observes(parts));
     let has_gap = observed.map_or(Ok(false), |context| gap::is_due(data_dir, context))?;
     let advise = |failure| with_way_out(failure, observed.is_some(), server.connection.external);
-    let resume = if ascends || has_gap {
+    let resume = if was_replica || has_gap {
         Repeats::forget(data_dir)?;
         Resume::At(server::binlog_end(control).await?)
     } else if observed.is_some_and(|context| context.server_uuid != identity.uuid) {
@@ -125,7 +125,7 @@ pub(super) async fn resume_at(
         let marker = binlog::gap::marker(&start.position, origin, Time::now().micros());
         dump.gap = Some(marker.map_err(tail::Error::from)?);
     }
-    Ok((Resumed { start, ascends }, dump))
+    Ok((Resumed { start, was_replica }, dump))
 }
 
 /// In observe mode, adds that `plimsoll resync` gets past a binlog that does not continue the log.

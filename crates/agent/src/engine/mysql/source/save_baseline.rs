@@ -16,7 +16,7 @@ use crate::engine::mysql::capture::reader::Reader;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::session::open_for_binlog_status;
 use crate::error::Error;
-use crate::source::acknowledge::{FromStamper, reaches};
+use crate::source::acknowledge::{ToAckTask, reaches};
 use crate::source::progress::{Progress, Reached};
 
 /// The log covers the time since the last save, so this only has to be shorter than its retention.
@@ -99,7 +99,7 @@ impl Saver {
 
     async fn committed(&self, reached: Reached) -> Result<Lsn, Error> {
         let lsn = reached.map_or(Lsn::FIRST, |(_, last)| last);
-        reaches(&self.progress.counter, FromStamper::WhenCommitted, lsn).await?;
+        reaches(&self.progress.ack_task, ToAckTask::WhenCommitted, lsn).await?;
         Ok(lsn)
     }
 }

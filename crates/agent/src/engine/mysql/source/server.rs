@@ -126,7 +126,7 @@ impl Mysql {
             canary_due: Some(tokio::time::Instant::now()),
             epoch: epoch.get(),
         };
-        let (reached, counter) = (progress.watch(), progress.counter.clone());
+        let (reached, counter) = (progress.watch(), progress.ack_task.clone());
         vec![
             Box::pin(commits::watch(parts.shared.clone(), probe)),
             task(self.rotation.clone().run(parts.clone(), server.clone(), progress.clone())),
@@ -304,7 +304,7 @@ impl Source for Mysql {
         executed.due(last).or_else(|| self.definitions.take().inspect(|body| executed.count(body)))
     }
 
-    fn duties(
+    fn epoch_tasks(
         &self,
         shipper: Shipper,
         position: BinlogPosition,
@@ -313,17 +313,21 @@ impl Source for Mysql {
         let Some(Dump { reader, .. }) = &self.dump else { return Vec::new() };
         let (parts, server, epoch) =
             (self.parts.clone(), self.server.connection.clone(), shipper.epoch);
-        let mut duties = match server.external {
+        let mut epoch_tasks = match server.external {
             true => self.external_duties(&reader.uuid, position, &progress),
             false => self.own_duties(epoch, position, &progress),
         };
         let end = BinlogEnd { parts: parts.clone(), server, uuid: reader.uuid.clone() };
         let read_end = move |kept| end.clone().read(kept);
-        duties.push(Box::pin(catch_up::serve(parts.catch_up.clone(), progress.clone(), read_end)));
+        epoch_tasks.push(Box::pin(catch_up::serve(
+            parts.catch_up.clone(),
+            progress.clone(),
+            read_end,
+        )));
         let executed = self.executed.clone();
         let saver = Saver { parts, reader: reader.clone(), epoch, progress, executed };
-        duties.push(task(saver.run()));
-        duties
+        epoch_tasks.push(task(saver.run()));
+        epoch_tasks
     }
 
     fn hand_over(&self, shipper: Shipper, progress: Progress) -> Task<()> {

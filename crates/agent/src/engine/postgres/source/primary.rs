@@ -258,7 +258,7 @@ impl Source for Primary {
             let end = Box::pin(without_login::resume(&self.protection, log)).await?;
             let start = self.start(&end, &end.timeline.system.major.to_string());
             self.closed_standby = Some(end);
-            return Ok(Resumed { start, ascends: true });
+            return Ok(Resumed { start, was_replica: true });
         };
         let server = &self.protection.server;
         let (timeline, ()) =
@@ -284,11 +284,11 @@ impl Source for Primary {
         }
         server.store(|stored| stored.wrote = wrote)?;
         // A restarted primary ships the rest of its WAL before it takes writes again.
-        let ascends = state.in_recovery && !(verdict == Verdict::Latest && state.lsn > end.lsn);
+        let was_replica = state.in_recovery && !(verdict == Verdict::Latest && state.lsn > end.lsn);
         let start = self.start(&end, facts.get("server_version"));
         let postmaster = Postmaster::new(session, facts.pid_file);
         self.epoch = Some(Epoch { postmaster, end, connected_at: None });
-        Ok(Resumed { start, ascends })
+        Ok(Resumed { start, was_replica })
     }
 
     fn drain(&self, start: Lsn, committed: oneshot::Receiver<()>) -> Task<BinlogPosition> {
@@ -386,7 +386,7 @@ impl Source for Primary {
         Some((captured.body(), contents.commits))
     }
 
-    fn duties(&self, _: Shipper, _: BinlogPosition, progress: Progress) -> Vec<Task<()>> {
+    fn epoch_tasks(&self, _: Shipper, _: BinlogPosition, progress: Progress) -> Vec<Task<()>> {
         let (protection, Epoch { postmaster, end, .. }) = (self.protection.clone(), self.epoch());
         let opening = keep_open(
             protection.clone(),
