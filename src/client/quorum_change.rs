@@ -16,7 +16,7 @@ const WAIT_SECONDS: u64 = 60;
 
 /// Whom to ask, and how long to wait.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Patience {
+pub(crate) struct ChangeOptions {
     #[command(flatten)]
     coordinator: CoordinatorAddress,
     /// How long to wait, in seconds or as a duration such as 5m. The change continues after a
@@ -25,9 +25,9 @@ pub(crate) struct Patience {
     wait: u64,
 }
 
-impl Patience {
-    pub(crate) fn usual(coordinator: CoordinatorAddress) -> Patience {
-        Patience { coordinator, wait: WAIT_SECONDS }
+impl ChangeOptions {
+    pub(crate) fn usual(coordinator: CoordinatorAddress) -> ChangeOptions {
+        ChangeOptions { coordinator, wait: WAIT_SECONDS }
     }
 
     /// Whom to ask.
@@ -41,9 +41,9 @@ impl Patience {
 ///
 /// # Errors
 /// The coordinator does not answer or refuses, or the change is not committed in time.
-pub(crate) fn change(what: &str, path: &str, patience: Patience) -> anyhow::Result<ExitCode> {
-    let api = Api::new(patience.coordinator)?;
-    let until = Instant::now() + Duration::from_secs(patience.wait);
+pub(crate) fn change(what: &str, path: &str, options: ChangeOptions) -> anyhow::Result<ExitCode> {
+    let api = Api::new(options.coordinator)?;
+    let until = Instant::now() + Duration::from_secs(options.wait);
     let mut waiting = Waiting { until, told: String::new() };
     let generation = loop {
         match api.post_json(path)? {
@@ -56,7 +56,7 @@ pub(crate) fn change(what: &str, path: &str, patience: Patience) -> anyhow::Resu
             Change::Expected { why } => {
                 let text = format!(
                     "{what}: nothing has changed after {} s: {why}; then run the command again",
-                    patience.wait
+                    options.wait
                 );
                 return Err(Coded::new(Code::CHANGE_REFUSED, text).into());
             }
@@ -77,7 +77,7 @@ pub(crate) fn change(what: &str, path: &str, patience: Patience) -> anyhow::Resu
             let text = format!(
                 "the change to generation {generation} is not committed after {} s: {now}. It \
                  continues in the background; check `{}`",
-                patience.wait,
+                options.wait,
                 api.status_command()
             );
             return Err(Coded::new(Code::CHANGE_NOT_COMMITTED, text).into());

@@ -19,7 +19,7 @@ use super::postgres::{processes, remove_shared_memory};
 /// Long enough for a killed agent's `pg_ctl` to show up.
 const SETTLE: Duration = Duration::from_millis(100);
 /// A process that hangs in the kernel cannot be killed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What can outlive a playground.
 #[derive(Debug, Clone, clap::Args)]
@@ -45,7 +45,7 @@ impl Leftovers {
         kill();
         loop {
             std::thread::sleep(SETTLE);
-            if kill() == 0 || began.elapsed() > PATIENCE {
+            if kill() == 0 || began.elapsed() > KILL_TIMEOUT {
                 break;
             }
         }

@@ -12,7 +12,7 @@ use super::layout::{Coordinator, Layout, Server, USER};
 use crate::explain::Code;
 
 /// How long one question may take before it is asked again.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Of an HTTP connection. Each poll allocates and zeroes two.
 const BUFFER: usize = 8 << 10;
 
@@ -159,7 +159,7 @@ pub async fn log_in(layout: &Layout, at: SocketAddrV4) -> Result<Conn> {
         .prefer_socket(false)
         .user(Some(USER))
         .pass(Some(layout.password.clone()));
-    let conn = tokio::time::timeout(PATIENCE, Conn::new(options)).await;
+    let conn = tokio::time::timeout(REQUEST_TIMEOUT, Conn::new(options)).await;
     conn.context("no answer")?.with_context(|| format!("cannot log in at {at}"))
 }
 
@@ -199,7 +199,7 @@ async fn request(at: SocketAddrV4, path: &str, is_post: bool) -> Result<Value> {
 
 fn ask(url: &str, is_post: bool) -> Result<Value> {
     let agent = ureq::Agent::config_builder()
-        .timeout_global(Some(PATIENCE))
+        .timeout_global(Some(REQUEST_TIMEOUT))
         // The machine's proxy, if any, is not for the loopback address.
         .proxy(None)
         .input_buffer_size(BUFFER)

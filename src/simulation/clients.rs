@@ -14,7 +14,7 @@ use crate::router::fleet::Fleet;
 use crate::wire::{Identity, PeerRole};
 
 /// A COMMIT that takes longer is given up: it may have happened or not.
-const PATIENCE: Duration = Duration::from_secs(2);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT: Duration = Duration::from_millis(300);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -93,7 +93,7 @@ async fn session(ledger: &Ledger, mut stream: TcpStream) -> std::io::Result<()> 
             stream.write_u64(number).await?;
             stream.read_u64().await
         };
-        let answer = timeout(PATIENCE, committed).await.map_err(std::io::Error::other)??;
+        let answer = timeout(COMMIT_TIMEOUT, committed).await.map_err(std::io::Error::other)??;
         assert_eq!(answer, number);
         ledger.pages().acknowledged.push(Acknowledged { number, from, to: now() });
         sleep(PAUSE).await;

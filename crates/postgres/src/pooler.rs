@@ -21,7 +21,7 @@ const BACKEND: &str = "SELECT pg_backend_pid()";
 const LAST_STATEMENT: &str = "SET application_name=plimsoll /* pooler check */";
 /// Other clients can hide that a backend is shared, but hardly so many times in a row.
 const ROUNDS: usize = 4;
-const PATIENCE: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(10);
 
 const SHARES: &str = "this address is a connection pooler in transaction or statement mode, where other clients would \
@@ -65,18 +65,18 @@ async fn backend_unless_queued(
     session: &Client,
 ) -> Result<Option<String>, Failure> {
     let mut asked = pin!(value(second, BACKEND));
-    if let Ok(answer) = timeout(PATIENCE, &mut asked).await {
+    if let Ok(answer) = timeout(ANSWER_TIMEOUT, &mut asked).await {
         return answer;
     }
     value(session, BACKEND).await?;
-    timeout(PATIENCE, asked).await.unwrap_or(Ok(None))
+    timeout(ANSWER_TIMEOUT, asked).await.unwrap_or(Ok(None))
 }
 
 async fn wait_for_reset(session: &Client, backend: &str) -> Result<(), Failure> {
     let backend = postgres_protocol::escape::escape_literal(backend);
     let untouched =
         format!("SELECT 1 FROM pg_stat_activity WHERE pid={backend} AND query='{LAST_STATEMENT}'");
-    let deadline = Instant::now() + 2 * PATIENCE;
+    let deadline = Instant::now() + 2 * ANSWER_TIMEOUT;
     while value(session, &untouched).await?.is_some() {
         if Instant::now() > deadline {
             return Err(Failure::Unfit(KEEPS.to_owned()));

@@ -25,7 +25,7 @@ use crate::terminal::escape::clean;
 use crate::terminal::output::with_progress;
 
 /// A server that does not answer a login or a question. Listing the tables of a large one takes time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A server notices a dead agent when a second heartbeat cannot be sent.
 const DEAD_AGENT_NOTICED: Duration = Duration::from_secs(3);
 const AGENT_CONNECT: Duration = Duration::from_secs(1);
@@ -275,7 +275,7 @@ async fn examine_one(role: Option<Role>, config: &Config) -> anyhow::Result<Repo
 
 /// Returns the version too.
 async fn ask_external(server: &ServerConfig) -> Result<(String, Vec<Finding>), server::Error> {
-    let mut session = Session::open(server, PATIENCE).await?;
+    let mut session = Session::open(server, SERVER_TIMEOUT).await?;
     let findings = plimsoll_mysql_backend::doctor::examine_external(&mut session).await?;
     let version = format!("{} {}", session.family(), session.version());
     session.close().await;
@@ -288,7 +288,7 @@ async fn ask(
     member: &str,
     server: &ServerConfig,
 ) -> Result<(Facts, Vec<Finding>), server::Error> {
-    let mut session = Session::open(server, PATIENCE).await?;
+    let mut session = Session::open(server, SERVER_TIMEOUT).await?;
     // A server that no agent has seen has no such table.
     let checkpoint = apply::read_checkpoint(&mut session).await.ok().flatten();
     let was_source = checkpoint.is_some_and(|found| found.role != apply::Role::Replica);

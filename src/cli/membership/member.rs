@@ -7,7 +7,7 @@ use plimsoll_node::config::check_address;
 use plimsoll_replication::report::MemberRole;
 
 use crate::client::api::Api;
-use crate::client::quorum_change::{Patience, change};
+use crate::client::quorum_change::{ChangeOptions, change};
 use crate::cluster::{DomainName, MemberName};
 use crate::explain::{Code, Coded};
 use crate::terminal::output::note;
@@ -40,7 +40,7 @@ enum What {
         #[arg(long, value_name = "NAME")]
         domain: Option<String>,
         #[command(flatten)]
-        patience: Patience,
+        options: ChangeOptions,
     },
     /// Remove a member. Stop its agent afterwards.
     ///
@@ -49,14 +49,14 @@ enum What {
         /// The member's `agent.name`.
         name: String,
         #[command(flatten)]
-        patience: Patience,
+        options: ChangeOptions,
     },
     /// Make a member that lost its log a voter again, with its new log. Start its agent first.
     Replace {
         /// The member's `agent.name`.
         name: String,
         #[command(flatten)]
-        patience: Patience,
+        options: ChangeOptions,
     },
     /// Replace a replica's data and accounts with a snapshot of the source or of another replica.
     ///
@@ -71,30 +71,30 @@ enum What {
 /// # Errors
 /// The coordinator does not answer or refuses, or the change is not committed in time.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let (name, path, patience) = match args.what {
-        What::Add { name, listen, witness, domain, patience } => {
+    let (name, path, options) = match args.what {
+        What::Add { name, listen, witness, domain, options } => {
             check_address(&listen)
                 .map_err(|bad| Coded::new(Code::CONFIG_ADDRESS, format!("--listen: {bad}")))?;
             let mut path = format!("add?listen={listen}&witness={witness}");
             if let Some(domain) = domain.map(DomainName::new).transpose()? {
                 path += &format!("&domain={domain}");
             }
-            (name, path, patience)
+            (name, path, options)
         }
         What::Rebuild(args) => return crate::cli::recovery::rebuild::run(args),
-        What::Remove { name, patience } => {
-            warn_of_replica(&name, &patience);
-            (name, "remove".to_owned(), patience)
+        What::Remove { name, options } => {
+            warn_of_replica(&name, &options);
+            (name, "remove".to_owned(), options)
         }
-        What::Replace { name, patience } => (name, "replace".to_owned(), patience),
+        What::Replace { name, options } => (name, "replace".to_owned(), options),
     };
     let name = MemberName::new(name)?;
-    change(name.as_str(), &format!("/v1/members/{name}/{path}"), patience)
+    change(name.as_str(), &format!("/v1/members/{name}/{path}"), options)
 }
 
 /// Routers and `/v1/role` stop offering the server, but it goes on answering its direct clients.
-fn warn_of_replica(name: &str, patience: &Patience) {
-    let status = Api::new(patience.coordinator()).and_then(|api| api.status());
+fn warn_of_replica(name: &str, options: &ChangeOptions) {
+    let status = Api::new(options.coordinator()).and_then(|api| api.status());
     // The removal itself reports a coordinator that does not answer.
     let Ok(status) = status else { return };
     let is_native = |member: &MemberStatus| {

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use crate::client::api::{Api, CoordinatorAddress};
-use crate::client::quorum_change::{Patience, change};
+use crate::client::quorum_change::{ChangeOptions, change};
 use crate::client::takeover::ensure_leader;
 use crate::quorum::explain::Explanation;
 use crate::terminal::escape::clean;
@@ -45,7 +45,7 @@ enum What {
             default_missing_value = "true")]
         weighted: Option<bool>,
         #[command(flatten)]
-        patience: Patience,
+        options: ChangeOptions,
     },
     /// Weaken the quorum policy so that blocked COMMITs continue with the available members.
     ///
@@ -61,7 +61,7 @@ enum What {
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
-        patience: Patience,
+        options: ChangeOptions,
     },
 }
 
@@ -72,7 +72,7 @@ enum What {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     match args.what {
         What::Explain { coordinator, json } => explain(coordinator, json),
-        What::Set { tolerate, domains, weighted, patience } => {
+        What::Set { tolerate, domains, weighted, options } => {
             let part =
                 |name: &str, value: Option<String>| value.map(|value| format!("{name}={value}"));
             let parts = [
@@ -81,9 +81,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
                 part("weighted", weighted.map(|weighted| weighted.to_string())),
             ];
             let parts: Vec<String> = parts.into_iter().flatten().collect();
-            let api = Api::new(patience.coordinator())?;
+            let api = Api::new(options.coordinator())?;
             let done =
-                change(&parts.join(", "), &format!("/v1/quorum?{}", parts.join("&")), patience)?;
+                change(&parts.join(", "), &format!("/v1/quorum?{}", parts.join("&")), options)?;
             let explained: Explanation = api.get_json("/v1/quorum")?;
             let mut out = std::io::stdout().lock();
             for warning in &explained.warnings {
@@ -91,9 +91,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             }
             Ok(done)
         }
-        What::Degrade { i_accept_data_loss: _, yes, patience } => {
-            ensure_leader(&Api::new(patience.coordinator())?, yes)?;
-            change("degrade", "/v1/quorum/degrade", patience)
+        What::Degrade { i_accept_data_loss: _, yes, options } => {
+            ensure_leader(&Api::new(options.coordinator())?, yes)?;
+            change("degrade", "/v1/quorum/degrade", options)
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::timestamp::{Roster, RunOfTimestamps, TimestampClient};
 use crate::wire::{Identity, PeerRole};
 
 /// Servers that are away or just being started are waited for.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the coordinator is asked who the timestamp servers are.
 const EVERY: Duration = Duration::from_secs(1);
 
@@ -154,7 +154,7 @@ async fn take_all(
 ) -> anyhow::Result<(Vec<Taken>, u64, Duration)> {
     let mut all = Vec::new();
     for _ in 0..clients {
-        let client = TimestampClient::new(roster.clone(), None, &me).with_deadline(PATIENCE);
+        let client = TimestampClient::new(roster.clone(), None, &me).with_deadline(STARTUP_TIMEOUT);
         // Connected before the time begins.
         client.take(run).await?;
         all.push(Arc::new(client));

@@ -24,7 +24,7 @@ use crate::state::{PausedRouter, Shared};
 /// A sign of life.
 const ALIVE: Duration = Duration::from_millis(250);
 /// A router that takes nothing for so long is given up.
-const PATIENCE: Duration = Duration::from_secs(2);
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Questions of one router under way; the next ones wait in its connection.
 const ASKS_MAX: usize = 64;
 /// A question that waits for the quorum gives up its slot after this. The router asks again.
@@ -48,7 +48,7 @@ pub(super) async fn serve(
     let (to, from) = connection.split();
     let mut from = from.with_limit(message::LIMIT);
     let at = Server { host: server.host.clone(), port: server.port };
-    let to = to.with_deadline(PATIENCE);
+    let to = to.with_deadline(SEND_TIMEOUT);
     let _reader = parts.shared.readers.enter();
     let mut shows = parts.freshness.shown.watch();
     let mut acknowledged = parts.applied.watch();

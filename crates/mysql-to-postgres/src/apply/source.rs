@@ -16,7 +16,7 @@ use super::replica::Replica;
 use crate::schema::{self, Lost, Misleading, Statement, Table, TableName};
 
 /// All tables wait meanwhile.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Between two questions for the default time zone, and after one that got no answer.
 const ZONE_PAUSE: Duration = Duration::from_millis(100);
@@ -54,7 +54,11 @@ impl Source {
     async fn send(&self, question: Question) -> Option<Answer> {
         let ((name, address), count) = ((self.locate)()?, question.tables.len());
         let answer = Box::pin(Download::ask(&self.identity, &name, &address, question));
-        timeout(PATIENCE, answer).await.ok()?.ok().filter(|answer| answer.exist.len() == count)
+        timeout(REQUEST_TIMEOUT, answer)
+            .await
+            .ok()?
+            .ok()
+            .filter(|answer| answer.exist.len() == count)
     }
 }
 

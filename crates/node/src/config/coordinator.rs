@@ -114,7 +114,7 @@ pub enum Promote {
 
 const SILENCE: (DurationText, DurationText) =
     (DurationText(Duration::from_millis(500)), DurationText(Duration::from_secs(60)));
-const PATIENCE: (DurationText, DurationText) =
+const DELAY_RANGE: (DurationText, DurationText) =
     (DurationText(Duration::ZERO), DurationText(Duration::from_secs(86_400)));
 
 impl CoordinatorConfig {
@@ -269,8 +269,8 @@ pub(super) fn validate(
         return at("coordinator.timestamps", Err(Problem::TimestampCount { timestamps, members }));
     }
     at("coordinator.silence", in_range(raw.silence, SILENCE))?;
-    let agent_grace = at("coordinator.agent_grace", raw.agent_grace.within(PATIENCE))?;
-    at("coordinator.promote_pause", in_range(raw.promote_pause, PATIENCE))?;
+    let agent_grace = at("coordinator.agent_grace", raw.agent_grace.within(DELAY_RANGE))?;
+    at("coordinator.promote_pause", in_range(raw.promote_pause, DELAY_RANGE))?;
     let member = |RawMember { name, listen, witness, domain }| MemberConfig {
         name,
         listen,

@@ -21,7 +21,7 @@ use crate::archive::{Archive, LEVEL, PARCEL_RAW};
 use crate::log::fixtures::{End, frame, origin, shipper, start};
 use crate::log::{Append, LogHandle};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn name(text: &str) -> MemberName {
     MemberName::new(text).unwrap()
@@ -135,7 +135,7 @@ impl Shipping {
                 }
             }
         };
-        timeout(PATIENCE, wait).await.expect("the report comes");
+        timeout(TIMEOUT, wait).await.expect("the report comes");
     }
 }
 
@@ -167,7 +167,7 @@ async fn a_member_catches_up_from_disk_and_then_follows_live() {
     shipping.reported(125).await;
     let mut progress = replica.log.progress();
     let visible = progress.wait_for(|progress| progress.visible == Lsn::new(125));
-    timeout(PATIENCE, visible).await.expect("the commit point arrives").unwrap();
+    timeout(TIMEOUT, visible).await.expect("the commit point arrives").unwrap();
     assert_eq!(
         replica.log.standing().await.unwrap().epochs,
         source.log.standing().await.unwrap().epochs
@@ -198,7 +198,7 @@ async fn a_conflicting_tail_is_replaced_and_a_newer_promise_ends_the_shipper() {
             PeerEvent::Fenced { promised, .. } if promised == shipper(3)
         ) {}
     };
-    timeout(PATIENCE, fenced).await.expect("the shipper learns that it is fenced");
+    timeout(TIMEOUT, fenced).await.expect("the shipper learns that it is fenced");
     assert_eq!(replica.log.standing().await.unwrap().tail, standing.tail, "nothing was written");
     shipping.stop.cancel();
 }
@@ -219,7 +219,7 @@ async fn a_log_that_was_shorter_than_reported_does_not_count_in_this_epoch_again
         let filled = progress.wait_for(|progress| {
             progress.reportable.is_some_and(|point| Some(point.lsn) == Lsn::new(lsn))
         });
-        timeout(PATIENCE, filled).await.expect("it is filled up").unwrap();
+        timeout(TIMEOUT, filled).await.expect("it is filled up").unwrap();
         // The next connection finds nothing missing.
         replica.serving.abort();
         let _ = (&mut replica.serving).await;
@@ -228,7 +228,7 @@ async fn a_log_that_was_shorter_than_reported_does_not_count_in_this_epoch_again
     }
     shipping.stop.cancel();
     let mut troubles = 0;
-    while let Some(event) = timeout(PATIENCE, shipping.events.recv()).await.unwrap() {
+    while let Some(event) = timeout(TIMEOUT, shipping.events.recv()).await.unwrap() {
         assert!(!matches!(event, PeerEvent::Reported { .. }), "it counts");
         troubles += usize::from(matches!(event, PeerEvent::State { trouble: Some(_), .. }));
     }
@@ -250,7 +250,7 @@ async fn a_new_epoch_adopts_the_greatest_log_of_its_fence() {
     let own = source.log.promise(by).await.unwrap();
     let own = Standing { voter: voter(&source), tail: own.tail, epochs: own.epochs };
     let mut fencing = Fencing::start(grant.clone(), own, &identity("s1"));
-    let chosen = timeout(PATIENCE, fencing.chosen()).await.expect("two of three").unwrap();
+    let chosen = timeout(TIMEOUT, fencing.chosen()).await.expect("two of three").unwrap();
     assert_eq!(chosen.voter, voter(&source), "epoch 2 is greater than any length of epoch 1");
     // Had the other one that record, it would be fetched, and this log cut.
     let mut longer = other;

@@ -18,7 +18,7 @@ use super::{Roster, RunOfTimestamps, Server, SilentServer};
 /// A server that has not answered by then is done without, if M others have: several round trips in
 /// one machine room, far less than a lost server's deadline. Servers that refused are asked again as
 /// often.
-const PATIENCE: Duration = Duration::from_millis(3);
+const HEDGE_DELAY: Duration = Duration::from_millis(3);
 
 /// Shared by the sessions of one client.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl Panel {
                 let up = links.filter(|(_, (_, status))| status.is_up());
                 up.for_each(|(server, _)| session.reachable(server));
                 // There is nobody to do without among one.
-                if panel.links.len() > 1 && began.elapsed() >= PATIENCE {
+                if panel.links.len() > 1 && began.elapsed() >= HEDGE_DELAY {
                     session.impatient();
                 }
             });
@@ -153,7 +153,7 @@ async fn count_time(panel: Arc<Panel>) {
     loop {
         panel.waits.notified().await;
         while panel.nudge.receiver_count() > 0 {
-            tokio::time::sleep(PATIENCE).await;
+            tokio::time::sleep(HEDGE_DELAY).await;
             panel.nudge.send_replace(());
         }
     }

@@ -50,7 +50,7 @@ enum Bug {
 const SERVERS: usize = 3;
 const SESSIONS: usize = 6;
 /// How long a read is ready to wait, in steps of a millisecond.
-const PATIENCE: u64 = 120;
+const READ_TIMEOUT_STEPS: u64 = 120;
 
 #[derive(Clone, Copy)]
 struct Record {

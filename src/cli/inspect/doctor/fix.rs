@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use plimsoll_node::config::Config;
 
-use super::{Args, PATIENCE, Report, examine_one, has_mend, server_of};
+use super::{Args, Report, SERVER_TIMEOUT, examine_one, has_mend, server_of};
 use crate::doctor::{self, Facts, Finding, FormatChange, Role};
 use crate::explain::{Code, Coded};
 use crate::server::Session;
@@ -94,12 +94,12 @@ pub(super) fn agreed(args: &Args, member: &str, statements: &[String]) -> anyhow
 
 async fn run(config: &Config, statements: &[String]) -> anyhow::Result<()> {
     let (member, server) = server_of(config)?;
-    let mut session = Session::open(server, PATIENCE).await?;
+    let mut session = Session::open(server, SERVER_TIMEOUT).await?;
     for statement in statements {
         doctor::run(&mut session, &[statement]).await?;
         if statement.ends_with(" binlog_format=ROW") && !statement.contains("PERSIST_ONLY") {
             session.close().await;
-            session = Session::open(server, PATIENCE).await?;
+            session = Session::open(server, SERVER_TIMEOUT).await?;
             let change = serde_json::to_vec(&FormatChange::before(&mut session).await?)?;
             let file = beside(config, member, "json");
             if let Err(error) = std::fs::write(&file, change) {

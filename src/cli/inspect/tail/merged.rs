@@ -26,7 +26,7 @@ const RESOLVE_EVERY: Duration = Duration::from_millis(100);
 /// Without changes, so that offsets advance and a reader knows that the feed is alive.
 const IDLE_RESOLVE_EVERY: Duration = Duration::from_secs(5);
 /// What holds the feed back for so long is named.
-const PATIENCE: Duration = Duration::from_secs(2);
+const STALL_WARNING: Duration = Duration::from_secs(2);
 
 pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let is_common =
@@ -127,7 +127,7 @@ impl Printer {
         let (Feed { label, lines, shared, .. }, mut is_named) = (&self.feeds[cluster], false);
         loop {
             let was_behind = shared.is_behind();
-            match lines.recv_timeout(PATIENCE) {
+            match lines.recv_timeout(STALL_WARNING) {
                 Ok(item) => {
                     if is_named && item.is_ok() {
                         note(format!("plimsoll tail: cluster {label} goes on"));
@@ -159,8 +159,8 @@ impl Printer {
         }
         let Some(timestamp) = self.merge.resolved() else {
             if let Some(id) = self.merge.half_committed().filter(|_| {
-                self.resolved_at.elapsed() > PATIENCE
-                    && waited.is_none_or(|waited| waited > PATIENCE)
+                self.resolved_at.elapsed() > STALL_WARNING
+                    && waited.is_none_or(|waited| waited > STALL_WARNING)
                     && !self.named_xa
             }) {
                 note(format!(

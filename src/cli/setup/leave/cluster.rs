@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 
 use super::{list, refused};
 use crate::client::api::{Api, CoordinatorAddress};
-use crate::client::quorum_change::{Patience, change};
+use crate::client::quorum_change::{ChangeOptions, change};
 use crate::explain::Code;
 use crate::report::Protection;
 use crate::terminal::escape::clean;
@@ -168,7 +168,7 @@ impl Membership {
             Step::Remove { .. } => change(
                 name,
                 &format!("/v1/members/{name}/remove"),
-                Patience::usual(coordinator.clone()),
+                ChangeOptions::usual(coordinator.clone()),
             )
             .map(|_| true),
             Step::Observe => self.observe(&Api::new(coordinator.clone())?),

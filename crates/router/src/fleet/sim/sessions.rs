@@ -72,7 +72,7 @@ impl Sim {
             _ => session.seen.clone(),
         };
         let now = self.now();
-        let search = Search::new(need, &seen, now, now + Duration::from_millis(PATIENCE));
+        let search = Search::new(need, &seen, now, now + Duration::from_millis(READ_TIMEOUT_STEPS));
         Doing::Searching(
             search.with_acknowledged(acknowledged),
             Asked { need, began: self.step, least },

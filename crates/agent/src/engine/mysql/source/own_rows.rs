@@ -19,7 +19,7 @@ use crate::error::Error;
 
 const EVERY: Duration = Duration::from_secs(1);
 /// Checks that a missing row or table is left to a restore, whose own CREATE or INSERT would otherwise fail.
-const PATIENCE: u32 = 10;
+const CHECKS_BEFORE_REPAIR: u32 = 10;
 /// Unknown database or table.
 const MISSING: [u16; 2] = [1049, 1146];
 
@@ -37,7 +37,7 @@ pub(crate) async fn watch(parts: &MysqlParts, server: &ServerConfig, start: &Bin
         };
         let check = async {
             let mut session = parts.monitor.slow.lock(server).await?;
-            repair(parts, &mut session, start, missing >= PATIENCE).await
+            repair(parts, &mut session, start, missing >= CHECKS_BEFORE_REPAIR).await
         };
         match check.await {
             Ok(true) => (missing, checked) = (0, Some((position, again))),

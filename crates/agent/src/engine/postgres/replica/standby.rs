@@ -34,7 +34,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// Settings change seldom.
 const FACTS_EVERY: Duration = Duration::from_secs(5);
 /// A server that starts or reconnects raises no alarm for so long.
-const PATIENCE: Duration = Duration::from_secs(2);
+const ALARM_DELAY: Duration = Duration::from_secs(2);
 /// A shorter `recovery_min_apply_delay` is like ordinary lag.
 const DELAYED_MILLIS: i64 = 1000;
 
@@ -124,7 +124,7 @@ async fn follow(parts: &ReplicaParts, server: &Server) {
         let ended = Box::pin(watcher.session()).await;
         parts.shared.change(|state| state.serving = false);
         report_pause(parts, false);
-        if watcher.well.elapsed() < PATIENCE {
+        if watcher.well.elapsed() < ALARM_DELAY {
             pause.reset();
         }
         let Err(error) = ended else {
@@ -156,7 +156,7 @@ impl Watcher {
         let shared = &self.rejoin.parts.shared;
         shared.phase(MemberRole::Replica, phase);
         let error = error.filter(|error| {
-            error.code() != Code::POSTGRES_SERVER || self.well.elapsed() > PATIENCE
+            error.code() != Code::POSTGRES_SERVER || self.well.elapsed() > ALARM_DELAY
         });
         if error.is_some_and(|error| error.code() == Code::LOG_DAMAGED) {
             shared.damage_met();
