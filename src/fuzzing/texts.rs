@@ -15,7 +15,7 @@ use crate::feed::{ExcludedColumns, Tables};
 use crate::log::promise::{decode, encode};
 use crate::router::mysql::builtin::parse::{self, Request};
 use crate::router::statement::{Charset, Facts, Place, Setting, SqlMode, classify, read_only};
-use crate::server::Family;
+use crate::server::Flavor;
 use crate::setup::invitations::invitation::Invitation;
 use crate::setup::url::{AdminUrl, ExternalUrl, PostgresUrl, ServerUrl};
 use crate::token::Token;
@@ -107,7 +107,7 @@ pub fn statement(bytes: &[u8]) {
     let Some((&bits, sql)) = bytes.split_first() else { return };
     crate::apply::fuzz_statement(bits, sql);
     let is = |bit: u8| bits & 1 << bit != 0;
-    let mut facts = Facts::new(if is(0) { Family::Mariadb } else { Family::Mysql });
+    let mut facts = Facts::new(if is(0) { Flavor::Mariadb } else { Flavor::Mysql });
     facts.sql_mode = SqlMode { ansi_quotes: is(1), no_backslash_escapes: is(2), foreign: false };
     facts.charset = match (is(3), is(4)) {
         (false, _) => Charset::Utf8,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::cleanup::Leftovers;
 use super::hosts::Host;
-use super::installation::ServerFamily;
+use super::installation::ServerFlavor;
 use crate::cluster::AckWhen;
 use crate::explain::Code;
 
@@ -157,10 +157,10 @@ const COORDINATORS_MAX: usize = 5;
 
 impl Start {
     /// The flavor of the servers, or `None` for PostgreSQL.
-    pub fn family(&self) -> Option<ServerFamily> {
+    pub fn flavor(&self) -> Option<ServerFlavor> {
         match self.server.first()? {
-            Engine::Mariadb => Some(ServerFamily::Mariadb),
-            Engine::Mysql => Some(ServerFamily::Mysql),
+            Engine::Mariadb => Some(ServerFlavor::Mariadb),
+            Engine::Mysql => Some(ServerFlavor::Mysql),
             Engine::Postgresql => None,
         }
     }
@@ -181,7 +181,7 @@ impl Start {
             dir,
             ..self.clone()
         };
-        if one.family().is_none() && self.server.iter().any(|other| *other != server) {
+        if one.flavor().is_none() && self.server.iter().any(|other| *other != server) {
             (one.routers, one.postgres_replicas, one.server_version) = (0, 0, None);
             (one.durability, one.server_option) = ("local".to_owned(), Vec::new());
         }
@@ -214,7 +214,7 @@ impl Start {
             }
             return (0..count).try_for_each(|index| self.of_cluster(index, Path::new("")).check());
         }
-        if self.family().is_none() {
+        if self.flavor().is_none() {
             self.check_for_postgres()?;
         }
         let counts = [self.replicas, self.postgres_replicas, self.witnesses];
@@ -292,7 +292,7 @@ mod tests {
     #[test]
     fn a_start_and_a_restart() {
         let args = parse("--server mysql --dir /d --ready-file /r").expect("a start");
-        assert_eq!(args.start.family(), Some(ServerFamily::Mysql));
+        assert_eq!(args.start.flavor(), Some(ServerFlavor::Mysql));
         assert_eq!((args.start.replicas, args.start.timestamps), (2, None));
         assert!(args.verb.is_none());
         let args = parse("restart --dir /d s1-agent").expect("a restart");

@@ -7,19 +7,19 @@ use anyhow::{Context, Result, anyhow, bail};
 
 /// Which servers to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum ServerFamily {
+pub enum ServerFlavor {
     /// MariaDB Server.
     Mariadb,
     /// MySQL Server.
     Mysql,
 }
 
-impl ServerFamily {
+impl ServerFlavor {
     /// Lower-case name, as on the command line.
     pub fn name(self) -> &'static str {
         match self {
-            ServerFamily::Mariadb => "mariadb",
-            ServerFamily::Mysql => "mysql",
+            ServerFlavor::Mariadb => "mariadb",
+            ServerFlavor::Mysql => "mysql",
         }
     }
 }
@@ -27,8 +27,8 @@ impl ServerFamily {
 /// A server's programs on this machine.
 #[derive(Debug, Clone)]
 pub struct Installation {
-    /// Its family.
-    pub family: ServerFamily,
+    /// Its flavor.
+    pub flavor: ServerFlavor,
     /// As the server names it: `10.11.19-MariaDB-0+deb12u1`, `9.7.4-2`.
     pub version: String,
     /// Where servers and templates are kept.
@@ -56,26 +56,26 @@ impl Installation {
     ///
     /// # Errors
     /// It is not installed: names the versions that are, and how to get more.
-    pub fn find(family: ServerFamily, version: Option<&str>) -> Result<Installation> {
+    pub fn find(flavor: ServerFlavor, version: Option<&str>) -> Result<Installation> {
         let cache = cache_dir()?;
         let root = cache.join("mysql");
-        let has_root = family == ServerFamily::Mysql && root.join("usr/sbin/mysqld").is_file();
+        let has_root = flavor == ServerFlavor::Mysql && root.join("usr/sbin/mysqld").is_file();
         let root = has_root.then_some(Place::PrivateRoot(root));
-        let name = family.name();
+        let name = flavor.name();
         let unpack = format!(
             "unpack a server tarball into {}/{name}-VERSION (PLIMSOLL_SERVERS sets that directory) and \
              pass --server-version VERSION",
             cache.display()
         );
         let Some(wanted) = version else {
-            return Installation::at(family, &cache, root.unwrap_or(Place::System))
+            return Installation::at(flavor, &cache, root.unwrap_or(Place::System))
                 .map_err(|error| anyhow!("{error:#}. Alternatively, {unpack}"));
         };
-        let prefixes = prefixes(family, &cache).into_iter().map(Place::Prefix);
-        let system = system_server(family).is_ok().then_some(Place::System);
+        let prefixes = prefixes(flavor, &cache).into_iter().map(Place::Prefix);
+        let system = system_server(flavor).is_ok().then_some(Place::System);
         let mut others = Vec::new();
         for place in root.into_iter().chain(system).chain(prefixes) {
-            match Installation::at(family, &cache, place) {
+            match Installation::at(flavor, &cache, place) {
                 Ok(found) if is_version(&found.version, wanted) => return Ok(found),
                 Ok(found) => others.push(found.version),
                 Err(error) => others.push(format!("an unusable one ({error:#})")),
@@ -88,30 +88,30 @@ impl Installation {
         )
     }
 
-    fn at(family: ServerFamily, cache: &Path, place: Place) -> Result<Installation> {
+    fn at(flavor: ServerFlavor, cache: &Path, place: Place) -> Result<Installation> {
         let plain = |server: PathBuf| {
-            let needs: &[&str] = match family {
-                ServerFamily::Mariadb => &[],
+            let needs: &[&str] = match flavor {
+                ServerFlavor::Mariadb => &[],
                 // conda-forge's builds default to utf8mb3, unlike stock MySQL.
-                ServerFamily::Mysql => {
+                ServerFlavor::Mysql => {
                     &["secure-file-priv=", "loose-mysqlx=OFF", "character-set-server=utf8mb4"]
                 }
             };
             (vec![server], needs.iter().copied().map(str::to_owned).collect())
         };
         let (start, mut needs) = match &place {
-            Place::System => plain(system_server(family)?),
+            Place::System => plain(system_server(flavor)?),
             Place::PrivateRoot(root) => private_root(root)?,
-            Place::Prefix(prefix) => plain(server_in(family, prefix)),
+            Place::Prefix(prefix) => plain(server_in(flavor, prefix)),
         };
         if runs_as_root() {
             needs.push("user=root".to_owned());
         }
         let (version, cache) = (String::new(), cache.to_owned());
-        let mut found = Installation { family, version, cache, place, start, needs };
+        let mut found = Installation { flavor, version, cache, place, start, needs };
         found.version = found.ask_version()?;
         // MariaDB's packages install a `mysqld` too.
-        if family == ServerFamily::Mysql && found.version.contains("MariaDB") {
+        if flavor == ServerFlavor::Mysql && found.version.contains("MariaDB") {
             bail!(
                 "{} is MariaDB, not MySQL; pass --server mariadb, or install the package {}",
                 found.start[0].display(),
@@ -124,7 +124,7 @@ impl Installation {
     /// Advice for a failure to initialize a data directory, if this machine gives reason for any.
     pub fn confinement_hint(&self) -> Option<String> {
         let profile = Path::new("/etc/apparmor.d/usr.sbin.mysqld");
-        let packaged = self.family == ServerFamily::Mysql && matches!(self.place, Place::System);
+        let packaged = self.flavor == ServerFlavor::Mysql && matches!(self.place, Place::System);
         (packaged && profile.exists()).then(|| {
             format!(
                 "cannot create a data directory (if access was denied, the AppArmor profile {} may \
@@ -168,10 +168,10 @@ impl Installation {
     }
 }
 
-fn system_server(family: ServerFamily) -> Result<PathBuf> {
-    find_program(match family {
-        ServerFamily::Mariadb => "mariadbd",
-        ServerFamily::Mysql => "mysqld",
+fn system_server(flavor: ServerFlavor) -> Result<PathBuf> {
+    find_program(match flavor {
+        ServerFlavor::Mariadb => "mariadbd",
+        ServerFlavor::Mysql => "mysqld",
     })
 }
 
@@ -184,20 +184,20 @@ fn package_of(program: &str) -> &'static str {
     }
 }
 
-fn server_in(family: ServerFamily, prefix: &Path) -> PathBuf {
-    prefix.join(match family {
-        ServerFamily::Mariadb => "bin/mariadbd",
-        ServerFamily::Mysql => "bin/mysqld",
+fn server_in(flavor: ServerFlavor, prefix: &Path) -> PathBuf {
+    prefix.join(match flavor {
+        ServerFlavor::Mariadb => "bin/mariadbd",
+        ServerFlavor::Mysql => "bin/mysqld",
     })
 }
 
 /// The cache's `FLAVOR-VERSION` folders that hold a server, the highest name first.
-fn prefixes(family: ServerFamily, cache: &Path) -> Vec<PathBuf> {
-    let start = format!("{}-", family.name());
+fn prefixes(flavor: ServerFlavor, cache: &Path) -> Vec<PathBuf> {
+    let start = format!("{}-", flavor.name());
     let entries = std::fs::read_dir(cache).into_iter().flatten().flatten();
     let named = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&start));
     let mut found: Vec<PathBuf> = named.map(|entry| entry.path()).collect();
-    found.retain(|prefix| server_in(family, prefix).is_file());
+    found.retain(|prefix| server_in(flavor, prefix).is_file());
     found.sort_by(|one, other| other.cmp(one));
     found
 }

@@ -9,7 +9,7 @@ use rand::RngExt;
 
 use super::args::Start;
 use super::hosts::Hosts;
-use super::installation::ServerFamily;
+use super::installation::ServerFlavor;
 use super::ports::Reserved;
 use crate::cluster::AckWhen;
 
@@ -31,7 +31,7 @@ pub struct Layout {
     pub max_clock_skew: Option<std::time::Duration>,
     pub dir: PathBuf,
     /// `None` if the servers are PostgreSQL.
-    pub family: Option<ServerFamily>,
+    pub flavor: Option<ServerFlavor>,
     /// Where the agents serve WAL to their standbys, if `dir` does not suit a socket's path.
     pub sockets: Option<PathBuf>,
     pub ack: AckWhen,
@@ -141,7 +141,7 @@ impl Layout {
         for number in 1..=1 + start.replicas {
             let name = format!("s{number}");
             let mut agent = Agent::plan(&format!("{name}-agent"), &name, &mut take)?;
-            agent.binlog = start.family().map(|_| take(&name)).transpose()?;
+            agent.binlog = start.flavor().map(|_| take(&name)).transpose()?;
             let (listen, fallback_port) = (take(&name)?, take(&name)?.port());
             servers.push(Server { name, number, listen, fallback_port, agent });
         }
@@ -174,8 +174,8 @@ impl Layout {
             name: name(start),
             max_clock_skew: start.max_clock_skew,
             dir: dir.to_owned(),
-            family: start.family(),
-            sockets: start.family().is_none().then(|| socket_directory(dir)).flatten(),
+            flavor: start.flavor(),
+            sockets: start.flavor().is_none().then(|| socket_directory(dir)).flatten(),
             ack: start.ack,
             promote: start.promote.clone(),
             bare: start.bare,

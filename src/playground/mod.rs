@@ -1,6 +1,6 @@
 //! `plimsoll playground`: a whole cluster on this machine, for trying, demonstrating and testing.
 //!
-//! In: a server family and how many of each role. Out: real servers and every role as an OS process of
+//! In: a server flavor and how many of each role. Out: real servers and every role as an OS process of
 //! its own under one folder, and a ready file that says where they are. `playground restart` asks the
 //! running playground, over a socket in its folder, to start one of them again.
 //!
@@ -39,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::ready::ReadyFile;
 pub use args::Args;
-pub use installation::ServerFamily;
+pub use installation::ServerFlavor;
 pub(crate) use process::die_with_parent;
 pub use {
     installation::Installation, ports::Reserved as ReservedPorts,

@@ -123,8 +123,8 @@ impl Ready {
             port: listen.port(),
             user: USER,
             password: layout.password.clone(),
-            database: layout.family.is_none().then_some(DATABASE),
-            data_directory: layout.family.is_none().then(|| layout.home(&its.member).join("data")),
+            database: layout.flavor.is_none().then_some(DATABASE),
+            data_directory: layout.flavor.is_none().then(|| layout.home(&its.member).join("data")),
             pid: pid(&its.member),
             agent: agent(its),
         };

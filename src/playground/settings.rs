@@ -4,13 +4,13 @@
 //! format and protects its commits by semi-sync from its first moment on, and each starts read-only
 //! with the event scheduler off. Opening the source is its agent's affair (I17).
 
-use super::installation::{Installation, ServerFamily};
+use super::installation::{Installation, ServerFlavor};
 use super::layout::{AGENT_USER, Layout, Server, USER};
 
 /// The file with [`at_start`].
 pub const AT_START: &str = "start.sql";
 
-/// Same on both families.
+/// Same on both flavors.
 const COMMON: &str = "\
 # relative to the data folder, because a socket's path is short
 socket=server.sock
@@ -35,7 +35,7 @@ innodb_log_file_size=64M
 extra-max-connections=10
 ";
 
-/// The timeouts are the largest that the families accept: never fall back to asynchronous.
+/// The timeouts are the largest that the flavors accept: never fall back to asynchronous.
 const MARIADB_SEMI_SYNC: &str = "\
 rpl_semi_sync_master_wait_point=AFTER_SYNC
 rpl_semi_sync_master_timeout=18446744073709551615
@@ -58,9 +58,9 @@ rpl_semi_sync_source_wait_no_replica=ON
 
 /// Lines that a data folder is initialised with; the sizes must be those it runs with.
 pub fn initial_options(installation: &Installation) -> String {
-    let size = match installation.family {
-        ServerFamily::Mariadb => "innodb_log_file_size=64M",
-        ServerFamily::Mysql => "loose-innodb_redo_log_capacity=64M",
+    let size = match installation.flavor {
+        ServerFlavor::Mariadb => "innodb_log_file_size=64M",
+        ServerFlavor::Mysql => "loose-innodb_redo_log_capacity=64M",
     };
     format!("[mysqld]\n{}\n{size}\ninnodb_buffer_pool_size=64M\n", installation.needs.join("\n"))
 }
@@ -68,16 +68,16 @@ pub fn initial_options(installation: &Installation) -> String {
 /// The server's option file.
 pub fn options(layout: &Layout, server: &Server, installation: &Installation) -> String {
     let added = layout.server_options.join("\n");
-    let (family, semi_sync, fallback) = match installation.family {
-        ServerFamily::Mariadb => (MARIADB, MARIADB_SEMI_SYNC, "extra-port".to_owned()),
-        ServerFamily::Mysql => {
+    let (flavor, semi_sync, fallback) = match installation.flavor {
+        ServerFlavor::Mariadb => (MARIADB, MARIADB_SEMI_SYNC, "extra-port".to_owned()),
+        ServerFlavor::Mysql => {
             (MYSQL, MYSQL_SEMI_SYNC, format!("admin-address={}\nadmin-port", server.listen.ip()))
         }
     };
     format!(
         "[mysqld]\n{needs}\ndatadir={data}\ntmpdir={temporary}\nserver-id={number}\n\
          bind-address={address}\nport={port}\n\
-         {fallback}={fallback_port}\n{COMMON}{family}{semi_sync}{init_file}{open}{added}\n",
+         {fallback}={fallback_port}\n{COMMON}{flavor}{semi_sync}{init_file}{open}{added}\n",
         init_file = match &*at_start(layout, installation) {
             "" => String::new(),
             _ => format!("init-file={}\n", layout.conf().join(AT_START).display()),
@@ -102,9 +102,9 @@ pub fn options(layout: &Layout, server: &Server, installation: &Installation) ->
 /// anyone can connect, so semi-sync is enabled only afterwards. A source that begins in observe mode starts as its agent
 /// has stored.
 pub fn at_start(layout: &Layout, installation: &Installation) -> String {
-    match installation.family {
-        ServerFamily::Mariadb if layout.observe => crate::server::startup::init_file_text(false),
-        ServerFamily::Mariadb if !layout.bare => {
+    match installation.flavor {
+        ServerFlavor::Mariadb if layout.observe => crate::server::startup::init_file_text(false),
+        ServerFlavor::Mariadb if !layout.bare => {
             "SET GLOBAL rpl_semi_sync_master_enabled=ON;\n".to_owned()
         }
         _ => String::new(),

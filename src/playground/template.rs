@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use super::installation::{Installation, ServerFamily};
+use super::installation::{Installation, ServerFlavor};
 use super::settings;
 
 /// Grows whenever the way a template is made changes.
@@ -17,7 +17,7 @@ const FORM: u32 = 2;
 /// # Errors
 /// The template cannot be made, or not be copied.
 pub fn copy_to(installation: &Installation, target: &Path) -> Result<()> {
-    let name = format!("{}-{}-{FORM}", installation.family.name(), installation.version);
+    let name = format!("{}-{}-{FORM}", installation.flavor.name(), installation.version);
     let template = cached(&installation.cache, &name, |building| {
         let options = building.with_extension("cnf");
         fs::write(&options, settings::initial_options(installation))
@@ -60,15 +60,15 @@ pub fn cached(cache: &Path, name: &str, make: impl FnOnce(&Path) -> Result<()>) 
 fn initialise(installation: &Installation, options: &Path, data: &Path) -> Result<Command> {
     let options = format!("--defaults-file={}", options.display());
     let data = format!("--datadir={}", data.display());
-    match installation.family {
-        ServerFamily::Mariadb => {
+    match installation.flavor {
+        ServerFlavor::Mariadb => {
             let mut command = Command::new(installation.program("mariadb-install-db")?);
             command.args([&options, &data]);
             // Nobody logs in as root: the accounts of the playground are made at the first start.
             command.args(["--auth-root-authentication-method=socket", "--skip-test-db"]);
             Ok(command)
         }
-        ServerFamily::Mysql => {
+        ServerFlavor::Mysql => {
             let mut command = installation.server();
             command.args([&options, &data]).arg("--initialize-insecure");
             Ok(command)

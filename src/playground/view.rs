@@ -92,7 +92,7 @@ pub async fn usable(layout: &Layout) -> Result<Roles> {
     let server = layout.servers.iter().find(|server| server.agent.member == *source);
     let server = server
         .with_context(|| format!("the source {source} is not a server of this playground"))?;
-    if layout.family.is_none() {
+    if layout.flavor.is_none() {
         primary_is_open(layout, server, &coordinator).await?;
     } else if !accepts_writes(layout, server).await? {
         bail!("{source} is still read-only");

@@ -13,10 +13,10 @@ use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
 use crate::support::postgres::Role;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_cluster_of_543ad4d_resumes,
     a_cluster_of_4017f12_resumes,
     a_cluster_of_c0fcdae_resumes,
@@ -27,35 +27,35 @@ const REPLICAS: [&str; 2] = ["s2", "s3"];
 /// Status fields whose keys are data, such as member names.
 const MAPS: [&str; 3] = ["alarms", "peers", "trips_us"];
 
-async fn a_cluster_of_543ad4d_resumes(family: Family) -> Result<()> {
-    Box::pin(resume(family, Fixture::unpack(FIRST, family)?)).await?.end().await
+async fn a_cluster_of_543ad4d_resumes(flavor: Flavor) -> Result<()> {
+    Box::pin(resume(flavor, Fixture::unpack(FIRST, flavor)?)).await?.end().await
 }
 
-async fn a_cluster_of_4017f12_resumes(family: Family) -> Result<()> {
-    let play = Box::pin(resume(family, Fixture::unpack(SECOND, family)?)).await?;
-    if family == Family::Mariadb {
+async fn a_cluster_of_4017f12_resumes(flavor: Flavor) -> Result<()> {
+    let play = Box::pin(resume(flavor, Fixture::unpack(SECOND, flavor)?)).await?;
+    if flavor == Flavor::Mariadb {
         postgres_resumes(&play).await?;
     }
     play.end().await
 }
 
-async fn a_cluster_of_c0fcdae_resumes(family: Family) -> Result<()> {
-    Box::pin(resume_with_readers(family, THIRD)).await?.end().await
+async fn a_cluster_of_c0fcdae_resumes(flavor: Flavor) -> Result<()> {
+    Box::pin(resume_with_readers(flavor, THIRD)).await?.end().await
 }
 
-async fn a_cluster_of_f6488349_resumes(family: Family) -> Result<()> {
-    let play = Box::pin(resume_with_readers(family, FOURTH)).await?;
-    if family == Family::Mariadb {
+async fn a_cluster_of_f6488349_resumes(flavor: Flavor) -> Result<()> {
+    let play = Box::pin(resume_with_readers(flavor, FOURTH)).await?;
+    if flavor == Flavor::Mariadb {
         a_saved_tail_is_shown(&play).await?;
     }
     play.end().await
 }
 
-async fn resume_with_readers(family: Family, release: &str) -> Result<Playground> {
-    let fixture = Fixture::unpack(release, family)?;
+async fn resume_with_readers(flavor: Flavor, release: &str) -> Result<Playground> {
+    let fixture = Fixture::unpack(release, flavor)?;
     let commits: Vec<Commit> = serde_json::from_value(fixture.expected["binlog"].clone())?;
-    let play = Box::pin(resume(family, fixture)).await?;
-    if family == Family::Mariadb {
+    let play = Box::pin(resume(flavor, fixture)).await?;
+    if flavor == Flavor::Mariadb {
         postgres_resumes(&play).await?;
     }
     binlog_readers_resume(&play.server("s3")?.binlog_port(), &commits).await?;
@@ -112,13 +112,13 @@ async fn postgres_resumes(play: &Playground) -> Result<()> {
     Ok(())
 }
 
-async fn resume(family: Family, fixture: Fixture) -> Result<Playground> {
+async fn resume(flavor: Flavor, fixture: Fixture) -> Result<Playground> {
     let expected = &fixture.expected;
     let mut options = vec!["--witnesses", "1", "--routers", "1"];
     if fixture.path("pg1.sql").exists() {
         options.extend(["--postgres-replicas", "1"]);
     }
-    let play = Playground::start_with(family, &options).await?;
+    let play = Playground::start_with(flavor, &options).await?;
     restore(&play, &fixture).await?;
     // Before any write: only the timestamp servers' files say how far they had come.
     timestamps_are_above(&play, &expected["highest_timestamp"]).await?;

@@ -2,11 +2,11 @@
 
 use plimsoll::binlog::EventKind;
 
-use crate::support::Family;
+use crate::support::Flavor;
 
-pub const BOTH: &[Family] = &[Family::Mariadb, Family::Mysql];
-pub const MARIADB: &[Family] = &[Family::Mariadb];
-pub const MYSQL: &[Family] = &[Family::Mysql];
+pub const BOTH: &[Flavor] = &[Flavor::Mariadb, Flavor::Mysql];
+pub const MARIADB: &[Flavor] = &[Flavor::Mariadb];
+pub const MYSQL: &[Flavor] = &[Flavor::Mysql];
 
 /// What becomes of it at the replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct Case {
     /// For people.
     pub name: &'static str,
     /// Which servers know it.
-    pub on: &'static [Family],
+    pub on: &'static [Flavor],
     /// The first version that knows it.
     pub since: (u32, u32),
     pub sql: &'static [&'static str],
@@ -43,7 +43,7 @@ pub struct Case {
 impl Case {
     pub const fn applied(
         name: &'static str,
-        on: &'static [Family],
+        on: &'static [Flavor],
         sql: &'static [&'static str],
     ) -> Case {
         let outcome = Outcome::Applied;
@@ -52,7 +52,7 @@ impl Case {
 
     pub const fn stops(
         name: &'static str,
-        on: &'static [Family],
+        on: &'static [Flavor],
         alarm: &'static str,
         sql: &'static [&'static str],
     ) -> Case {
@@ -82,7 +82,7 @@ impl Case {
         format!("c_{}", &name[..name.len().min(50)])
     }
 
-    pub fn runs_on(&self, family: Family) -> bool {
-        self.on.contains(&family)
+    pub fn runs_on(&self, flavor: Flavor) -> bool {
+        self.on.contains(&flavor)
     }
 }

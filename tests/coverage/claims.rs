@@ -12,9 +12,9 @@ use super::case::Outcome;
 use super::cases;
 use super::columns::COLUMNS;
 use super::events::{Fate, ROWS};
-use crate::support::Family;
+use crate::support::Flavor;
 
-const FAMILIES: [Family; 2] = [Family::Mariadb, Family::Mysql];
+const FLAVORS: [Flavor; 2] = [Flavor::Mariadb, Flavor::Mysql];
 
 #[test]
 fn every_event_type_is_in_the_table_once() {
@@ -25,27 +25,27 @@ fn every_event_type_is_in_the_table_once() {
 #[test]
 fn what_is_said_of_an_event_is_shown() {
     for row in ROWS {
-        for family in FAMILIES {
+        for flavor in FLAVORS {
             let shown = |case: &super::Case| {
-                let fits = match (row.fate(family), case.outcome) {
+                let fits = match (row.fate(flavor), case.outcome) {
                     (Fate::Stops(alarm), Outcome::Stops(found)) => alarm == found,
                     (Fate::Stops(_), Outcome::Applied) | (Fate::Never, _) => false,
                     (_, outcome) => outcome == Outcome::Applied,
                 };
-                fits && case.runs_on(family) && case.events.contains(&row.kind)
+                fits && case.runs_on(flavor) && case.events.contains(&row.kind)
             };
-            let claim = row.fate(family) != Fate::Never;
+            let claim = row.fate(flavor) != Fate::Never;
             let by_case = cases().any(shown);
             assert!(
                 !claim || by_case || !row.elsewhere.is_empty(),
-                "no case on {family} shows that {} is {:?}",
+                "no case on {flavor} shows that {} is {:?}",
                 row.kind,
-                row.fate(family)
+                row.fate(flavor)
             );
             let wrong = cases()
-                .filter(|case| case.runs_on(family) && case.events.contains(&row.kind))
+                .filter(|case| case.runs_on(flavor) && case.events.contains(&row.kind))
                 .find(|_| !claim);
-            assert!(wrong.is_none(), "{wrong:?} names {} on {family}", row.kind);
+            assert!(wrong.is_none(), "{wrong:?} names {} on {flavor}", row.kind);
         }
     }
 }
@@ -53,10 +53,10 @@ fn what_is_said_of_an_event_is_shown() {
 #[test]
 fn what_is_said_of_a_column_type_is_shown() {
     for column in COLUMNS {
-        for family in FAMILIES {
+        for flavor in FLAVORS {
             let shown =
-                cases().any(|case| case.runs_on(family) && case.columns.contains(&column.code));
-            assert_eq!(shown, column.written_by(family), "{} on {family}", column.name);
+                cases().any(|case| case.runs_on(flavor) && case.columns.contains(&column.code));
+            assert_eq!(shown, column.written_by(flavor), "{} on {flavor}", column.name);
         }
     }
     let known: BTreeSet<u8> = COLUMNS.iter().map(|column| column.code).collect();
@@ -67,9 +67,9 @@ fn what_is_said_of_a_column_type_is_shown() {
 
 #[test]
 fn each_case_has_a_database_of_its_own() {
-    for family in FAMILIES {
+    for flavor in FLAVORS {
         let mut seen = BTreeSet::new();
-        for case in cases().filter(|case| case.runs_on(family)) {
+        for case in cases().filter(|case| case.runs_on(flavor)) {
             assert!(seen.insert(case.database()), "{}", case.name);
         }
     }

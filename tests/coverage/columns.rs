@@ -1,8 +1,8 @@
 //! Every type code that a table map may hold.
 
-use crate::support::Family;
+use crate::support::Flavor;
 
-/// A type: code, name, and whether a server of the family writes it (and it is then applied).
+/// A type: code, name, and whether a server of the flavor writes it (and it is then applied).
 pub struct Column {
     pub code: u8,
     pub name: &'static str,
@@ -13,10 +13,10 @@ pub struct Column {
 }
 
 impl Column {
-    pub fn written_by(&self, family: Family) -> bool {
-        match family {
-            Family::Mariadb => self.mariadb,
-            Family::Mysql => self.mysql,
+    pub fn written_by(&self, flavor: Flavor) -> bool {
+        match flavor {
+            Flavor::Mariadb => self.mariadb,
+            Flavor::Mysql => self.mysql,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use plimsoll::binlog::EventKind;
 
-use crate::support::Family;
+use crate::support::Flavor;
 
 /// What becomes of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub enum Fate {
     Checked,
     /// The replicas stop with this in their alarm.
     Stops(&'static str),
-    /// A server of this family does not write it.
+    /// A server of this flavor does not write it.
     Never,
 }
 
@@ -28,10 +28,10 @@ pub struct Row {
 }
 
 impl Row {
-    pub fn fate(&self, family: Family) -> Fate {
-        match family {
-            Family::Mariadb => self.mariadb,
-            Family::Mysql => self.mysql,
+    pub fn fate(&self, flavor: Flavor) -> Fate {
+        match flavor {
+            Flavor::Mariadb => self.mariadb,
+            Flavor::Mysql => self.mysql,
         }
     }
 

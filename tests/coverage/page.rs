@@ -8,7 +8,7 @@ use super::case::Outcome;
 use super::columns::COLUMNS;
 use super::events::{Fate, ROWS};
 use super::{TOPICS, cases};
-use crate::support::Family;
+use crate::support::Flavor;
 
 const HEAD: &str = "# Binlog event and column type coverage
 
@@ -56,8 +56,8 @@ fn project(file: &str) -> PathBuf {
 }
 
 /// Notes the version that the cases have run on. Says so where the page does not name it.
-pub fn ran_on(family: Family, version: &str) -> anyhow::Result<()> {
-    let line = format!("{family} {version}");
+pub fn ran_on(flavor: Flavor, version: &str) -> anyhow::Result<()> {
+    let line = format!("{flavor} {version}");
     let text = std::fs::read_to_string(project(VERSIONS)).unwrap_or_default();
     if text.lines().any(|known| known == line) {
         return Ok(());
@@ -73,9 +73,9 @@ pub fn ran_on(family: Family, version: &str) -> anyhow::Result<()> {
     Ok(std::fs::write(project(VERSIONS), text)?)
 }
 
-fn versions(family: Family) -> String {
+fn versions(flavor: Flavor) -> String {
     let text = std::fs::read_to_string(project(VERSIONS)).unwrap_or_default();
-    let own = format!("{family} ");
+    let own = format!("{flavor} ");
     text.lines().filter_map(|line| line.strip_prefix(&own)).collect::<Vec<_>>().join(", ")
 }
 
@@ -103,7 +103,7 @@ fn shown_by(names: impl Fn(&super::Case) -> bool, elsewhere: &str) -> String {
 }
 
 fn render() -> String {
-    let (mariadb, mysql) = (versions(Family::Mariadb), versions(Family::Mysql));
+    let (mariadb, mysql) = (versions(Flavor::Mariadb), versions(Flavor::Mysql));
     let columns = format!("MariaDB {mariadb} | MySQL {mysql}");
     let mut page = String::from(HEAD);
     let mut line = |text: String| writeln!(page, "{text}").expect("a String");
@@ -139,7 +139,7 @@ fn render() -> String {
     for (topic, cases) in TOPICS {
         line(format!("\n## {topic}\n\n| case | servers | outcome | note |\n|---|---|---|---|"));
         for case in *cases {
-            let on: Vec<&str> = case.on.iter().map(|family| name_of(*family)).collect();
+            let on: Vec<&str> = case.on.iter().map(|flavor| name_of(*flavor)).collect();
             let outcome = match case.outcome {
                 Outcome::Applied => "applied".to_owned(),
                 Outcome::Stops(alarm) => format!("stops: {alarm}"),
@@ -151,10 +151,10 @@ fn render() -> String {
     page + KNOWN
 }
 
-fn name_of(family: Family) -> &'static str {
-    match family {
-        Family::Mariadb => "MariaDB",
-        Family::Mysql => "MySQL",
+fn name_of(flavor: Flavor) -> &'static str {
+    match flavor {
+        Flavor::Mariadb => "MariaDB",
+        Flavor::Mysql => "MySQL",
     }
 }
 

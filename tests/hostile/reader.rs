@@ -129,7 +129,7 @@ fn epoch(number: u32) -> Epoch {
     Epoch::new(number).expect("not 0")
 }
 
-/// A log of three epochs in many segments, with every kind of record and both families' GTIDs.
+/// A log of three epochs in many segments, with every kind of record and both flavors' GTIDs.
 fn make(dir: &Path) -> Result<()> {
     let (cluster, incarnation) = (ClusterId::from_bytes([3; 16]), Incarnation::from_bytes([4; 16]));
     let mut log = Log::create(dir, cluster, incarnation, LogOptions { segment_bytes: 8192 })?;

@@ -1,4 +1,4 @@
-//! Tests against real servers of both families.
+//! Tests against real servers of both flavors.
 
 mod applications;
 pub mod apply;

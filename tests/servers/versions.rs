@@ -9,60 +9,60 @@ use super::router::login::tls::clients_connect_with_their_defaults;
 use crate::coverage::types;
 use crate::support::ledger::Ledger;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, run, sql, verify, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, run, sql, verify, wait,
 };
 
 const SOON: Duration = Duration::from_secs(60);
 
 #[test]
 fn mariadb_10_11() {
-    run(Family::Mariadb, |family| types_failover_verify(family, "10.11"));
+    run(Flavor::Mariadb, |flavor| types_failover_verify(flavor, "10.11"));
 }
 
 #[test]
 fn mariadb_11_8() {
-    run(Family::Mariadb, |family| types_failover_verify(family, "11.8"));
+    run(Flavor::Mariadb, |flavor| types_failover_verify(flavor, "11.8"));
 }
 
 #[test]
 fn mysql_8_0() {
-    run(Family::Mysql, |family| types_failover_verify(family, "8.0"));
+    run(Flavor::Mysql, |flavor| types_failover_verify(flavor, "8.0"));
 }
 
 #[test]
 fn mysql_8_4() {
-    run(Family::Mysql, |family| types_failover_verify(family, "8.4"));
+    run(Flavor::Mysql, |flavor| types_failover_verify(flavor, "8.4"));
 }
 
 #[test]
 fn mysql_9() {
-    run(Family::Mysql, |family| types_failover_verify(family, "9"));
+    run(Flavor::Mysql, |flavor| types_failover_verify(flavor, "9"));
 }
 
 #[test]
 fn postgresql_18() {
-    run(Family::Mariadb, |family| super::postgres::playground::follows(family, Some("18")));
+    run(Flavor::Mariadb, |flavor| super::postgres::playground::follows(flavor, Some("18")));
 }
 
-async fn types_failover_verify(family: Family, series: &str) -> Result<()> {
+async fn types_failover_verify(flavor: Flavor, series: &str) -> Result<()> {
     let arguments =
         ["--server-version", series, "--promote", "auto", "--replicas", "1", "--witnesses", "1"];
     // Each flavor's newest client comes with these servers.
     let has_client = ["11.8", "9"].contains(&series);
     let routers = ["--routers", if has_client { "1" } else { "0" }];
-    let play = Playground::start_with(family, &[&arguments[..], &routers].concat()).await?;
+    let play = Playground::start_with(flavor, &[&arguments[..], &routers].concat()).await?;
     if has_client {
-        clients_connect_with_their_defaults(&play, family).await?;
+        clients_connect_with_their_defaults(&play, flavor).await?;
     }
     let source = play.source()?;
     let version = sql::version(&source).await?;
     ensure!(format!("{}.{}", version.0, version.1).starts_with(series), "{version:?} runs");
     let (code, text, said) = ran(&play, &["s1", "s2"], &[]).await?;
     ensure!(code == 0 && !text.contains("untested"), "{text}{said}");
-    let known = types::CASES.iter().filter(|case| case.runs_on(family) && case.since <= version);
+    let known = types::CASES.iter().filter(|case| case.runs_on(flavor) && case.since <= version);
     // The large value would take most of the time; `coverage` has it.
     for case in known.filter(|case| case.name != "A BLOB of 20 MB") {
-        written(&play, family, case).await.with_context(|| format!("case {:?}", case.name))?;
+        written(&play, flavor, case).await.with_context(|| format!("case {:?}", case.name))?;
     }
     // MariaDB 11 picks a character set's collation by a session variable; `verify` compares the results.
     let collations = [
@@ -95,12 +95,12 @@ async fn types_failover_verify(family: Family, series: &str) -> Result<()> {
 
 #[test]
 fn an_unsupported_version_is_refused_by_name_and_left_unchanged() {
-    run(Family::Mariadb, async |family| {
+    run(Flavor::Mariadb, async |flavor| {
         // MariaDB reports whatever version it is told to.
         let options = ["version=10.2.44-MariaDB", "sync_binlog=0", "read_only=OFF"];
         let options = options.map(|option| ["--server-option", option]).concat();
         let play = Playground::start_with(
-            family,
+            flavor,
             &[&["--bare", "--replicas", "1"], &options[..]].concat(),
         )
         .await?;

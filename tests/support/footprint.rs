@@ -1,7 +1,7 @@
 //! Options that make a test cluster small. Allocating and zeroing memory and files is much of the cost of a start.
 //! None of them changes durability, the binlog or the result of a statement.
 
-use super::Family;
+use super::Flavor;
 
 const BOTH: [&str; 7] = [
     "innodb_log_buffer_size=2M",
@@ -26,12 +26,12 @@ pub const POSTGRES: [&str; 2] = ["shared_buffers=16MB", "jit=off"];
 pub const SEGMENT: &str = "segment = \"4MiB\"";
 
 /// Playground arguments to put before the test's `own`, which override them.
-pub fn arguments(family: Family, own: &[&str]) -> Vec<&'static str> {
-    let flavor: &[&str] = match family {
-        Family::Mariadb => &MARIADB,
-        Family::Mysql => &MYSQL,
+pub fn arguments(flavor: Flavor, own: &[&str]) -> Vec<&'static str> {
+    let specific: &[&str] = match flavor {
+        Flavor::Mariadb => &MARIADB,
+        Flavor::Mysql => &MYSQL,
     };
-    let options = BOTH.iter().chain(flavor);
+    let options = BOTH.iter().chain(specific);
     let mut all: Vec<&str> = options.flat_map(|option| ["--server-option", option]).collect();
     if own.contains(&"--postgres-replicas") {
         all.extend(POSTGRES.iter().flat_map(|option| ["--postgres-option", option]));

@@ -43,34 +43,34 @@ pub const TEST_MAX: Duration = Duration::from_secs(600);
 
 /// Which servers a test runs on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Family {
+pub enum Flavor {
     Mariadb,
     Mysql,
 }
 
-impl fmt::Display for Family {
+impl fmt::Display for Flavor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Family::Mariadb => "mariadb",
-            Family::Mysql => "mysql",
+            Flavor::Mariadb => "mariadb",
+            Flavor::Mysql => "mysql",
         })
     }
 }
 
 /// Runs one test on a runtime of its own; panics with the error and what the cluster said.
-pub fn run<F>(family: Family, test: impl FnOnce(Family) -> F)
+pub fn run<F>(flavor: Flavor, test: impl FnOnce(Flavor) -> F)
 where
     F: Future<Output = Result<()>>,
 {
-    run_within(TEST_MAX, family, test);
+    run_within(TEST_MAX, flavor, test);
 }
 
 /// As [`run`], for one that may take longer.
-pub fn run_within<F>(within: Duration, family: Family, test: impl FnOnce(Family) -> F)
+pub fn run_within<F>(within: Duration, flavor: Flavor, test: impl FnOnce(Flavor) -> F)
 where
     F: Future<Output = Result<()>>,
 {
-    in_turn(&format!("on {family}"), within, test(family));
+    in_turn(&format!("on {flavor}"), within, test(flavor));
 }
 
 /// Runs one test when few enough others have a cluster, on a runtime of its own; panics with its error.
@@ -104,23 +104,23 @@ fn record_failure(message: &str) {
     }
 }
 
-/// Makes each named `async fn(Family) -> Result<()>` a test on both flavors, and those in a trailing
+/// Makes each named `async fn(Flavor) -> Result<()>` a test on both flavors, and those in a trailing
 /// `; mariadb: ...` or `; mysql: ...` list a test on that flavor only.
-macro_rules! on_both_families {
+macro_rules! on_both_flavors {
     ($($test:ident),+ $(,)? $(; mariadb: $($mariadb:ident),+)? $(; mysql: $($mysql:ident),+)?) => {
-        crate::support::on_one_family!(mariadb, Mariadb, $($test)+ $($($mariadb)+)?);
-        crate::support::on_one_family!(mysql, Mysql, $($test)+ $($($mysql)+)?);
+        crate::support::on_one_flavor!(mariadb, Mariadb, $($test)+ $($($mariadb)+)?);
+        crate::support::on_one_flavor!(mysql, Mysql, $($test)+ $($($mysql)+)?);
     };
 }
-pub(crate) use on_both_families;
+pub(crate) use on_both_flavors;
 
-macro_rules! on_one_family {
-    ($module:ident, $family:ident, $($test:ident)+) => {
+macro_rules! on_one_flavor {
+    ($module:ident, $flavor:ident, $($test:ident)+) => {
         mod $module {
             $(#[test] fn $test() {
-                crate::support::run(crate::support::Family::$family, super::$test);
+                crate::support::run(crate::support::Flavor::$flavor, super::$test);
             })+
         }
     };
 }
-pub(crate) use on_one_family;
+pub(crate) use on_one_flavor;

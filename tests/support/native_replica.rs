@@ -4,30 +4,30 @@ use mysql_async::Row;
 
 use super::operator::SOON;
 use super::playground::Server;
-use super::{Context, Family, Playground, Result, ensure, sql, wait};
+use super::{Context, Flavor, Playground, Result, ensure, sql, wait};
 
 pub struct NativeReplica {
     pub play: Playground,
     pub server: Server,
-    family: Family,
+    flavor: Flavor,
 }
 
 impl NativeReplica {
     /// It has `server_id` 900.
-    pub async fn start(family: Family) -> Result<NativeReplica> {
-        NativeReplica::start_with(family, &[]).await
+    pub async fn start(flavor: Flavor) -> Result<NativeReplica> {
+        NativeReplica::start_with(flavor, &[]).await
     }
 
     /// `options` are further arguments of the playground.
-    pub async fn start_with(family: Family, options: &[&str]) -> Result<NativeReplica> {
+    pub async fn start_with(flavor: Flavor, options: &[&str]) -> Result<NativeReplica> {
         let alone = ["--bare", "--replicas", "0", "--server-option", "server-id=900"];
-        let play = Playground::start_with(family, &[&alone, options].concat()).await?;
+        let play = Playground::start_with(flavor, &[&alone, options].concat()).await?;
         let server = Server { name: "the native replica".to_owned(), ..play.source()? };
-        Ok(NativeReplica { play, server, family })
+        Ok(NativeReplica { play, server, flavor })
     }
 
     pub async fn follow(&self, source: &Server) -> Result<()> {
-        let change = change_source(source, self.family);
+        let change = change_source(source, self.flavor);
         sql::run(&self.server, &["STOP REPLICA", &change, "START REPLICA"]).await
     }
 
@@ -37,12 +37,12 @@ impl NativeReplica {
 
     /// Stops replicating, and takes `gtids` as all that it has.
     pub async fn set_position(&self, gtids: &str) -> Result<()> {
-        let (reset, variable) = match self.family {
-            Family::Mariadb => ("RESET MASTER", "gtid_slave_pos"),
-            Family::Mysql if sql::version(&self.server).await? < (8, 2) => {
+        let (reset, variable) = match self.flavor {
+            Flavor::Mariadb => ("RESET MASTER", "gtid_slave_pos"),
+            Flavor::Mysql if sql::version(&self.server).await? < (8, 2) => {
                 ("RESET MASTER", "gtid_purged")
             }
-            Family::Mysql => ("RESET BINARY LOGS AND GTIDS", "gtid_purged"),
+            Flavor::Mysql => ("RESET BINARY LOGS AND GTIDS", "gtid_purged"),
         };
         let position = format!("SET GLOBAL {variable} = '{gtids}'");
         sql::run(&self.server, &["STOP REPLICA", "RESET REPLICA", reset, &position]).await
@@ -53,7 +53,7 @@ impl NativeReplica {
         let row: Row =
             sql::rows(&self.server, "SHOW REPLICA STATUS").await?.pop().context("no channel")?;
         let field = |name: String| row.get::<String, _>(name.as_str()).unwrap_or_default();
-        let word = if self.family == Family::Mariadb { "Slave" } else { "Replica" };
+        let word = if self.flavor == Flavor::Mariadb { "Slave" } else { "Replica" };
         let ended = ["IO", "SQL"]
             .into_iter()
             .filter(|thread| field(format!("{word}_{thread}_Running")) == "No");
@@ -87,10 +87,10 @@ impl NativeReplica {
 }
 
 /// The statement that makes a server replicate from `source` by GTID.
-pub fn change_source(source: &Server, family: Family) -> String {
-    let (statement, word, by_gtid) = match family {
-        Family::Mariadb => ("CHANGE MASTER TO", "MASTER", "MASTER_USE_GTID=slave_pos"),
-        Family::Mysql => (
+pub fn change_source(source: &Server, flavor: Flavor) -> String {
+    let (statement, word, by_gtid) = match flavor {
+        Flavor::Mariadb => ("CHANGE MASTER TO", "MASTER", "MASTER_USE_GTID=slave_pos"),
+        Flavor::Mysql => (
             "CHANGE REPLICATION SOURCE TO",
             "SOURCE",
             "SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1",

@@ -8,7 +8,7 @@ use anyhow::Result;
 pub use plimsoll_driver::ready::*;
 pub use plimsoll_driver::{Signal, end_with_this_thread, exists, send};
 
-use super::{Family, footprint};
+use super::{Flavor, footprint};
 
 /// The binary under test.
 pub const PLIMSOLL: &str = env!("CARGO_BIN_EXE_plimsoll");
@@ -30,57 +30,57 @@ const SEVERAL_SESSIONS: (&str, &str) = ("PLIMSOLL_APPLY_SESSIONS", "8:200");
 
 impl Playground {
     /// A source and two replicas.
-    pub async fn start(family: Family) -> Result<Playground> {
-        Playground::start_with(family, &[]).await
+    pub async fn start(flavor: Flavor) -> Result<Playground> {
+        Playground::start_with(flavor, &[]).await
     }
 
     /// A source and one replica, both of which a COMMIT needs. The cheapest cluster.
-    pub async fn start_pair(family: Family, arguments: &[&str]) -> Result<Playground> {
-        Playground::start_with(family, &[&["--replicas", "1"], arguments].concat()).await
+    pub async fn start_pair(flavor: Flavor, arguments: &[&str]) -> Result<Playground> {
+        Playground::start_with(flavor, &[&["--replicas", "1"], arguments].concat()).await
     }
 
     /// A source, one replica and `witness-1`: a quorum of two out of three, without a third server.
-    pub async fn start_with_witness(family: Family, arguments: &[&str]) -> Result<Playground> {
-        Playground::start_pair(family, &[&["--witnesses", "1"], arguments].concat()).await
+    pub async fn start_with_witness(flavor: Flavor, arguments: &[&str]) -> Result<Playground> {
+        Playground::start_pair(flavor, &[&["--witnesses", "1"], arguments].concat()).await
     }
 
     /// A source and the PostgreSQL replica `pg1`, both of which a COMMIT needs. Add `--witnesses 1` to write
     /// while `pg1-agent` is down, or `--replicas 1` for that and a failover.
-    pub async fn start_with_postgres(family: Family, arguments: &[&str]) -> Result<Playground> {
+    pub async fn start_with_postgres(flavor: Flavor, arguments: &[&str]) -> Result<Playground> {
         let replicas: &[&str] =
             if arguments.contains(&"--replicas") { &[] } else { &["--replicas", "0"] };
         let all = [&["--postgres-replicas", "1"], replicas, arguments].concat();
-        Playground::start_with(family, &all).await
+        Playground::start_with(flavor, &all).await
     }
 
     /// With more arguments. Returns when the cluster is usable.
-    pub async fn start_with(family: Family, arguments: &[&str]) -> Result<Playground> {
-        Playground::start_by(Command::new(PLIMSOLL), family, arguments).await
+    pub async fn start_with(flavor: Flavor, arguments: &[&str]) -> Result<Playground> {
+        Playground::start_by(Command::new(PLIMSOLL), flavor, arguments).await
     }
 
     /// With replicas that apply the smallest backlog on several sessions.
-    pub async fn start_parallel(family: Family, arguments: &[&str]) -> Result<Playground> {
+    pub async fn start_parallel(flavor: Flavor, arguments: &[&str]) -> Result<Playground> {
         let mut command = Command::new(PLIMSOLL);
         command.envs([SEVERAL_SESSIONS]);
-        Playground::start_by(command, family, arguments).await
+        Playground::start_by(command, flavor, arguments).await
     }
 
     /// In a mount namespace of its own: what is mounted there goes with it. Needs root. Replicas apply as with
     /// [`Playground::start_parallel`].
-    pub async fn start_in_own_mounts(family: Family, arguments: &[&str]) -> Result<Playground> {
+    pub async fn start_in_own_mounts(flavor: Flavor, arguments: &[&str]) -> Result<Playground> {
         super::privileges::require_mounts()?;
         let mut command = Command::new("unshare");
         command.args(["--mount", "--propagation", "private", PLIMSOLL]).envs([SEVERAL_SESSIONS]);
-        Playground::start_by(command, family, arguments).await
+        Playground::start_by(command, flavor, arguments).await
     }
 
     /// By this command, which ends in our program's name.
     pub async fn start_by(
         command: Command,
-        family: Family,
+        flavor: Flavor,
         arguments: &[&str],
     ) -> Result<Playground> {
-        let command = Playground::command(command, family, arguments);
+        let command = Playground::command(command, flavor, arguments);
         Playground::usable(plimsoll_driver::Playground::spawn(Path::new(PLIMSOLL), command)?).await
     }
 
@@ -88,11 +88,11 @@ impl Playground {
     /// writing and flushing it.
     pub async fn start_on_disk(
         command: Command,
-        family: Family,
+        flavor: Flavor,
         arguments: &[&str],
     ) -> Result<Playground> {
         let (command, parent) =
-            (Playground::command(command, family, arguments), std::env::temp_dir());
+            (Playground::command(command, flavor, arguments), std::env::temp_dir());
         Playground::usable(plimsoll_driver::Playground::spawn_in(
             &parent,
             Path::new(PLIMSOLL),
@@ -101,9 +101,9 @@ impl Playground {
         .await
     }
 
-    fn command(mut command: Command, family: Family, arguments: &[&str]) -> Command {
-        command.args(["playground", "--server", &family.to_string()]);
-        command.args(footprint::arguments(family, arguments)).args(arguments);
+    fn command(mut command: Command, flavor: Flavor, arguments: &[&str]) -> Command {
+        command.args(["playground", "--server", &flavor.to_string()]);
+        command.args(footprint::arguments(flavor, arguments)).args(arguments);
         if !arguments.contains(&"--promote") {
             // A test that kills the source's server mostly wants the same one back.
             command.args(["--promote", "manual"]);

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
 use super::playground::Server;
-use super::{Context, Family, Playground, Result, ensure};
+use super::{Context, Flavor, Playground, Result, ensure};
 
-/// The family's own client, with what the documentation says.
+/// The flavor's own client, with what the documentation says.
 pub fn client(target: &Server) -> Result<Command> {
     let mut command = tool(target, "usr/bin/mysql", "mariadb")?;
     command.args(["--binary-mode", "--comments", "--max-allowed-packet=1G"]);
@@ -47,14 +47,14 @@ pub async fn run(command: &mut Command) -> Result<String> {
 /// Dumps the databases as docs/operate/backup-restore.md says, into a file of the playground.
 pub async fn dump(
     play: &Playground,
-    family: Family,
+    flavor: Flavor,
     server: &Server,
     arguments: &[&str],
 ) -> Result<PathBuf> {
     let file = play.dir().join(format!("{}.sql", server.name));
-    let position = match family {
-        Family::Mariadb => &["--master-data=2"][..],
-        Family::Mysql => &["--source-data=2", "--set-gtid-purged=COMMENTED"],
+    let position = match flavor {
+        Flavor::Mariadb => &["--master-data=2"][..],
+        Flavor::Mysql => &["--source-data=2", "--set-gtid-purged=COMMENTED"],
     };
     let mut dump = tool(server, "usr/bin/mysqldump", "mariadb-dump")?;
     dump.args(["--single-transaction", "--routines", "--events", "--add-drop-database"]);

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use mysql_async::prelude::{FromRow, Queryable};
 use mysql_async::{Conn, OptsBuilder};
 
-use super::Family;
+use super::Flavor;
 use super::playground::Server;
 
 /// A login that takes longer is none.
@@ -60,10 +60,10 @@ pub async fn number(server: &Server, query: &str) -> Result<u64> {
 }
 
 /// Lets COMMITs return without anybody's ACK, those that wait now too: for servers whose agent is dead.
-pub async fn unprotect(server: &Server, family: Family) -> Result<()> {
-    let off = match family {
-        Family::Mariadb => "SET GLOBAL rpl_semi_sync_master_enabled = 0",
-        Family::Mysql => "SET GLOBAL rpl_semi_sync_source_enabled = 0",
+pub async fn unprotect(server: &Server, flavor: Flavor) -> Result<()> {
+    let off = match flavor {
+        Flavor::Mariadb => "SET GLOBAL rpl_semi_sync_master_enabled = 0",
+        Flavor::Mysql => "SET GLOBAL rpl_semi_sync_source_enabled = 0",
     };
     run(server, &[off]).await
 }
@@ -76,9 +76,9 @@ pub async fn version(server: &Server) -> Result<(u32, u32)> {
 }
 
 /// The binlog's end, `FILE:POS`.
-pub async fn binlog_end(server: &Server, family: Family) -> Result<String> {
-    let show = match family {
-        Family::Mysql if version(server).await? >= (8, 2) => "SHOW BINARY LOG STATUS",
+pub async fn binlog_end(server: &Server, flavor: Flavor) -> Result<String> {
+    let show = match flavor {
+        Flavor::Mysql if version(server).await? >= (8, 2) => "SHOW BINARY LOG STATUS",
         _ => "SHOW MASTER STATUS",
     };
     let row: mysql_async::Row = rows(server, show).await?.pop().context("no binlog")?;
@@ -88,10 +88,10 @@ pub async fn binlog_end(server: &Server, family: Family) -> Result<String> {
 }
 
 /// Has a server follow `source` natively once it is started, from `FILE:POS` on.
-pub fn follow(source: &Server, family: Family, from: &str) -> String {
-    let (statement, word, more) = match family {
-        Family::Mariadb => ("CHANGE MASTER TO", "MASTER", ""),
-        Family::Mysql => ("CHANGE REPLICATION SOURCE TO", "SOURCE", ", GET_SOURCE_PUBLIC_KEY=1"),
+pub fn follow(source: &Server, flavor: Flavor, from: &str) -> String {
+    let (statement, word, more) = match flavor {
+        Flavor::Mariadb => ("CHANGE MASTER TO", "MASTER", ""),
+        Flavor::Mysql => ("CHANGE REPLICATION SOURCE TO", "SOURCE", ", GET_SOURCE_PUBLIC_KEY=1"),
     };
     let Server { host, port, user, password, .. } = source;
     let (file, offset) = from.split_once(':').unwrap_or((from, "4"));
@@ -102,10 +102,10 @@ pub fn follow(source: &Server, family: Family, from: &str) -> String {
 }
 
 /// All transactions that the binlog names, as a GTID set without blanks.
-pub async fn gtids(server: &Server, family: Family) -> Result<String> {
-    let query = match family {
-        Family::Mariadb => "SELECT @@global.gtid_binlog_pos",
-        Family::Mysql => "SELECT @@global.gtid_executed",
+pub async fn gtids(server: &Server, flavor: Flavor) -> Result<String> {
+    let query = match flavor {
+        Flavor::Mariadb => "SELECT @@global.gtid_binlog_pos",
+        Flavor::Mysql => "SELECT @@global.gtid_executed",
     };
     let text: String = rows(server, query).await?.pop().context("no GTIDs")?;
     Ok(text.split_whitespace().collect())

@@ -17,7 +17,7 @@ use plimsoll::protocol;
 use plimsoll::tail::{AckSender, DumpRefusal, Error, StartAt, Tail, TailOptions, Tailed};
 use wal::{BinlogPosition, Transaction};
 
-use super::Family;
+use super::Flavor;
 
 /// What a check returns.
 pub type Outcome = Result<(), Box<dyn StdError + Send + Sync>>;
@@ -35,7 +35,7 @@ pub struct Target {
     /// Its password.
     pub password: String,
     /// Whose.
-    pub family: Family,
+    pub flavor: Flavor,
 }
 
 impl Target {
@@ -81,9 +81,9 @@ impl Target {
     }
 
     async fn binlog_end(&self, sql: &mut Conn) -> Res<BinlogPosition> {
-        let statement = match self.family {
-            Family::Mysql => "SHOW BINARY LOG STATUS",
-            Family::Mariadb => "SHOW MASTER STATUS",
+        let statement = match self.flavor {
+            Flavor::Mysql => "SHOW BINARY LOG STATUS",
+            Flavor::Mariadb => "SHOW MASTER STATUS",
         };
         let row: Option<mysql_async::Row> = sql.query_first(statement).await?;
         let row = row.ok_or("the binlog is off")?;
@@ -92,9 +92,9 @@ impl Target {
     }
 
     async fn gtids(&self, sql: &mut Conn) -> Res<GtidSet> {
-        let statement = match self.family {
-            Family::Mysql => "SELECT @@global.gtid_executed",
-            Family::Mariadb => "SELECT @@global.gtid_binlog_pos",
+        let statement = match self.flavor {
+            Flavor::Mysql => "SELECT @@global.gtid_executed",
+            Flavor::Mariadb => "SELECT @@global.gtid_binlog_pos",
         };
         let text: Option<String> = sql.query_first(statement).await?;
         Ok(text.unwrap_or_default().parse()?)
@@ -102,8 +102,8 @@ impl Target {
 
     async fn semi_sync(&self, sql: &mut Conn, on: bool) -> Outcome {
         let on = u8::from(on);
-        let statements = match self.family {
-            Family::Mysql => {
+        let statements = match self.flavor {
+            Flavor::Mysql => {
                 // Already there: an error that does not matter.
                 let install = "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'";
                 drop(sql.query_drop(install).await);
@@ -112,7 +112,7 @@ impl Target {
                     format!("SET GLOBAL rpl_semi_sync_source_enabled={on}"),
                 ]
             }
-            Family::Mariadb => vec![
+            Flavor::Mariadb => vec![
                 "SET GLOBAL rpl_semi_sync_master_timeout=60000".to_owned(),
                 "SET GLOBAL rpl_semi_sync_master_wait_point=AFTER_SYNC".to_owned(),
                 format!("SET GLOBAL rpl_semi_sync_master_enabled={on}"),
@@ -201,13 +201,13 @@ async fn without_privilege(target: &Target, sql: &mut Conn, end: BinlogPosition)
 }
 
 async fn make_accounts(target: &Target, sql: &mut Conn) -> Res<Vec<&'static str>> {
-    let candidates = match target.family {
-        Family::Mysql => vec![
+    let candidates = match target.flavor {
+        Flavor::Mysql => vec![
             ("tail_sha2", "caching_sha2_password BY"),
             ("tail_native", "mysql_native_password BY"),
             ("tail_sha256", "sha256_password BY"),
         ],
-        Family::Mariadb => {
+        Flavor::Mariadb => {
             drop(sql.query_drop("INSTALL SONAME 'auth_ed25519'").await);
             vec![
                 ("tail_native", "mysql_native_password USING PASSWORD"),
@@ -218,9 +218,9 @@ async fn make_accounts(target: &Target, sql: &mut Conn) -> Res<Vec<&'static str>
     let mut made = Vec::new();
     for (user, with) in candidates {
         sql.query_drop(format!("DROP USER IF EXISTS {user}@'%'")).await?;
-        let password = match target.family {
-            Family::Mysql => "'s3cret ä'",
-            Family::Mariadb => "('s3cret ä')",
+        let password = match target.flavor {
+            Flavor::Mysql => "'s3cret ä'",
+            Flavor::Mariadb => "('s3cret ä')",
         };
         // A plugin that this server does not have any more.
         if sql
@@ -259,9 +259,9 @@ async fn refuses_certificates(target: &Target, end: BinlogPosition, ca: PathBuf)
     // The certificate that MySQL makes for itself names no host; MariaDB's is made by the caller, for
     // the address.
     options.server.tls = TlsMode::VerifyFull { ca };
-    match (Tail::open(options.clone()).await, target.family) {
-        (Ok(_), Family::Mariadb)
-        | (Err(Error::Connection(protocol::Error::Tls { .. })), Family::Mysql) => {}
+    match (Tail::open(options.clone()).await, target.flavor) {
+        (Ok(_), Flavor::Mariadb)
+        | (Err(Error::Connection(protocol::Error::Tls { .. })), Flavor::Mysql) => {}
         (unexpected, _) => return Err(format!("in full: {unexpected:?}").into()),
     }
     options.server.host = "localhost".to_owned();
@@ -437,12 +437,12 @@ impl Target {
     /// GTIDs that this server has never seen, in its own name.
     async fn gtids_ahead(&self, sql: &mut Conn) -> Res<GtidSet> {
         let mut gtids = self.gtids(sql).await?;
-        let ahead = match self.family {
-            Family::Mysql => {
+        let ahead = match self.flavor {
+            Flavor::Mysql => {
                 let uuid: Option<String> = sql.query_first("SELECT @@server_uuid").await?;
                 format!("{}:900000", uuid.ok_or("no uuid")?)
             }
-            Family::Mariadb => {
+            Flavor::Mariadb => {
                 let id: Option<u32> = sql.query_first("SELECT @@server_id").await?;
                 format!("0-{}-900000", id.ok_or("no server id")?)
             }
@@ -455,7 +455,7 @@ impl Target {
 /// All checks, one after another; the name of the first that fails is in the error.
 pub async fn all(target: &Target) -> Outcome {
     let named = |name: &'static str, outcome: Outcome| {
-        outcome.map_err(|error| format!("{name} ({:?}): {error:?}", target.family))
+        outcome.map_err(|error| format!("{name} ({:?}): {error:?}", target.flavor))
     };
     named("accounts_and_tls", Box::pin(accounts_and_tls(target)).await)?;
     named("semi_sync_holds_and_releases", Box::pin(semi_sync_holds_and_releases(target)).await)?;

@@ -1,5 +1,5 @@
 //! A coordinator and agents that host timestamp servers, behind lines that can be cut. There is no
-//! server of either family: none is needed for the time.
+//! server of either flavor: none is needed for the time.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

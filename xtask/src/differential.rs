@@ -4,7 +4,7 @@
 use anyhow::Result;
 
 use crate::cargo;
-use crate::servers::{self, Family, Mysql};
+use crate::servers::{self, Flavor, Mysql};
 
 /// Options of `cargo xtask differential`.
 #[derive(Debug, clap::Args)]
@@ -20,7 +20,7 @@ pub struct Args {
     sequences: usize,
     /// Only this flavor.
     #[arg(long, value_enum)]
-    server: Option<Family>,
+    server: Option<Flavor>,
     /// The seed of the first round or sequence; each further one adds one. A failure prints its own.
     #[arg(long, default_value_t = 0)]
     seed: u64,
@@ -35,7 +35,7 @@ pub struct Args {
 /// Our replica stopped or differed where the native replica followed, the router replied differently from
 /// the server, or the test could not run.
 pub fn run(args: &Args) -> Result<()> {
-    let mariadb_only = args.server == Some(Family::Mariadb);
+    let mariadb_only = args.server == Some(Flavor::Mariadb);
     servers::install(if mariadb_only { Mysql::NotNow } else { Mysql::Wanted })?;
     if args.router {
         return compare_router(args);
@@ -47,7 +47,7 @@ pub fn run(args: &Args) -> Result<()> {
     if !args.kinds.is_empty() {
         variables.push(("PLIMSOLL_TEST_KINDS", args.kinds.join(",")));
     }
-    let flavor = args.server.map_or("", Family::name);
+    let flavor = args.server.map_or("", Flavor::name);
     let filter = format!("servers::native_oracle::replicas_agree_on_{flavor}");
     cargo::run_tests(&variables, &["--workspace", "--test", "main", "--"], &filter)
 }
@@ -63,7 +63,7 @@ fn compare_router(args: &Args) -> Result<()> {
         let program = cargo::target_dir()?.join("release/plimsoll");
         variables.push(("PLIMSOLL_BIN", program.display().to_string()));
     }
-    let flavor = args.server.map_or("", Family::name);
+    let flavor = args.server.map_or("", Flavor::name);
     let filter = format!("servers::router::server_oracle::replies_agree_on_{flavor}");
     let arguments = ["--workspace", "--test", "main", "--"];
     cargo::run_tests(&variables, &arguments, &filter)

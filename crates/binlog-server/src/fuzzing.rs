@@ -1,6 +1,6 @@
 //! The entry point of the fuzz target `binlog_reader`.
 
-use plimsoll_mysql::server::{Family, Row};
+use plimsoll_mysql::server::{Flavor, Row};
 
 use crate::binlog::parse_file_name;
 use crate::dump::request::Request;
@@ -12,14 +12,14 @@ use crate::session::{account, backend};
 pub fn binlog_reader(bytes: &[u8]) {
     let settings: Row =
         bytes.split(|byte| *byte == b'|').skip(1).map(|value| Some(value.to_vec())).collect();
-    for family in [Family::Mysql, Family::Mariadb] {
+    for flavor in [Flavor::Mysql, Flavor::Mariadb] {
         for settings in [&settings, &Row::new()] {
-            if let Ok(request) = Request::parse(bytes, settings, family) {
+            if let Ok(request) = Request::parse(bytes, settings, flavor) {
                 let _ = parse_file_name(&request.file);
             }
         }
-        let _ = Effect::of(bytes, family);
-        if let Statement::Other { replacements, .. } = Statement::of(bytes, family) {
+        let _ = Effect::of(bytes, flavor);
+        if let Statement::Other { replacements, .. } = Statement::of(bytes, flavor) {
             let edited = replace(bytes, &replacements, &vec!["1".to_owned(); replacements.len()]);
             assert_eq!(replacements.is_empty(), edited == bytes);
         }

@@ -138,7 +138,7 @@ impl Agent {
     fn with_secret(coordinators: &[&str], member: &str, secret: &str) -> Agent {
         let identity = Identity::new(&cluster(secret), PeerRole::Member, member).unwrap();
         let server =
-            ServerAddress { host: member.to_owned(), port: 3306, family: None, uuid: None };
+            ServerAddress { host: member.to_owned(), port: 3306, flavor: None, uuid: None };
         let registration = Registration {
             member: MemberName::new(member).unwrap(),
             log: None,

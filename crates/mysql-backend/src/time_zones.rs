@@ -1,6 +1,6 @@
 //! The `mysql.time_zone*` tables, which `CONVERT_TZ()` and named time zones depend on.
 
-use plimsoll_mysql::server::{Error, Family, Session, quote, text};
+use plimsoll_mysql::server::{Error, Flavor, Session, quote, text};
 use serde::{Deserialize, Serialize};
 
 /// Each table and its columns, which are the same in all flavors. Only the last one may hold a comma.
@@ -97,7 +97,7 @@ impl TimeZones {
             }
         }
         session.execute("COMMIT;UNLOCK TABLES;SET autocommit=1").await?;
-        if session.family() == Family::Mariadb {
+        if session.flavor() == Flavor::Mariadb {
             // Until then, Aria's COUNT(*) has only the first INSERT into a table that was empty.
             let all = TABLES.map(|(table, _)| format!("mysql.{table}")).join(",");
             session.execute(format!("FLUSH NO_WRITE_TO_BINLOG TABLES {all}")).await?;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use plimsoll_mysql::server::{Error, Family, Session, quote, text};
+use plimsoll_mysql::server::{Error, Flavor, Session, quote, text};
 use plimsoll_mysql::sql::words;
 
 use crate::apply::sql::effect::{Ddl, Effect, TableName};
@@ -67,10 +67,10 @@ impl Views {
 
     /// Notes a statement that has been applied. Returns whether it may have changed the lists.
     /// `is_utf8`: whether its names are as the server lists them.
-    pub(crate) fn note(&self, family: Family, sql: &[u8], ddl: Ddl, is_utf8: bool) -> bool {
+    pub(crate) fn note(&self, flavor: Flavor, sql: &[u8], ddl: Ddl, is_utf8: bool) -> bool {
         let has = |wanted: &[&str]| words(sql).any(|word| wanted.contains(&word.as_str()));
         let mut stale = Stale { views: has(&["view", "rename"]), ..Stale::default() };
-        if family == Family::Mariadb {
+        if flavor == Flavor::Mariadb {
             // While the lists are being read, any table may be among them.
             let known = self.known.try_lock().ok();
             let listed = known.as_ref().map(|known| &known.tables);
@@ -136,7 +136,7 @@ impl Known {
             self.views = rows.iter().map(|row| [text(row, 0), text(row, 1)]).collect();
         }
         self.stale.views = false;
-        if session.family() == Family::Mariadb {
+        if session.flavor() == Flavor::Mariadb {
             session.execute(OUTWAIT_LOCKS).await?;
             if self.stale.all_tables {
                 let all = format!("TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}");

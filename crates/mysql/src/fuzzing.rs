@@ -108,7 +108,7 @@ fn feed_statement(event: &Event, checksum: Checksum) {
     }
 }
 
-/// Events that are then compressed in both families' ways: they come back as they went.
+/// Events that are then compressed in both flavors' ways: they come back as they went.
 pub fn payload(bytes: &[u8]) {
     let whole = Bytes::copy_from_slice(bytes);
     let packed = zstd::encode_all(bytes, 1).expect("memory is written to");
@@ -293,7 +293,7 @@ fn whole(transaction: &wal::Transaction) {
     }
 }
 
-/// GTIDs and sets of both families, as text and as MySQL's bytes.
+/// GTIDs and sets of both flavors, as text and as MySQL's bytes.
 pub fn gtid_set(bytes: &[u8]) {
     if let Ok(set) = MysqlGtidSet::decode(bytes) {
         assert_eq!(MysqlGtidSet::decode(&set.encode()).ok().as_ref(), Some(&set));

@@ -274,8 +274,8 @@ impl LogFormat {
     }
 }
 
-/// The `family` with which a member registers a PostgreSQL server.
-pub const POSTGRES_FAMILY: &str = "postgresql";
+/// The `flavor` with which a member registers a PostgreSQL server.
+pub const POSTGRES_FLAVOR: &str = "postgresql";
 
 impl Default for LogFormat {
     fn default() -> LogFormat {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 /// A server's major, minor and patch version.
 pub type Version = (u16, u16, u16);
@@ -63,19 +63,19 @@ pub enum Scope {
 /// Decides which variables a server has.
 #[derive(Debug, Clone, Copy)]
 pub struct Dialect {
-    pub family: Family,
+    pub flavor: Flavor,
     pub version: Version,
 }
 
 impl Dialect {
     fn variable(self, name: &str) -> &str {
-        let old = self.family == Family::Mariadb && self.version < (11, 1, 1);
+        let old = self.flavor == Flavor::Mariadb && self.version < (11, 1, 1);
         if old && name == ISOLATION { "tx_isolation" } else { name }
     }
 
     /// The query whose only value is for [`Variables::read`].
     pub fn query(self, scope: Scope) -> String {
-        let own: &[_] = if self.family == Family::Mariadb { &MARIADB } else { &MYSQL };
+        let own: &[_] = if self.flavor == Flavor::Mariadb { &MARIADB } else { &MYSQL };
         let own = own.iter().filter(|(_, since)| *since <= self.version).map(|(name, _)| *name);
         let (scope, more) = match scope {
             Scope::Global => (
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn only_differences_that_the_server_knows_are_set() {
-        let dialect = Dialect { family: Family::Mariadb, version: (10, 11, 0) };
+        let dialect = Dialect { flavor: Flavor::Mariadb, version: (10, 11, 0) };
         let source = Variables::read(
             b"system_zone= 00:00 ;time_zone= SYSTEM;old_mode=;transaction_isolation=A",
         );

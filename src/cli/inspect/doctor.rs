@@ -258,7 +258,7 @@ async fn examine_one(role: Option<Role>, config: &Config) -> anyhow::Result<Repo
     }
     let (role, version, findings, facts) = match Box::pin(ask(role, config, member, server)).await {
         Ok((facts, findings)) => {
-            (facts.role, format!("{} {}", facts.family, facts.version), findings, Some(facts))
+            (facts.role, format!("{} {}", facts.flavor, facts.version), findings, Some(facts))
         }
         Err(ref error @ server::Error::Answer { ref found, .. })
             if error.code() == Code::SERVER_VERSION =>
@@ -277,7 +277,7 @@ async fn examine_one(role: Option<Role>, config: &Config) -> anyhow::Result<Repo
 async fn ask_external(server: &ServerConfig) -> Result<(String, Vec<Finding>), server::Error> {
     let mut session = Session::open(server, SERVER_TIMEOUT).await?;
     let findings = plimsoll_mysql_backend::doctor::examine_external(&mut session).await?;
-    let version = format!("{} {}", session.family(), session.version());
+    let version = format!("{} {}", session.flavor(), session.version());
     session.close().await;
     Ok((version, findings))
 }

@@ -414,7 +414,7 @@ mod tests {
             server: (!witness).then(|| ServerStatus {
                 host: "127.0.0.1".to_owned(),
                 port: 3306,
-                family: None,
+                flavor: None,
             }),
             live: applied.is_some(),
             state: if applied.is_some() { "well" } else { "gone" }.to_owned(),

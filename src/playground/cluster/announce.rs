@@ -39,7 +39,7 @@ impl Cluster {
             say!("  not started: {}", waiting.join(" "));
         }
         say!("  user {}, password {}", USER, layout.password);
-        if layout.family.is_none() {
+        if layout.flavor.is_none() {
             self.announce_urls();
         }
         if !layout.bare {

@@ -48,7 +48,7 @@ impl Cluster {
 
     /// The PostgreSQL server that this agent may stop and start.
     pub(super) fn postgres_server_of(&self, agent: &str) -> Option<&Server> {
-        self.layout.agent(agent)?.1.filter(|_| self.layout.family.is_none())
+        self.layout.agent(agent)?.1.filter(|_| self.layout.flavor.is_none())
     }
 
     fn etcd_node(&self, node: &Etcd) -> Command {

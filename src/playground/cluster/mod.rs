@@ -97,8 +97,8 @@ struct Cluster {
 impl Cluster {
     fn plan(start: &Start, folder: &Folder, ready_file: ReadyFile) -> Result<Cluster> {
         let installation = start
-            .family()
-            .map(|family| Installation::find(family, start.server_version.as_deref()))
+            .flavor()
+            .map(|flavor| Installation::find(flavor, start.server_version.as_deref()))
             .transpose()?;
         let mut reserved = Reserved::default();
         let layout = Layout::plan(start, folder.path(), &mut reserved)?;
@@ -108,7 +108,7 @@ impl Cluster {
         let roles = Roles { source, timestamps: Vec::new(), leader };
         let etcd = if layout.etcd.is_empty() { None } else { Some(find_program("etcd")?) };
         let mut postgres = BTreeMap::new();
-        let names: Vec<&String> = match layout.family {
+        let names: Vec<&String> = match layout.flavor {
             Some(_) => layout.postgres.iter().map(|replica| &replica.name).collect(),
             None => layout.servers.iter().map(|server| &server.name).collect(),
         };
@@ -138,7 +138,7 @@ impl Cluster {
     async fn live(&mut self, folder: &Folder) -> Result<()> {
         let began = Instant::now();
         if let Some(installation) = &self.installation {
-            say!("{} {}", installation.family.name(), installation.version);
+            say!("{} {}", installation.flavor.name(), installation.version);
         } else {
             let data = self.postgres.values().map(Instance::data).collect();
             let leftovers = Leftovers { data, sockets: self.layout.sockets.clone() };
@@ -151,7 +151,7 @@ impl Cluster {
         let servers = self.layout.servers.len() + self.layout.postgres.len();
         for (index, name) in self.layout.names().into_iter().enumerate() {
             // A standby's agent starts it, after the base backup.
-            if self.layout.family.is_none() && (1..servers).contains(&index) {
+            if self.layout.flavor.is_none() && (1..servers).contains(&index) {
                 continue;
             }
             // An agent finds its server up; none of them would mind otherwise.

@@ -69,14 +69,14 @@ impl Source {
             check_database(&mut session, name).await?;
         }
         let missing_settings =
-            missing_settings(session.family(), &Variables::global(&mut session).await?, true);
+            missing_settings(session.flavor(), &Variables::global(&mut session).await?, true);
         let logs_column_names = logs_column_names(&mut session).await?;
         let address = match config.socket() {
             Some(socket) => socket.display().to_string(),
             None => super::host::address::with_port(&config.host, config.port),
         };
         let description =
-            clean(&format!("{} {} at {address}", session.family(), session.version()));
+            clean(&format!("{} {} at {address}", session.flavor(), session.version()));
         session.close().await;
         Ok(Source {
             connection: config,

@@ -32,7 +32,7 @@ use crate::cluster::{causes, reachable};
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
 use crate::renewal::Renewals;
-use crate::server::{Family, Session, Variables, binlog_readers};
+use crate::server::{Flavor, Session, Variables, binlog_readers};
 use crate::setup::external::replica_login;
 use crate::setup::host::coordinator_table::shared_keys;
 use crate::setup::host::inherited::ClusterSettings;
@@ -337,8 +337,8 @@ fn coordinators(config: &Config, join: &str) -> Vec<String> {
 fn facts_for_postgres(config: &Config, status: &Status) -> anyhow::Result<ClusterFacts> {
     let local = config.agent.as_ref().and_then(|agent| agent.server());
     let missing = local.map(|local| {
-        ask_source(config, &local.connection, status, |family, _, all| {
-            missing_settings(family, all, status.external)
+        ask_source(config, &local.connection, status, |flavor, _, all| {
+            missing_settings(flavor, all, status.external)
         })
     });
     let missing_settings = missing.transpose()?.unwrap_or_default();
@@ -377,13 +377,13 @@ fn ask_source<T>(
     config: &Config,
     local: &ServerConfig,
     status: &Status,
-    read: impl FnOnce(Family, &str, &Variables) -> T,
+    read: impl FnOnce(Flavor, &str, &Variables) -> T,
 ) -> anyhow::Result<T> {
     let login = source_login(config, local, status)?;
     let ask = async {
         let mut session = Session::open(&login, TIMEOUT).await?;
         let variables = Variables::global(&mut session).await?;
-        let settings = read(session.family(), session.version(), &variables);
+        let settings = read(session.flavor(), session.version(), &variables);
         session.close().await;
         anyhow::Ok(settings)
     };

@@ -9,7 +9,7 @@ use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
 use rand::distr::{Alphanumeric, SampleString};
 
 use super::login::{Admin, TIMEOUT};
-use crate::server::{Family, Session, Variables, quote, text};
+use crate::server::{Flavor, Session, Variables, quote, text};
 use crate::setup::host::address::{Address, server_listens};
 use crate::setup::server_refused;
 
@@ -75,7 +75,7 @@ pub(crate) async fn others(session: &mut Session, agent: &str) -> anyhow::Result
 /// How the agent logs in: as the administrator did over TCP, or else at 127.0.0.1 if it can.
 pub(crate) fn agent_connection(
     admin: &ServerConfig,
-    (family, variables): (Family, &Variables),
+    (flavor, variables): (Flavor, &Variables),
     address: &Address,
     server_tls: bool,
 ) -> ServerConfig {
@@ -102,12 +102,12 @@ pub(crate) fn agent_connection(
             return config;
         }
     }
-    config.fallback_port = match family {
-        Family::Mariadb => port("extra_port"),
-        Family::Mysql if variables.get("admin_address") == Some(&*config.host) => {
+    config.fallback_port = match flavor {
+        Flavor::Mariadb => port("extra_port"),
+        Flavor::Mysql if variables.get("admin_address") == Some(&*config.host) => {
             port("admin_port")
         }
-        Family::Mysql => None,
+        Flavor::Mysql => None,
     };
     config
 }
@@ -161,11 +161,11 @@ pub(crate) async fn set_agent_password(
     session.without_binlog().await?;
     for account in all_named(session, user).await? {
         // MariaDB's ALTER USER would also change the authentication plugin.
-        let sql = match session.family() {
-            Family::Mariadb => {
+        let sql = match session.flavor() {
+            Flavor::Mariadb => {
                 format!("SET PASSWORD FOR {account} = PASSWORD({})", literal(password))
             }
-            Family::Mysql => format!("ALTER USER {account} IDENTIFIED BY {}", literal(password)),
+            Flavor::Mysql => format!("ALTER USER {account} IDENTIFIED BY {}", literal(password)),
         };
         session.execute(sql).await.map_err(|error| {
             let reason = crate::cluster::causes(&error).replace(password, "...");

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::late_address::AddedAddress;
 use crate::doctor::{Facts, Finding, Mend, Role, Verdict};
 use crate::server::version::{is_mysql_5_7, numbers};
-use crate::server::{Family, Variables};
+use crate::server::{Flavor, Variables};
 
 /// Doctor's topics that are not for the plan: the agent's account does not exist yet, the agent and
 /// `startup` see to the next two, and the rest are planned here.
@@ -25,7 +25,8 @@ const PACKET_MAX: u64 = 1 << 30;
 /// The source's settings that a replica must match.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SourceSettings {
-    pub family: Family,
+    #[serde(rename = "family")]
+    pub flavor: Flavor,
     pub version: String,
     pub gtid_mode: bool,
     pub lower_case_table_names: String,
@@ -51,14 +52,14 @@ fn copied() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 impl SourceSettings {
-    pub fn of(family: Family, version: &str, variables: &Variables) -> SourceSettings {
+    pub fn of(flavor: Flavor, version: &str, variables: &Variables) -> SourceSettings {
         let get = |name| variables.get(name).unwrap_or_default();
         let usable = |name: &str, value: &str| match name {
-            "sql_mode" if is_mysql_5_7(family, version) => without_removed_modes(value),
+            "sql_mode" if is_mysql_5_7(flavor, version) => without_removed_modes(value),
             _ => value.to_owned(),
         };
         SourceSettings {
-            family,
+            flavor,
             version: version.to_owned(),
             gtid_mode: variables.is_on("gtid_mode"),
             lower_case_table_names: get("lower_case_table_names").to_owned(),
@@ -78,9 +79,9 @@ impl SourceSettings {
             |one: &SourceSettings| numbers(&one.version).map(|(major, minor, _)| (major, minor));
         let both = format!(
             "this server is {} {}, but the source is {} {}",
-            own.family, own.version, self.family, self.version
+            own.flavor, own.version, self.flavor, self.version
         );
-        if own.family != self.family {
+        if own.flavor != self.flavor {
             Some(format!("{both}: a cluster has one flavor"))
         } else if series(own) < series(self) {
             Some(format!("{both}: a replica must not be an older release series"))
@@ -183,17 +184,17 @@ impl Plan {
             facts.variables.get(name).and_then(|value| value.parse::<f64>().ok()) > Some(0.0)
         });
         if !expires {
-            self.options.push(match facts.family {
-                Family::Mariadb => "expire_logs_days=7".to_owned(),
-                Family::Mysql => "binlog_expire_logs_seconds=604800".to_owned(),
+            self.options.push(match facts.flavor {
+                Flavor::Mariadb => "expire_logs_days=7".to_owned(),
+                Flavor::Mysql => "binlog_expire_logs_seconds=604800".to_owned(),
             });
         }
     }
 
-    fn set(&mut self, family: Family, name: &str, value: u64, reason: &str) {
+    fn set(&mut self, flavor: Flavor, name: &str, value: u64, reason: &str) {
         self.reasons.push(format!("{name} {reason}"));
         // A value that MySQL persisted earlier would override the option file.
-        let scope = if family == Family::Mysql { "PERSIST" } else { "GLOBAL" };
+        let scope = if flavor == Flavor::Mysql { "PERSIST" } else { "GLOBAL" };
         self.statements.push(format!("SET {scope} {name}={value}"));
         self.options.push(format!("{name}={value}"));
     }
@@ -201,7 +202,7 @@ impl Plan {
     fn server_id(&mut self, facts: &Facts, id: u32) {
         let now = facts.variables.get("server_id").unwrap_or("0");
         if now == "0" || facts.role == Role::Replica && now != id.to_string() {
-            self.set(facts.family, "server_id", id.into(), "must be unique in the cluster");
+            self.set(facts.flavor, "server_id", id.into(), "must be unique in the cluster");
         }
     }
 
@@ -219,7 +220,7 @@ impl Plan {
         let least = source.max_allowed_packet.min(PACKET_MAX);
         if facts.variables.get(name).and_then(|value| value.parse().ok()) < Some(least) {
             self.set(
-                facts.family,
+                facts.flavor,
                 name,
                 least,
                 "must be at least the source's, for its largest rows",
@@ -245,14 +246,14 @@ impl Plan {
                 // Newer versions have removed some modes.
                 "sql_mode" => {
                     series(&facts.version) == series(&source.version)
-                        || is_mysql_5_7(source.family, &source.version)
+                        || is_mysql_5_7(source.flavor, &source.version)
                 }
                 _ => true,
             };
             if is_plain && is_accepted {
                 self.reasons.push(format!("{name} must be as on the source, for the same results"));
                 let quote = if value.parse::<u64>().is_ok() { "" } else { "'" };
-                let scope = if facts.family == Family::Mysql { "PERSIST" } else { "GLOBAL" };
+                let scope = if facts.flavor == Flavor::Mysql { "PERSIST" } else { "GLOBAL" };
                 self.statements.push(format!("SET {scope} {name}={quote}{value}{quote}"));
                 self.options.push(format!("{option}={quote}{value}{quote}"));
             }
@@ -278,7 +279,7 @@ impl Plan {
         let has_tcp = !facts.variables.is_on("skip_networking");
         let bound = facts.variables.get("bind_address").filter(|_| has_tcp);
         let takes_list =
-            facts.family == Family::Mysql || numbers(&facts.version) >= Some((10, 11, 1));
+            facts.flavor == Flavor::Mysql || numbers(&facts.version) >= Some((10, 11, 1));
         if bound.is_some_and(|bound| !takes_list || bound == "0.0.0.0") {
             return self.blockers.push(format!(
                 "other hosts cannot reach the server at {address}, and that address cannot be added to its \
@@ -305,12 +306,12 @@ impl Plan {
         }
         // A spare port is not worth a restart of its own.
         let Some(port) = needs.spare_port.filter(|_| !self.restart.is_empty()) else { return };
-        match facts.family {
-            Family::Mariadb if variables.get("extra_port") == Some("0") => {
+        match facts.flavor {
+            Flavor::Mariadb if variables.get("extra_port") == Some("0") => {
                 self.options
                     .extend([format!("extra_port={port}"), "extra_max_connections=5".into()]);
             }
-            Family::Mysql if variables.get("admin_address").is_none_or(str::is_empty) => {
+            Flavor::Mysql if variables.get("admin_address").is_none_or(str::is_empty) => {
                 self.options
                     .extend([format!("admin_port={port}"), "admin_address=127.0.0.1".into()]);
             }
@@ -323,10 +324,10 @@ impl Plan {
 mod tests {
     use super::*;
 
-    fn facts(role: Role, family: Family, variables: &[(&str, &str)]) -> Facts {
+    fn facts(role: Role, flavor: Flavor, variables: &[(&str, &str)]) -> Facts {
         Facts {
             role,
-            family,
+            flavor,
             version: String::new(),
             variables: variables.iter().copied().collect(),
             status: Variables::default(),
@@ -344,7 +345,7 @@ mod tests {
     #[test]
     fn a_new_binlog_expires_and_needs_a_restart() {
         let variables = [("log_bin", "OFF"), ("server_id", "1"), ("expire_logs_days", "0.000000")];
-        let plan = plan(&facts(Role::Source, Family::Mariadb, &variables));
+        let plan = plan(&facts(Role::Source, Flavor::Mariadb, &variables));
         assert_eq!(plan.options, ["log_bin=binlog", TRUST_CREATORS, "expire_logs_days=7"]);
         assert_eq!(plan.restart, ["log_bin"]);
     }
@@ -365,7 +366,7 @@ mod tests {
             let variables = [("bind_address", bound), ("skip_networking", skip_networking)];
             let facts = Facts {
                 version: version.to_owned(),
-                ..facts(Role::Source, Family::Mariadb, &variables)
+                ..facts(Role::Source, Flavor::Mariadb, &variables)
             };
             let mut plan = Plan::default();
             plan.bind(&facts, [10, 0, 0, 1].into());
@@ -377,39 +378,39 @@ mod tests {
     #[test]
     fn a_source_gets_neither_flushes_nor_gtids_before_protection() {
         let variables = [("gtid_mode", "OFF"), ("sync_binlog", "0"), ("server_id", "1")];
-        let facts = facts(Role::Source, Family::Mysql, &variables);
+        let facts = facts(Role::Source, Flavor::Mysql, &variables);
         let observed = plan(&facts);
         assert!(observed.statements.is_empty() && observed.options.is_empty(), "{observed:?}");
     }
 
     #[test]
     fn mysql_persists_a_new_server_id() {
-        for (family, expected) in [
-            (Family::Mysql, "SET PERSIST server_id=7"),
-            (Family::Mariadb, "SET GLOBAL server_id=7"),
+        for (flavor, expected) in [
+            (Flavor::Mysql, "SET PERSIST server_id=7"),
+            (Flavor::Mariadb, "SET GLOBAL server_id=7"),
         ] {
-            let plan = plan(&facts(Role::Source, family, &[("server_id", "0")]));
+            let plan = plan(&facts(Role::Source, flavor, &[("server_id", "0")]));
             assert!(plan.statements.iter().any(|one| one == expected), "{plan:?}");
         }
     }
 
     #[test]
     fn a_replica_must_match_the_source() {
-        let settings = |family, version, case| {
+        let settings = |flavor, version, case| {
             let variables = Variables::from_iter([("lower_case_table_names", case)]);
-            SourceSettings::of(family, version, &variables)
+            SourceSettings::of(flavor, version, &variables)
         };
-        let source = settings(Family::Mysql, "8.4.5", "0");
+        let source = settings(Flavor::Mysql, "8.4.5", "0");
         for (own, expected) in [
             (
-                settings(Family::Mariadb, "10.11.1", "0"),
+                settings(Flavor::Mariadb, "10.11.1", "0"),
                 "is MariaDB 10.11.1, but the source is MySQL",
             ),
-            (settings(Family::Mysql, "8.0.40", "0"), "older release series"),
-            (settings(Family::Mysql, "8.4.5", "1"), "lower_case_table_names"),
+            (settings(Flavor::Mysql, "8.0.40", "0"), "older release series"),
+            (settings(Flavor::Mysql, "8.4.5", "1"), "lower_case_table_names"),
         ] {
             assert!(source.mismatch(&own).unwrap().contains(expected), "{expected}");
         }
-        assert_eq!(source.mismatch(&settings(Family::Mysql, "8.4.2", "0")), None);
+        assert_eq!(source.mismatch(&settings(Flavor::Mysql, "8.4.2", "0")), None);
     }
 }

@@ -68,7 +68,7 @@ impl Preparation {
             let text = format!("{NEEDS_PRIVILEGES}: {}", lack.what);
             return Err(server_refused(clean(&text)).into());
         }
-        let own = SourceSettings::of(facts.family, &facts.version, &facts.variables);
+        let own = SourceSettings::of(facts.flavor, &facts.version, &facts.variables);
         if let Some(mismatch) = member.source.and_then(|source| source.mismatch(&own)) {
             return Err(server_refused(clean(&mismatch)).into());
         }
@@ -86,7 +86,7 @@ impl Preparation {
                       WHERE PLUGIN_NAME='mysql_native_password' AND PLUGIN_STATUS='ACTIVE'";
         if member
             .source
-            .is_some_and(|it| crate::server::version::is_mysql_5_7(it.family, &it.version))
+            .is_some_and(|it| crate::server::version::is_mysql_5_7(it.flavor, &it.version))
             && admin.session.value(plugin).await?.is_none()
         {
             plan.enable_native_password(&facts);
@@ -95,7 +95,7 @@ impl Preparation {
         if !plan.blockers.is_empty() {
             return Err(server_refused(clean(&plan.blockers.join(". "))).into());
         }
-        say(format!("Server:  {} {}", facts.family, clean(&facts.version)))?;
+        say(format!("Server:  {} {}", facts.flavor, clean(&facts.version)))?;
         let has_readers =
             !facts.readers.is_empty() || member.source.is_some_and(|it| it.replica_binlog);
         let option_file = OptionFile::locate(args.option_file.as_deref(), &facts.variables)?;
@@ -114,7 +114,7 @@ impl Preparation {
             option_file,
             connection: agent_connection(
                 &admin.config,
-                (facts.family, &facts.variables),
+                (facts.flavor, &facts.variables),
                 member.address,
                 member.server_tls,
             ),

@@ -5,7 +5,7 @@ use std::path::Path;
 use plimsoll_mysql::server::startup::{self, READ_ONLY_OPTIONS, Startup};
 
 use super::option_file;
-use crate::server::{Family, Session};
+use crate::server::{Flavor, Session};
 use crate::setup::host::files;
 
 /// Stores `wanted`, and makes the option file obey what is stored. `is_replica`: a MariaDB that has lost it starts read-only.
@@ -17,7 +17,7 @@ pub(crate) async fn install(
 ) -> anyhow::Result<()> {
     startup::store(session, wanted).await?;
     let fixed = READ_ONLY_OPTIONS.map(str::to_owned);
-    if session.family() == Family::Mysql {
+    if session.flavor() == Flavor::Mysql {
         return option_file::edit(option_file, &[], &fixed);
     }
     let own = startup::init_file(option_file);

@@ -8,7 +8,7 @@ use plimsoll_node::config::{PostgresConfig, ServerConfig, TlsMode};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::MemberName;
-use crate::server::{Family, Variables};
+use crate::server::{Flavor, Variables};
 use crate::setup::host::address::{Address, local_ip};
 use crate::setup::host::config_text;
 use crate::setup::host::files::{Layout, PASSWORD};
@@ -50,11 +50,11 @@ pub(crate) struct ClusterFacts {
 
 /// The statements that make a server log what a PostgreSQL replica needs.
 pub(crate) fn missing_settings(
-    family: Family,
+    flavor: Flavor,
     variables: &Variables,
     external: bool,
 ) -> Vec<String> {
-    let scope = if family == Family::Mysql && !external { "PERSIST" } else { "GLOBAL" };
+    let scope = if flavor == Flavor::Mysql && !external { "PERSIST" } else { "GLOBAL" };
     let missing =
         required(external).iter().filter(|(name, value)| variables.get(name) != Some(*value));
     missing.map(|(name, value)| format!("SET {scope} {name}={value}")).collect()

@@ -8,33 +8,33 @@ use tokio::process::Command;
 use super::router::clients::{cache, run_within};
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres_source::Cluster;
-use crate::support::{Family, Playground, Result, ensure, in_turn};
+use crate::support::{Flavor, Playground, Result, ensure, in_turn};
 
 const TEST_MAX: Duration = Duration::from_secs(1100);
 
 macro_rules! on_engine {
-    ($engine:ident, $family:expr, $stacks:expr) => {
+    ($engine:ident, $flavor:expr, $stacks:expr) => {
         mod $engine {
             #[test]
             fn one_stack_a_language() {
-                super::test($family, "checks.py", &$stacks);
+                super::test($flavor, "checks.py", &$stacks);
             }
 
             #[test]
             fn all_stacks() {
-                super::test($family, "checks.py", &[]);
+                super::test($flavor, "checks.py", &[]);
             }
 
             #[test]
             fn djangos_database_tests() {
-                super::test($family, "django_suite.py", &[]);
+                super::test($flavor, "django_suite.py", &[]);
             }
         }
     };
 }
 
-on_engine!(mariadb, Some(super::Family::Mariadb), ["django", "sequelize"]);
-on_engine!(mysql, Some(super::Family::Mysql), ["flask", "mysql2"]);
+on_engine!(mariadb, Some(super::Flavor::Mariadb), ["django", "sequelize"]);
+on_engine!(mysql, Some(super::Flavor::Mysql), ["flask", "mysql2"]);
 on_engine!(postgresql, None, ["fastapi", "knex"]);
 
 #[tokio::test]
@@ -56,14 +56,14 @@ pub enum Packages {
     InTree,
 }
 
-fn test(family: Option<Family>, script: &str, stacks: &[&str]) {
-    test_in((env!("CARGO_MANIFEST_DIR").as_ref(), Packages::Current), family, script, stacks);
+fn test(flavor: Option<Flavor>, script: &str, stacks: &[&str]) {
+    test_in((env!("CARGO_MANIFEST_DIR").as_ref(), Packages::Current), flavor, script, stacks);
 }
 
-pub fn test_in(tree: (&Path, Packages), family: Option<Family>, script: &str, stacks: &[&str]) {
+pub fn test_in(tree: (&Path, Packages), flavor: Option<Flavor>, script: &str, stacks: &[&str]) {
     let test = async {
         let options = ["--replicas", "2", "--promote", "auto"];
-        if let Some(family) = family {
+        if let Some(flavor) = flavor {
             // A strong read would hide a token that does not work.
             let more = [
                 "--routers",
@@ -73,7 +73,7 @@ pub fn test_in(tree: (&Path, Packages), family: Option<Family>, script: &str, st
                 "--server-option",
                 "max_connections=300",
             ];
-            let play = Playground::start_with(family, &[&options[..], &more].concat()).await?;
+            let play = Playground::start_with(flavor, &[&options[..], &more].concat()).await?;
             check(tree, play.home(), script, stacks).await?;
             play.end().await
         } else {

@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_conflict_stops_one_replica_with_its_reason,
     an_idle_replica_notices_that_its_server_is_gone
 );
 
 const SOON: Duration = Duration::from_secs(30);
 
-async fn a_conflict_stops_one_replica_with_its_reason(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_conflict_stops_one_replica_with_its_reason(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     compare::caught_up(&play).await?;
@@ -37,8 +37,8 @@ async fn a_conflict_stops_one_replica_with_its_reason(family: Family) -> Result<
 }
 
 /// Nothing is written meanwhile: no transaction finds out that the server is away.
-async fn an_idle_replica_notices_that_its_server_is_gone(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn an_idle_replica_notices_that_its_server_is_gone(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let replica = play.replicas()?.remove(0);
     compare::caught_up(&play).await?;
     play.signal(&replica.name, Signal::Kill).await?;

@@ -8,10 +8,10 @@ use mysql_async::prelude::Queryable;
 
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(a_backlog_is_prefetched_and_pipelined);
+on_both_flavors!(a_backlog_is_prefetched_and_pipelined);
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -65,22 +65,22 @@ const LATER: &[&str] = &[
     "UPDATE b.cold SET k = 77 WHERE id % 50 = 0",
 ];
 
-async fn a_backlog_is_prefetched_and_pipelined(family: Family) -> Result<()> {
+async fn a_backlog_is_prefetched_and_pipelined(flavor: Flavor) -> Result<()> {
     // Each flavor's default, with which row events do not name their columns.
-    let metadata = match family {
-        Family::Mariadb => "--server-option=binlog_row_metadata=NO_LOG",
-        Family::Mysql => "--server-option=binlog_row_metadata=MINIMAL",
+    let metadata = match flavor {
+        Flavor::Mariadb => "--server-option=binlog_row_metadata=NO_LOG",
+        Flavor::Mysql => "--server-option=binlog_row_metadata=MINIMAL",
     };
     let pool = "--server-option=innodb_buffer_pool_size=6M";
     let account_limit = "--server-option=max_user_connections=60";
     let options = ["--replicas=1", "--witnesses=1", pool, metadata, account_limit];
-    let play = Playground::start_with(family, &options).await?;
+    let play = Playground::start_with(flavor, &options).await?;
     sql::run(&play.source()?, SCHEMA).await?;
     compare::caught_up(&play).await?;
     prefetch(&play).await.context("prefetch")?;
     large_batch(&play).await.context("large batch")?;
-    pipeline(&play, family).await.context("pipeline")?;
-    unchanged_row(&play, family).await.context("unchanged row")?;
+    pipeline(&play, flavor).await.context("pipeline")?;
+    unchanged_row(&play, flavor).await.context("unchanged row")?;
     play.end().await
 }
 
@@ -200,13 +200,13 @@ async fn large_batch(play: &Playground) -> Result<()> {
 const LAST_UPDATE: &str = "SELECT k FROM b.cold WHERE id = 1";
 
 /// A conflict in the middle of a batch stops the replica exactly there, and the binlog keeps the source's order.
-async fn pipeline(play: &Playground, family: Family) -> Result<()> {
+async fn pipeline(play: &Playground, flavor: Flavor) -> Result<()> {
     let (source, replica) = (play.source()?, play.server("s2")?);
     let file = play.dir().join("conf").join("s2-agent.toml");
     // The last table is [agent.server].
     std::fs::write(&file, std::fs::read_to_string(&file)? + "replica_binlog = true\n")?;
     sql::run(&replica, &["SET sql_log_bin = 0", "INSERT INTO b.gate VALUES (30, -1)"]).await?;
-    let before = gtids_in_binlog(&source, family).await?.len();
+    let before = gtids_in_binlog(&source, flavor).await?.len();
     // Every seventh transaction has row events with different flags, and so is more than one statement at the replica.
     let insert = |id| {
         let checks = u8::from(id % 7 != 0);
@@ -216,13 +216,13 @@ async fn pipeline(play: &Playground, family: Family) -> Result<()> {
         )
     };
     let inserts: Vec<_> = (2..=60).map(insert).collect();
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         sql::run(&replica, &["SET GLOBAL binlog_rows_query_log_events = 1"]).await?;
     }
     let mut gate = sql::connect(&replica).await?;
     gate.query_drop("SET sql_log_bin = 0; BEGIN; INSERT INTO b.gate VALUES (20, -1)").await?;
     backlog(play, &inserts.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    let event = gtids_in_binlog(&source, family).await?.swap_remove(before + 17);
+    let event = gtids_in_binlog(&source, flavor).await?.swap_remove(before + 17);
     let row_19 = event.split([' ', '\'']).find_map(|word| word.parse().ok()).context("no GTID")?;
     reported_while_blocked(&replica, row_19).await?;
     kill_blocked_statement(&replica).await?;
@@ -240,16 +240,16 @@ async fn pipeline(play: &Playground, family: Family) -> Result<()> {
     play.restart("s2-agent").await?;
     compare::all_equal(play).await?;
     // MariaDB's gap marker has the last GTID that was applied without a binlog.
-    let marker = usize::from(family == Family::Mariadb);
-    let expected = gtids_in_binlog(&source, family).await?.split_off(before - marker);
-    let found = gtids_in_binlog(&replica, family).await?;
+    let marker = usize::from(flavor == Flavor::Mariadb);
+    let expected = gtids_in_binlog(&source, flavor).await?.split_off(before - marker);
+    let found = gtids_in_binlog(&replica, flavor).await?;
     ensure!(expected.len() == marker + inserts.len(), "the source logged {expected:?}");
     ensure!(found == expected, "the replica logged {found:?}, the source {expected:?}");
     Ok(())
 }
 
 /// Transactions that change nothing at the replica, in the middle of a batch and at its end, leave no gap in its GTIDs.
-async fn unchanged_row(play: &Playground, family: Family) -> Result<()> {
+async fn unchanged_row(play: &Playground, flavor: Flavor) -> Result<()> {
     let (source, replica) = (play.source()?, play.server("s2")?);
     sql::run(&replica, &["SET sql_log_bin = 0", "UPDATE b.gate SET n = 7 WHERE id IN (3, 5)"])
         .await?;
@@ -259,7 +259,7 @@ async fn unchanged_row(play: &Playground, family: Family) -> Result<()> {
     backlog(play, &updates.each_ref().map(String::as_str)).await?;
     compare::all_equal(play).await?;
     let (found, expected) =
-        (sql::gtids(&replica, family).await?, sql::gtids(&source, family).await?);
+        (sql::gtids(&replica, flavor).await?, sql::gtids(&source, flavor).await?);
     ensure!(found == expected, "the replica has {found}, the source {expected}");
     ensure!(refused() == before, "the server has refused the batch");
     Ok(())
@@ -308,8 +308,8 @@ async fn reported_while_blocked(replica: &Server, row_19: wal::Gtid) -> Result<(
 }
 
 /// The GTID events of the server's current binlog file, in order.
-async fn gtids_in_binlog(server: &Server, family: Family) -> Result<Vec<String>> {
-    let end = sql::binlog_end(server, family).await?;
+async fn gtids_in_binlog(server: &Server, flavor: Flavor) -> Result<Vec<String>> {
+    let end = sql::binlog_end(server, flavor).await?;
     let file = end.split(':').next().context("no binlog file")?;
     let events: Vec<(String, u64, String, u64, u64, Vec<u8>)> =
         sql::rows(server, &format!("SHOW BINLOG EVENTS IN '{file}'")).await?;

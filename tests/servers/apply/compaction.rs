@@ -8,10 +8,10 @@ use super::backlog::backlog;
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, on_both_families, operator, sql, wait,
+    Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, operator, sql, wait,
 };
 
-on_both_families!(a_compacted_backlog_gives_the_same_rows);
+on_both_flavors!(a_compacted_backlog_gives_the_same_rows);
 
 pub const USE: &str = "USE `My-shop`";
 pub const VALUES: &str = "v INT, pad BLOB, doc JSON, bits BIT(3), \
@@ -42,14 +42,14 @@ pub const TABLES: [(&str, &str); 13] = [
     ("late", "id INT PRIMARY KEY, k INT)"),
 ];
 
-async fn a_compacted_backlog_gives_the_same_rows(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn a_compacted_backlog_gives_the_same_rows(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let mut schema = vec!["CREATE DATABASE `My-shop`".to_owned(), USE.to_owned()];
     schema.extend(TABLES.map(|(name, keys)| format!("CREATE TABLE {name} ({VALUES}, {keys}")));
     sql::run(&play.source()?, &schema.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     hot_row(&play).await.context("a hot row")?;
     foreign_key_in_the_backlog(&play).await.context("a new foreign key")?;
-    random_changes(&play, family).await.context("random changes")?;
+    random_changes(&play, flavor).await.context("random changes")?;
     let log = play.words("s2-agent");
     ensure!(!log.contains("one by one"), "the server has refused a batch: {log}");
     missing_row(&play).await.context("a missing row")?;
@@ -95,8 +95,8 @@ async fn foreign_key_in_the_backlog(play: &Playground) -> Result<()> {
     compare::all_equal(play).await
 }
 
-async fn random_changes(play: &Playground, family: Family) -> Result<()> {
-    let mut choices = Choices::new(&format!("compaction on {family:?}"));
+async fn random_changes(play: &Playground, flavor: Flavor) -> Result<()> {
+    let mut choices = Choices::new(&format!("compaction on {flavor:?}"));
     let mut source = sql::connect(&play.source()?).await?;
     source.query_drop(USE).await?;
     for round in 0..6 {

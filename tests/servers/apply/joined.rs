@@ -5,10 +5,10 @@ use mysql_async::prelude::Queryable;
 
 use crate::support::operator::SOON;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_families!(a_backlog_in_which_everything_depends_on_order);
+on_both_flavors!(a_backlog_in_which_everything_depends_on_order);
 
 const ROUNDS: u64 = 120;
 const KILLS: usize = 3;
@@ -28,8 +28,8 @@ const SCHEMA: &[&str] = &[
     "INSERT INTO j.keyless VALUES (1, 1), (1, 1), (2, 2)",
 ];
 
-async fn a_backlog_in_which_everything_depends_on_order(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_backlog_in_which_everything_depends_on_order(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let source = play.source()?;
     sql::run(&source, SCHEMA).await?;
     compare::caught_up(&play).await?;

@@ -6,11 +6,11 @@ use mysql_async::prelude::Queryable;
 
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
     verify, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     seen_as_a_whole_or_not_at_all,
     begun_again_after_each_kill,
     verified_in_the_middle_of_one,
@@ -40,16 +40,16 @@ async fn large(source: &Server, doubled: u32) -> Result<()> {
     Ok(conn.disconnect().await?)
 }
 
-async fn prepared(family: Family) -> Result<Playground> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn prepared(flavor: Flavor) -> Result<Playground> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let create = "CREATE TABLE large.t (id INT PRIMARY KEY AUTO_INCREMENT, v VARBINARY(3000))";
     sql::run(&play.source()?, &["CREATE DATABASE large", create]).await?;
     compare::caught_up(&play).await?;
     Ok(play)
 }
 
-async fn seen_as_a_whole_or_not_at_all(family: Family) -> Result<()> {
-    let play = prepared(family).await?;
+async fn seen_as_a_whole_or_not_at_all(flavor: Flavor) -> Result<()> {
+    let play = prepared(flavor).await?;
     let (source, replica) = (play.source()?, play.server("s2")?);
     let rows = 1 << DOUBLED;
     let looking = tokio::spawn(async move {
@@ -76,8 +76,8 @@ async fn seen_as_a_whole_or_not_at_all(family: Family) -> Result<()> {
 }
 
 /// The source's agent reads it again from the beginning, and replicas forget what they began.
-async fn begun_again_after_each_kill(family: Family) -> Result<()> {
-    let play = prepared(family).await?;
+async fn begun_again_after_each_kill(flavor: Flavor) -> Result<()> {
+    let play = prepared(flavor).await?;
     let source = play.source()?;
     let writer = { tokio::spawn(async move { large(&source, DOUBLED_LESS).await }) };
     for name in ["s1-agent", "s2-agent", "s1-agent", "s2"] {
@@ -103,8 +103,8 @@ async fn begun_again_after_each_kill(family: Family) -> Result<()> {
 }
 
 /// A replica that is in the middle of one shows what it showed before, and is proven equal at once.
-async fn verified_in_the_middle_of_one(family: Family) -> Result<()> {
-    let play = prepared(family).await?;
+async fn verified_in_the_middle_of_one(flavor: Flavor) -> Result<()> {
+    let play = prepared(flavor).await?;
     let source = play.source()?;
     large(&source, DOUBLED_LESS).await?;
     compare::caught_up(&play).await?;

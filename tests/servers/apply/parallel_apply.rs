@@ -11,12 +11,12 @@ use super::compaction::{TABLES, USE, VALUES, change_of};
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, http, on_both_families, on_one_family,
+    Context, Flavor, Playground, Result, compare, ensure, http, on_both_flavors, on_one_flavor,
     sql, wait,
 };
 
-on_both_families!(every_snapshot_is_a_state_of_the_source, failed_runs_are_repeated);
-on_one_family!(load, Mariadb, status_warns_while_a_replica_can_barely_keep_up);
+on_both_flavors!(every_snapshot_is_a_state_of_the_source, failed_runs_are_repeated);
+on_one_flavor!(load, Mariadb, status_warns_while_a_replica_can_barely_keep_up);
 
 const SOON: Duration = Duration::from_secs(60);
 const ORDERS: [&str; 6] = [
@@ -37,8 +37,8 @@ async fn runs(replica: &Server) -> Result<[u64; 2]> {
     }))
 }
 
-async fn every_snapshot_is_a_state_of_the_source(family: Family) -> Result<()> {
-    let play = Playground::start_parallel(family, &["--replicas=1", "--witnesses=1"]).await?;
+async fn every_snapshot_is_a_state_of_the_source(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_parallel(flavor, &["--replicas=1", "--witnesses=1"]).await?;
     let (mut source, replica) = (sql::connect(&play.source()?).await?, play.server("s2")?);
     source.query_drop(format!("CREATE DATABASE `My-shop`; {USE}")).await?;
     for (name, keys) in TABLES {
@@ -48,7 +48,7 @@ async fn every_snapshot_is_a_state_of_the_source(family: Family) -> Result<()> {
         |(name, _)| format!("(SELECT IFNULL(SUM(CRC32(CONCAT_WS('|', id, k, v))), 0) FROM {name})");
     let state = format!("SELECT CONCAT_WS(' ', {})", TABLES.map(sum).join(","));
     let (mut choices, mut seen) =
-        (Choices::new(&format!("parallel apply on {family:?}")), BTreeSet::new());
+        (Choices::new(&format!("parallel apply on {flavor:?}")), BTreeSet::new());
     let mut reader = sql::connect(&replica).await?;
     for (round, keys) in [6, 40, 12, 40, 6, 20].into_iter().enumerate() {
         compare::caught_up(&play).await?;
@@ -117,8 +117,8 @@ async fn apply(play: &Playground, statements: &[Vec<String>]) -> Result<()> {
     backlog(play, &statements.iter().flatten().map(String::as_str).collect::<Vec<_>>()).await
 }
 
-async fn failed_runs_are_repeated(family: Family) -> Result<()> {
-    let play = Playground::start_parallel(family, &["--replicas=1", "--witnesses=1"]).await?;
+async fn failed_runs_are_repeated(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_parallel(flavor, &["--replicas=1", "--witnesses=1"]).await?;
     let replica = play.server("s2")?;
     sql::run(&play.source()?, &ORDERS).await?;
     compare::caught_up(&play).await?;
@@ -183,8 +183,8 @@ async fn a_further_session_is_killed(play: &Playground) -> Result<()> {
     compare::all_equal(play).await
 }
 
-async fn status_warns_while_a_replica_can_barely_keep_up(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas=1", "--witnesses=1"]).await?;
+async fn status_warns_while_a_replica_can_barely_keep_up(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas=1", "--witnesses=1"]).await?;
     let (mut source, replica) = (sql::connect(&play.source()?).await?, play.server("s2")?);
     let warns = async || -> Result<bool> {
         Ok(http::json(&replica.agent.http, "/v1/status").await?.to_string().contains("PLM539"))

@@ -5,10 +5,10 @@ use mysql_async::prelude::Queryable;
 use crate::differential;
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, on_both_families, random, sql,
+    Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, random, sql,
 };
 
-on_both_families!(mixed_workload, rows_while_tables_change);
+on_both_flavors!(mixed_workload, rows_while_tables_change);
 
 /// Tables of the common kinds, foreign keys, triggers, views, partitions, generated columns.
 const SCHEMA: &[&str] = &[
@@ -55,8 +55,8 @@ const VALUES: &[&str] = &[
 /// ER_DUP_ENTRY.
 const DUPLICATE_KEY: u16 = 1062;
 
-async fn mixed_workload(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn mixed_workload(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     mix(&play.source()?).await?;
     compare::all_equal(&play).await?;
     binlogs_are_read_alike(&play)?;
@@ -163,8 +163,8 @@ fn step(round: u64, random: &mut random::Choices) -> Vec<String> {
 }
 
 /// Several sessions at once write while a table of theirs is altered.
-async fn rows_while_tables_change(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn rows_while_tables_change(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let source = play.source()?;
     sql::run(
         &source,

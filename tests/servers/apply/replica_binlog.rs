@@ -8,10 +8,10 @@ use super::path;
 use crate::servers::failover;
 use crate::support::ledger::Ledger;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_replica_writes_its_own_binlog,
     all_kinds_pass_its_own_binlog,
     it_becomes_the_source_while_it_applies,
@@ -20,8 +20,8 @@ on_both_families!(
 const SOON: Duration = Duration::from_secs(60);
 
 /// Its first start is done when nothing has been written yet, so that it names everything.
-async fn start(family: Family) -> Result<Playground> {
-    let play = Playground::start(family).await?;
+async fn start(flavor: Flavor) -> Result<Playground> {
+    let play = Playground::start(flavor).await?;
     let file = play.dir().join("conf").join("s2-agent.toml");
     let config = std::fs::read_to_string(&file).context("read the agent's configuration")?;
     // The last table is [agent.server].
@@ -31,17 +31,17 @@ async fn start(family: Family) -> Result<Playground> {
 }
 
 /// s2 names the source's transactions, all and no other; s3 has no binlog of its own.
-async fn same_names(play: &Playground, family: Family) -> Result<()> {
-    let expected = sql::gtids(&play.source()?, family).await?;
-    let found = sql::gtids(&play.server("s2")?, family).await?;
+async fn same_names(play: &Playground, flavor: Flavor) -> Result<()> {
+    let expected = sql::gtids(&play.source()?, flavor).await?;
+    let found = sql::gtids(&play.server("s2")?, flavor).await?;
     ensure!(found == expected, "s2 has transactions {found:?}, the source {expected:?}");
-    let without = sql::gtids(&play.server("s3")?, family).await?;
+    let without = sql::gtids(&play.server("s3")?, flavor).await?;
     ensure!(without.is_empty(), "s3 writes no binlog, but names transactions: {without:?}");
     Ok(())
 }
 
-async fn a_replica_writes_its_own_binlog(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn a_replica_writes_its_own_binlog(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let source = play.source()?;
     let ledger = Ledger::start(&source, 4).await?;
     for name in ["s2-agent", "s2"] {
@@ -72,13 +72,13 @@ async fn a_replica_writes_its_own_binlog(family: Family) -> Result<()> {
     for server in play.ready()?.servers {
         book.check(&server).await?;
     }
-    same_names(&play, family).await?;
+    same_names(&play, flavor).await?;
     play.end().await
 }
 
 /// Everything that is not just rows of InnoDB: DDL of all kinds, other engines, XA.
-async fn all_kinds_pass_its_own_binlog(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn all_kinds_pass_its_own_binlog(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let source = play.source()?;
     path::mix(&source).await?;
     sql::run(
@@ -107,13 +107,13 @@ async fn all_kinds_pass_its_own_binlog(family: Family) -> Result<()> {
     )
     .await?;
     compare::all_equal(&play).await?;
-    same_names(&play, family).await?;
+    same_names(&play, flavor).await?;
     play.end().await
 }
 
 /// The statement that it was given goes on there, and is written to a binlog for which nobody gives ACKs yet.
-async fn it_becomes_the_source_while_it_applies(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn it_becomes_the_source_while_it_applies(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let source = play.source()?;
     let table = "CREATE TABLE k.t (id INT PRIMARY KEY) ENGINE=InnoDB";
     sql::run(&source, &["CREATE DATABASE k", table, "INSERT INTO k.t VALUES (1)"]).await?;

@@ -6,16 +6,16 @@ use crate::servers::failover::succeeded;
 use crate::support::operator::{self, SOON, order};
 use crate::support::playground::NO_REPAIR;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
     verify, wait,
 };
 
-on_both_families!(an_operator_retries_and_skips);
+on_both_flavors!(an_operator_retries_and_skips);
 
 const REPLICAS: [&str; 2] = ["s2", "s3"];
 
-async fn an_operator_retries_and_skips(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &[["--promote", "auto"], NO_REPAIR].concat()).await?;
+async fn an_operator_retries_and_skips(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &[["--promote", "auto"], NO_REPAIR].concat()).await?;
     let config = operator::config(&play, "s2-agent");
     std::fs::write(&config, std::fs::read_to_string(&config)? + "replica_binlog = true\n")?;
     play.restart("s2-agent").await?;
@@ -28,15 +28,15 @@ async fn an_operator_retries_and_skips(family: Family) -> Result<()> {
         "CREATE USER shop",
     ];
     at_source(&play, &schema).await?;
-    retries(&play, family).await.context("retry")?;
+    retries(&play, flavor).await.context("retry")?;
     shows_user_data_as_plain_text(&play).await.context("control characters")?;
     skips_only_the_named_transaction(&play).await.context("rows")?;
     skips_an_account_statement(&play).await.context("DDL")?;
     skips_large_and_xa_transactions(&play).await.context("large and XA")?;
-    skips_what_a_restart_finds(&play, family).await.context("ambiguous and untranslatable")?;
+    skips_what_a_restart_finds(&play, flavor).await.context("ambiguous and untranslatable")?;
     caught_up(&play).await?;
-    let logged = sql::gtids(&play.server("s2")?, family).await?;
-    ensure!(logged == sql::gtids(&play.source()?, family).await?, "s2 has logged {logged}");
+    let logged = sql::gtids(&play.server("s2")?, flavor).await?;
+    ensure!(logged == sql::gtids(&play.source()?, flavor).await?, "s2 has logged {logged}");
     is_excluded_until_verified(&play).await.context("verify")?;
     is_promoted_only_when_accepted(&play).await.context("failover")?;
     play.end().await
@@ -124,9 +124,9 @@ async fn has_findings(play: &Playground, name: &str, codes: &[&str]) -> Result<(
     operator::status(play, &format!("{name} has the findings {codes:?}"), any).await.map(drop)
 }
 
-async fn retries(play: &Playground, family: Family) -> Result<()> {
+async fn retries(play: &Playground, flavor: Flavor) -> Result<()> {
     diverge(play, "DELETE FROM d.t WHERE id = 1").await?;
-    let position = sql::binlog_end(&play.source()?, family).await?;
+    let position = sql::binlog_end(&play.source()?, flavor).await?;
     at_source(play, &["UPDATE d.t SET v = 'uno' WHERE id = 1"]).await?;
     let shown = ["PLM501", "1032", "GTID ", &position, "update d.t", r#""one"} -> {"#];
     let lsn = stopped(play, "s2", &shown).await?;
@@ -244,14 +244,14 @@ async fn skips_large_and_xa_transactions(play: &Playground) -> Result<()> {
     counts(play, "plimsoll.xa_parked", 0).await
 }
 
-async fn skips_what_a_restart_finds(play: &Playground, family: Family) -> Result<()> {
+async fn skips_what_a_restart_finds(play: &Playground, flavor: Flavor) -> Result<()> {
     diverge(play, "INSERT INTO d.plain VALUES (2)").await?;
     at_source(play, &["INSERT INTO d.plain VALUES (1), (2)"]).await?;
     at_replicas(play, "SET GLOBAL max_allowed_packet = 1048576").await?;
     for name in REPLICAS {
         stopped(play, name, &["1062"]).await?;
         // MySQL has logged the first row with the GTID, and would ignore a second attempt.
-        let logged = family == Family::Mysql && name == "s2";
+        let logged = flavor == Flavor::Mysql && name == "s2";
         let outcome = if logged { "cannot be retried" } else { "Duplicate entry '1'" };
         fails(play, &["replica", "retry", name], &[outcome]).await?;
         play.restart(&format!("{name}-agent")).await?;

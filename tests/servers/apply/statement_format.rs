@@ -11,41 +11,41 @@ use crate::coverage::statement_format::CASES;
 use crate::servers::coverage::run::written;
 use crate::support::playground::{NO_REPAIR, Server, exists};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(statements_apply_as_they_do_natively);
+on_both_flavors!(statements_apply_as_they_do_natively);
 
 const SOON: Duration = Duration::from_secs(60);
 const STATEMENT: &str = "SET SESSION binlog_format = 'STATEMENT'";
 
 /// s2 writes its own binlog, and s3 does not.
-async fn statements_apply_as_they_do_natively(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &NO_REPAIR).await?;
+async fn statements_apply_as_they_do_natively(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &NO_REPAIR).await?;
     set_replica_binlog(&play, true).await?;
     let local_infile = sql::number(&play.server("s3")?, "SELECT @@local_infile").await?;
-    for case in CASES.iter().filter(|case| case.runs_on(family)) {
-        written(&play, family, case).await.with_context(|| format!("case {:?}", case.name))?;
+    for case in CASES.iter().filter(|case| case.runs_on(flavor)) {
+        written(&play, flavor, case).await.with_context(|| format!("case {:?}", case.name))?;
     }
     equal(&play).await?;
     ensure!(sql::number(&play.server("s3")?, "SELECT @@local_infile").await? == local_infile);
     // Every later comparison would read their tables again.
-    for case in CASES.iter().filter(|case| case.runs_on(family)) {
+    for case in CASES.iter().filter(|case| case.runs_on(flavor)) {
         sql::run(&play.source()?, &[&format!("DROP DATABASE {}", case.database())]).await?;
     }
     sql::run(&play.source()?, &["CREATE DATABASE d"]).await?;
     checksums_find_a_difference(&play).await.context("pt-table-checksum")?;
     each_statement_applies_once(&play).await.context("crashes")?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         // The prefix is logged, and a replica could not change the format inside its transaction.
         let update = "SET STATEMENT binlog_format = 'STATEMENT' FOR UPDATE d.counter SET n = n + 1";
         sql::run(&play.source()?, &[update]).await?;
         equal(&play).await.context("SET STATEMENT")?;
     }
-    a_definers_clients_cannot_write(&play, family).await.context("definer")?;
+    a_definers_clients_cannot_write(&play, flavor).await.context("definer")?;
     myisam_is_not_scanned(&play).await.context("scans")?;
     let (ours, theirs) = (play.server("s2")?, play.source()?);
-    let (ours, theirs) = (sql::gtids(&ours, family).await?, sql::gtids(&theirs, family).await?);
+    let (ours, theirs) = (sql::gtids(&ours, flavor).await?, sql::gtids(&theirs, flavor).await?);
     ensure!(ours == theirs, "s2 has GTIDs {ours}, the source {theirs}");
     set_replica_binlog(&play, false).await?;
     interrupted_myisam_changes(&play).await.context("interruptions")?;
@@ -162,12 +162,12 @@ async fn each_statement_applies_once(play: &Playground) -> Result<()> {
 }
 
 /// s3's applier waits inside a trigger while its definer has the privilege, and then its agent is killed.
-async fn a_definers_clients_cannot_write(play: &Playground, family: Family) -> Result<()> {
+async fn a_definers_clients_cannot_write(play: &Playground, flavor: Flavor) -> Result<()> {
     const WRITE: &str = "INSERT INTO d.same VALUES (99, 99)";
     let (source, replica) = (play.source()?, play.server("s3")?);
-    let (default_role, row) = match family {
-        Family::Mariadb => ("SET DEFAULT ROLE staff FOR app", "Priv FROM mysql.global_priv"),
-        Family::Mysql => (
+    let (default_role, row) = match flavor {
+        Flavor::Mariadb => ("SET DEFAULT ROLE staff FOR app", "Priv FROM mysql.global_priv"),
+        Flavor::Mysql => (
             "SET DEFAULT ROLE staff TO app",
             "CONCAT(account_locked, (SELECT GROUP_CONCAT(DEFAULT_ROLE_USER) FROM mysql.default_roles)) \
              FROM mysql.user",

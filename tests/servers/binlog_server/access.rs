@@ -11,10 +11,10 @@ use crate::servers::router::raw_client::{Packet, Reply};
 use crate::support::operator::SOON;
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, on_both_families, programs, sql, wait,
+    Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, programs, sql, wait,
 };
 
-on_both_families!(readers_have_the_rights_of_their_accounts, limits_are_enforced);
+on_both_flavors!(readers_have_the_rights_of_their_accounts, limits_are_enforced);
 
 fn with_tls(at: &Server) -> OptsBuilder {
     let tls = SslOpts::default()
@@ -23,8 +23,8 @@ fn with_tls(at: &Server) -> OptsBuilder {
     sql::options(&at.host, at.port, &at.user, &at.password).ssl_opts(tls)
 }
 
-async fn readers_have_the_rights_of_their_accounts(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn readers_have_the_rights_of_their_accounts(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let (source, at) = (play.source()?, play.server("s2")?.binlog_port());
     let account = |name: &str| Server { user: name.to_owned(), ..as_reader(&at) };
     create_shop(&source).await?;
@@ -46,7 +46,7 @@ async fn readers_have_the_rights_of_their_accounts(family: Family) -> Result<()>
     }
     refused(sql::run(&account("locked"), &[]).await, &[])?;
     sql::open(with_tls(&account("reader"))).await?.ping().await?;
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         // The playground's MariaDB has no certificate.
         sql::open(with_tls(&account("secure"))).await?.ping().await?;
     }
@@ -65,7 +65,7 @@ async fn readers_have_the_rights_of_their_accounts(family: Family) -> Result<()>
     ensure!(own.ping().await.is_err() && direct.ping().await.is_ok() && other.ping().await.is_ok());
 
     let mut tool = programs::tool(&account("reader"), "usr/bin/mysqlbinlog", "mariadb-binlog")?;
-    tool.arg(if family == Family::Mysql { "--ssl-mode=REQUIRED" } else { "--ssl" });
+    tool.arg(if flavor == Flavor::Mysql { "--ssl-mode=REQUIRED" } else { "--ssl" });
     let output = programs::run(tool.args(["--read-from-remote-server", FIRST_FILE])).await?;
     ensure!(output.contains("CREATE DATABASE shop"), "{output}");
     play.end().await
@@ -84,9 +84,9 @@ async fn from_another_address(at: &Server) -> Result<()> {
     sql::run(&through, &[]).await
 }
 
-async fn limits_are_enforced(family: Family) -> Result<()> {
+async fn limits_are_enforced(flavor: Flavor) -> Result<()> {
     let play =
-        Playground::start_pair(family, &["--agent-option", "binlog.connections = 4"]).await?;
+        Playground::start_pair(flavor, &["--agent-option", "binlog.connections = 4"]).await?;
     let at = play.server("s2")?.binlog_port();
     let address = (at.host.as_str(), at.port);
 

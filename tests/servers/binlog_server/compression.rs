@@ -2,20 +2,20 @@
 
 use super::{ORDERS, as_reader, create_shop, insert, router};
 use crate::support::native_replica::NativeReplica;
-use crate::support::{Family, Playground, Result, compare, on_both_families, sql};
+use crate::support::{Flavor, Playground, Result, compare, on_both_flavors, sql};
 
-on_both_families!(a_native_replica_may_compress);
+on_both_flavors!(a_native_replica_may_compress);
 
-async fn a_native_replica_may_compress(family: Family) -> Result<()> {
-    let cluster = Playground::start_pair(family, &["--routers", "1"]);
-    let (play, native) = tokio::try_join!(cluster, NativeReplica::start(family))?;
+async fn a_native_replica_may_compress(flavor: Flavor) -> Result<()> {
+    let cluster = Playground::start_pair(flavor, &["--routers", "1"]);
+    let (play, native) = tokio::try_join!(cluster, NativeReplica::start(flavor))?;
     let (source, router) = (play.source()?, router(&play)?);
     create_shop(&source).await?;
     compare::caught_up(&play).await?;
     // Without zlib, MySQL's replica fails unless it is offered zstd.
-    let compress = match family {
-        Family::Mariadb => "SET GLOBAL slave_compressed_protocol = 1",
-        Family::Mysql => "CHANGE REPLICATION SOURCE TO SOURCE_COMPRESSION_ALGORITHMS = 'zstd'",
+    let compress = match flavor {
+        Flavor::Mariadb => "SET GLOBAL slave_compressed_protocol = 1",
+        Flavor::Mysql => "CHANGE REPLICATION SOURCE TO SOURCE_COMPRESSION_ALGORITHMS = 'zstd'",
     };
     sql::run(&native.server, &[compress]).await?;
     for (at, orders) in [(source.binlog_port(), &[1][..]), (router, &[1, 2])] {

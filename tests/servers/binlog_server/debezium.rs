@@ -9,14 +9,14 @@ use super::readers::{Process, script};
 use super::workload::Workload;
 use super::{ORDERS, cache, create_shop, from_manual, insert, router, stop_applying};
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, compare, ensure, run_within, sql};
+use crate::support::{Context, Flavor, Playground, Result, compare, ensure, run_within, sql};
 
 const LAST: u64 = 1_000_000;
 
 #[test]
 fn all_drivers_debezium_gets_each_row_once_on_mysql() {
-    run_within(Duration::from_secs(1200), Family::Mysql, async |family| {
-        let play = Playground::start_with(family, &["--promote", "auto", "--routers", "1"]).await?;
+    run_within(Duration::from_secs(1200), Flavor::Mysql, async |flavor| {
+        let play = Playground::start_with(flavor, &["--promote", "auto", "--routers", "1"]).await?;
         let source = play.source()?;
         create_shop(&source).await?;
         sql::run(&source, &["GRANT SELECT, RELOAD, SHOW DATABASES ON *.* TO reader"]).await?;
@@ -34,7 +34,7 @@ fn all_drivers_debezium_gets_each_row_once_on_mysql() {
 
         let mut debezium = start(&play, &router(&play)?, "debezium")?;
         debezium.output(|text| orders(text).len() == 2).await?;
-        let mut workload = Workload::new(&play, family)?;
+        let mut workload = Workload::new(&play, flavor)?;
         for round in 0..20 {
             workload.round().await.with_context(|| format!("round {round}"))?;
             // Otherwise it would sleep through most failovers.

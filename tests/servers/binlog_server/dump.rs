@@ -6,7 +6,7 @@ use mysql_common::proto::MySerialize;
 
 use crate::servers::router::raw_client::{Account, Login, Packet, RawClient, Reply};
 use crate::support::playground::Server;
-use crate::support::{Family, Result, bail, ensure};
+use crate::support::{Flavor, Result, bail, ensure};
 
 const ROTATE: u8 = 4;
 pub const FORMAT_DESCRIPTION: u8 = 15;
@@ -76,11 +76,11 @@ impl Dump {
     /// `server_id` must not be 0.
     pub async fn after_gtids(
         mut client: RawClient,
-        family: Family,
+        flavor: Flavor,
         gtids: &str,
         server_id: u32,
     ) -> Result<Dump> {
-        if family == Family::Mariadb {
+        if flavor == Flavor::Mariadb {
             client.query(&format!("SET @slave_connect_state = '{gtids}'")).await?;
             return Dump::request(client, "", server_id).await;
         }

@@ -6,16 +6,16 @@ use super::workload::{COMPRESSED, Workload};
 use super::{FIRST_FILE, ORDERS, as_reader, create_shop, from_manual, insert, router};
 use crate::support::native_replica::NativeReplica;
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, compare, ensure, run, sql};
+use crate::support::{Context, Flavor, Playground, Result, compare, ensure, run, sql};
 
 /// The id of the last order.
 const LAST: u64 = 1_000_000;
 
 macro_rules! through_failovers {
-    ($($name:ident: $family:ident $version:literal $rounds:literal;)*) => {$(
+    ($($name:ident: $flavor:ident $version:literal $rounds:literal;)*) => {$(
         #[test]
         fn $name() {
-            run(Family::$family, |family| readers_continue(family, $version, $rounds));
+            run(Flavor::$flavor, |flavor| readers_continue(flavor, $version, $rounds));
         }
     )*};
 }
@@ -30,22 +30,22 @@ through_failovers! {
     twenty_on_9_mysql: Mysql "9" 20;
 }
 
-async fn readers_continue(family: Family, version: &str, rounds: usize) -> Result<()> {
+async fn readers_continue(flavor: Flavor, version: &str, rounds: usize) -> Result<()> {
     let version = ["--server-version", version];
     let cluster = [&version[..], &["--promote", "auto", "--routers", "1"]].concat();
-    let play = Playground::start_with(family, &cluster).await?;
+    let play = Playground::start_with(flavor, &cluster).await?;
     create_shop(&play.source()?).await?;
     compare::caught_up(&play).await?;
     let at = as_reader(&router(&play)?);
-    let natives = native_replicas(family, &version, &at).await?;
+    let natives = native_replicas(flavor, &version, &at).await?;
     let mut processes = vec![
-        Process::python(&play, family, &at, "gtid")?,
-        Process::python(&play, family, &at, "position")?,
+        Process::python(&play, flavor, &at, "gtid")?,
+        Process::python(&play, flavor, &at, "position")?,
         Process::mysql_cdc(&play, &at)?,
     ];
     // The other versions' installations have no such tool.
     let mut tool = ["10.11", "9"].contains(&version[1]).then(BinlogTool::new);
-    let mut workload = Workload::new(&play, family)?;
+    let mut workload = Workload::new(&play, flavor)?;
     for round in 0..rounds {
         workload.round().await.with_context(|| format!("round {round}"))?;
         if let Some(tool) = &mut tool {
@@ -55,7 +55,7 @@ async fn readers_continue(family: Family, version: &str, rounds: usize) -> Resul
     let source = workload.source;
     insert(&source, LAST).await?;
     let (executed, orders) =
-        (sql::gtids(&source, family).await?, sql::rows(&source, ORDERS).await?);
+        (sql::gtids(&source, flavor).await?, sql::rows(&source, ORDERS).await?);
     ensure!(orders.len() == 4 * rounds + 1, "{orders:?}");
     if let Some(tool) = &mut tool {
         tool.read(&source.binlog_port()).await?;
@@ -84,28 +84,28 @@ async fn readers_continue(family: Family, version: &str, rounds: usize) -> Resul
 
 /// One by GTID, with the manual's statement, and one by file and position.
 async fn native_replicas(
-    family: Family,
+    flavor: Flavor,
     version: &[&str],
     at: &Server,
 ) -> Result<[NativeReplica; 2]> {
-    let by_gtid = NativeReplica::start_with(family, version).await?;
+    let by_gtid = NativeReplica::start_with(flavor, version).await?;
     by_gtid.set_position("").await?;
-    sql::run(&by_gtid.server, &[&change_source_as_in_the_manual(family, at)?]).await?;
+    sql::run(&by_gtid.server, &[&change_source_as_in_the_manual(flavor, at)?]).await?;
 
     let other_id = [version, &["--server-option", "server-id=901"]].concat();
-    let by_position = NativeReplica::start_with(family, &other_id).await?;
+    let by_position = NativeReplica::start_with(flavor, &other_id).await?;
     by_position.set_position("").await?;
-    let more = match family {
-        Family::Mariadb => "MASTER_CONNECT_RETRY=1, MASTER_USE_GTID=no",
-        Family::Mysql => "SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT=86400",
+    let more = match flavor {
+        Flavor::Mariadb => "MASTER_CONNECT_RETRY=1, MASTER_USE_GTID=no",
+        Flavor::Mysql => "SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT=86400",
     };
-    let change = format!("{}, {more}", sql::follow(at, family, FIRST_FILE));
+    let change = format!("{}, {more}", sql::follow(at, flavor, FIRST_FILE));
     sql::run(&by_position.server, &[&change, "START REPLICA"]).await?;
     Ok([by_gtid, by_position])
 }
 
-pub fn change_source_as_in_the_manual(family: Family, at: &Server) -> Result<String> {
-    let words = if family == Family::Mariadb { "CHANGE MASTER" } else { "CHANGE REPLICATION" };
+pub fn change_source_as_in_the_manual(flavor: Flavor, at: &Server) -> Result<String> {
+    let words = if flavor == Flavor::Mariadb { "CHANGE MASTER" } else { "CHANGE REPLICATION" };
     let statements = from_manual("sql", words)?;
     Ok(statements.replace("'router'", "'127.0.0.1'").replace("6446", &at.port.to_string()))
 }

@@ -5,13 +5,13 @@ use crate::support::native_replica::NativeReplica;
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, on_both_families, programs, sql, wait,
+    Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, programs, sql, wait,
 };
 
-on_both_families!(a_raw_copy_replays_from_any_position, events_are_listed_as_at_the_source; mariadb: an_old_file_is_rotated_and_deleted_whole);
+on_both_flavors!(a_raw_copy_replays_from_any_position, events_are_listed_as_at_the_source; mariadb: an_old_file_is_rotated_and_deleted_whole);
 
-async fn a_raw_copy_replays_from_any_position(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn a_raw_copy_replays_from_any_position(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let (s1, s2) = (play.source()?, play.server("s2")?);
     let at = s2.binlog_port();
     create_shop(&s1).await?;
@@ -27,7 +27,7 @@ async fn a_raw_copy_replays_from_any_position(family: Family) -> Result<()> {
             _ => {}
         }
         positions.push(
-            wait::until("a position", SOON, async || sql::binlog_end(&at, family).await).await?,
+            wait::until("a position", SOON, async || sql::binlog_end(&at, flavor).await).await?,
         );
         insert(source, id).await?;
     }
@@ -36,7 +36,7 @@ async fn a_raw_copy_replays_from_any_position(family: Family) -> Result<()> {
     let tool = || {
         let mut tool = programs::tool(&at, "usr/bin/mysqlbinlog", "mariadb-binlog")?;
         tool.current_dir(&copies)
-            .args((family == Family::Mysql).then_some("--get-server-public-key"));
+            .args((flavor == Flavor::Mysql).then_some("--get-server-public-key"));
         anyhow::Ok(tool)
     };
     programs::run(tool()?.args([
@@ -51,13 +51,13 @@ async fn a_raw_copy_replays_from_any_position(family: Family) -> Result<()> {
         .collect::<Result<_>>()?;
     files.sort();
 
-    let spare = NativeReplica::start(family).await?;
+    let spare = NativeReplica::start(flavor).await?;
     create_shop(&spare.server).await?;
     for (first, position) in (1..).zip(&positions) {
         let (file, offset) = position.split_once(':').context("no offset")?;
         let mut replay = tool()?;
         replay.args(["--start-position", offset, "--result-file=../replay.sql", "--database=shop"]);
-        replay.args((family == Family::Mysql).then_some("--skip-gtids"));
+        replay.args((flavor == Flavor::Mysql).then_some("--skip-gtids"));
         programs::run(replay.args(files.iter().filter(|name| name.as_str() >= file))).await?;
         sql::run(&spare.server, &["DELETE FROM shop.orders"]).await?;
         programs::load(&spare.server, &play.dir().join("replay.sql")).await?;
@@ -80,11 +80,11 @@ fn without_details(info: &str) -> String {
     info[..end.unwrap_or(info.len())].to_owned()
 }
 
-async fn events_are_listed_as_at_the_source(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn events_are_listed_as_at_the_source(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let (source, at) = (play.source()?, play.server("s2")?.binlog_port());
     create_shop(&source).await?;
-    let starts = [sql::binlog_end(&source, family).await?, sql::binlog_end(&at, family).await?];
+    let starts = [sql::binlog_end(&source, flavor).await?, sql::binlog_end(&at, flavor).await?];
     let changes = "USE shop; CREATE TABLE other (id INT PRIMARY KEY); INSERT INTO other VALUES (1), (2); \
                    BEGIN; UPDATE other SET id = id + 2; DELETE FROM other; COMMIT";
     sql::run(&source, &[changes, "INSERT INTO orders VALUES (1, REPEAT('x', 3000000))"]).await?;
@@ -121,9 +121,9 @@ async fn events_are_listed_as_at_the_source(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn an_old_file_is_rotated_and_deleted_whole(family: Family) -> Result<()> {
+async fn an_old_file_is_rotated_and_deleted_whole(flavor: Flavor) -> Result<()> {
     let options = ["--agent-option", "segment = \"64KiB\"", "--agent-option", "keep_age = \"2s\""];
-    let play = Playground::start_pair(family, &options).await?;
+    let play = Playground::start_pair(flavor, &options).await?;
     let (source, at) = (play.source()?, play.server("s2")?.binlog_port());
     create_shop(&source).await?;
     wait::until("the first file is deleted", SOON, async || {

@@ -8,10 +8,10 @@ use super::readers::Process;
 use super::{FIRST_FILE, create_shop, insert, router, stop_applying};
 use crate::support::operator::{self, SOON};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_stalled_reader_is_shown_and_delays_no_commit,
     pt_online_schema_change_waits_for_a_lagging_replica;
     mariadb: a_taken_port_does_not_stop_the_agent, a_missing_certificate_does_not_stop_the_agent,
@@ -33,9 +33,9 @@ fn memory(pid: u32) -> Result<u64> {
     Ok(kib.context("no RssAnon")?.trim().parse::<u64>()? << 10)
 }
 
-async fn a_stalled_reader_is_shown_and_delays_no_commit(family: Family) -> Result<()> {
+async fn a_stalled_reader_is_shown_and_delays_no_commit(flavor: Flavor) -> Result<()> {
     const ROWS: u64 = 300;
-    let play = Playground::start_pair(family, &[]).await?;
+    let play = Playground::start_pair(flavor, &[]).await?;
     let (source, at) = (play.source()?, play.server("s2")?.binlog_port());
     create_shop(&source).await?;
     let mut client = dump::log_in(&at).await?;
@@ -93,8 +93,8 @@ async fn a_stalled_reader_is_shown_and_delays_no_commit(family: Family) -> Resul
     play.end().await
 }
 
-async fn a_taken_port_does_not_stop_the_agent(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn a_taken_port_does_not_stop_the_agent(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let at = play.source()?.binlog_port();
     play.signal("s1-agent", Signal::Kill).await?;
     let taken = std::net::TcpListener::bind((at.host.as_str(), at.port))?;
@@ -106,8 +106,8 @@ async fn a_taken_port_does_not_stop_the_agent(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn a_missing_certificate_does_not_stop_the_agent(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn a_missing_certificate_does_not_stop_the_agent(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let table = "[agent.binlog.tls]\ncert = \"own.pem\"\nkey = \"own.key\"\n[agent.server]";
     operator::edit(&play, "s1-agent", "[agent.server]", table)?;
     play.restart("s1-agent").await?;
@@ -122,8 +122,8 @@ async fn a_missing_certificate_does_not_stop_the_agent(family: Family) -> Result
     play.end().await
 }
 
-async fn the_router_moves_a_dump_from_a_frozen_member(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &["--routers", "1"]).await?;
+async fn the_router_moves_a_dump_from_a_frozen_member(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &["--routers", "1"]).await?;
     let (source, at) = (play.source()?, router(&play)?);
     create_shop(&source).await?;
     let mut dump = wait::until("the router prefers the replica", SOON, async || {
@@ -142,10 +142,10 @@ async fn the_router_moves_a_dump_from_a_frozen_member(family: Family) -> Result<
     play.end().await
 }
 
-async fn pt_online_schema_change_waits_for_a_lagging_replica(family: Family) -> Result<()> {
+async fn pt_online_schema_change_waits_for_a_lagging_replica(flavor: Flavor) -> Result<()> {
     // Debian's version sends `SHOW SLAVE STATUS`, which MySQL 8.4 has removed.
-    let version = if family == Family::Mysql { "8.0" } else { "10.11" };
-    let play = Playground::start_pair(family, &["--server-version", version]).await?;
+    let version = if flavor == Flavor::Mysql { "8.0" } else { "10.11" };
+    let play = Playground::start_pair(flavor, &["--server-version", version]).await?;
     let (source, s2) = (play.source()?, play.server("s2")?);
     create_shop(&source).await?;
     insert(&source, 1).await?;

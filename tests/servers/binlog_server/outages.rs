@@ -4,13 +4,13 @@ use super::dump::{self, Dump, HEARTBEAT};
 use super::{FIRST_FILE, ORDERS, as_reader, create_shop, insert, refused, router};
 use crate::support::native_replica::NativeReplica;
 use crate::support::operator::{self, SOON};
-use crate::support::{Family, Playground, Result, Signal, compare, on_both_families, sql, wait};
+use crate::support::{Flavor, Playground, Result, Signal, compare, on_both_flavors, sql, wait};
 
-on_both_families!(a_replica_outlasts_an_outage);
+on_both_flavors!(a_replica_outlasts_an_outage);
 
-async fn a_replica_outlasts_an_outage(family: Family) -> Result<()> {
+async fn a_replica_outlasts_an_outage(flavor: Flavor) -> Result<()> {
     let options = ["--routers", "1", "--promote", "manual"];
-    let play = Playground::start_with_witness(family, &options).await?;
+    let play = Playground::start_with_witness(flavor, &options).await?;
     let (source, port) = (play.source()?, play.server("s2")?.binlog_port());
     create_shop(&source).await?;
     insert(&source, 1).await?;
@@ -18,9 +18,9 @@ async fn a_replica_outlasts_an_outage(family: Family) -> Result<()> {
     operator::edit(&play, "router-1", "\nusers =", "\nmax_wait = \"1s\"\nusers =")?;
     play.restart("router-1").await?;
     let at = as_reader(&router(&play)?);
-    let native = NativeReplica::start(family).await?;
+    let native = NativeReplica::start(flavor).await?;
     native.set_position("").await?;
-    sql::run(&native.server, &[&super::failovers::change_source_as_in_the_manual(family, &at)?])
+    sql::run(&native.server, &[&super::failovers::change_source_as_in_the_manual(flavor, &at)?])
         .await?;
     native.shows(ORDERS, &[1]).await?;
     let mut client = dump::log_in(&port).await?;
@@ -31,7 +31,7 @@ async fn a_replica_outlasts_an_outage(family: Family) -> Result<()> {
     play.signal("s1-agent", Signal::Stop).await?;
     let ended = tokio::time::timeout(SOON, idle.until(|_| false)).await?;
     refused(ended, &["1053", "the source may have newer transactions"])?;
-    let end = sql::binlog_end(&port, family).await?;
+    let end = sql::binlog_end(&port, flavor).await?;
     refused(Dump::open(&port, &end, 77).await?.next().await, &["1053"])?;
     // A replica's first statement, which it sends on each new connection.
     let mut client = dump::log_in(&at).await?;

@@ -15,11 +15,11 @@ use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
 use crate::support::storage::{Kind, Storage};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, programs,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, programs,
     run, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_reader_continues_at_every_transaction_on_any_member,
     nothing_uncommitted_is_served,
     retention_waits_for_a_kept_reader_and_refuses_others,
@@ -37,8 +37,8 @@ fn commits(events: &[Event]) -> Vec<&Event> {
     events.iter().filter(|event| event.kind() == XID).collect()
 }
 
-async fn a_reader_continues_at_every_transaction_on_any_member(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &SHORT_LOGS[..2]).await?;
+async fn a_reader_continues_at_every_transaction_on_any_member(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &SHORT_LOGS[..2]).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     create_shop(&s1).await?;
     // The last is larger than a packet.
@@ -78,8 +78,8 @@ async fn a_reader_continues_at_every_transaction_on_any_member(family: Family) -
 }
 
 /// The source's log has the transaction, and then a failover discards it.
-async fn nothing_uncommitted_is_served(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+async fn nothing_uncommitted_is_served(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--promote", "auto"]).await?;
     let s1 = play.source()?;
     create_shop(&s1).await?;
     insert(&s1, 1).await?;
@@ -87,11 +87,11 @@ async fn nothing_uncommitted_is_served(family: Family) -> Result<()> {
     let mut reader = Dump::open(&s1.binlog_port(), FIRST_FILE, 77).await?;
     let position = reader.until(|event| event.kind() == XID).await?.pop().context("no event")?.end;
     operator::stop(&play, &["s2-agent", "s3-agent"], Signal::Kill).await?;
-    let (written, mut writer) = (sql::binlog_end(&s1, family).await?, sql::connect(&s1).await?);
+    let (written, mut writer) = (sql::binlog_end(&s1, flavor).await?, sql::connect(&s1).await?);
     let large = "INSERT INTO shop.orders VALUES (2, REPEAT('x', 900000)), (3, REPEAT('x', 900000))";
     let waiting = tokio::spawn(async move { writer.query_drop(large).await });
     wait::until("the source has logged it", SOON, async || {
-        ensure!(sql::binlog_end(&s1, family).await? != written, "not yet");
+        ensure!(sql::binlog_end(&s1, flavor).await? != written, "not yet");
         Ok(())
     })
     .await?;
@@ -107,8 +107,8 @@ async fn nothing_uncommitted_is_served(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn with_bulk_table(family: Family, arguments: &[&str]) -> Result<(Playground, Server)> {
-    let play = Playground::start_pair(family, &[&SHORT_LOGS, arguments].concat()).await?;
+async fn with_bulk_table(flavor: Flavor, arguments: &[&str]) -> Result<(Playground, Server)> {
+    let play = Playground::start_pair(flavor, &[&SHORT_LOGS, arguments].concat()).await?;
     let source = play.source()?;
     let table = "CREATE TABLE test.bulk (id INT AUTO_INCREMENT PRIMARY KEY, v BLOB)";
     sql::run(&source, &["CREATE DATABASE IF NOT EXISTS test", table]).await?;
@@ -117,9 +117,9 @@ async fn with_bulk_table(family: Family, arguments: &[&str]) -> Result<(Playgrou
 
 const BULK: &str = "SELECT COUNT(*) FROM test.bulk";
 
-async fn retention_waits_for_a_kept_reader_and_refuses_others(family: Family) -> Result<()> {
-    let (play, source) = with_bulk_table(family, &[]).await?;
-    let (s2, native) = (play.server("s2")?, NativeReplica::start(family).await?);
+async fn retention_waits_for_a_kept_reader_and_refuses_others(flavor: Flavor) -> Result<()> {
+    let (play, source) = with_bulk_table(flavor, &[]).await?;
+    let (s2, native) = (play.server("s2")?, NativeReplica::start(flavor).await?);
     operator::order(&play, &["reader", "keep", "900"]).await?;
     for _ in 0..3 {
         retention::write_and_await_rotation(&source).await?;
@@ -164,8 +164,8 @@ async fn retention_waits_for_a_kept_reader_and_refuses_others(family: Family) ->
     play.end().await
 }
 
-async fn a_connected_reader_keeps_its_file(family: Family) -> Result<()> {
-    let (play, source) = with_bulk_table(family, &[]).await?;
+async fn a_connected_reader_keeps_its_file(flavor: Flavor) -> Result<()> {
+    let (play, source) = with_bulk_table(flavor, &[]).await?;
     let s2 = play.server("s2")?;
     let mut stalled = Dump::open(&s2.binlog_port(), FIRST_FILE, 77).await?;
     stalled.next().await?;
@@ -186,10 +186,10 @@ async fn a_connected_reader_keeps_its_file(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn the_archive_serves_what_retention_has_deleted(family: Family) -> Result<()> {
+async fn the_archive_serves_what_retention_has_deleted(flavor: Flavor) -> Result<()> {
     let storage = Storage::start(Kind::Folder).await?;
     let archive = format!("archive = \"{}\"", storage.url());
-    let (play, source) = with_bulk_table(family, &["--agent-option", &archive]).await?;
+    let (play, source) = with_bulk_table(flavor, &["--agent-option", &archive]).await?;
     let at = play.server("s2")?.binlog_port();
     let mut reader = Dump::open(&at, FIRST_FILE, 77).await?;
     let chunked =
@@ -218,7 +218,7 @@ async fn the_archive_serves_what_retention_has_deleted(family: Family) -> Result
         let rest = dump::events(&at, &all[index].end).await?;
         ensure!(commits(&rest) == all[index + 1..], "after {}", all[index].end);
     }
-    let native = NativeReplica::start(family).await?;
+    let native = NativeReplica::start(flavor).await?;
     native.set_position("").await?;
     native.follow(&at).await?;
     native.shows(BULK, &[200]).await?;
@@ -226,8 +226,8 @@ async fn the_archive_serves_what_retention_has_deleted(family: Family) -> Result
     play.end().await
 }
 
-async fn a_position_that_a_forced_promotion_gave_up_is_refused(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_position_that_a_forced_promotion_gave_up_is_refused(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let (s1, s2) = (play.source()?, play.server("s2")?);
     create_shop(&s1).await?;
     insert(&s1, 1).await?;
@@ -238,7 +238,7 @@ async fn a_position_that_a_forced_promotion_gave_up_is_refused(family: Family) -
     insert(&s1, 2).await?;
     let events = dump::events(&s1.binlog_port(), FIRST_FILE).await?;
     let [kept, lost] = commits(&events)[..] else { anyhow::bail!("{events:?}") };
-    let native = NativeReplica::start(family).await?;
+    let native = NativeReplica::start(flavor).await?;
     native.set_position("").await?;
     native.follow(&s1.binlog_port()).await?;
     native.shows(ORDERS, &[1, 2]).await?;
@@ -261,19 +261,19 @@ async fn a_position_that_a_forced_promotion_gave_up_is_refused(family: Family) -
 }
 
 /// By file and position in the source's own binlog.
-async fn a_replica_of_the_source_moves_to_the_binlog_port(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn a_replica_of_the_source_moves_to_the_binlog_port(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let (s1, s2, native) =
-        (play.source()?, play.server("s2")?, NativeReplica::start(family).await?);
-    let follow = sql::follow(&s1, family, &sql::binlog_end(&s1, family).await?);
+        (play.source()?, play.server("s2")?, NativeReplica::start(flavor).await?);
+    let follow = sql::follow(&s1, flavor, &sql::binlog_end(&s1, flavor).await?);
     sql::run(&native.server, &[&follow, "START REPLICA"]).await?;
     create_shop(&s1).await?;
     insert(&s1, 1).await?;
     native.shows(ORDERS, &[1]).await?;
     native.stop().await?;
     // A new port resets the position, so the statement repeats it.
-    let of_s1 = sql::binlog_end(&s1, family).await?;
-    let follow = sql::follow(&s2.binlog_port(), family, &of_s1);
+    let of_s1 = sql::binlog_end(&s1, flavor).await?;
+    let follow = sql::follow(&s2.binlog_port(), flavor, &of_s1);
     insert(&s1, 2).await?;
     sql::run(&native.server, &[&follow, "START REPLICA"]).await?;
     native.shows(ORDERS, &[1, 2]).await?;
@@ -283,11 +283,11 @@ async fn a_replica_of_the_source_moves_to_the_binlog_port(family: Family) -> Res
     native.shows(ORDERS, &[1, 2, 3]).await?;
 
     // Both servers have been the source now, and their files have the same names.
-    let of_s2 = sql::binlog_end(&s2, family).await?;
+    let of_s2 = sql::binlog_end(&s2, flavor).await?;
     insert(&s2, 4).await?;
     let first = async |from: &str| Dump::open(&s2.binlog_port(), from, 77).await?.next().await;
     refused(first(&of_s1).await, &["1236"])?;
-    let ours = sql::binlog_end(&s2.binlog_port(), family).await?;
+    let ours = sql::binlog_end(&s2.binlog_port(), flavor).await?;
     let advice = format!(
         "{} at position {}",
         ours.split(':').next().unwrap_or_default(),
@@ -300,18 +300,18 @@ async fn a_replica_of_the_source_moves_to_the_binlog_port(family: Family) -> Res
 
 #[test]
 fn until_stops_where_it_does_at_a_server_on_11_8_mariadb() {
-    run(Family::Mariadb, async |family| {
+    run(Flavor::Mariadb, async |flavor| {
         let version = ["--server-version", "11.8"];
-        let play = Playground::start_pair(family, &version).await?;
-        let (source, native) = (play.source()?, NativeReplica::start_with(family, &version).await?);
+        let play = Playground::start_pair(flavor, &version).await?;
+        let (source, native) = (play.source()?, NativeReplica::start_with(flavor, &version).await?);
         let at = play.server("s2")?.binlog_port();
         create_shop(&source).await?;
         let mut gtids = Vec::new();
         for id in 1..=4 {
             insert(&source, id).await?;
-            gtids.push((sql::gtids(&source, family).await?, sql::binlog_end(&at, family).await?));
+            gtids.push((sql::gtids(&source, flavor).await?, sql::binlog_end(&at, flavor).await?));
         }
-        sql::run(&native.server, &[&change_source(&at, family)]).await?;
+        sql::run(&native.server, &[&change_source(&at, flavor)]).await?;
         for (condition, index, orders) in [
             ("SQL_BEFORE_GTIDS", 1, &[1][..]),
             ("master_gtid_pos", 2, &[1, 2, 3]),
@@ -343,17 +343,17 @@ fn until_stops_where_it_does_at_a_server_on_11_8_mariadb() {
     });
 }
 
-async fn mariadb_binlog_notices_a_missing_file(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn mariadb_binlog_notices_a_missing_file(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let (source, at) = (play.source()?, play.server("s2")?.binlog_port());
     create_shop(&source).await?;
-    let early = sql::gtids(&source, family).await?;
+    let early = sql::gtids(&source, flavor).await?;
     sql::run(&source, &["SET gtid_domain_id = 5", "CREATE DATABASE idle_domain"]).await?;
     insert(&source, 1).await?;
-    let before_file = sql::gtids(&source, family).await?;
+    let before_file = sql::gtids(&source, flavor).await?;
     sql::run(&source, &["FLUSH NO_WRITE_TO_BINLOG BINARY LOGS"]).await?;
     insert(&source, 2).await?;
-    let end = sql::binlog_end(&at, family).await?;
+    let end = sql::binlog_end(&at, flavor).await?;
     let file = end.split(':').next().context("no file")?;
     let remote = || {
         let mut tool = programs::tool(&at, "", "mariadb-binlog")?;

@@ -10,7 +10,7 @@ use wal::Gtid;
 use super::{FIRST_FILE, cache};
 use crate::support::operator::SOON;
 use crate::support::playground::{PLIMSOLL, Server, end_with_this_thread};
-use crate::support::{Context, Family, Playground, Result, ensure, programs, wait};
+use crate::support::{Context, Flavor, Playground, Result, ensure, programs, wait};
 
 /// What a reader has got.
 #[derive(Debug, Default)]
@@ -67,10 +67,10 @@ impl Process {
     }
 
     /// `mode` is `gtid` or `position`.
-    pub fn python(play: &Playground, family: Family, at: &Server, mode: &str) -> Result<Process> {
+    pub fn python(play: &Playground, flavor: Flavor, at: &Server, mode: &str) -> Result<Process> {
         let mut command = Command::new(cache()?.join("python/bin/python"));
         command.arg(script("reader.py")).env("MYSQL_PWD", &at.password);
-        command.args([&at.port.to_string(), &at.user, mode, &family.to_string()]);
+        command.args([&at.port.to_string(), &at.user, mode, &flavor.to_string()]);
         Process::spawn(play, &format!("python-by-{mode}"), &mut command)
     }
 

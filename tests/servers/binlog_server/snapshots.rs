@@ -10,21 +10,21 @@ use crate::support::ledger::Ledger;
 use crate::support::native_replica::NativeReplica;
 use crate::support::operator::SOON;
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, on_both_families, programs, sql,
+    Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, programs, sql,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_dump_under_writes_starts_a_native_replica,
     a_lagging_replica_gives_its_own_position
 );
 
-async fn a_dump_under_writes_starts_a_native_replica(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &["--routers", "1"]).await?;
-    let (source, native) = (play.source()?, NativeReplica::start(family).await?);
+async fn a_dump_under_writes_starts_a_native_replica(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &["--routers", "1"]).await?;
+    let (source, native) = (play.source()?, NativeReplica::start(flavor).await?);
     create_shop(&source).await?;
-    let change = change_source_as_in_the_manual(family, &as_reader(&router(&play)?))?;
+    let change = change_source_as_in_the_manual(flavor, &as_reader(&router(&play)?))?;
     let ledger = Ledger::start(&source, 4).await?;
-    let program = if family == Family::Mariadb { "mariadb-dump" } else { "mysqldump" };
+    let program = if flavor == Flavor::Mariadb { "mariadb-dump" } else { "mysqldump" };
     let line = from_manual("sh", "mariadb-dump")?.lines().find(|line| line.starts_with(program));
     let options = line.context("no command")?.split(' ').skip(5);
     for (id, member) in [(1, "s1"), (2, "s2")] {
@@ -39,7 +39,7 @@ async fn a_dump_under_writes_starts_a_native_replica(family: Family) -> Result<(
             })
             .await?;
         native.set_position("").await?;
-        if family == Family::Mysql {
+        if flavor == Flavor::Mysql {
             sql::run(&native.server, &["CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION=0"])
                 .await?;
         }
@@ -80,16 +80,16 @@ async fn a_replica_with_the_sources_id_stops(
     tool.until(|event| event.kind() == XID).await.map(drop)
 }
 
-async fn binlog_status(session: &mut Conn, family: Family) -> Result<String> {
+async fn binlog_status(session: &mut Conn, flavor: Flavor) -> Result<String> {
     let query =
-        if family == Family::Mariadb { "SHOW MASTER STATUS" } else { "SHOW BINARY LOG STATUS" };
+        if flavor == Flavor::Mariadb { "SHOW MASTER STATUS" } else { "SHOW BINARY LOG STATUS" };
     let row: Row = session.query_first(query).await?.context("no row")?;
     let column = |index: usize| row.get::<String, _>(index).context("no column");
     Ok(format!("{}:{}", column(0)?, column(1)?))
 }
 
-async fn a_lagging_replica_gives_its_own_position(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &["--routers", "1"]).await?;
+async fn a_lagging_replica_gives_its_own_position(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &["--routers", "1"]).await?;
     let (source, s2) = (play.source()?, play.server("s2")?);
     let at = s2.binlog_port();
     let follow = async |position: &str| -> Result<usize> {
@@ -106,18 +106,18 @@ async fn a_lagging_replica_gives_its_own_position(family: Family) -> Result<()> 
     let lock = stop_applying(&s2).await?;
     insert(&source, 3).await?;
     ensure!(snapshot.query::<u64, _>(ORDERS).await? == [1]);
-    ensure!(follow(&binlog_status(&mut snapshot, family).await?).await? == 2, "in a snapshot");
+    ensure!(follow(&binlog_status(&mut snapshot, flavor).await?).await? == 2, "in a snapshot");
     snapshot.query_drop("COMMIT").await?;
-    ensure!(follow(&binlog_status(&mut snapshot, family).await?).await? == 1, "while it lags");
+    ensure!(follow(&binlog_status(&mut snapshot, flavor).await?).await? == 1, "while it lags");
     lock.disconnect().await?;
-    let end = binlog_status(&mut snapshot, family).await?;
+    let end = binlog_status(&mut snapshot, flavor).await?;
     ensure!(follow(&end).await? == 0, "after it has caught up");
 
     // A router gives the source's own position, unless the session asks for the binlog port.
     let mut routed = sql::connect(&router(&play)?).await?;
-    ensure!(binlog_status(&mut routed, family).await? == sql::binlog_end(&source, family).await?);
+    ensure!(binlog_status(&mut routed, flavor).await? == sql::binlog_end(&source, flavor).await?);
     routed.query_drop("SET @plimsoll_binlog=1").await?;
-    ensure!(binlog_status(&mut routed, family).await? == end);
+    ensure!(binlog_status(&mut routed, flavor).await? == end);
 
     let files: Vec<Row> = snapshot.query("SHOW BINARY LOGS").await?;
     let last = files.last().and_then(|row| Some((row.get::<String, _>(0)?, row.get::<u64, _>(1)?)));
@@ -132,6 +132,6 @@ async fn a_lagging_replica_gives_its_own_position(family: Family) -> Result<()> 
     }
     refused(snapshot.prep("SELECT @@server_id").await.map_err(Into::into), &["1295"])?;
     ensure!(snapshot.exec_first("SELECT ? + 1", (1,)).await? == Some(2));
-    super::writes::reach_the_source_or_are_refused(&play, family).await?;
+    super::writes::reach_the_source_or_are_refused(&play, flavor).await?;
     play.end().await
 }

@@ -6,7 +6,7 @@ use crate::servers::failover::follows;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
-use crate::support::{Family, Playground, Result, Signal, sql, wait};
+use crate::support::{Flavor, Playground, Result, Signal, sql, wait};
 
 /// The ids of a round's orders are `10 * round` plus these.
 const PLAIN: u64 = 1;
@@ -16,15 +16,15 @@ const XA: u64 = 4;
 
 pub struct Workload<'a> {
     play: &'a Playground,
-    family: Family,
+    flavor: Flavor,
     pub source: Server,
     round: u64,
 }
 
 impl<'a> Workload<'a> {
     /// The cluster needs automatic promotion, and `shop.orders`.
-    pub fn new(play: &'a Playground, family: Family) -> Result<Workload<'a>> {
-        Ok(Workload { play, family, source: play.source()?, round: 0 })
+    pub fn new(play: &'a Playground, flavor: Flavor) -> Result<Workload<'a>> {
+        Ok(Workload { play, flavor, source: play.source()?, round: 0 })
     }
 
     /// Writes, and then replaces the source. Four rounds go through all ways, and leave no XA transaction prepared.
@@ -65,9 +65,9 @@ impl<'a> Workload<'a> {
         ];
         let large = |row| format!("INSERT INTO shop.t{round} VALUES ({row}, REPEAT('x', 500000))");
         statements.extend((0..4).map(large));
-        let compression = match self.family {
-            Family::Mariadb => "GLOBAL log_bin_compress",
-            Family::Mysql => "binlog_transaction_compression",
+        let compression = match self.flavor {
+            Flavor::Mariadb => "GLOBAL log_bin_compress",
+            Flavor::Mysql => "binlog_transaction_compression",
         };
         statements.extend([
             "COMMIT".to_owned(),

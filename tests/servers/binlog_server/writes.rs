@@ -5,7 +5,7 @@ use mysql_async::{Conn, Error};
 
 use super::as_reader;
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, compare, ensure, operator, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, compare, ensure, operator, sql, wait};
 
 const INSERT: &str = "INSERT INTO shop.beats VALUES (1)";
 /// Each is one session, with `|` between its commands. `INSERT` stands for [`INSERT`].
@@ -27,7 +27,7 @@ const SESSIONS: [&str; 14] = [
 ];
 
 /// The cluster is a pair with the shop, and a router with `server_accounts`. It ends with s2 as its source.
-pub async fn reach_the_source_or_are_refused(play: &Playground, family: Family) -> Result<()> {
+pub async fn reach_the_source_or_are_refused(play: &Playground, flavor: Flavor) -> Result<()> {
     let (source, s2) = (play.source()?, play.server("s2")?);
     let router = Server { port: play.router()?.port, ..source.clone() };
     let function = format!(
@@ -37,7 +37,7 @@ pub async fn reach_the_source_or_are_refused(play: &Playground, family: Family) 
     sql::run(&source, &["CREATE TABLE shop.beats (n INT)", &function, grants]).await?;
     compare::caught_up(play).await?;
     let more =
-        (family == Family::Mariadb).then_some("SET STATEMENT max_statement_time = 99 FOR INSERT");
+        (flavor == Flavor::Mariadb).then_some("SET STATEMENT max_statement_time = 99 FOR INSERT");
     for session in SESSIONS.into_iter().chain(more) {
         let expected = rows_written(&source, &source, session).await?;
         for at in [&router, &as_reader(&router), &source.binlog_port()] {

@@ -4,9 +4,9 @@ use serde_json::Value;
 
 use super::feed::{Feed, over_http, witness};
 use super::model::Model;
-use crate::support::{Family, Playground, Result, ensure, http, on_both_families, sql};
+use crate::support::{Flavor, Playground, Result, ensure, http, on_both_flavors, sql};
 
-on_both_families!(cascades_arrive_or_are_reported; mysql: innodb_cascades_are_reported);
+on_both_flavors!(cascades_arrive_or_are_reported; mysql: innodb_cascades_are_reported);
 
 const BEFORE: &[&str] = &[
     "CREATE DATABASE d",
@@ -42,19 +42,19 @@ fn reported(lines: &[Value]) -> Vec<&str> {
     names
 }
 
-async fn cascades_arrive_or_are_reported(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
-    let logs_them = family == Family::Mysql && sql::version(&play.source()?).await? >= (9, 6);
+async fn cascades_arrive_or_are_reported(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
+    let logs_them = flavor == Flavor::Mysql && sql::version(&play.source()?).await? >= (9, 6);
     check(&play, logs_them).await?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         a_dropped_foreign_key_is_reported(&play).await?;
     }
     play.end().await
 }
 
-async fn innodb_cascades_are_reported(family: Family) -> Result<()> {
+async fn innodb_cascades_are_reported(flavor: Flavor) -> Result<()> {
     let native = ["--server-option", "loose_innodb_native_foreign_keys=ON"];
-    let play = Playground::start_with_witness(family, &native).await?;
+    let play = Playground::start_with_witness(flavor, &native).await?;
     check(&play, false).await?;
     play.end().await
 }

@@ -8,24 +8,22 @@ use serde_json::{Value, json};
 
 use super::feed::Feed;
 use crate::support::playground::Server;
-use crate::support::{
-    Context, Family, Playground, Result, ensure, on_both_families, operator, sql,
-};
+use crate::support::{Context, Flavor, Playground, Result, ensure, on_both_flavors, operator, sql};
 
-on_both_families!(text_converts_as_on_the_server);
+on_both_flavors!(text_converts_as_on_the_server);
 
-async fn text_converts_as_on_the_server(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn text_converts_as_on_the_server(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE d"]).await?;
-    collations_are_known(&source, family).await?;
+    collations_are_known(&source, flavor).await?;
     conversion_of_rows_is_an_option(&source).await?;
     generated_statements_are_converted(&source).await?;
     let query = "SELECT character_set_name, maxlen FROM information_schema.character_sets \
                  WHERE character_set_name NOT REGEXP '^(utf|ucs2|ascii|binary|latin1)'";
     let sets: Vec<(String, usize)> = sql::rows(&source, query).await?;
     // MariaDB has no gb18030.
-    ensure!(sets.len() == 31 + usize::from(family == Family::Mysql), "{sets:?}");
+    ensure!(sets.len() == 31 + usize::from(flavor == Flavor::Mysql), "{sets:?}");
     let bytes: Vec<String> = (0..=0xff).map(|byte| format!("(X'{byte:02x}')")).collect();
     let insert = format!("INSERT INTO d.bytes VALUES {}", bytes.join(","));
     sql::run(&source, &["CREATE TABLE d.bytes (b BINARY(1))", &insert]).await?;
@@ -40,13 +38,13 @@ async fn text_converts_as_on_the_server(family: Family) -> Result<()> {
 }
 
 /// The numbers that stand for character sets are those of the server.
-async fn collations_are_known(source: &Server, family: Family) -> Result<()> {
-    let query = match family {
-        Family::Mariadb => {
+async fn collations_are_known(source: &Server, flavor: Flavor) -> Result<()> {
+    let query = match flavor {
+        Flavor::Mariadb => {
             "SELECT id, character_set_name FROM \
              information_schema.collation_character_set_applicability WHERE id IS NOT NULL"
         }
-        Family::Mysql => "SELECT id, character_set_name FROM information_schema.collations",
+        Flavor::Mysql => "SELECT id, character_set_name FROM information_schema.collations",
     };
     let collations: Vec<(u64, String)> = sql::rows(source, query).await?;
     ensure!(collations.len() > 200, "{} collations", collations.len());

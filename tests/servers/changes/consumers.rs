@@ -11,10 +11,10 @@ use tokio::process::{Child, Command};
 use crate::support::playground::PLIMSOLL;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_killed_consumer_gets_every_change_once_and_in_order,
     what_is_fed,
     a_consumer_belongs_to_no_agent,
@@ -87,8 +87,8 @@ pub(super) async fn acknowledged(play: &Playground, consumer: &str) -> Result<u6
 }
 
 /// Each run begins right behind what was acknowledged; together they are every change.
-async fn a_killed_consumer_gets_every_change_once_and_in_order(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_killed_consumer_gets_every_change_once_and_in_order(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let source = play.source()?;
     let table = "CREATE TABLE k.t (id INT PRIMARY KEY, v INT)";
     sql::run(&source, &["CREATE DATABASE k", table]).await?;
@@ -144,8 +144,8 @@ async fn a_killed_consumer_gets_every_change_once_and_in_order(family: Family) -
 }
 
 /// Before and after images, statements, XA at its commit, tables that were asked for.
-async fn what_is_fed(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn what_is_fed(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let source = play.source()?;
     let all = Tail::start(&play, "all", &source.agent.http, &["--from", "latest"])?;
     let replica = play.server("s2")?.agent.http;
@@ -228,8 +228,8 @@ fn as_expected(lines: &[Value]) -> Result<()> {
 }
 
 /// Its place outlives its agent, moves with its acknowledgements, and is what logs must keep.
-async fn a_consumer_belongs_to_no_agent(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_consumer_belongs_to_no_agent(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let source = play.source()?;
     let (one, two) = (play.server("s2")?.agent.http, play.server("s3")?.agent.http);
     let arguments = ["--consumer", "orders", "--from", "earliest", "--no-ack"];

@@ -8,10 +8,10 @@ use super::feed::{Feed, witness};
 use crate::support::operator::{plimsoll, stop};
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, on_one_family, sql,
+    Context, Flavor, Playground, Result, Signal, ensure, http, on_one_flavor, sql,
 };
 
-on_one_family!(mariadb, Mariadb, integers_without_metadata_are_right_or_an_error old_temporal_values_are_right_or_an_error uuids_and_addresses_are_text virtual_columns_are_right_or_left_out);
+on_one_flavor!(mariadb, Mariadb, integers_without_metadata_are_right_or_an_error old_temporal_values_are_right_or_an_error uuids_and_addresses_are_text virtual_columns_are_right_or_left_out);
 
 /// Every table with rows has the same `types` in a snapshot and in its last change.
 pub async fn types_agree(source: &Server) -> Result<()> {
@@ -41,9 +41,9 @@ fn inserted(lines: &[Value]) -> Vec<&Value> {
     lines.iter().filter(|line| line["op"] == "insert").map(|line| &line["after"]).collect()
 }
 
-async fn integers_without_metadata_are_right_or_an_error(family: Family) -> Result<()> {
+async fn integers_without_metadata_are_right_or_an_error(flavor: Flavor) -> Result<()> {
     let stock = ["--server-option", "binlog_row_metadata=NO_LOG"];
-    let play = Playground::start_with_witness(family, &stock).await?;
+    let play = Playground::start_with_witness(flavor, &stock).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE d"]).await?;
     for (kind, bits) in [("TINY", 8), ("SMALL", 16), ("MEDIUM", 24), ("", 32), ("BIG", 64)] {
@@ -127,9 +127,9 @@ async fn every_image_ends_the_feed_and_can_be_skipped(source: &Server) -> Result
     Ok(())
 }
 
-async fn old_temporal_values_are_right_or_an_error(family: Family) -> Result<()> {
+async fn old_temporal_values_are_right_or_an_error(flavor: Flavor) -> Result<()> {
     let old = ["--server-option", "mysql56_temporal_format=OFF"];
-    let play = Playground::start_with_witness(family, &old).await?;
+    let play = Playground::start_with_witness(flavor, &old).await?;
     let (source, witness) = (play.source()?, witness(&play)?);
     // The log has no DDL for this table.
     let unlogged = [
@@ -176,8 +176,8 @@ async fn old_temporal_values_are_right_or_an_error(family: Family) -> Result<()>
     play.end().await
 }
 
-async fn uuids_and_addresses_are_text(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn uuids_and_addresses_are_text(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let (source, witness) = (play.source()?, witness(&play)?);
     let table = "CREATE TABLE d.t (n INT PRIMARY KEY, u UUID, a INET6, b INET4, raw BINARY(16))";
     for server in [&source, &play.server("s2")?] {
@@ -245,9 +245,9 @@ async fn uuids_and_addresses_are_text(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn virtual_columns_are_right_or_left_out(family: Family) -> Result<()> {
+async fn virtual_columns_are_right_or_left_out(flavor: Flavor) -> Result<()> {
     let play =
-        Playground::start_with_witness(family, &["--server-option", "default_time_zone=+09:00"])
+        Playground::start_with_witness(flavor, &["--server-option", "default_time_zone=+09:00"])
             .await?;
     let source = play.source()?;
     let table = "CREATE TABLE d.t (id INT AUTO_INCREMENT PRIMARY KEY, at TIMESTAMP NULL, day DATE AS (DATE(at)), \

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::feed::{Feed, over_http, witness};
 use crate::support::playground::Server;
-use crate::support::{Family, Playground, Result, ensure, http, on_both_families, sql};
+use crate::support::{Flavor, Playground, Result, ensure, http, on_both_flavors, sql};
 
-on_both_families!(filters_select_and_mistakes_are_reported);
+on_both_flavors!(filters_select_and_mistakes_are_reported);
 
 const TABLES: &[&str] = &[
     "CREATE DATABASE shop",
@@ -26,8 +26,8 @@ const ROWS: &[&str] = &[
     "INSERT INTO tenantx.orders VALUES (1, 'secret', 4)",
 ];
 
-async fn filters_select_and_mistakes_are_reported(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn filters_select_and_mistakes_are_reported(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let source = play.source()?;
     sql::run(&source, TABLES).await?;
     let token = http::token(&source.agent.http).await?;

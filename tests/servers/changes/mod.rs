@@ -25,9 +25,9 @@ use plimsoll::binlog::EventKind;
 use crate::coverage::case::{BOTH, MYSQL};
 use crate::coverage::{Case, changes, switches, types};
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Family, Playground, Result, compare, ensure, on_both_families};
+use crate::support::{Context, Flavor, Playground, Result, compare, ensure, on_both_flavors};
 
-on_both_families!(values_are_those_of_the_server);
+on_both_flavors!(values_are_those_of_the_server);
 
 /// Forms in which rows come, beside the usual one.
 const FORMS: &[&str] = &[
@@ -67,16 +67,16 @@ const COLUMN_ORDER: Case = Case::applied(
 );
 
 /// Every column type: the rows that the changes add up to are those that the server has.
-async fn values_are_those_of_the_server(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn values_are_those_of_the_server(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let forms = switches::CASES.iter().chain(changes::CASES);
     let forms = forms.filter(|case| FORMS.contains(&case.name));
     let cases: Vec<_> =
         types::CASES.iter().chain(forms).chain([&PARTIAL_JSON, &COLUMN_ORDER]).collect();
     ensure!(cases.len() == types::CASES.len() + FORMS.len() + 2, "{} cases", cases.len());
-    let cases: Vec<_> = cases.into_iter().filter(|case| case.runs_on(family)).collect();
+    let cases: Vec<_> = cases.into_iter().filter(|case| case.runs_on(flavor)).collect();
     for case in &cases {
-        run::written(&play, family, case).await.with_context(|| case.name.to_owned())?;
+        run::written(&play, flavor, case).await.with_context(|| case.name.to_owned())?;
     }
     compare::caught_up(&play).await?;
     let mut model = Model::default();
@@ -93,7 +93,7 @@ async fn values_are_those_of_the_server(family: Family) -> Result<()> {
     }
     snapshot::has_rows_of(&model, &source, &[]).await?;
     declared::types_agree(&source).await?;
-    random_tables::compare(&source, family).await?;
+    random_tables::compare(&source, flavor).await?;
     play.end().await
 }
 

@@ -12,9 +12,9 @@ use super::consumers::{Tail, acknowledged};
 use crate::support::operator::{SOON, plimsoll};
 use crate::support::playground::PLIMSOLL;
 use crate::support::random::Choices;
-use crate::support::{Context, Family, Playground, Result, ensure, on_one_family, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, ensure, on_one_flavor, sql, wait};
 
-on_one_family!(mariadb, Mariadb, lines_may_repeat_and_never_vanish);
+on_one_flavor!(mariadb, Mariadb, lines_may_repeat_and_never_vanish);
 
 /// Handles rows up to the id in its argument, and then takes a second to crash. Python reads ahead.
 const READER: &str = "import json, sys, time
@@ -29,8 +29,8 @@ for line in sys.stdin:
 const FIRST_LARGE: u64 = 20;
 const ROWS: u64 = 220;
 
-async fn lines_may_repeat_and_never_vanish(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas=0", "--witnesses=1"]).await?;
+async fn lines_may_repeat_and_never_vanish(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas=0", "--witnesses=1"]).await?;
     let (source, coordinator) = (play.source()?, play.coordinator()?);
     let tables = ["CREATE TABLE d.t (id INT PRIMARY KEY, v LONGTEXT)", "CREATE TABLE d.u (id INT)"];
     sql::run(&source, &[&["CREATE DATABASE d"][..], &tables].concat()).await?;

@@ -1,6 +1,6 @@
 //! Random column definitions and values. Sessions are not strict, so the server clips what does not fit.
 
-use crate::support::Family;
+use crate::support::Flavor;
 use crate::support::random::Choices;
 
 /// A character set, and some of its characters.
@@ -10,7 +10,7 @@ pub struct Charset {
     pub letters: Vec<char>,
 }
 
-/// A column type, or a family of them.
+/// A column type, or a flavor of them.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Kind {
     Integer(&'static str, u32),
@@ -35,7 +35,7 @@ pub enum Kind {
 }
 
 /// Every kind that the server has.
-pub fn kinds(family: Family, version: (u32, u32)) -> Vec<Kind> {
+pub fn kinds(flavor: Flavor, version: (u32, u32)) -> Vec<Kind> {
     use Kind::*;
     let mut all = vec![Decimal, Bit, Year, Date, Time, Json, Geometry];
     all.extend([Integer("TINYINT", 8), Integer("SMALLINT", 16), Integer("MEDIUMINT", 24)]);
@@ -46,11 +46,11 @@ pub fn kinds(family: Family, version: (u32, u32)) -> Vec<Kind> {
     all.extend(["TINYTEXT", "TEXT", "MEDIUMTEXT", "LONGTEXT"].map(|name| Text(name, 0)));
     all.extend(["TINYBLOB", "BLOB", "MEDIUMBLOB", "LONGBLOB"].map(|name| Bytes(name, 0)));
     all.extend([Generated("VIRTUAL"), Generated("STORED")]);
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         all.extend([Uuid, Inet("INET4"), Inet("INET6"), Compressed("TEXT")]);
         all.extend(["VARCHAR(60)", "VARCHAR(255)", "VARCHAR(900)"].map(Compressed));
     }
-    if version >= if family == Family::Mariadb { (11, 7) } else { (9, 0) } {
+    if version >= if flavor == Flavor::Mariadb { (11, 7) } else { (9, 0) } {
         all.push(Vector);
     }
     all

@@ -12,7 +12,7 @@ use super::random_columns::{Charset, Column, Kind, kinds, one_of};
 use super::snapshot;
 use crate::support::playground::Server;
 use crate::support::random::Choices;
-use crate::support::{Context, Family, Result, ensure, http, sql};
+use crate::support::{Context, Flavor, Result, ensure, http, sql};
 
 const TABLES: usize = 12;
 const ROWS: u64 = 6;
@@ -25,18 +25,18 @@ struct Table {
 }
 
 /// Inserts, updates and deletes, and compares the feed with the server after each.
-pub async fn compare(source: &Server, family: Family) -> Result<()> {
+pub async fn compare(source: &Server, flavor: Flavor) -> Result<()> {
     let choices = &mut Choices::new("random tables");
     let mut feed = Feed::open(source, &["--convert-charsets"]).await?;
     let start = http::token(&source.agent.http).await?;
     let mut conn = sql::connect(source).await?;
     conn.query_drop("CREATE DATABASE random; USE random; SET sql_mode = ''").await?;
     let (kinds, charsets) =
-        (kinds(family, sql::version(source).await?), charsets(&mut conn).await?);
+        (kinds(flavor, sql::version(source).await?), charsets(&mut conn).await?);
     let mut tables = Vec::new();
     for number in 0..TABLES {
         let table = Table::new(choices, number, &kinds, &charsets);
-        run(&mut conn, table.create(choices, family)).await?;
+        run(&mut conn, table.create(choices, flavor)).await?;
         tables.push(table);
     }
     let mut model = Model::converting_charsets();
@@ -93,7 +93,7 @@ impl Table {
         Table { name: format!("t{number}"), columns: kinds.into_iter().map(column).collect() }
     }
 
-    fn create(&self, choices: &mut Choices, family: Family) -> String {
+    fn create(&self, choices: &mut Choices, flavor: Flavor) -> String {
         let mut parts = Vec::new();
         for (index, column) in self.columns.iter().enumerate() {
             let visibility = one_of(choices, &["", "", "", " INVISIBLE"]);
@@ -108,9 +108,9 @@ impl Table {
         let engine = one_of(choices, &["InnoDB", "InnoDB", "MyISAM"]);
         // Either index adds a column that SELECT cannot see.
         if engine == "InnoDB" && choices.pick(0..3) > 0 {
-            parts.push(match family {
-                Family::Mariadb => "long_key TEXT, UNIQUE (id, long_key)".to_owned(),
-                Family::Mysql => "KEY ((id * 2)), KEY ((CONCAT('a', id)))".to_owned(),
+            parts.push(match flavor {
+                Flavor::Mariadb => "long_key TEXT, UNIQUE (id, long_key)".to_owned(),
+                Flavor::Mysql => "KEY ((id * 2)), KEY ((CONCAT('a', id)))".to_owned(),
             });
         }
         format!("CREATE TABLE {} ({}) ENGINE={engine}", self.name, parts.join(", "))

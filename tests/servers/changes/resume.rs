@@ -9,11 +9,11 @@ use super::model::check_schema;
 use crate::support::operator::{SOON, stop};
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, bail, compare, ensure, http, on_both_families,
-    sql, wait,
+    Context, Flavor, Playground, Result, Signal, bail, compare, ensure, http, on_both_flavors, sql,
+    wait,
 };
 
-on_both_families!(snapshots_resume_and_tables_are_added);
+on_both_flavors!(snapshots_resume_and_tables_are_added);
 
 const TABLES: &[&str] = &[
     "CREATE DATABASE d",
@@ -148,8 +148,8 @@ impl Reader {
     }
 }
 
-async fn snapshots_resume_and_tables_are_added(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn snapshots_resume_and_tables_are_added(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let (source, s2) = (play.source()?, play.server("s2")?);
     sql::run(&source, TABLES).await?;
     let resumable = [&FLAGS[..], &["--resumable"]].concat();

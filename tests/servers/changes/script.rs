@@ -17,10 +17,10 @@ use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::programs::{client, tool};
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_second_server_becomes_the_same,
     a_killed_client_is_gone_on_behind,
     what_has_no_words_ends_the_feed,
@@ -106,17 +106,17 @@ async fn there(pipe: &Pipe, source: &Server, target: &Server) -> Result<()> {
     .await
 }
 
-async fn a_second_server_becomes_the_same(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
-    let other = Playground::start_with(family, &["--bare"]).await?;
+async fn a_second_server_becomes_the_same(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
+    let other = Playground::start_with(flavor, &["--bare"]).await?;
     let (source, target) = (play.source()?, other.source()?);
     let forms = [switches::CASES, changes::CASES, tables::CASES, xa::CASES].concat();
     let forms: Vec<Case> = forms.into_iter().filter(|case| FORMS.contains(&case.name)).collect();
     ensure!(forms.len() == FORMS.len(), "{} cases", forms.len());
     // The target would create that table in the current format. `declared` tests its values.
     let types = types::CASES.iter().filter(|case| !case.name.ends_with("of MariaDB 5.3"));
-    for case in types.chain(&forms).chain([&PARTIAL_JSON]).filter(|case| case.runs_on(family)) {
-        run::written(&play, family, case).await.with_context(|| case.name.to_owned())?;
+    for case in types.chain(&forms).chain([&PARTIAL_JSON]).filter(|case| case.runs_on(flavor)) {
+        run::written(&play, flavor, case).await.with_context(|| case.name.to_owned())?;
     }
     let pipe = Pipe::start(&play, &target, &["--from", "earliest"])?;
     there(&pipe, &source, &target).await?;
@@ -127,9 +127,9 @@ async fn a_second_server_becomes_the_same(family: Family) -> Result<()> {
 }
 
 /// Each run begins behind the token that the target has: every transaction once, whatever was killed.
-async fn a_killed_client_is_gone_on_behind(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
-    let other = Playground::start_with(family, &["--bare"]).await?;
+async fn a_killed_client_is_gone_on_behind(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
+    let other = Playground::start_with(flavor, &["--bare"]).await?;
     let (source, target) = (play.source()?, other.source()?);
     sql::run(&source, &["CREATE DATABASE k", "CREATE TABLE k.t (id INT, v INT)"]).await?;
     // A client killed in the middle of a DDL leaves a question for a person: that has its own part below.
@@ -238,9 +238,9 @@ async fn a_broken_off_statement_is_asked_about(
     pipe.kill().await
 }
 
-async fn what_has_no_words_ends_the_feed(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
-    let other = Playground::start_with(family, &["--bare"]).await?;
+async fn what_has_no_words_ends_the_feed(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
+    let other = Playground::start_with(flavor, &["--bare"]).await?;
     let (source, target) = (play.source()?, other.source()?);
     sql::run(
         &source,
@@ -265,8 +265,8 @@ async fn what_has_no_words_ends_the_feed(family: Family) -> Result<()> {
     there(&pipe, &source, &target).await?;
     ensure!(sql::number(&target, "SELECT COUNT(*) FROM w.said").await? == 1, "{}", pipe.said());
     pipe.kill().await?;
-    statement_format_is_reported(&play, family, &source, &target).await?;
-    a_restored_dump_stops_no_feed(&play, family, &target).await?;
+    statement_format_is_reported(&play, flavor, &source, &target).await?;
+    a_restored_dump_stops_no_feed(&play, flavor, &target).await?;
     other.end().await?;
     play.end().await
 }
@@ -281,7 +281,7 @@ async fn from_now(source: &Server, target: &Server) -> Result<String> {
 
 async fn statement_format_is_reported(
     play: &Playground,
-    family: Family,
+    flavor: Flavor,
     source: &Server,
     target: &Server,
 ) -> Result<()> {
@@ -303,7 +303,7 @@ async fn statement_format_is_reported(
     let rows = ["INSERT INTO w.said VALUES (2)", long_key, "INSERT INTO w.long_key VALUES ('a')"];
     sql::run(source, &rows).await?;
     let rename =
-        if family == Family::Mariadb { "RENAME TABLE w.said" } else { "ALTER TABLE w.said RENAME" };
+        if flavor == Flavor::Mariadb { "RENAME TABLE w.said" } else { "ALTER TABLE w.said RENAME" };
     conn.query_drop(format!("TRUNCATE w.said; {rename} TO w.other; DROP TABLE w.other")).await?;
     // So does one whose CREATE is only reported.
     conn.query_drop("CREATE TEMPORARY TABLE w.said SELECT 1 AS id; TRUNCATE w.said").await?;
@@ -318,14 +318,14 @@ async fn statement_format_is_reported(
 
 async fn a_restored_dump_stops_no_feed(
     play: &Playground,
-    family: Family,
+    flavor: Flavor,
     target: &Server,
 ) -> Result<()> {
     let source = play.source()?;
     let from = from_now(&source, target).await?;
     let mut json = Feed::open(&source, &[]).await?;
     let mut dump = tool(&source, "usr/bin/mysqldump", "mariadb-dump")?;
-    dump.args((family == Family::Mysql).then_some("--set-gtid-purged=OFF"));
+    dump.args((flavor == Flavor::Mysql).then_some("--set-gtid-purged=OFF"));
     dump.args(["--single-transaction", "--skip-triggers", "--databases", "plimsoll", "w"]);
     let file = play.dir().join("dump.sql");
     ensure!(dump.stdout(File::create(&file)?).status().await?.success(), "the dump failed");

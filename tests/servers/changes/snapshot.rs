@@ -12,11 +12,11 @@ use super::model::Model;
 use crate::support::operator::{SOON, plimsoll, stop};
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, programs, sql,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, programs, sql,
     wait,
 };
 
-on_both_families!(a_snapshot_and_its_changes_give_the_tables);
+on_both_flavors!(a_snapshot_and_its_changes_give_the_tables);
 
 /// Columns and keys that a SELECT shows differently from the binlog.
 const UNUSUAL: &[&str] = &[
@@ -53,11 +53,11 @@ pub async fn has_rows_of(changes: &Model, source: &Server, flags: &[&str]) -> Re
     snapshot.equals(changes).with_context(|| format!("the snapshot with {flags:?}"))
 }
 
-async fn a_snapshot_and_its_changes_give_the_tables(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn a_snapshot_and_its_changes_give_the_tables(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let (source, s2) = (play.source()?, play.server("s2")?);
     let (mut feed, mut changes) = (Feed::open(&source, &[]).await?, Model::default());
-    let versioned = if family == Family::Mariadb { VERSIONED } else { &[] };
+    let versioned = if flavor == Flavor::Mariadb { VERSIONED } else { &[] };
     sql::run(&source, &[UNUSUAL, versioned].concat()).await?;
     feed.read().await?.into_iter().try_for_each(|line| changes.take(line))?;
     has_rows_of(&changes, &source, &[]).await?;

@@ -10,10 +10,10 @@ use super::random_columns::one_of;
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, ensure, http, on_both_families, operator, sql,
+    Context, Flavor, Playground, Result, ensure, http, on_both_flavors, operator, sql,
 };
 
-on_both_families!(rollbacks_are_left_out_and_statements_reported);
+on_both_flavors!(rollbacks_are_left_out_and_statements_reported);
 
 /// After this, MariaDB logs what the transaction rolls back. MySQL accepts it only before the first
 /// change to a transactional table.
@@ -56,15 +56,15 @@ const MYSQL_ROLLBACKS: &[&str] = &[
     "SET binlog_transaction_compression = 1; BEGIN; !; +; SAVEPOINT a; +; ROLLBACK TO a; +; COMMIT",
 ];
 
-async fn rollbacks_are_left_out_and_statements_reported(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn rollbacks_are_left_out_and_statements_reported(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let source = play.source()?;
-    rolled_back_rows_are_left_out(&source, family).await?;
-    if family == Family::Mariadb {
+    rolled_back_rows_are_left_out(&source, flavor).await?;
+    if flavor == Flavor::Mariadb {
         an_ambiguous_rollback_ends_the_feed(&source).await?;
     }
     dml_ends_the_feed(&source).await?;
-    dml_is_reported(&source, family).await?;
+    dml_is_reported(&source, flavor).await?;
     super::credentials::are_hidden_and_statements_filtered(&source).await?;
     let dump = ["log", "dump", "--json", &source.agent.log.to_string_lossy()];
     let error = operator::plimsoll(&dump).await.err().context("log dump has no error")?;
@@ -86,19 +86,19 @@ async fn run(source: &Server, script: &str) -> Result<()> {
     sql::run(source, &statements).await
 }
 
-async fn rolled_back_rows_are_left_out(source: &Server, family: Family) -> Result<()> {
+async fn rolled_back_rows_are_left_out(source: &Server, flavor: Flavor) -> Result<()> {
     let mut feed = Feed::open(source, &[]).await?;
     sql::run(source, &["CREATE DATABASE r"]).await?;
     let tables = "CREATE TABLE t (id INT PRIMARY KEY AUTO_INCREMENT, v LONGTEXT); \
         CREATE TABLE plain (a INT) ENGINE=MyISAM; CREATE TABLE five (a INT); \
         INSERT INTO five VALUES (1), (2), (3), (4), (5)";
     run(source, tables).await?;
-    let own = if family == Family::Mariadb { MARIADB_ROLLBACKS } else { MYSQL_ROLLBACKS };
+    let own = if flavor == Flavor::Mariadb { MARIADB_ROLLBACKS } else { MYSQL_ROLLBACKS };
     let mut scripts: Vec<String> = ROLLBACKS.iter().chain(own).map(|&one| one.into()).collect();
     let mut choices = Choices::new("savepoints");
     scripts.extend((0..10).map(|_| random_savepoints(&mut choices)));
     // Later versions of MariaDB tell these names apart.
-    if family == Family::Mysql || sql::version(source).await? < (11, 0) {
+    if flavor == Flavor::Mysql || sql::version(source).await? < (11, 0) {
         scripts.push("BEGIN; !; +; SAVEPOINT e; +; SAVEPOINT é; +; ROLLBACK TO E; COMMIT".into());
     }
     let mut model = Model::default();
@@ -117,16 +117,16 @@ async fn rolled_back_rows_are_left_out(source: &Server, family: Family) -> Resul
     }
     // The feed had something to leave out. MySQL removes the rolled-back rows itself.
     let events: Vec<mysql_async::Row> =
-        sql::rows(source, &binlog_events(source, family).await?).await?;
+        sql::rows(source, &binlog_events(source, flavor).await?).await?;
     let texts = events.iter().filter_map(|event| event.get::<Vec<u8>, _>("Info"));
-    let kept = if family == Family::Mariadb { "ROLLBACK TO" } else { "SAVEPOINT" };
+    let kept = if flavor == Flavor::Mariadb { "ROLLBACK TO" } else { "SAVEPOINT" };
     let logged = texts.filter(|text| text.starts_with(kept.as_bytes())).count();
     ensure!(logged >= 10, "the binlog has {logged} {kept}");
     Ok(())
 }
 
-async fn binlog_events(source: &Server, family: Family) -> Result<String> {
-    let end = sql::binlog_end(source, family).await?;
+async fn binlog_events(source: &Server, flavor: Flavor) -> Result<String> {
+    let end = sql::binlog_end(source, flavor).await?;
     Ok(format!("SHOW BINLOG EVENTS IN '{}'", end.split_once(':').context("no file")?.0))
 }
 
@@ -198,7 +198,7 @@ async fn dml_ends_the_feed(source: &Server) -> Result<()> {
     Ok(())
 }
 
-async fn dml_is_reported(source: &Server, family: Family) -> Result<()> {
+async fn dml_is_reported(source: &Server, flavor: Flavor) -> Result<()> {
     // A temporary table is no reason to stop.
     let mut feed = Feed::open(source, &[]).await?;
     let statement = "SET binlog_format = STATEMENT";
@@ -230,7 +230,7 @@ async fn dml_is_reported(source: &Server, family: Family) -> Result<()> {
     ensure!(lines[0]["default_database"] == "r" && lines[0]["table"] == json!(null), "{lines:?}");
     lines.iter().try_for_each(super::model::check_schema)?;
 
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         run(source, &format!("{statement}; BEGIN; +; SAVEPOINT a; !; ROLLBACK TO a; ROLLBACK"))
             .await?;
         let expected = [

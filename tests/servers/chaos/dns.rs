@@ -9,12 +9,12 @@ use serde_json::json;
 use crate::support::operator::{self, SOON};
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
-    Family, Playground, Result, Signal, bail, ensure, http, privileges, run, sql, wait,
+    Flavor, Playground, Result, Signal, bail, ensure, http, privileges, run, sql, wait,
 };
 
 #[test]
 fn the_last_good_address_is_used_on_mariadb() {
-    run(Family::Mariadb, async |family| {
+    run(Flavor::Mariadb, async |flavor| {
         let folder = tempfile::tempdir()?;
         let hosts = |line: &str| {
             std::fs::write(folder.path().join("hosts"), format!("127.0.0.1 localhost\n{line}\n"))
@@ -22,7 +22,7 @@ fn the_last_good_address_is_used_on_mariadb() {
         hosts("127.0.0.1 s1.test s2.test")?;
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let name_server = Ipv4Addr::new(127, 53, high, low);
-        let play = start(family, folder.path(), name_server).await?;
+        let play = start(flavor, folder.path(), name_server).await?;
         let routed = Server { port: play.router()?.port, ..play.source()? };
         let over_http = async |sql: &str| {
             let (status, text) =
@@ -60,7 +60,7 @@ fn the_last_good_address_is_used_on_mariadb() {
     });
 }
 
-async fn start(family: Family, folder: &Path, name_server: Ipv4Addr) -> Result<Playground> {
+async fn start(flavor: Flavor, folder: &Path, name_server: Ipv4Addr) -> Result<Playground> {
     privileges::require_mounts()?;
     std::fs::write(
         folder.join("resolv.conf"),
@@ -74,7 +74,7 @@ async fn start(family: Family, folder: &Path, name_server: Ipv4Addr) -> Result<P
         .arg(folder)
         .arg(PLIMSOLL);
     let arguments = ["--replicas", "1", "--witnesses", "1", "--routers", "1", "--promote", "auto"];
-    let play = Playground::start_by(command, family, &arguments).await?;
+    let play = Playground::start_by(command, flavor, &arguments).await?;
     // s1 cannot be replaced while s2's agent is down.
     operator::stop(&play, &["s2-agent"], Signal::Kill).await?;
     for name in ["s1", "s2"] {

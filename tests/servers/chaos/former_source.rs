@@ -3,17 +3,17 @@
 use crate::support::network::Network;
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
-use crate::support::{Family, Playground, Signal, ensure, http, run, sql, wait};
+use crate::support::{Flavor, Playground, Signal, ensure, http, run, sql, wait};
 
 #[test]
 fn the_router_follows_the_successor_on_mariadb() {
-    run(Family::Mariadb, async |family| {
+    run(Flavor::Mariadb, async |flavor| {
         let hosts = ["s1", "coordinator-1", "s2", "witness-1", "router-1"];
         let network = Network::start(&hosts.map(str::to_owned)).await?;
         let placed = network.arguments();
         let mut arguments = vec!["--routers", "1", "--promote", "auto"];
         arguments.extend(placed.iter().map(String::as_str));
-        let play = Playground::start_with_witness(family, &arguments).await?;
+        let play = Playground::start_with_witness(flavor, &arguments).await?;
         let (s1, s2, router) = (play.source()?, play.server("s2")?, play.router()?);
         let routed = Server { host: router.host, port: router.port, ..s1.clone() };
         sql::run(&routed, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;

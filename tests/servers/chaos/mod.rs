@@ -1,7 +1,7 @@
 //! Whatever happens to processes, cables and disks, nothing that was acknowledged is lost, doubled or torn, and writes
 //! come back: clients write and read through the router meanwhile, and check everything at the end.
 //!
-//! `PLIMSOLL_TEST_FAULTS=200` has so many faults on both families together, on clusters of three and of five members
+//! `PLIMSOLL_TEST_FAULTS=200` has so many faults on both flavors together, on clusters of three and of five members
 //! (`cargo xtask chaos`). A seed, which is printed, gives the same ones again.
 //!
 //! `plan` says what happens, `faults` does it, through `support/network.rs` where it is about cables; `bank` and `lists`
@@ -35,13 +35,13 @@ use crate::support::network::Network;
 use crate::support::playground::Server;
 use crate::support::random::{self, Choices};
 use crate::support::{
-    Context, Family, Playground, Result, bail, compare, ensure, http, run_within, sql, verify, wait,
+    Context, Flavor, Playground, Result, bail, compare, ensure, http, run_within, sql, verify, wait,
 };
 
-/// How many faults on both families.
+/// How many faults on both flavors.
 const WANTED: &str = "PLIMSOLL_TEST_FAULTS";
 const FEW: usize = 12;
-/// From here on each family has a cluster of each size.
+/// From here on each flavor has a cluster of each size.
 const MANY: usize = 40;
 /// A run's longest, in full size on a slow machine.
 const WITHIN: Duration = Duration::from_secs(4 * 60 * 60);
@@ -55,46 +55,46 @@ const RACE: Duration = Duration::from_millis(500);
 
 #[test]
 fn nothing_is_lost_on_mariadb() {
-    run_within(WITHIN, Family::Mariadb, nothing_is_lost);
+    run_within(WITHIN, Flavor::Mariadb, nothing_is_lost);
 }
 
 #[test]
 fn nothing_is_lost_on_mysql() {
-    run_within(WITHIN, Family::Mysql, nothing_is_lost);
+    run_within(WITHIN, Flavor::Mysql, nothing_is_lost);
 }
 
-async fn nothing_is_lost(family: Family) -> Result<()> {
+async fn nothing_is_lost(flavor: Flavor) -> Result<()> {
     let wanted = std::env::var(WANTED).ok().map(|text| text.parse::<usize>()).transpose()?;
     let wanted = wanted.unwrap_or(FEW).div_ceil(2);
-    let seed = random::seed(&format!("chaos on {family}"));
-    let sizes: &[usize] = match family {
+    let seed = random::seed(&format!("chaos on {flavor}"));
+    let sizes: &[usize] = match flavor {
         _ if wanted >= MANY / 2 => &[3, 5],
         // Its servers are the smaller ones.
-        Family::Mariadb => &[5],
-        Family::Mysql => &[3],
+        Flavor::Mariadb => &[5],
+        Flavor::Mysql => &[3],
     };
     for members in sizes {
-        let survived = survive(family, *members, wanted.div_ceil(sizes.len()), seed).await;
+        let survived = survive(flavor, *members, wanted.div_ceil(sizes.len()), seed).await;
         survived.with_context(|| format!("{members} members, PLIMSOLL_TEST_SEED={seed}"))?;
     }
     Ok(())
 }
 
 /// One cluster, and what happens to it.
-async fn survive(family: Family, members: usize, count: usize, seed: u64) -> Result<()> {
+async fn survive(flavor: Flavor, members: usize, count: usize, seed: u64) -> Result<()> {
     let mut random = Choices::from_seed(seed.wrapping_add(members as u64));
     let mut plan = plan::plan(&mut random, count);
     if std::env::var_os(WANTED).is_none() {
         // Beside other tests, one thing at a time: several at once may need longer than anybody waits here.
         plan.iter_mut().for_each(|fault| fault.rested = true);
     }
-    let mut site = start(family, members).await?;
+    let mut site = start(flavor, members).await?;
     let clients = Clients::start(&site.play, &mut random).await?;
     let _long_run = std::env::var_os(WANTED).map(|_| clients.ledger.full_speed());
     clients.ledger.grows(50, SOON).await.context("before the first fault")?;
     let began = Instant::now();
     for (number, fault) in (1..).zip(&plan) {
-        println!("{family} {members}, {:.0?}: fault {number}: {fault}", began.elapsed());
+        println!("{flavor} {members}, {:.0?}: fault {number}: {fault}", began.elapsed());
         let done = happens(&mut site, &clients.ledger, fault).await;
         done.with_context(|| format!("fault {number}, {fault}"))?;
     }
@@ -104,7 +104,7 @@ async fn survive(family: Family, members: usize, count: usize, seed: u64) -> Res
     site.end().await
 }
 
-async fn start(family: Family, members: usize) -> Result<Site> {
+async fn start(flavor: Flavor, members: usize) -> Result<Site> {
     let replicas = (members - 1).to_string();
     let arguments = ["--promote", "auto", "--routers", "1", "--coordinators", "2"];
     let mut arguments: Vec<String> = arguments.map(str::to_owned).to_vec();
@@ -117,8 +117,8 @@ async fn start(family: Family, members: usize) -> Result<Site> {
     let network = Network::start(&hosts).await?;
     arguments.extend(network.arguments());
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let play = Playground::start_in_own_mounts(family, &arguments).await?;
-    as_an_application(&play.source()?, family).await?;
+    let play = Playground::start_in_own_mounts(flavor, &arguments).await?;
+    as_an_application(&play.source()?, flavor).await?;
     Ok(Site { play, network, disks: BTreeSet::new() })
 }
 

@@ -4,7 +4,7 @@ use crate::support::ledger::Ledger;
 use crate::support::network::Network;
 use crate::support::operator::{self, SOON};
 use crate::support::postgres_source::{Cluster, on_postgres};
-use crate::support::{Family, Playground, Result, ensure, run};
+use crate::support::{Flavor, Playground, Result, ensure, run};
 
 on_postgres!(the_primary_is_replaced_and_rejoins);
 
@@ -23,10 +23,10 @@ fn cut_off_s1(network: &Network) {
 
 #[test]
 fn it_is_replaced_only_by_a_member_with_a_quorum_on_mariadb() {
-    run(Family::Mariadb, async |family| {
+    run(Flavor::Mariadb, async |flavor| {
         let (network, arguments) = hosts().await?;
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        let play = Playground::start_with_witness(family, &arguments).await?;
+        let play = Playground::start_with_witness(flavor, &arguments).await?;
         let ledger = Ledger::start_following(&play.source()?, &play.ready()?.servers, 2).await?;
         operator::promotable(&play, "s2").await?;
 

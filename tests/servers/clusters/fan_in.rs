@@ -3,12 +3,12 @@
 use super::{Hold, MANUAL, list};
 use crate::support::operator::{self, SOON, order};
 use crate::support::postgres::Role;
-use crate::support::{Context, Family, Playground, Result, ensure, http, on_one_family, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, ensure, http, on_one_flavor, sql, wait};
 
-on_one_family!(mariadb, Mariadb, each_cluster_has_its_own_schemas);
+on_one_flavor!(mariadb, Mariadb, each_cluster_has_its_own_schemas);
 
-async fn each_cluster_has_its_own_schemas(family: Family) -> Result<()> {
-    let (eu, us) = (start(family, "eu_", 1).await?, start(family, "us_", 2).await?);
+async fn each_cluster_has_its_own_schemas(flavor: Flavor) -> Result<()> {
+    let (eu, us) = (start(flavor, "eu_", 1).await?, start(flavor, "us_", 2).await?);
     share_one_database(&eu, &us).await?;
 
     let mut recipes =
@@ -132,10 +132,10 @@ async fn only_the_listed_cluster_is_waited_for(
 }
 
 /// A shard with one order.
-async fn start(family: Family, prefix: &str, id: u32) -> Result<Playground> {
+async fn start(flavor: Flavor, prefix: &str, id: u32) -> Result<Playground> {
     let option = format!("schema_prefix = \"{prefix}\"");
     let play = Playground::start_with_postgres(
-        family,
+        flavor,
         &["--witnesses", "1", "--postgres-agent-option", &option],
     )
     .await?;

@@ -5,10 +5,10 @@ use serde_json::Value;
 use super::{json_lines, list, refused, tail};
 use crate::support::operator::{self, SOON};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, on_one_family, sql, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, http, on_one_flavor, sql, wait,
 };
 
-on_one_family!(mariadb, Mariadb, it_resumes_and_names_a_cluster_that_is_down it_leaves_an_agent_that_is_frozen);
+on_one_flavor!(mariadb, Mariadb, it_resumes_and_names_a_cluster_that_is_down it_leaves_an_agent_that_is_frozen);
 
 fn ids(output: &str) -> Vec<u64> {
     json_lines(output)
@@ -27,11 +27,11 @@ fn ends_with(id: u64) -> impl Fn(&str) -> bool {
     }
 }
 
-async fn it_resumes_and_names_a_cluster_that_is_down(family: Family) -> Result<()> {
+async fn it_resumes_and_names_a_cluster_that_is_down(flavor: Flavor) -> Result<()> {
     let options = ["--max-clock-skew", "1ms"];
     let (x, y) = (
-        Playground::start_pair(family, &options).await?,
-        Playground::start_pair(family, &options).await?,
+        Playground::start_pair(flavor, &options).await?,
+        Playground::start_pair(flavor, &options).await?,
     );
     let both = [&x, &y];
     let insert = async |play: &Playground, id: u64| {
@@ -99,8 +99,8 @@ async fn it_resumes_and_names_a_cluster_that_is_down(family: Family) -> Result<(
     tokio::try_join!(x.end(), y.end()).map(drop)
 }
 
-async fn it_leaves_an_agent_that_is_frozen(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn it_leaves_an_agent_that_is_frozen(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let schema =
         ["CREATE DATABASE d", "CREATE TABLE d.t (id INT KEY)", "INSERT INTO d.t VALUES (1)"];
     sql::run(&play.source()?, &schema).await?;

@@ -17,16 +17,16 @@ use crate::support::operator::{order, plimsoll};
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres::{Role, expect};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_one_family, sql,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_one_flavor, sql,
 };
 
-on_one_family!(mariadb, Mariadb, each_reader_takes_its_own_entry one_playground_runs_the_example_on_two_engines);
+on_one_flavor!(mariadb, Mariadb, each_reader_takes_its_own_entry one_playground_runs_the_example_on_two_engines);
 
 const COUNT: &str = "SELECT COUNT(*) FROM d.t";
 
-async fn each_reader_takes_its_own_entry(family: Family) -> Result<()> {
+async fn each_reader_takes_its_own_entry(flavor: Flavor) -> Result<()> {
     let play = Playground::start_with_postgres(
-        family,
+        flavor,
         &["--replicas", "1", "--routers", "1", "--consistency", "session"],
     )
     .await?;
@@ -169,9 +169,9 @@ async fn over_http(play: &Playground, header: &str, sql: &str) -> Result<(Value,
     Ok((body.clone(), answer.context(body)??))
 }
 
-async fn one_playground_runs_the_example_on_two_engines(family: Family) -> Result<()> {
+async fn one_playground_runs_the_example_on_two_engines(flavor: Flavor) -> Result<()> {
     let mut command = std::process::Command::new(PLIMSOLL);
-    command.args(["playground", "--server", &format!("{family},postgresql"), "--clusters", "2"]);
+    command.args(["playground", "--server", &format!("{flavor},postgresql"), "--clusters", "2"]);
     command.args(["--replicas", "1", "--routers", "2", "--max-clock-skew", "2ms"]);
     let mut play = plimsoll_driver::Playground::spawn(PLIMSOLL.as_ref(), command)?;
     play.usable().await?;

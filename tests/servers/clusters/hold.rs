@@ -10,10 +10,10 @@ use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::postgres::rows;
 use crate::support::postgres_source::Cluster;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_one_family, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_one_flavor, sql, wait,
 };
 
-on_one_family!(mariadb, Mariadb,
+on_one_flavor!(mariadb, Mariadb,
     postgresql_is_held_and_restored_to_the_same_instant
     a_hold_that_is_lost_stops_its_command
     clocks_that_differ_raise_alarms
@@ -22,8 +22,8 @@ on_one_family!(mariadb, Mariadb,
 
 const READ: &str = "SELECT n FROM d.t";
 
-async fn postgresql_is_held_and_restored_to_the_same_instant(family: Family) -> Result<()> {
-    let x = skewed(family, 20, &["--max-clock-skew", "30ms"]).await?;
+async fn postgresql_is_held_and_restored_to_the_same_instant(flavor: Flavor) -> Result<()> {
+    let x = skewed(flavor, 20, &["--max-clock-skew", "30ms"]).await?;
     let y = Cluster::start(&["--max-clock-skew", "30ms", "--postgres-option", "wal_keep_size=1GB"])
         .await?;
     let schema = [
@@ -136,8 +136,8 @@ async fn the_backup_recovers_to(y: &Cluster, cut: &str, expected: u64) -> Result
     Ok(())
 }
 
-async fn a_hold_that_is_lost_stops_its_command(family: Family) -> Result<()> {
-    let play = skewed(family, 0, &[]).await?;
+async fn a_hold_that_is_lost_stops_its_command(flavor: Flavor) -> Result<()> {
+    let play = skewed(flavor, 0, &[]).await?;
     let (source, clusters) = (play.source()?, list(&[&play])?);
     sql::run(
         &source,
@@ -219,11 +219,11 @@ async fn a_forgotten_branch_is_named(source: &Server, hold: &[&str]) -> Result<(
     Ok(())
 }
 
-async fn clocks_that_differ_raise_alarms(family: Family) -> Result<()> {
+async fn clocks_that_differ_raise_alarms(flavor: Flavor) -> Result<()> {
     let mut command = std::process::Command::new(PLIMSOLL);
     command.env("PLIMSOLL_TEST_CLOCK", "s1-agent=200000");
-    let x = Playground::start_by(command, family, &["--replicas", "1", "--witnesses", "1"]).await?;
-    let y = Playground::start_pair(family, &["--ack", "applied"]).await?;
+    let x = Playground::start_by(command, flavor, &["--replicas", "1", "--witnesses", "1"]).await?;
+    let y = Playground::start_pair(flavor, &["--ack", "applied"]).await?;
     let clusters = list(&[&x, &y])?;
     let said = wait::until("both commit", SOON, async || {
         plimsoll(&["status", "--clusters", &clusters]).await
@@ -262,8 +262,8 @@ async fn clocks_that_differ_raise_alarms(family: Family) -> Result<()> {
 }
 
 /// A restarted timestamp server skips ahead, and so does the next epoch.
-async fn commits_stay_behind_the_clock_through_restarts(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &["--max-clock-skew", "1ms"]).await?;
+async fn commits_stay_behind_the_clock_through_restarts(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &["--max-clock-skew", "1ms"]).await?;
     sql::run(&play.source()?, &["CREATE DATABASE d", "CREATE TABLE d.t (n INT KEY)"]).await?;
     for n in 0..4 {
         let agent = play.source()?.agent.http;

@@ -16,16 +16,16 @@ use tokio::process::{Child, Command};
 use super::binlog_server::readers::Process;
 use crate::support::operator::SOON;
 use crate::support::playground::{PLIMSOLL, Server, send};
-use crate::support::{Context, Family, Playground, Result, Signal, ensure};
+use crate::support::{Context, Flavor, Playground, Result, Signal, ensure};
 
 const MANUAL: &str = include_str!("../../../docs/operate/several-clusters.md");
 
 /// A source, a replica and a witness, whose clocks are so many milliseconds ahead.
-async fn skewed(family: Family, ahead: i64, arguments: &[&str]) -> Result<Playground> {
+async fn skewed(flavor: Flavor, ahead: i64, arguments: &[&str]) -> Result<Playground> {
     let mut command = std::process::Command::new(PLIMSOLL);
     command.env("PLIMSOLL_TEST_CLOCK", format!("={}", ahead * 1000));
     let all = [&["--replicas", "1", "--witnesses", "1"], arguments].concat();
-    Playground::start_by(command, family, &all).await
+    Playground::start_by(command, flavor, &all).await
 }
 
 /// The value of `--clusters`.

@@ -12,31 +12,31 @@ use super::{Hold, json_lines, list, skewed, tail};
 use crate::support::operator::{self, SOON, order, plimsoll, protected};
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, TEST_MAX, compare, ensure, http, on_one_family,
+    Context, Flavor, Playground, Result, Signal, TEST_MAX, compare, ensure, http, on_one_flavor,
     programs, run_within, sql, wait,
 };
 
-on_one_family!(mariadb, Mariadb, the_order_survives_failovers without_the_commit_wait_the_order_breaks);
+on_one_flavor!(mariadb, Mariadb, the_order_survives_failovers without_the_commit_wait_the_order_breaks);
 
 const CUTS: usize = 6;
 
-async fn the_order_survives_failovers(family: Family) -> Result<()> {
-    let faults = Box::pin(prove(family, (30, "40ms"), 2)).await?;
+async fn the_order_survives_failovers(flavor: Flavor) -> Result<()> {
+    let faults = Box::pin(prove(flavor, (30, "40ms"), 2)).await?;
     ensure!(faults.is_empty(), "{faults:#?}");
     Ok(())
 }
 
 #[test]
 fn fifty_failovers_on_mysql() {
-    run_within(3 * TEST_MAX, Family::Mysql, async |family| {
-        let faults = Box::pin(prove(family, (30, "40ms"), 50)).await?;
+    run_within(3 * TEST_MAX, Flavor::Mysql, async |flavor| {
+        let faults = Box::pin(prove(flavor, (30, "40ms"), 50)).await?;
         ensure!(faults.is_empty(), "{faults:#?}");
         Ok(())
     });
 }
 
-async fn without_the_commit_wait_the_order_breaks(family: Family) -> Result<()> {
-    let faults = Box::pin(prove(family, (2000, "off"), 0)).await?;
+async fn without_the_commit_wait_the_order_breaks(flavor: Flavor) -> Result<()> {
+    let faults = Box::pin(prove(flavor, (2000, "off"), 0)).await?;
     for kind in ["feed", "hold", "cut"] {
         let is_found = |fault: &String| fault.starts_with(kind) && fault.contains("Y is ahead");
         ensure!(faults.iter().any(is_found), "no {kind} has Y ahead: {faults:#?}");
@@ -73,20 +73,20 @@ impl State {
     }
 }
 
-/// X is of `family`, and its clocks are `ahead` milliseconds ahead of Y's. Returns what was out of order.
+/// X is of `flavor`, and its clocks are `ahead` milliseconds ahead of Y's. Returns what was out of order.
 async fn prove(
-    family: Family,
+    flavor: Flavor,
     (ahead, max_skew): (i64, &str),
     failovers: usize,
 ) -> Result<Vec<String>> {
-    let families = [family, Family::Mariadb];
-    let x = skewed(families[0], ahead, &["--promote", "auto"]).await?;
-    let y = skewed(families[1], 0, &["--promote", "auto"]).await?;
+    let flavors = [flavor, Flavor::Mariadb];
+    let x = skewed(flavors[0], ahead, &["--promote", "auto"]).await?;
+    let y = skewed(flavors[1], 0, &["--promote", "auto"]).await?;
     let (both, mut dumps) = ([&x, &y], Vec::new());
-    for (play, family) in both.into_iter().zip(families) {
+    for (play, flavor) in both.into_iter().zip(flavors) {
         order(play, &["timestamp", "max-clock-skew", max_skew]).await?;
         sql::run(&play.source()?, &SCHEMA).await?;
-        dumps.push(programs::dump(play, family, &play.source()?, &["bank"]).await?);
+        dumps.push(programs::dump(play, flavor, &play.source()?, &["bank"]).await?);
     }
     let mut feed = tail(&both, "feed", &["--xa", "--from", "earliest"])?;
     let (workload, mut faults, mut holds) = (Workload::default(), Vec::new(), Vec::new());
@@ -130,7 +130,7 @@ async fn prove(
             .await
             .with_context(|| format!("cluster {at}, dump {}", dump.display()))?;
     }
-    faults.extend(Box::pin(restore_cuts(both, (families, &dumps), &holds)).await?);
+    faults.extend(Box::pin(restore_cuts(both, (flavors, &dumps), &holds)).await?);
     println!(
         "{} values, {} transfers, {} reads",
         workload.counter.get(),
@@ -201,7 +201,7 @@ fn replay(output: &str, x: &str) -> Result<(State, Vec<String>)> {
 /// Restores both dumps to ascending instants between the first hold and the last.
 async fn restore_cuts(
     both: [&Playground; 2],
-    (families, dumps): ([Family; 2], &[std::path::PathBuf]),
+    (flavors, dumps): ([Flavor; 2], &[std::path::PathBuf]),
     holds: &[String],
 ) -> Result<Vec<String>> {
     let micros = |cut: Option<&String>| -> Result<u64> {
@@ -211,10 +211,10 @@ async fn restore_cuts(
     let mut instants: Vec<u64> = (0..CUTS).map(|_| rand::random_range(first..last)).collect();
     instants.sort_unstable();
     let (mut spares, mut logs, mut faults) = (Vec::new(), Vec::new(), Vec::new());
-    for ((play, family), dump) in both.into_iter().zip(families).zip(dumps) {
-        let spare = Playground::start_with(family, &["--bare", "--replicas", "0"]).await?;
-        if family == Family::Mariadb {
-            sql::unprotect(&spare.source()?, family).await?;
+    for ((play, flavor), dump) in both.into_iter().zip(flavors).zip(dumps) {
+        let spare = Playground::start_with(flavor, &["--bare", "--replicas", "0"]).await?;
+        if flavor == Flavor::Mariadb {
+            sql::unprotect(&spare.source()?, flavor).await?;
         }
         programs::load(&spare.source()?, dump).await?;
         logs.push(play.ready()?.witnesses[0].agent.log.display().to_string());

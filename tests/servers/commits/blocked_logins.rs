@@ -7,15 +7,15 @@ use serde_json::Value;
 
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Signal;
-use crate::support::{Context, Family, Playground, Result, ensure, on_one_family, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, ensure, on_one_flavor, sql, wait};
 
-on_one_family!(mysql, Mysql, an_account_statement_during_an_agent_restart_ends_in_a_failover);
-on_one_family!(mariadb, Mariadb, a_restarted_agent_acknowledges_a_waiting_account_statement);
+on_one_flavor!(mysql, Mysql, an_account_statement_during_an_agent_restart_ends_in_a_failover);
+on_one_flavor!(mariadb, Mariadb, a_restarted_agent_acknowledges_a_waiting_account_statement);
 
 async fn an_account_statement_during_an_agent_restart_ends_in_a_failover(
-    family: Family,
+    flavor: Flavor,
 ) -> Result<()> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+    let play = Playground::start_with(flavor, &["--promote", "auto"]).await?;
     let old = play.source()?;
     sql::run(&old, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     sql::run(&old, &["INSERT INTO d.t VALUES (1)"]).await?;
@@ -47,9 +47,9 @@ async fn an_account_statement_during_an_agent_restart_ends_in_a_failover(
     play.end().await
 }
 
-async fn a_restarted_agent_acknowledges_a_waiting_account_statement(family: Family) -> Result<()> {
+async fn a_restarted_agent_acknowledges_a_waiting_account_statement(flavor: Flavor) -> Result<()> {
     let options = ["--promote", "manual", "--durability", "quorum"];
-    let play = Playground::start_with(family, &options).await?;
+    let play = Playground::start_with(flavor, &options).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     for (signal, text) in [

@@ -6,11 +6,11 @@ use plimsoll_node::wall_clock::Time;
 
 use crate::support::operator::{alarm, protected, status, switchover};
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Family, Playground, Result, compare, ensure, run, sql};
+use crate::support::{Context, Flavor, Playground, Result, compare, ensure, run, sql};
 
 #[test]
 fn a_wrong_clock_at_the_source_is_reported_and_moves_no_timestamp() {
-    run(Family::Mariadb, one_wrong_clock);
+    run(Flavor::Mariadb, one_wrong_clock);
 }
 
 /// Commits at the source, and waits until the commit point's timestamp lies between that moment and now.
@@ -27,7 +27,7 @@ async fn commits_at_the_true_time(play: &Playground, source: &str, database: &st
     Ok(())
 }
 
-async fn one_wrong_clock(family: Family) -> Result<()> {
+async fn one_wrong_clock(flavor: Flavor) -> Result<()> {
     let clocks = tempfile::tempdir()?;
     let library = clocks.path().join("clock.so");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/servers/commits/clocks.c");
@@ -37,7 +37,7 @@ async fn one_wrong_clock(family: Family) -> Result<()> {
     let mut command = Command::new(PLIMSOLL);
     command.env("LD_PRELOAD", library).env("CLOCKS", clocks.path());
     let arguments = ["--replicas", "1", "--witnesses", "1"];
-    let play = Playground::start_by(command, family, &arguments).await?;
+    let play = Playground::start_by(command, flavor, &arguments).await?;
     commits_at_the_true_time(&play, "s1", "first").await?;
 
     let wrong = clocks.path().join("s2-agent");

@@ -3,10 +3,10 @@
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_families!(it_waits_in_short_statements_and_trips_without_the_agent);
+on_both_flavors!(it_waits_in_short_statements_and_trips_without_the_agent);
 
 const TRIPPED: &str = "SELECT COALESCE(MAX(writes), 0) FROM plimsoll.canary WHERE id = 2";
 
@@ -27,8 +27,8 @@ async fn renewed(source: &Server) -> Result<u64> {
     .await
 }
 
-async fn it_waits_in_short_statements_and_trips_without_the_agent(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &["--promote", "manual"]).await?;
+async fn it_waits_in_short_statements_and_trips_without_the_agent(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &["--promote", "manual"]).await?;
     let source = play.source()?;
     for signal in [Signal::Kill, Signal::Stop] {
         operator::protected(&play, "").await?;

@@ -13,10 +13,10 @@ use crate::support::operator::{self, stop};
 use crate::support::playground::{PLIMSOLL, send};
 use crate::support::ports::free_address;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_cluster_grows_and_shrinks_under_load,
     a_person_goes_on_with_fewer,
     those_left_out_take_over_by_force,
@@ -111,8 +111,8 @@ async fn explained(play: &Playground, rule: &str) -> Result<()> {
     Ok(())
 }
 
-async fn a_cluster_grows_and_shrinks_under_load(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_cluster_grows_and_shrinks_under_load(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     ledger.grows(100, SOON).await?;
     let (mut w1, mut w2) = (Witness::new("w1")?, Witness::new("w2")?);
@@ -240,8 +240,8 @@ async fn offered_for_reads(play: &Playground, name: &str, wanted: u16) -> Result
 }
 
 /// Two of three members are gone, and with them two of the three that give the time.
-async fn a_person_goes_on_with_fewer(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_person_goes_on_with_fewer(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let ledger = Ledger::start(&play.source()?, 4).await?;
     ledger.grows(50, SOON).await?;
     let degrade = ["quorum", "degrade", "--i-accept-data-loss"];
@@ -274,8 +274,8 @@ async fn a_person_goes_on_with_fewer(family: Family) -> Result<()> {
 }
 
 /// s1 goes on alone, and is lost, too. Of those who come back, s3 has more than s2, which is named.
-async fn those_left_out_take_over_by_force(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn those_left_out_take_over_by_force(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let (s1, s2) = (play.source()?, play.server("s2")?);
     sql::run(&s1, &["CREATE DATABASE k", "CREATE TABLE k.t (id INT PRIMARY KEY)"]).await?;
     compare::caught_up(&play).await?;
@@ -315,8 +315,8 @@ async fn those_left_out_take_over_by_force(family: Family) -> Result<()> {
 }
 
 /// s2 is left alone, and lacks a row that s1 and s3 had when its COMMIT returned. s3's server keeps it.
-async fn a_person_gives_up_what_is_lost(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_person_gives_up_what_is_lost(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let (s1, s2) = (play.source()?, play.server("s2")?);
     let table = "CREATE TABLE k.t (id INT PRIMARY KEY) ENGINE=InnoDB";
     sql::run(&s1, &["CREATE DATABASE k", table, "INSERT INTO k.t VALUES (1)"]).await?;

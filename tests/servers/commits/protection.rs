@@ -8,10 +8,10 @@ use mysql_async::prelude::Queryable;
 use crate::support::ledger::{Book, Ledger};
 use crate::support::operator::{self, SOON, alarm, edit, order, protected, start, status, stop};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, verify, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, verify, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_first_start_that_fails_never_holds_a_commit,
     a_source_that_was_freed_stays_the_source,
     an_agent_that_cannot_start_an_epoch_is_failed_over_unless_paused,
@@ -35,8 +35,8 @@ async fn agent_alarm(play: &Playground, words: &str) -> Result<()> {
     .await
 }
 
-async fn a_first_start_that_fails_never_holds_a_commit(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--bare", "--promote", "auto"]).await?;
+async fn a_first_start_that_fails_never_holds_a_commit(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--bare", "--promote", "auto"]).await?;
     let source = play.source()?;
     let ledger = Ledger::start(&source, 1).await?;
     sql::run(&source, &["SET GLOBAL sync_binlog = 0"]).await?;
@@ -66,13 +66,13 @@ async fn a_first_start_that_fails_never_holds_a_commit(family: Family) -> Result
     play.end().await
 }
 
-async fn a_source_that_was_freed_stays_the_source(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+async fn a_source_that_was_freed_stays_the_source(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--promote", "auto"]).await?;
     let source = play.source()?;
     let ledger = Ledger::start(&source, 1).await?;
     ledger.grows(20, SOON).await?;
     ledger.during(stop(&play, &ALL, Signal::Kill)).await?;
-    sql::unprotect(&source, family).await?;
+    sql::unprotect(&source, flavor).await?;
     start(&play, &["coordinator-1", "s2-agent", "s3-agent"]).await?;
     let now = alarm(&play, "PLM760", "commits without waiting").await?;
     ensure!(now["source"] == "s1" && now["protection"] == "unprotected", "{now}");
@@ -91,9 +91,9 @@ async fn a_source_that_was_freed_stays_the_source(family: Family) -> Result<()> 
 }
 
 async fn an_agent_that_cannot_start_an_epoch_is_failed_over_unless_paused(
-    family: Family,
+    flavor: Flavor,
 ) -> Result<()> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+    let play = Playground::start_with(flavor, &["--promote", "auto"]).await?;
     let source = play.source()?;
     let ledger = Ledger::start_following(&source, &play.ready()?.servers, 2).await?;
     // A wrong setting is an alarm, and no reason to leave COMMITs waiting.
@@ -114,8 +114,8 @@ async fn an_agent_that_cannot_start_an_epoch_is_failed_over_unless_paused(
     play.end().await
 }
 
-async fn observe_mode_undoes_only_its_own_read_only(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &["--observe"]).await?;
+async fn observe_mode_undoes_only_its_own_read_only(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &["--observe"]).await?;
     let read_only = async |name| sql::number(&play.server(name)?, "SELECT @@read_only").await;
     let restart = async |process, source: usize| {
         let before = status(&play, "an epoch", |now| now["complete"] == true).await?;
@@ -137,7 +137,7 @@ async fn observe_mode_undoes_only_its_own_read_only(family: Family) -> Result<()
         ensure!(refused.to_string().contains("prepared XA"), "{refused}");
         ensure!(read_only("s1").await? == fenced, "a canceled switchover has changed read_only");
     }
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         sql::run(&source, &["SET GLOBAL super_read_only = 1"]).await?;
         ensure!(order(&play, &["switchover"]).await.is_err(), "it switched over");
         let kept = sql::number(&source, "SELECT @@super_read_only").await?;
@@ -156,10 +156,10 @@ async fn observe_mode_undoes_only_its_own_read_only(family: Family) -> Result<()
     play.end().await
 }
 
-async fn observe_protect_fail_over_and_release(family: Family) -> Result<()> {
-    let version = if family == Family::Mysql { "8.4" } else { "11.8" };
+async fn observe_protect_fail_over_and_release(flavor: Flavor) -> Result<()> {
+    let version = if flavor == Flavor::Mysql { "8.4" } else { "11.8" };
     let arguments = ["--bare", "--promote", "auto", "--server-version", version];
-    let play = Playground::start_with(family, &arguments).await?;
+    let play = Playground::start_with(flavor, &arguments).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     let ledger = Ledger::start(&source, 1).await?;

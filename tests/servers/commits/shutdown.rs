@@ -7,20 +7,20 @@ use super::protection::has_all;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{SOON, alarm, protected, start, stop};
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Family, Playground, Result, Signal, ensure, on_both_families};
+use crate::support::{Flavor, Playground, Result, Signal, ensure, on_both_flavors};
 
-on_both_families!(no_stop_order_loses_a_commit);
+on_both_flavors!(no_stop_order_loses_a_commit);
 
 async fn stop_under_load(play: &Playground, ledger: &Ledger, names: &[&str]) -> Result<()> {
     let _load = ledger.full_speed();
     stop(play, names, Signal::Terminate).await
 }
 
-async fn no_stop_order_loses_a_commit(family: Family) -> Result<()> {
+async fn no_stop_order_loses_a_commit(flavor: Flavor) -> Result<()> {
     let bin = tempfile::tempdir()?;
     let mut command = Command::new(PLIMSOLL);
     command.env("PATH", format!("{}:{}", bin.path().display(), std::env::var("PATH")?));
-    let play = Playground::start_by(command, family, &["--promote", "auto"]).await?;
+    let play = Playground::start_by(command, flavor, &["--promote", "auto"]).await?;
     let ledger = Ledger::start_following(&play.source()?, &play.ready()?.servers, 8).await?;
     ledger.grows(100, SOON).await?;
 

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use crate::support::{
-    Family, Playground, Result, Signal, bail, compare, ensure, http, on_both_families, sql, wait,
+    Flavor, Playground, Result, Signal, bail, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(a_write_is_read_by_its_token, bad_tokens_are_refused, applied_means_readable);
+on_both_flavors!(a_write_is_read_by_its_token, bad_tokens_are_refused, applied_means_readable);
 
 const TABLE: &[&str] = &["CREATE DATABASE r", "CREATE TABLE r.t (id INT PRIMARY KEY)"];
 const SOON: Duration = Duration::from_secs(10);
 
-async fn a_write_is_read_by_its_token(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_write_is_read_by_its_token(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let source = play.source()?;
     sql::run(&source, TABLE).await?;
     for id in 0..20_u32 {
@@ -42,8 +42,8 @@ async fn a_write_is_read_by_its_token(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn bad_tokens_are_refused(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn bad_tokens_are_refused(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let (source, replica) = (play.source()?, play.replicas()?.remove(0));
     sql::run(&source, TABLE).await?;
     let token = http::token(&source.agent.http).await?;
@@ -73,8 +73,8 @@ async fn bad_tokens_are_refused(family: Family) -> Result<()> {
 }
 
 /// With `ack = "applied"`, source and one replica, a COMMIT that returned can be read on the replica.
-async fn applied_means_readable(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1", "--ack", "applied"]).await?;
+async fn applied_means_readable(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1", "--ack", "applied"]).await?;
     let (source, replica) = (play.source()?, play.replicas()?.remove(0));
     sql::run(&source, TABLE).await?;
     for id in 0..100 {

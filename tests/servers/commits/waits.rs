@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_commit_waits_for_the_quorum_and_is_seen_nowhere,
     a_new_connection_of_the_agent_is_no_acknowledgement,
     a_new_shipper_is_no_acknowledgement,
@@ -34,8 +34,8 @@ async fn sees(server: &Server, id: u32) -> Result<bool> {
     Ok(sql::number(server, &format!("SELECT COUNT(*) FROM w.t WHERE id = {id}")).await? > 0)
 }
 
-async fn a_commit_waits_for_the_quorum_and_is_seen_nowhere(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_commit_waits_for_the_quorum_and_is_seen_nowhere(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let source = play.source()?;
     sql::run(&source, TABLE).await?;
     compare::caught_up(&play).await?;
@@ -116,9 +116,9 @@ async fn wait_for_all(commits: &mut tokio::task::JoinSet<Result<()>>) -> Result<
     returned.context("a COMMIT does not return although the quorum is back")?
 }
 
-/// Both families take the position that a semi-synchronous replica asks for as its ACK.
-async fn a_new_connection_of_the_agent_is_no_acknowledgement(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+/// Both flavors take the position that a semi-synchronous replica asks for as its ACK.
+async fn a_new_connection_of_the_agent_is_no_acknowledgement(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let source = play.source()?;
     sql::run(&source, TABLE).await?;
     compare::caught_up(&play).await?;
@@ -136,8 +136,8 @@ async fn a_new_connection_of_the_agent_is_no_acknowledgement(family: Family) -> 
 }
 
 /// Nor is the start of another shipper, before its EpochStart is committed.
-async fn a_new_shipper_is_no_acknowledgement(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, TIME_APART).await?;
+async fn a_new_shipper_is_no_acknowledgement(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, TIME_APART).await?;
     sql::run(&play.source()?, TABLE).await?;
     compare::caught_up(&play).await?;
     play.signal("witness-1", Signal::Stop).await?;
@@ -163,8 +163,8 @@ async fn a_new_shipper_is_no_acknowledgement(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn one_of_three_may_be_lost(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn one_of_three_may_be_lost(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let source = play.source()?;
     sql::run(&source, TABLE).await?;
     play.signal("s2-agent", Signal::Stop).await?;
@@ -181,8 +181,8 @@ async fn one_of_three_may_be_lost(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn a_witness_counts(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1", "--witnesses", "1"]).await?;
+async fn a_witness_counts(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1", "--witnesses", "1"]).await?;
     let source = play.source()?;
     sql::run(&source, TABLE).await?;
     play.signal("s2-agent", Signal::Stop).await?;
@@ -212,8 +212,8 @@ async fn lacks_timestamps(source: &Server) -> Result<()> {
     .await
 }
 
-async fn a_commit_waits_for_its_timestamp(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, TIME_APART).await?;
+async fn a_commit_waits_for_its_timestamp(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, TIME_APART).await?;
     let source = play.source()?;
     sql::run(&source, TABLE).await?;
     play.signal("witness-1", Signal::Kill).await?;
@@ -242,8 +242,8 @@ async fn a_commit_waits_for_its_timestamp(family: Family) -> Result<()> {
 
 /// Its state is gone, and it begins with another one: neither an agent that knew it nor one that was
 /// restarted meanwhile uses its times, and both go on by themselves when the state is back.
-async fn a_timestamp_server_without_its_past_is_not_believed(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, TIME_APART).await?;
+async fn a_timestamp_server_without_its_past_is_not_believed(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, TIME_APART).await?;
     let source = play.source()?;
     sql::run(&source, TABLE).await?;
     let home = play.dir().join("witness-1");
@@ -281,8 +281,8 @@ async fn a_timestamp_server_without_its_past_is_not_believed(family: Family) -> 
 }
 
 /// A heartbeat record each second, committed by the quorum.
-async fn an_idle_source_shows_that_its_quorum_holds(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn an_idle_source_shows_that_its_quorum_holds(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let source = play.source()?;
     let committed = async || -> Result<u64> {
         let status = http::json(&source.agent.http, "/v1/status").await?;

@@ -12,7 +12,7 @@ use super::router::clients::cache;
 use crate::packaging::{ROOT, capture};
 use crate::support::operator::SOON;
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Family, Result, ensure, http, postgres, sql, wait};
+use crate::support::{Context, Flavor, Result, ensure, http, postgres, sql, wait};
 
 /// The init script must quote it for SQL.
 const PASSWORD: &str = r#"it's \ "odd""#;
@@ -68,7 +68,7 @@ fn compose_accepts_the_file_and_plimsoll_its_configurations() -> Result<()> {
 
 #[test]
 fn the_services_form_a_protected_cluster_on_mariadb() {
-    crate::support::run(Family::Mariadb, async |_| {
+    crate::support::run(Flavor::Mariadb, async |_| {
         let project = project()?;
         let services = Services::start(&project).await?;
         let served = serves_an_application(&project, &services).await;

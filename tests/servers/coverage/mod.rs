@@ -6,9 +6,9 @@ mod restart;
 pub mod run;
 
 use crate::coverage::{changes, stops, switches, tables, types, xa};
-use crate::support::{Family, Result, on_both_families};
+use crate::support::{Flavor, Result, on_both_flavors};
 
-on_both_families!(
+on_both_flavors!(
     column_types,
     statements,
     other_objects,
@@ -17,27 +17,27 @@ on_both_families!(
     what_stops_the_replicas,
 );
 
-async fn column_types(family: Family) -> Result<()> {
+async fn column_types(flavor: Flavor) -> Result<()> {
     // Its log holds fractions that nobody can read: `servers/changes.rs` has the others.
-    run::applied(family, types::CASES, run::Told::ByOthers).await
+    run::applied(flavor, types::CASES, run::Told::ByOthers).await
 }
 
-async fn statements(family: Family) -> Result<()> {
-    run::applied(family, changes::CASES, run::Told::AsChanges).await
+async fn statements(flavor: Flavor) -> Result<()> {
+    run::applied(flavor, changes::CASES, run::Told::AsChanges).await
 }
 
-async fn other_objects(family: Family) -> Result<()> {
-    run::applied(family, tables::CASES, run::Told::AsChanges).await
+async fn other_objects(flavor: Flavor) -> Result<()> {
+    run::applied(flavor, tables::CASES, run::Told::AsChanges).await
 }
 
-async fn switches_of_a_session(family: Family) -> Result<()> {
-    run::applied(family, switches::CASES, run::Told::AsChanges).await
+async fn switches_of_a_session(flavor: Flavor) -> Result<()> {
+    run::applied(flavor, switches::CASES, run::Told::AsChanges).await
 }
 
-async fn xa_transactions(family: Family) -> Result<()> {
-    run::applied(family, xa::CASES, run::Told::AsChanges).await
+async fn xa_transactions(flavor: Flavor) -> Result<()> {
+    run::applied(flavor, xa::CASES, run::Told::AsChanges).await
 }
 
-async fn what_stops_the_replicas(family: Family) -> Result<()> {
-    run::stopped(family, stops::CASES).await
+async fn what_stops_the_replicas(flavor: Flavor) -> Result<()> {
+    run::stopped(flavor, stops::CASES).await
 }

@@ -8,10 +8,10 @@ use wal::LogReader;
 
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_prepared_transaction_survives_every_crash,
     parked_transactions_are_prepared_before_opening
 );
@@ -31,8 +31,8 @@ const PREPARE: &[&str] = &[
 
 /// Kill the replica between XA PREPARE and XA COMMIT, and the source too, which has it prepared
 /// itself then.
-async fn a_prepared_transaction_survives_every_crash(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn a_prepared_transaction_survives_every_crash(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     sql::run(&play.source()?, PREPARE).await?;
     compare::caught_up(&play).await?;
     for name in ["s2-agent", "s2", "s1"] {
@@ -55,15 +55,15 @@ async fn a_prepared_transaction_survives_every_crash(family: Family) -> Result<(
 
 /// What a promotion will do, at a replica whose agent is gone: prepared once, however often it is
 /// called, and committed from there.
-async fn parked_transactions_are_prepared_before_opening(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn parked_transactions_are_prepared_before_opening(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     sql::run(&play.source()?, PREPARE).await?;
     compare::caught_up(&play).await?;
     let replica = play.server("s2")?;
     ensure!(recovered(&replica).await? == 0, "a replica only parks it");
     play.signal("s2-agent", Signal::Kill).await?;
     // Nobody acknowledges COMMITs here.
-    sql::unprotect(&replica, family).await?;
+    sql::unprotect(&replica, flavor).await?;
     let reader = LogReader::open(&play.dir().join("s2-agent").join("log"))?;
     let config = config(&replica);
     ensure!(prepare_parked(&reader, &config).await? == 1, "one was parked");
@@ -80,7 +80,7 @@ async fn parked_transactions_are_prepared_before_opening(family: Family) -> Resu
     let rows: Vec<(u32, u32)> = sql::rows(&replica, "SELECT id, v FROM x.t ORDER BY id").await?;
     ensure!(rows == [(1, 7), (2, 2)], "{rows:?}");
     let (kinds, log) =
-        (binlog_kinds(&play, &replica, family).await?, "both phases are in its binlog");
+        (binlog_kinds(&play, &replica, flavor).await?, "both phases are in its binlog");
     ensure!(kinds.contains("XA COMMIT") && kinds.contains("XA START"), "{log}: {kinds}");
     drop(play);
     Ok(())
@@ -92,8 +92,8 @@ async fn recovered(server: &Server) -> Result<usize> {
 }
 
 /// The statements in the server's newest binlog.
-async fn binlog_kinds(_: &Playground, server: &Server, family: Family) -> Result<String> {
-    let end = sql::binlog_end(server, family).await?;
+async fn binlog_kinds(_: &Playground, server: &Server, flavor: Flavor) -> Result<String> {
+    let end = sql::binlog_end(server, flavor).await?;
     let (file, _) = end.rsplit_once(':').context("no position")?;
     let rows: Vec<mysql_async::Row> =
         sql::rows(server, &format!("SHOW BINLOG EVENTS IN '{file}'")).await?;

@@ -6,15 +6,15 @@ use plimsoll::binlog::EventKind;
 
 use super::observe::Seen;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_families!(an_orderly_restart);
+on_both_flavors!(an_orderly_restart);
 
 const SOON: Duration = Duration::from_secs(40);
 
-async fn an_orderly_restart(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn an_orderly_restart(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let source = play.source()?;
     sql::run(
         &source,
@@ -25,8 +25,8 @@ async fn an_orderly_restart(family: Family) -> Result<()> {
         ],
     )
     .await?;
-    let end = sql::binlog_end(&source, family).await?;
-    if family == Family::Mariadb {
+    let end = sql::binlog_end(&source, flavor).await?;
+    if flavor == Flavor::Mariadb {
         encrypt(&play)?;
     }
     let pid = source.pid;
@@ -44,9 +44,9 @@ async fn an_orderly_restart(family: Family) -> Result<()> {
     .await?;
     compare::all_equal(&play).await?;
     // What is encrypted in the file cannot be read from it: the first events are not.
-    let kinds = match family {
-        Family::Mysql => Seen::since(&play, &end)?.events,
-        Family::Mariadb => {
+    let kinds = match flavor {
+        Flavor::Mysql => Seen::since(&play, &end)?.events,
+        Flavor::Mariadb => {
             let mut seen = Seen::default();
             // It ends with an error where the encrypted part begins.
             drop(seen.add_from(&play, &end));

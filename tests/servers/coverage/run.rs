@@ -11,7 +11,7 @@ use crate::coverage::events::{Fate, ROWS};
 use crate::coverage::{Case, Outcome, page};
 use crate::support::playground::{NO_REPAIR, PLIMSOLL, Server};
 use crate::support::{
-    Context, Family, Playground, Result, bail, compare, ensure, http, operator, sql, verify, wait,
+    Context, Flavor, Playground, Result, bail, compare, ensure, http, operator, sql, verify, wait,
 };
 
 const SOON: Duration = Duration::from_secs(40);
@@ -24,15 +24,15 @@ pub enum Told {
 }
 
 /// Cases that are applied: all of them, then every replica equals the source.
-pub async fn applied(family: Family, cases: &[Case], told: Told) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+pub async fn applied(flavor: Flavor, cases: &[Case], told: Told) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let source = play.source()?;
     let version: String = sql::rows(&source, "SELECT VERSION()").await?.pop().context("a row")?;
-    page::ran_on(family, version.split('-').next().unwrap_or_default())?;
+    page::ran_on(flavor, version.split('-').next().unwrap_or_default())?;
     let version = sql::version(&source).await?;
-    for case in cases.iter().filter(|case| case.runs_on(family) && case.since <= version) {
+    for case in cases.iter().filter(|case| case.runs_on(flavor) && case.since <= version) {
         ensure!(case.outcome == Outcome::Applied, "{}: not for this test", case.name);
-        written(&play, family, case).await.with_context(|| format!("case {:?}", case.name))?;
+        written(&play, flavor, case).await.with_context(|| format!("case {:?}", case.name))?;
     }
     compare::all_equal(&play).await?;
     let expected = accounts(&source).await?;
@@ -48,16 +48,16 @@ pub async fn applied(family: Family, cases: &[Case], told: Told) -> Result<()> {
 }
 
 /// Cases that stop the replicas, one after another: each is then moved behind it by hand.
-pub async fn stopped(family: Family, cases: &[Case]) -> Result<()> {
-    let play = Playground::start_pair(family, &NO_REPAIR).await?;
-    for case in cases.iter().filter(|case| case.runs_on(family)) {
-        stops(&play, family, case).await.with_context(|| format!("case {:?}", case.name))?;
+pub async fn stopped(flavor: Flavor, cases: &[Case]) -> Result<()> {
+    let play = Playground::start_pair(flavor, &NO_REPAIR).await?;
+    for case in cases.iter().filter(|case| case.runs_on(flavor)) {
+        stops(&play, flavor, case).await.with_context(|| format!("case {:?}", case.name))?;
     }
     compare::all_equal(&play).await?;
     play.end().await
 }
 
-async fn stops(play: &Playground, family: Family, case: &Case) -> Result<()> {
+async fn stops(play: &Playground, flavor: Flavor, case: &Case) -> Result<()> {
     let Outcome::Stops(alarm) = case.outcome else { bail!("not for this test") };
     let (source, database) = (play.source()?, case.database());
     sql::run(
@@ -70,7 +70,7 @@ async fn stops(play: &Playground, family: Family, case: &Case) -> Result<()> {
     )
     .await?;
     compare::caught_up(play).await?;
-    written(play, family, case).await?;
+    written(play, flavor, case).await?;
     sql::run(&source, &[&format!("INSERT INTO {database}.marks VALUES ('after')")]).await?;
     for replica in play.replicas()? {
         wait::until("the replica says why it stopped", SOON, async || {
@@ -86,7 +86,7 @@ async fn stops(play: &Playground, family: Family, case: &Case) -> Result<()> {
     }
     let status = http::json(&source.agent.http, "/v1/status").await?;
     ensure!(status["serving"] == true && status["phase"] == "shipping", "the source: {status}");
-    let end = sql::binlog_end(&source, family).await?;
+    let end = sql::binlog_end(&source, flavor).await?;
     for replica in play.replicas()? {
         adopt(play, &replica, &end).await?;
     }
@@ -110,9 +110,9 @@ async fn adopt(play: &Playground, replica: &Server, at: &str) -> Result<()> {
 
 /// Runs a case's statements, and checks that the binlog then holds what the case says, and nothing
 /// that the table does not know.
-pub async fn written(play: &Playground, family: Family, case: &Case) -> Result<()> {
+pub async fn written(play: &Playground, flavor: Flavor, case: &Case) -> Result<()> {
     let source = play.source()?;
-    let start = sql::binlog_end(&source, family).await?;
+    let start = sql::binlog_end(&source, flavor).await?;
     sql::run(&source, &[&format!("CREATE DATABASE IF NOT EXISTS {}", case.database())]).await?;
     let mut conn = session(&source, case).await?;
     for statement in case.sql {
@@ -144,8 +144,8 @@ pub async fn written(play: &Playground, family: Family, case: &Case) -> Result<(
         ensure!(seen.columns.contains(code), "no column type {code}, but {:?}", seen.columns);
     }
     for row in ROWS.iter().filter(|row| seen.events.contains(&row.kind)) {
-        ensure!(row.fate(family) != Fate::Never, "{family} does write {}", row.kind);
-        let stops = matches!(row.fate(family), Fate::Stops(_));
+        ensure!(row.fate(flavor) != Fate::Never, "{flavor} does write {}", row.kind);
+        let stops = matches!(row.fate(flavor), Fate::Stops(_));
         ensure!(!stops || case.outcome != Outcome::Applied, "{} was written", row.kind);
     }
     Ok(())

@@ -13,7 +13,7 @@ use super::router::clients::cache;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, SOON};
 use crate::support::playground::{NO_REPAIR, end_with_this_thread};
-use crate::support::{Context, Family, Playground, Result, Signal, ensure, http, run, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, http, run, sql, wait};
 
 const COORDINATOR: &str = "coordinator-1";
 const TOKEN: &str = "a-token-of-the-tests";
@@ -60,9 +60,9 @@ impl Browser {
 
 #[test]
 fn it_follows_a_cluster_through_failures_on_mariadb() {
-    run(Family::Mariadb, async |family| {
+    run(Flavor::Mariadb, async |flavor| {
         let play = Playground::start_with(
-            family,
+            flavor,
             &[["--promote", "auto"], ["--routers", "2"], NO_REPAIR].concat(),
         )
         .await?;

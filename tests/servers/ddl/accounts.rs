@@ -53,7 +53,7 @@ async fn log_in(server: &Server, user: &str) -> Result<Conn> {
     sql::open(sql::options(&server.host, server.port, user, "pw")).await
 }
 
-pub async fn check(play: &Playground, family: Family) -> Result<()> {
+pub async fn check(play: &Playground, flavor: Flavor) -> Result<()> {
     let source = play.source()?;
     let mut admin = sql::connect(&source).await?;
     run(&mut admin, AS_ADMIN).await?;
@@ -61,28 +61,28 @@ pub async fn check(play: &Playground, family: Family) -> Result<()> {
     run(&mut dev, AS_DEV).await?;
     run(&mut log_in(&source, "owner").await?, &["CREATE PROCEDURE g.owned() SELECT 1"]).await?;
     run(&mut dev, &["RENAME USER CURRENT_USER TO developer"]).await?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         caught_up(play).await?;
         for server in play.replicas()?.iter().chain([&source]) {
             sql::run(server, &["SET sql_log_bin = 0", "INSTALL SONAME 'simple_password_check'"])
                 .await?;
         }
     }
-    run(&mut admin, if family == Family::Mariadb { MARIADB_ADMIN } else { MYSQL_ADMIN }).await?;
-    same_grants(play, family).await?;
-    if family == Family::Mariadb {
+    run(&mut admin, if flavor == Flavor::Mariadb { MARIADB_ADMIN } else { MYSQL_ADMIN }).await?;
+    same_grants(play, flavor).await?;
+    if flavor == Flavor::Mariadb {
         an_override_is_reverted_after_a_crash(play).await?;
     }
     Ok(())
 }
 
 /// Includes the agent's own account.
-pub async fn same_grants(play: &Playground, family: Family) -> Result<()> {
-    let of_flavor = match family {
-        Family::Mariadb => {
+pub async fn same_grants(play: &Playground, flavor: Flavor) -> Result<()> {
+    let of_flavor = match flavor {
+        Flavor::Mariadb => {
             ["SELECT * FROM mysql.roles_mapping", "SELECT @@strict_password_validation"]
         }
-        Family::Mysql => ["SELECT * FROM mysql.role_edges", "SELECT * FROM mysql.default_roles"],
+        Flavor::Mysql => ["SELECT * FROM mysql.role_edges", "SELECT * FROM mysql.default_roles"],
     };
     same(play, &of_flavor).await?;
     same(
@@ -114,5 +114,5 @@ async fn an_override_is_reverted_after_a_crash(play: &Playground) -> Result<()> 
     sql::run(&play.server("s3")?, &left).await?;
     play.restart("s3-agent").await?;
     sql::run(&play.source()?, &["GRANT admin TO fresh"]).await?;
-    same_grants(play, Family::Mariadb).await
+    same_grants(play, Flavor::Mariadb).await
 }

@@ -48,11 +48,11 @@ async fn restore_all_databases(play: &Playground) -> Result<()> {
         client("mariadb", &source).stdin(input).status().await?.success(),
         "the restore failed"
     );
-    accounts::same_grants(play, Family::Mariadb).await
+    accounts::same_grants(play, Flavor::Mariadb).await
 }
 
-pub async fn restore(play: &Playground, family: Family) -> Result<()> {
-    if family == Family::Mariadb {
+pub async fn restore(play: &Playground, flavor: Flavor) -> Result<()> {
+    if flavor == Flavor::Mariadb {
         restore_all_databases(play).await?;
     }
     let (source, replica) = (play.source()?, play.server("s3")?);

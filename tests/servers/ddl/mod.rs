@@ -11,27 +11,27 @@ use mysql_async::{Conn, Row, from_value};
 
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, bail, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, bail, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(statements_run_in_their_original_context);
+on_both_flavors!(statements_run_in_their_original_context);
 
 const SOON: Duration = Duration::from_secs(90);
 
-async fn statements_run_in_their_original_context(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn statements_run_in_their_original_context(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let file = play.dir().join("conf").join("s2-agent.toml");
     // The last table is [agent.server].
     std::fs::write(&file, std::fs::read_to_string(&file)? + "replica_binlog = true\n")?;
     play.restart("s2-agent").await?;
 
-    sessions::check(&play, family).await.context("sessions")?;
-    accounts::check(&play, family).await.context("accounts")?;
+    sessions::check(&play, flavor).await.context("sessions")?;
+    accounts::check(&play, flavor).await.context("accounts")?;
     dump::slow_restore(&play).await.context("slow restore")?;
-    dump::restore(&play, family).await.context("dump")?;
+    dump::restore(&play, flavor).await.context("dump")?;
     let (ours, theirs) = (
-        sql::gtids(&play.source()?, family).await?,
-        sql::gtids(&play.server("s2")?, family).await?,
+        sql::gtids(&play.source()?, flavor).await?,
+        sql::gtids(&play.server("s2")?, flavor).await?,
     );
     ensure!(ours == theirs, "s2 has transactions {theirs:?}, the source {ours:?}");
     dump::switch_over(&play).await.context("switchover")?;

@@ -64,11 +64,11 @@ const MYSQL: &[&[u8]] = &[
     b"CREATE TABLE loose (id INT PRIMARY KEY, a INT, b INT, KEY (a), FOREIGN KEY (b) REFERENCES loose (a))",
 ];
 
-pub async fn check(play: &Playground, family: Family) -> Result<()> {
+pub async fn check(play: &Playground, flavor: Flavor) -> Result<()> {
     let source = play.source()?;
     let mut conn = sql::connect(&source).await?;
     run(&mut conn, BOTH).await?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         run(&mut conn, &["CREATE EVENT plain ON SCHEDULE EVERY 1 DAY DO DO 1"]).await?;
         run(&mut conn, MARIADB).await?;
     } else {

@@ -11,10 +11,10 @@ use crate::support::operator::{
     self, SOON, alarm, config, edit, order, protected, start, status, stop,
 };
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     flushes_are_relaxed_only_while_that_is_safe,
     only_the_loss_of_a_host_makes_a_server_be_seeded,
 );
@@ -76,8 +76,8 @@ async fn hide_data_directory(play: &Playground) -> Result<()> {
     reach(play, &["s1", "s2"], RELAXED).await
 }
 
-async fn flushes_are_relaxed_only_while_that_is_safe(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &["--durability", "quorum"]).await?;
+async fn flushes_are_relaxed_only_while_that_is_safe(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &["--durability", "quorum"]).await?;
     let (source, both) = (play.source()?, ["s1", "s2"]);
     ensure!(flushes(&play, "s1").await? == RELAXED && flushes(&play, "s2").await? == RELAXED);
     ensure!(is_marked(&play, "s1").await? && !is_marked(&play, "s2").await?);
@@ -89,7 +89,7 @@ async fn flushes_are_relaxed_only_while_that_is_safe(family: Family) -> Result<(
     let said = operator::plimsoll(&["doctor", "--config", &file.to_string_lossy()]).await?;
     ensure!(!said.contains("sync_binlog=1") && !said.contains("PLM749"), "{said}");
 
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         hide_data_directory(&play).await?;
     }
 
@@ -146,8 +146,8 @@ async fn flushes_are_relaxed_only_while_that_is_safe(family: Family) -> Result<(
 }
 
 /// A cluster that has run `statements`. The host of its replica s2 is down, so s2 is seeded when it starts.
-async fn with_a_failed_host(family: Family, statements: &[&str]) -> Result<Playground> {
-    let play = Playground::start_with(family, &["--durability", "quorum"]).await?;
+async fn with_a_failed_host(flavor: Flavor, statements: &[&str]) -> Result<Playground> {
+    let play = Playground::start_with(flavor, &["--durability", "quorum"]).await?;
     sql::run(&play.source()?, statements).await?;
     write_binlog(&play, "s2").await?;
     compare::caught_up(&play).await?;
@@ -163,13 +163,13 @@ async fn with_a_failed_host(family: Family, statements: &[&str]) -> Result<Playg
 /// Each attempt may lock tables at the source, and such writes do not end as a migration does.
 #[test]
 fn automatic_seeding_stops_for_a_busy_myisam_table() {
-    crate::support::run(Family::Mariadb, async |family| {
+    crate::support::run(Flavor::Mariadb, async |flavor| {
         let too_large_to_lock = [
             "CREATE DATABASE d",
             "CREATE TABLE d.m (id INT, pad BINARY(255)) ENGINE=MyISAM",
             "INSERT INTO d.m SELECT seq, '' FROM d.seq_1_to_40000",
         ];
-        let play = with_a_failed_host(family, &too_large_to_lock).await?;
+        let play = with_a_failed_host(flavor, &too_large_to_lock).await?;
         let writes = async {
             let mut conn = sql::connect(&play.source()?).await?;
             while !play.words("s2-agent").contains("seeding has stopped") {
@@ -193,9 +193,9 @@ fn automatic_seeding_stops_for_a_busy_myisam_table() {
 
 #[test]
 fn automatic_seeding_outlasts_a_burst_of_ddl() {
-    crate::support::run(Family::Mariadb, async |family| {
+    crate::support::run(Flavor::Mariadb, async |flavor| {
         let view = ["CREATE DATABASE d", "CREATE VIEW d.v AS SELECT 1"];
-        let play = with_a_failed_host(family, &view).await?;
+        let play = with_a_failed_host(flavor, &view).await?;
         let source = play.source()?;
         let migration = async {
             let mut conn = sql::connect(&source).await?;
@@ -223,8 +223,8 @@ fn automatic_seeding_outlasts_a_burst_of_ddl() {
     });
 }
 
-async fn only_the_loss_of_a_host_makes_a_server_be_seeded(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--durability", "quorum"]).await?;
+async fn only_the_loss_of_a_host_makes_a_server_be_seeded(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--durability", "quorum"]).await?;
     let all = ["s1", "s2", "s3"];
     write_binlog(&play, "s2").await?;
     let ledger = Ledger::start_following(&play.source()?, &play.ready()?.servers, 2).await?;

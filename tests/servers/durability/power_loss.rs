@@ -17,7 +17,7 @@ use crate::support::operator::{self, order, protected, start, stop};
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, run_within, sql, verify, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, run_within, sql, verify, wait,
 };
 
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
@@ -49,12 +49,12 @@ struct Repairs {
 
 #[test]
 fn nothing_is_lost_on_mariadb() {
-    run_within(WITHIN, Family::Mariadb, nothing_is_lost);
+    run_within(WITHIN, Flavor::Mariadb, nothing_is_lost);
 }
 
 #[test]
 fn nothing_is_lost_on_mysql() {
-    run_within(WITHIN, Family::Mysql, nothing_is_lost);
+    run_within(WITHIN, Flavor::Mysql, nothing_is_lost);
 }
 
 /// It needs a block device: on tmpfs, MariaDB maps its redo log.
@@ -139,10 +139,10 @@ async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> 
     compare::all_equal(play).await
 }
 
-async fn nothing_is_lost(family: Family) -> Result<()> {
+async fn nothing_is_lost(flavor: Flavor) -> Result<()> {
     let losses = std::env::var("PLIMSOLL_TEST_POWER_LOSSES").map_or(Ok(4), |text| text.parse())?;
     let mut choices = Choices::new("power loss");
-    let play = Playground::start_in_own_mounts(family, &["--promote", "auto"]).await?;
+    let play = Playground::start_in_own_mounts(flavor, &["--promote", "auto"]).await?;
     sql::run(&play.source()?, &["CREATE DATABASE czech CHARACTER SET latin2"]).await?;
     compare::caught_up(&play).await?;
     order(&play, &["pause"]).await?;
@@ -155,7 +155,7 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     protected(&play, "").await?;
     order(&play, &["resume"]).await?;
     let mut repairs = Repairs::default();
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         lose_power_just_after_drop(&play).await?;
         sql::run(&play.source()?, &["CREATE DATABASE unrelaxed"]).await?;
         compare::caught_up(&play).await?;
@@ -174,7 +174,7 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
     )
     .await?;
     sql::run(&play.source()?, &CARTS).await?;
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         sql::run(&play.source()?, &["GRANT XA_RECOVER_ADMIN ON *.* TO app"]).await?;
     }
     let (migrating, is_migrating) = watch::channel(false);
@@ -189,7 +189,7 @@ async fn nothing_is_lost(family: Family) -> Result<()> {
         let load = ledger.full_speed();
         // A replica flushes for a second after each DDL statement, so half of the losses meet none.
         // With any flush settings, a power loss during DDL can leave MariaDB unable to start. One server must survive.
-        let may_migrate = family == Family::Mysql || loss % 4 != 0;
+        let may_migrate = flavor == Flavor::Mysql || loss % 4 != 0;
         migrating.send_replace(may_migrate && choices.pick(0..2) == 0);
         ledger.grows(50 + choices.pick(0..300), RECOVERY).await?;
         let replicas: Vec<_> = SERVERS.into_iter().filter(|name| *name != source).collect();

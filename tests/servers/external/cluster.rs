@@ -12,7 +12,7 @@ use crate::servers::setup::host::{Host, Outcome, PATIENCE, READY, Site, outcome,
 use crate::servers::setup::tls::Authority;
 use crate::servers::setup::until_status;
 use crate::support::postgres::Standalone;
-use crate::support::{Context, Family, Result, ensure, on_both_families, wait};
+use crate::support::{Context, Flavor, Result, ensure, on_both_flavors, wait};
 
 const DATA: &str = "CREATE DATABASE shop; CREATE TABLE shop.t (id INT PRIMARY KEY, n INT UNSIGNED); \
     INSERT INTO shop.t VALUES (1, 4294967295); CREATE USER reader IDENTIFIED BY 'secret' REQUIRE SSL; \
@@ -27,18 +27,18 @@ answer = to.getresponse()
 print(answer.read().decode(), file=sys.stdout if answer.status == 200 else sys.stderr)
 sys.exit(answer.status != 200)";
 
-on_both_families!(a_cluster_only_reads_its_source, a_postgres_replica_joins);
+on_both_flavors!(a_cluster_only_reads_its_source, a_postgres_replica_joins);
 
-async fn a_cluster_only_reads_its_source(family: Family) -> Result<()> {
+async fn a_cluster_only_reads_its_source(flavor: Flavor) -> Result<()> {
     let names = ["managed", "app", "db2"];
     let site = Site::new(&names).await?;
     let [managed, app, db2] = names.map(|name| Host::new(name, &site));
     let mut hosts = [managed?, app?, db2?];
-    let done = Box::pin(use_everything(family, &mut hosts)).await;
+    let done = Box::pin(use_everything(flavor, &mut hosts)).await;
     with_logs(done, &hosts)
 }
 
-async fn use_everything(family: Family, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result<()> {
+async fn use_everything(flavor: Flavor, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result<()> {
     let general_log = managed.home.join("general.log");
     let options = format!(
         "{READY}\nbinlog_format=ROW\nsync_binlog=0\ngeneral_log=ON\ngeneral_log_file={}",
@@ -49,8 +49,8 @@ async fn use_everything(family: Family, [managed, app, db2]: &mut [Host<'_>; 3])
     fs::write(app.home.join("ca.pem"), &ca.pem)?;
     fs::write(app.home.join("other.pem"), Authority::new("other")?.pem)?;
     tokio::try_join!(
-        managed.install_with(family, false, &options),
-        db2.install_with(family, true, READY)
+        managed.install_with(flavor, false, &options),
+        db2.install_with(flavor, true, READY)
     )?;
     managed.value(DATA).await?;
     fs::write(app.home.join("reader"), "secret\n")?;
@@ -87,7 +87,7 @@ async fn use_everything(family: Family, [managed, app, db2]: &mut [Host<'_>; 3])
 
     Box::pin(resync_after_a_purge(managed, app, db2)).await?;
     // It does not read a MySQL server's binlog.
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         at_port(app, "mariadb-binlog", &["-R", "-t", "plimsoll.000001"])
             .await?
             .failed_with("PLM243")?;
@@ -105,12 +105,12 @@ async fn use_everything(family: Family, [managed, app, db2]: &mut [Host<'_>; 3])
     only_read(&general_log)
 }
 
-async fn a_postgres_replica_joins(family: Family) -> Result<()> {
+async fn a_postgres_replica_joins(flavor: Flavor) -> Result<()> {
     let site = Site::new(&["managed", "app", "pg"]).await?;
     let (mut managed, mut app) = (Host::new("managed", &site)?, Host::new("app", &site)?);
     let mut pg = Host::new("pg", &site)?;
     let options = format!("{READY}\nbinlog_format=ROW\nbinlog_row_metadata=MINIMAL");
-    managed.install_with(family, false, &options).await?;
+    managed.install_with(flavor, false, &options).await?;
     managed
         .value(&DATA.replace(" REQUIRE SSL", "").replace("SLAVE", "SLAVE, REPLICATION CLIENT"))
         .await?;

@@ -9,7 +9,7 @@ use super::cluster::get;
 use super::server::{Kind, only_read};
 use crate::servers::setup::host::{Host, PATIENCE, READY, Site, outcome, with_logs};
 use crate::servers::setup::until_status;
-use crate::support::{Family, Result, Signal, ensure, wait};
+use crate::support::{Flavor, Result, Signal, ensure, wait};
 
 const DATA: [&str; 10] = [
     "CREATE DATABASE shop CHARSET utf8mb4; CREATE DATABASE old CHARSET utf8",
@@ -46,7 +46,7 @@ async fn a_replica_takes_over(kind: Kind) -> Result<()> {
 }
 
 async fn move_out(kind: Kind, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result<()> {
-    let family = if kind == Kind::Mariadb { Family::Mariadb } else { Family::Mysql };
+    let flavor = if kind == Kind::Mariadb { Flavor::Mariadb } else { Flavor::Mysql };
     let version = std::env::var("PLIMSOLL_TEST_VERSION").ok();
     // MySQL 9 has no mysql_native_password.
     let (old, new) = match kind {
@@ -62,8 +62,8 @@ async fn move_out(kind: Kind, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result
         general_log.display()
     );
     tokio::try_join!(
-        managed.install_version((family, old), false, &options),
-        db2.install_version((family, new), true, &ready)
+        managed.install_version((flavor, old), false, &options),
+        db2.install_version((flavor, new), true, &ready)
     )?;
     for statements in DATA {
         managed.value(statements).await?;

@@ -9,14 +9,14 @@ use super::job::Job;
 use super::server::{Kind, Server};
 use crate::compatibility::fixture::{FOURTH, unpack};
 use crate::support::postgres::{Role, Standalone};
-use crate::support::{Context, Family, Result, ensure, on_one_family};
+use crate::support::{Context, Flavor, Result, ensure, on_one_flavor};
 
-on_one_family!(mariadb, Mariadb, the_commands_of_f6488349_resume);
+on_one_flavor!(mariadb, Mariadb, the_commands_of_f6488349_resume);
 
 /// The default state directory is named after the source's address.
 const SOURCE: &str = "mysql://reader@127.33.0.3:13306/shop";
 
-async fn the_commands_of_f6488349_resume(_: Family) -> Result<()> {
+async fn the_commands_of_f6488349_resume(_: Flavor) -> Result<()> {
     let source = Server::start(Kind::Mariadb, 1, "bind-address=127.33.0.3\nport=13306");
     let (mut server, postgres) = tokio::try_join!(source, Standalone::start(&[]))?;
     let stored = unpack(FOURTH, "commands")?;

@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex};
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
-use plimsoll::playground::{Installation, ReservedPorts, ServerFamily, copy_template};
+use plimsoll::playground::{Installation, ReservedPorts, ServerFlavor, copy_template};
 use plimsoll_driver::end_with_this_thread;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::operator::SOON;
-use crate::support::{Context, Family, Result, Signal, ensure, footprint, sql, wait};
+use crate::support::{Context, Flavor, Result, Signal, ensure, footprint, sql, wait};
 
 /// Of every account but root.
 pub const PASSWORD: &str = "reader's secret";
@@ -63,18 +63,18 @@ pub struct Server {
 impl Server {
     /// `more` are lines for its option file.
     pub async fn start(kind: Kind, server_id: u32, more: &str) -> Result<Server> {
-        let (flavor, family) = match kind {
-            Kind::Mariadb => (ServerFamily::Mariadb, Family::Mariadb),
-            _ => (ServerFamily::Mysql, Family::Mysql),
+        let (installed, flavor) = match kind {
+            Kind::Mariadb => (ServerFlavor::Mariadb, Flavor::Mariadb),
+            _ => (ServerFlavor::Mysql, Flavor::Mysql),
         };
         let version = std::env::var("PLIMSOLL_TEST_VERSION").ok();
         let version = if kind == Kind::Mysql57 { Some("5.7") } else { version.as_deref() };
-        let (installation, home) = (Installation::find(flavor, version)?, directory()?);
+        let (installation, home) = (Installation::find(installed, version)?, directory()?);
         copy_template(&installation, &home.path().join("data"))?;
         let mut ports = ReservedPorts::default();
         let port = ports.take()?;
         ports.release(&[port]);
-        let small = footprint::arguments(family, &["segment ="]).into_iter();
+        let small = footprint::arguments(flavor, &["segment ="]).into_iter();
         let small = small.filter(|word| *word != "--server-option").map(|it| format!("loose-{it}"));
         let lines: Vec<String> = installation.needs.iter().cloned().chain(small).collect();
         let log_size = if kind == Kind::Mariadb { "innodb_log_file_size=64M" } else { "" };

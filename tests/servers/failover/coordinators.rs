@@ -8,34 +8,34 @@ use serde_json::Value;
 use crate::servers::failover::{finish, succeeded, verb};
 use crate::support::ledger::Ledger;
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Family, Playground, Result, Signal, ensure, http, run, wait};
+use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, http, run, wait};
 
 const CLIENTS: u32 = 4;
 const SOON: Duration = Duration::from_secs(60);
 
 #[test]
 fn another_one_finishes_a_promotion() {
-    run(Family::Mariadb, finishes);
+    run(Flavor::Mariadb, finishes);
 }
 
 #[test]
 fn one_that_was_stopped_does_not_act() {
-    run(Family::Mysql, stopped);
+    run(Flavor::Mysql, stopped);
 }
 
 #[test]
 fn a_lost_store_is_rebuilt() {
-    run(Family::Mariadb, rebuilt);
+    run(Flavor::Mariadb, rebuilt);
 }
 
 #[test]
 fn a_lost_store_is_rebuilt_without_a_lost_member() {
-    run(Family::Mariadb, rebuilt_without_one);
+    run(Flavor::Mariadb, rebuilt_without_one);
 }
 
-async fn started(family: Family, coordinators: &str) -> Result<(Playground, Ledger)> {
+async fn started(flavor: Flavor, coordinators: &str) -> Result<(Playground, Ledger)> {
     let arguments = ["--promote", "auto", "--coordinators", coordinators];
-    let play = Playground::start_with(family, &arguments).await?;
+    let play = Playground::start_with(flavor, &arguments).await?;
     let servers = play.ready()?.servers;
     let ledger = Ledger::start_following(&play.source()?, &servers, CLIENTS).await?;
     ledger.grows(100, SOON).await?;
@@ -54,8 +54,8 @@ async fn leads(play: &Playground, before: &str) -> Result<String> {
 }
 
 /// With a node of etcd gone as well.
-async fn finishes(family: Family) -> Result<()> {
-    let (play, ledger) = started(family, "3").await?;
+async fn finishes(flavor: Flavor) -> Result<()> {
+    let (play, ledger) = started(flavor, "3").await?;
     let first = leads(&play, "").await?;
     let first_at = play.coordinator()?;
     play.signal("etcd-1", Signal::Kill).await?;
@@ -96,8 +96,8 @@ fn all_is_well(play: &Playground) -> impl AsyncFnMut() -> Result<()> {
 }
 
 /// Nor does anybody, while etcd is away; COMMITs go on.
-async fn stopped(family: Family) -> Result<()> {
-    let (play, ledger) = started(family, "2").await?;
+async fn stopped(flavor: Flavor) -> Result<()> {
+    let (play, ledger) = started(flavor, "2").await?;
     let first = leads(&play, "").await?;
     let at = play.coordinator()?;
     play.signal(&first, Signal::Stop).await?;
@@ -140,8 +140,8 @@ async fn stopped(family: Family) -> Result<()> {
     finish(play, ledger).await
 }
 
-async fn rebuilt(family: Family) -> Result<()> {
-    let (play, ledger) = started(family, "1").await?;
+async fn rebuilt(flavor: Flavor) -> Result<()> {
+    let (play, ledger) = started(flavor, "1").await?;
     let epoch = http::json(&play.coordinator()?, "/v1/status").await?["epoch"].clone();
     play.signal("coordinator-1", Signal::Kill).await?;
     std::fs::remove_dir_all(play.dir().join("coordinator-1"))?;
@@ -159,8 +159,8 @@ async fn rebuilt(family: Family) -> Result<()> {
 }
 
 /// Who is lost may have been granted epochs: the source takes one above them, by itself.
-async fn rebuilt_without_one(family: Family) -> Result<()> {
-    let (play, ledger) = started(family, "1").await?;
+async fn rebuilt_without_one(flavor: Flavor) -> Result<()> {
+    let (play, ledger) = started(flavor, "1").await?;
     for name in ["coordinator-1", "s3-agent"] {
         play.signal(name, Signal::Kill).await?;
     }

@@ -9,11 +9,11 @@ use tokio_util::sync::CancellationToken;
 use super::{follows, succeeded, verb};
 use crate::support::operator;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
     verify, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     unseeded_replicas_are_not_promoted,
     diverged_replicas_are_excluded_until_verified,
     locks_refuse_a_switchover,
@@ -76,8 +76,8 @@ async fn serves_no_reads(play: &Playground, name: &str, source: &str) -> Result<
     Ok(())
 }
 
-async fn unseeded_replicas_are_not_promoted(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--bare", "--promote", "auto"]).await?;
+async fn unseeded_replicas_are_not_promoted(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--bare", "--promote", "auto"]).await?;
     let (source, s2) = (play.server("s1")?, play.server("s2")?);
     let account = "CREATE USER shop IDENTIFIED BY 'shop'";
     sql::run(&source, &[&DATA[..], &[account]].concat()).await?;
@@ -92,7 +92,7 @@ async fn unseeded_replicas_are_not_promoted(family: Family) -> Result<()> {
 
     // A dump without the accounts is loaded into s2, with its binlog on.
     sql::run(&s2, &DATA).await?;
-    let position = sql::binlog_end(&source, family).await?;
+    let position = sql::binlog_end(&source, flavor).await?;
     verb(&play, &["adopt", "--replica", "s2", "--at", &position, "--no-verify"]).await?;
     has_findings(&play, "s2", &["PLM534", "PLM550"]).await?;
     serves_no_reads(&play, "s2", "s1").await?;
@@ -123,24 +123,24 @@ async fn unseeded_replicas_are_not_promoted(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn diverged_replicas_are_excluded_until_verified(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--routers", "1"]).await?;
+async fn diverged_replicas_are_excluded_until_verified(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--routers", "1"]).await?;
     let (s1, s2, s3) = (play.server("s1")?, play.server("s2")?, play.server("s3")?);
     let config = play.dir().join("conf").join("s3-agent.toml");
     std::fs::write(&config, std::fs::read_to_string(&config)? + "replica_binlog = true\n")?;
     play.restart("s3-agent").await?;
     sql::run(&s1, &DATA).await?;
-    shows_positions(&play, family).await?;
+    shows_positions(&play, flavor).await?;
     operator::switchover(&play, "s2").await?;
     for replica in [&s1, &s3] {
         follows(&play, &replica.name).await?;
-        sql::unprotect(replica, family).await?;
+        sql::unprotect(replica, flavor).await?;
         sql::run(
             replica,
             &["FLUSH PRIVILEGES", "ANALYZE TABLE d.t", "FLUSH LOGS", "OPTIMIZE TABLE d.t"],
         )
         .await?;
-        if family == Family::Mariadb {
+        if flavor == Flavor::Mariadb {
             // The temporary table makes the server log it, as when a switchover interrupts such a transaction.
             let temporary = "CREATE TEMPORARY TABLE d.s ENGINE = MEMORY SELECT 1";
             sql::run(replica, &["BEGIN", "UPDATE d.t SET v = 9", temporary, "ROLLBACK"]).await?;
@@ -189,10 +189,10 @@ async fn diverged_replicas_are_excluded_until_verified(family: Family) -> Result
     play.end().await
 }
 
-async fn shows_positions(play: &Playground, family: Family) -> Result<()> {
+async fn shows_positions(play: &Playground, flavor: Flavor) -> Result<()> {
     let source = play.source()?;
-    let position = sql::binlog_end(&source, family).await?;
-    let gtid = sql::gtids(&source, family).await?.replace(":1-", ":");
+    let position = sql::binlog_end(&source, flavor).await?;
+    let gtid = sql::gtids(&source, flavor).await?.replace(":1-", ":");
     status_until(play, "all are at the source's position", |status| {
         let mut members = ["s1", "s2", "s3"].into_iter().map(|name| member(status, name));
         members.all(|member| member["position"] == position && member["gtid"] == gtid)
@@ -229,15 +229,15 @@ async fn verifies_under_load_in_observe_mode(play: &Playground) -> Result<()> {
     Ok(writers.join_all().await.into_iter().collect::<Result<(), _>>()?)
 }
 
-async fn locks_refuse_a_switchover(family: Family) -> Result<()> {
+async fn locks_refuse_a_switchover(flavor: Flavor) -> Result<()> {
     // MySQL names the holder through its Performance Schema, which MariaDB has off by default.
-    let (options, backup): (&[&str], _) = match family {
-        Family::Mariadb => (&[], "BACKUP STAGE START; BACKUP STAGE BLOCK_DDL"),
-        Family::Mysql => {
+    let (options, backup): (&[&str], _) = match flavor {
+        Flavor::Mariadb => (&[], "BACKUP STAGE START; BACKUP STAGE BLOCK_DDL"),
+        Flavor::Mysql => {
             (&["--server-option", "performance_schema=ON"], "LOCK INSTANCE FOR BACKUP")
         }
     };
-    let play = Playground::start_with(family, options).await?;
+    let play = Playground::start_with(flavor, options).await?;
     let (source, s2) = (play.source()?, play.server("s2")?);
     sql::run(&source, &DATA).await?;
     for name in ["s2", "s3"] {
@@ -257,7 +257,7 @@ async fn locks_refuse_a_switchover(family: Family) -> Result<()> {
         let mut holder = sql::connect(&s2).await?;
         holder.query_drop(lock).await?;
         sql::run(&source, writes).await?;
-        let certainty = if family == Family::Mysql { ", " } else { "" };
+        let certainty = if flavor == Flavor::Mysql { ", " } else { "" };
         let session = format!("{certainty}held by session {} ", holder.id());
         refused(&play, &["switchover", "--to", "s2"], &session).await.context(lock)?;
         status_until(&play, lock, |status| {

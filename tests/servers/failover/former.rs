@@ -9,10 +9,10 @@ use super::{follows, succeeded, verb};
 use crate::support::operator::promotable;
 use crate::support::playground::{NO_REPAIR, exists};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     what_a_shutdown_let_through_is_held_until_dropped,
     a_ddl_that_a_shutdown_let_through_is_named,
     it_takes_over_from_its_successor,
@@ -126,13 +126,13 @@ const LET_THROUGH: [&[&str]; 2] = [
 
 /// It is in the tables of the former source, and nowhere else. Once an operator drops it, that server follows
 /// without it, and can be the source again.
-async fn what_a_shutdown_let_through_is_held_until_dropped(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &[["--promote", "auto"], NO_REPAIR].concat()).await?;
+async fn what_a_shutdown_let_through_is_held_until_dropped(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &[["--promote", "auto"], NO_REPAIR].concat()).await?;
     let source = play.source()?;
     sql::run(&source, &TABLE).await?;
     sql::run(&source, &ROWS).await?;
     compare::all_equal(&play).await?;
-    let names = sql::gtids(&source, family).await?;
+    let names = sql::gtids(&source, flavor).await?;
     shut_down_under(&play, &LET_THROUGH).await?;
     is_held(&play, "s1", "may have heard OK").await?;
     let (agent, show) = (play.server("s1")?.agent.http, json!({ "do": "show" }));
@@ -149,7 +149,7 @@ async fn what_a_shutdown_let_through_is_held_until_dropped(family: Family) -> Re
     }
     follows(&play, "s1").await?;
     let s1 = play.server("s1")?;
-    let now = sql::gtids(&s1, family).await?;
+    let now = sql::gtids(&s1, flavor).await?;
     ensure!(now == names, "its GTIDs are those of the log: {now}, not {names}");
     let data = s1.agent.log.parent().context("the agent's folder")?;
     let kept = std::fs::read_dir(data)?.filter_map(|entry| Some(entry.ok()?.path()));
@@ -172,8 +172,8 @@ async fn what_a_shutdown_let_through_is_held_until_dropped(family: Family) -> Re
 }
 
 /// A table cannot be taken back by rows. The server stays out, and says for what.
-async fn a_ddl_that_a_shutdown_let_through_is_named(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &[["--promote", "auto"], NO_REPAIR].concat()).await?;
+async fn a_ddl_that_a_shutdown_let_through_is_named(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &[["--promote", "auto"], NO_REPAIR].concat()).await?;
     sql::run(&play.source()?, &TABLE).await?;
     compare::all_equal(&play).await?;
     shut_down_under(&play, &[&["CREATE TABLE d.unknown (id INT PRIMARY KEY)"]]).await?;
@@ -198,9 +198,9 @@ pub async fn ready_names_the_source(play: &Playground) -> Result<()> {
 }
 
 /// It has not heard how its own epoch ended when its successor dies: nobody but itself can go on.
-async fn it_takes_over_from_its_successor(family: Family) -> Result<()> {
+async fn it_takes_over_from_its_successor(flavor: Flavor) -> Result<()> {
     let few = ["--promote", "auto", "--replicas", "1", "--witnesses", "1"];
-    let play = Playground::start_with(family, &few).await?;
+    let play = Playground::start_with(flavor, &few).await?;
     sql::run(&play.source()?, &TABLE).await?;
     sql::run(&play.source()?, &["INSERT INTO d.t VALUES (1)"]).await?;
     for name in ["s1-agent", "s1"] {

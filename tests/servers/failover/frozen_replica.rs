@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::support::operator::SOON;
 use crate::support::postgres::{Role, expect, rows};
-use crate::support::{Family, Playground, Result, Signal, ensure, http, on_both_families, wait};
+use crate::support::{Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, wait};
 
-on_both_families!(a_frozen_replica_is_not_offered);
+on_both_flavors!(a_frozen_replica_is_not_offered);
 
 /// The applier has not given up yet.
 const SILENT: &str = r#""following","stale":"its server does not answer""#;
@@ -21,8 +21,8 @@ pub async fn role_check_gives(agent: &str, code: u16, words: &str) -> Result<()>
     .await
 }
 
-async fn a_frozen_replica_is_not_offered(family: Family) -> Result<()> {
-    let play = Playground::start_with_postgres(family, &["--replicas", "1"]).await?;
+async fn a_frozen_replica_is_not_offered(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_postgres(flavor, &["--replicas", "1"]).await?;
     let agents = [("s2", play.server("s2")?.agent.http), ("pg1", play.postgres("pg1")?.agent.http)];
     for (name, agent) in &agents {
         role_check_gives(agent, 200, "following").await?;

@@ -1,13 +1,13 @@
 //! A switchover whose source dies before it has handed over, without automatic failover.
 
 use crate::support::operator::{self, order};
-use crate::support::{Context, Family, Playground, Result, Signal, ensure, on_one_family, sql};
+use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, on_one_flavor, sql};
 
-on_one_family!(mariadb, Mariadb, a_switchover_ends_when_its_source_dies);
+on_one_flavor!(mariadb, Mariadb, a_switchover_ends_when_its_source_dies);
 
-async fn a_switchover_ends_when_its_source_dies(family: Family) -> Result<()> {
+async fn a_switchover_ends_when_its_source_dies(flavor: Flavor) -> Result<()> {
     let play =
-        Playground::start_with_witness(family, &["--observe", "--promote", "manual"]).await?;
+        Playground::start_with_witness(flavor, &["--observe", "--promote", "manual"]).await?;
     sql::run(&play.server("s1")?, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"])
         .await?;
 

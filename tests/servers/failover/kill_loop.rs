@@ -8,13 +8,13 @@ use std::time::Duration;
 use crate::support::ledger::Ledger;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors,
 };
 
-on_both_families!(any_process_at_any_instant, the_same_with_several_apply_sessions);
+on_both_flavors!(any_process_at_any_instant, the_same_with_several_apply_sessions);
 
 const CLIENTS: u32 = 8;
-/// Of one family.
+/// Of one flavor.
 const KILLS: usize = 24;
 /// Every so many rounds the cluster must show that it lives.
 const PROOF_EVERY: usize = 5;
@@ -23,12 +23,12 @@ const RECOVERY_MAX: Duration = Duration::from_secs(60);
 const PROCESSES: [&str; 7] =
     ["s1", "s1-agent", "s2", "s2-agent", "s3", "s3-agent", "coordinator-1"];
 
-async fn any_process_at_any_instant(family: Family) -> Result<()> {
-    kill_at_random(Playground::start(family).await?).await
+async fn any_process_at_any_instant(flavor: Flavor) -> Result<()> {
+    kill_at_random(Playground::start(flavor).await?).await
 }
 
-async fn the_same_with_several_apply_sessions(family: Family) -> Result<()> {
-    kill_at_random(Playground::start_parallel(family, &[]).await?).await
+async fn the_same_with_several_apply_sessions(flavor: Flavor) -> Result<()> {
+    kill_at_random(Playground::start_parallel(flavor, &[]).await?).await
 }
 
 async fn kill_at_random(play: Playground) -> Result<()> {

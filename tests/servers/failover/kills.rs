@@ -8,10 +8,10 @@ use crate::support::operator::order;
 use crate::support::playground::NO_REPAIR;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     the_sources_agent,
     the_sources_agent_while_replicas_are_ahead,
     a_replicas_agent,
@@ -29,8 +29,8 @@ const ROUNDS: usize = 4;
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
 
 /// Kills and restarts `names` together, `ROUNDS` times under load, then holds the book against all.
-async fn under_load(family: Family, names: &[&str]) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn under_load(flavor: Flavor, names: &[&str]) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let mut random = Choices::new(&format!("kill {names:?}"));
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     for round in 1..=ROUNDS {
@@ -61,15 +61,15 @@ async fn finish(play: Playground, ledger: Ledger) -> Result<()> {
     play.end().await
 }
 
-async fn the_sources_agent(family: Family) -> Result<()> {
-    under_load(family, &["s1-agent"]).await
+async fn the_sources_agent(flavor: Flavor) -> Result<()> {
+    under_load(flavor, &["s1-agent"]).await
 }
 
 /// The source's agent never has a durable log of its own ahead of the others: its restart must take
 /// the longer log from them.
-async fn the_sources_agent_while_replicas_are_ahead(family: Family) -> Result<()> {
+async fn the_sources_agent_while_replicas_are_ahead(flavor: Flavor) -> Result<()> {
     // A witness applies nothing, so the member that is ahead must be a replica.
-    let play = Playground::start(family).await?;
+    let play = Playground::start(flavor).await?;
     let mut random = Choices::new("replicas ahead");
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     for _ in 0..ROUNDS {
@@ -88,13 +88,13 @@ async fn the_sources_agent_while_replicas_are_ahead(family: Family) -> Result<()
     finish(play, ledger).await
 }
 
-async fn a_replicas_agent(family: Family) -> Result<()> {
-    under_load(family, &["s2-agent"]).await
+async fn a_replicas_agent(flavor: Flavor) -> Result<()> {
+    under_load(flavor, &["s2-agent"]).await
 }
 
 /// Commits need no coordinator.
-async fn the_coordinator(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn the_coordinator(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     for _ in 0..ROUNDS {
         ledger.grows(50, RECOVERY_MAX).await?;
@@ -107,8 +107,8 @@ async fn the_coordinator(family: Family) -> Result<()> {
 }
 
 /// Two of three give the time; the third one's disk is lost, and then another one goes.
-async fn a_lost_timestamp_server_is_replaced(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &NO_REPAIR).await?;
+async fn a_lost_timestamp_server_is_replaced(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &NO_REPAIR).await?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     ledger.grows(100, RECOVERY_MAX).await?;
     ledger.during(play.signal("s2-agent", Signal::Kill)).await?;
@@ -130,21 +130,21 @@ async fn a_lost_timestamp_server_is_replaced(family: Family) -> Result<()> {
     finish(play, ledger).await
 }
 
-async fn a_replicas_server(family: Family) -> Result<()> {
-    under_load(family, &["s2"]).await
+async fn a_replicas_server(flavor: Flavor) -> Result<()> {
+    under_load(flavor, &["s2"]).await
 }
 
-async fn the_sources_server(family: Family) -> Result<()> {
-    under_load(family, &["s1"]).await
+async fn the_sources_server(flavor: Flavor) -> Result<()> {
+    under_load(flavor, &["s1"]).await
 }
 
-async fn several_at_once(family: Family) -> Result<()> {
-    under_load(family, &["s1-agent", "s2-agent", "coordinator-1"]).await
+async fn several_at_once(flavor: Flavor) -> Result<()> {
+    under_load(flavor, &["s1-agent", "s2-agent", "coordinator-1"]).await
 }
 
 /// I16: a member that lost its log has promised and flushed things that it no longer knows.
-async fn a_wiped_log_does_not_count_until_it_is_replaced(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &NO_REPAIR).await?;
+async fn a_wiped_log_does_not_count_until_it_is_replaced(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &NO_REPAIR).await?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     ledger.grows(100, RECOVERY_MAX).await?;
     ledger.during(play.signal("s2-agent", Signal::Kill)).await?;

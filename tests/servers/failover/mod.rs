@@ -23,10 +23,10 @@ use crate::support::ledger::Ledger;
 use crate::support::operator::{self, promotable};
 use crate::support::playground::{PLIMSOLL, Server, send};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     there_and_back,
     the_sources_server_is_killed,
     server_and_agent_are_killed_together,
@@ -38,8 +38,8 @@ const CLIENTS: u32 = 8;
 /// Far more than it takes: machines are slow at times.
 const SOON: Duration = Duration::from_secs(60);
 
-async fn started(family: Family) -> Result<(Playground, Ledger)> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+async fn started(flavor: Flavor) -> Result<(Playground, Ledger)> {
+    let play = Playground::start_with(flavor, &["--promote", "auto"]).await?;
     let servers = play.ready()?.servers;
     let ledger = Ledger::start_following(&play.source()?, &servers, CLIENTS).await?;
     ledger.grows(100, SOON).await?;
@@ -96,18 +96,18 @@ pub async fn finish(play: Playground, ledger: Ledger) -> Result<()> {
 }
 
 /// What load balancers, and whoever goes on by GTID, find after a change from `old` to `new`.
-async fn is_known(play: &Playground, family: Family, old: &str, new: &str) -> Result<()> {
+async fn is_known(play: &Playground, flavor: Flavor, old: &str, new: &str) -> Result<()> {
     let (old, new) = (play.server(old)?, play.server(new)?);
     let role =
         async |server: &Server, path| Ok::<_, Error>(http::get(&server.agent.http, path).await?.0);
     ensure!(role(&new, "/v1/role").await? == 200, "{} takes writes", new.name);
     ensure!(role(&new, "/v1/role?is=replica").await? == 503, "{} is no replica", new.name);
     ensure!(role(&old, "/v1/role").await? == 503, "{} is no source", old.name);
-    let names = sql::gtids(&old, family).await?;
-    let has = match family {
-        Family::Mysql => format!("SELECT GTID_SUBSET('{names}', @@global.gtid_executed)"),
+    let names = sql::gtids(&old, flavor).await?;
+    let has = match flavor {
+        Flavor::Mysql => format!("SELECT GTID_SUBSET('{names}', @@global.gtid_executed)"),
         // One domain: the last number tells it all.
-        Family::Mariadb => {
+        Flavor::Mariadb => {
             let last = names.rsplit('-').next().unwrap_or_default();
             format!("SELECT SUBSTRING_INDEX(@@global.gtid_binlog_pos, '-', -1) >= {last}")
         }
@@ -116,8 +116,8 @@ async fn is_known(play: &Playground, family: Family, old: &str, new: &str) -> Re
     Ok(())
 }
 
-async fn there_and_back(family: Family) -> Result<()> {
-    let (play, ledger) = started(family).await?;
+async fn there_and_back(flavor: Flavor) -> Result<()> {
+    let (play, ledger) = started(flavor).await?;
     promotable(&play, "s2").await?;
     let best = verb(&play, &["status", "--if-source-died"]).await?;
     ensure!(best.starts_with("1. s"), "{best}");
@@ -126,15 +126,15 @@ async fn there_and_back(family: Family) -> Result<()> {
         promotable(&play, to).await?;
         println!("{}", ledger.during(verb(&play, &["switchover", "--to", to])).await?);
         ledger.grows(100, SOON).await.with_context(|| format!("at {to}"))?;
-        is_known(&play, family, from, to).await?;
+        is_known(&play, flavor, from, to).await?;
         from = to;
     }
     finish(play, ledger).await
 }
 
 /// The killed one is started again, and follows by itself: its binlog is cut where the log ends.
-async fn the_sources_server_is_killed(family: Family) -> Result<()> {
-    let (play, ledger) = started(family).await?;
+async fn the_sources_server_is_killed(flavor: Flavor) -> Result<()> {
+    let (play, ledger) = started(flavor).await?;
     let mut source = "s1".to_owned();
     for round in 0..3 {
         if round > 0 {
@@ -154,8 +154,8 @@ async fn the_sources_server_is_killed(family: Family) -> Result<()> {
     finish(play, ledger).await
 }
 
-async fn server_and_agent_are_killed_together(family: Family) -> Result<()> {
-    let (play, ledger) = started(family).await?;
+async fn server_and_agent_are_killed_together(flavor: Flavor) -> Result<()> {
+    let (play, ledger) = started(flavor).await?;
     let (killed, load) = (Instant::now(), ledger.full_speed());
     // As in a power loss: the server must not outlive its agent, however slowly that exits.
     let agent = play.pid_of("s1-agent")?;
@@ -172,8 +172,8 @@ async fn server_and_agent_are_killed_together(family: Family) -> Result<()> {
 }
 
 /// The successor is in the store; whoever restarts the coordinator goes on with it.
-async fn the_coordinator_is_killed_in_the_middle(family: Family) -> Result<()> {
-    let (play, ledger) = started(family).await?;
+async fn the_coordinator_is_killed_in_the_middle(flavor: Flavor) -> Result<()> {
+    let (play, ledger) = started(flavor).await?;
     ledger.during(play.signal("s1", Signal::Kill)).await?;
     wait::until("a successor is named", SOON, async || {
         ensure!(play.words("coordinator-1").contains("promoting another source"), "not yet");
@@ -192,8 +192,8 @@ async fn the_coordinator_is_killed_in_the_middle(family: Family) -> Result<()> {
 }
 
 /// Only the server that prepared it can end it, and it could not follow with it.
-async fn a_prepared_transaction_keeps_its_source(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_prepared_transaction_keeps_its_source(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let s1 = play.source()?;
     let table = "CREATE TABLE k.t (id INT PRIMARY KEY) ENGINE=InnoDB";
     let xa = ["XA START 'x'", "INSERT INTO k.t VALUES (1)", "XA END 'x'", "XA PREPARE 'x'"];

@@ -2,13 +2,13 @@
 
 use crate::support::operator::{self, order};
 use crate::support::postgres_source::{Cluster, on_postgres};
-use crate::support::{Context, Family, Playground, Result, Signal, ensure, on_both_families};
+use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, on_both_flavors};
 
-on_both_families!(a_member_is_preferred_or_never_promoted);
+on_both_flavors!(a_member_is_preferred_or_never_promoted);
 on_postgres!(a_standby_is_preferred_or_never_promoted);
 
-async fn a_member_is_preferred_or_never_promoted(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+async fn a_member_is_preferred_or_never_promoted(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--promote", "auto"]).await?;
     check(&play).await?;
     play.end().await
 }

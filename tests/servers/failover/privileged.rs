@@ -3,9 +3,9 @@
 use mysql_async::prelude::Queryable;
 
 use crate::support::operator::{SOON, order};
-use crate::support::{Family, Playground, Result, compare, ensure, on_both_families, sql, wait};
+use crate::support::{Flavor, Playground, Result, compare, ensure, on_both_flavors, sql, wait};
 
-on_both_families!(no_session_commits_at_a_former_source);
+on_both_flavors!(no_session_commits_at_a_former_source);
 
 /// What a session has done before the switchover, and what it tries afterwards. `?` is its row.
 const SESSIONS: [(&str, &str); 4] = [
@@ -15,8 +15,8 @@ const SESSIONS: [(&str, &str); 4] = [
     ("DO 1", "INSERT INTO d.t VALUES (?)"),
 ];
 
-async fn no_session_commits_at_a_former_source(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn no_session_commits_at_a_former_source(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let accounts = [
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY)",

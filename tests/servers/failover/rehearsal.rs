@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::support::postgres_source::{Cluster, on_postgres};
-use crate::support::{Family, Playground, Result, Signal, ensure, on_both_families, operator, sql};
+use crate::support::{Flavor, Playground, Result, Signal, ensure, on_both_flavors, operator, sql};
 
-on_both_families!(a_refused_login_and_different_settings_are_named);
+on_both_flavors!(a_refused_login_and_different_settings_are_named);
 on_postgres!(a_refused_login_and_different_settings_are_named_on_postgres);
 
 const REFUSED: &str = "a new session of its agent fails";
@@ -25,8 +25,8 @@ async fn nobody_can_be_promoted(play: &Playground) -> Result<()> {
     Ok(())
 }
 
-async fn a_refused_login_and_different_settings_are_named(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &["--promote", "auto"]).await?;
+async fn a_refused_login_and_different_settings_are_named(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &["--promote", "auto"]).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     sql::run(&s2, &["SET GLOBAL time_zone='+09:00', GLOBAL sql_mode=''"]).await?;
     let status = operator::status(&play, "the differences", |now| {

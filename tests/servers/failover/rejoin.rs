@@ -9,11 +9,11 @@ use super::former::{is_held, is_source, ready_names_the_source};
 use super::{follows, succeeded, verb};
 use crate::support::playground::{NO_REPAIR, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, operator, sql,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, operator, sql,
     wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     committed_writes_are_held_until_they_are_replayed,
     a_deposed_source_disconnects_its_clients_and_rejoins,
     rewind_cuts_what_no_quorum_has,
@@ -23,9 +23,9 @@ const SOON: Duration = Duration::from_secs(60);
 const WAITER: &str =
     "SELECT id FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
 
-async fn started(family: Family, options: &[&str]) -> Result<Playground> {
+async fn started(flavor: Flavor, options: &[&str]) -> Result<Playground> {
     let play =
-        Playground::start_with_witness(family, &[&["--promote", "auto"], options].concat()).await?;
+        Playground::start_with_witness(flavor, &[&["--promote", "auto"], options].concat()).await?;
     let table = "CREATE TABLE d.t (id INT PRIMARY KEY, word VARCHAR(20)) ENGINE=InnoDB";
     let rows = "INSERT INTO d.t VALUES (1, 'in an old file')";
     let more = "INSERT INTO d.t VALUES (2, 'before')";
@@ -42,8 +42,8 @@ async fn waiter(server: &Server) -> Result<u64> {
 
 /// One transaction returns OK while the agent is dead, then the server crashes. Its binlog looks the same as
 /// after an ordinary crash.
-async fn committed_writes_are_held_until_they_are_replayed(family: Family) -> Result<()> {
-    let play = started(family, &NO_REPAIR).await?;
+async fn committed_writes_are_held_until_they_are_replayed(flavor: Flavor) -> Result<()> {
+    let play = started(flavor, &NO_REPAIR).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     let mut client = sql::connect(&s1).await?;
     play.signal("s1-agent", Signal::Kill).await?;
@@ -57,9 +57,9 @@ async fn committed_writes_are_held_until_they_are_replayed(family: Family) -> Re
     // A probe that saw semi-sync switched off would rightly prevent the failover.
     play.signal("s2-agent", Signal::Stop).await?;
     tokio::time::sleep(Duration::from_millis(100)).await;
-    match family {
-        Family::Mariadb => sql::run(&s1, &[&format!("KILL QUERY {id}")]).await?,
-        Family::Mysql => sql::unprotect(&s1, family).await?,
+    match flavor {
+        Flavor::Mariadb => sql::run(&s1, &[&format!("KILL QUERY {id}")]).await?,
+        Flavor::Mysql => sql::unprotect(&s1, flavor).await?,
     }
     commit.await?.context("the server answers OK")?;
     play.signal("s1", Signal::Kill).await?;
@@ -94,8 +94,8 @@ async fn committed_writes_are_held_until_they_are_replayed(family: Family) -> Re
 
 /// A cluster whose source crashed while a COMMIT waited. `None` if the test took so long to kill it that the COMMIT
 /// counts as stalled.
-async fn crashed_during_a_commit(family: Family) -> Result<Option<Playground>> {
-    let play = Playground::start_with_witness(family, &["--promote", "auto"]).await?;
+async fn crashed_during_a_commit(flavor: Flavor) -> Result<Option<Playground>> {
+    let play = Playground::start_with_witness(flavor, &["--promote", "auto"]).await?;
     let (s1, others) = (play.server("s1")?, ["s2-agent", "witness-1"]);
     sql::run(&s1, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     compare::caught_up(&play).await?;
@@ -122,9 +122,9 @@ async fn crashed_during_a_commit(family: Family) -> Result<Option<Playground>> {
     Ok(Some(play))
 }
 
-async fn rewind_cuts_what_no_quorum_has(family: Family) -> Result<()> {
+async fn rewind_cuts_what_no_quorum_has(flavor: Flavor) -> Result<()> {
     let play = loop {
-        if let Some(play) = crashed_during_a_commit(family).await? {
+        if let Some(play) = crashed_during_a_commit(flavor).await? {
             break play;
         }
     };
@@ -143,12 +143,12 @@ async fn rewind_cuts_what_no_quorum_has(family: Family) -> Result<()> {
 }
 
 /// Several commit groups wait, and one client is in the middle of a transaction.
-async fn a_deposed_source_disconnects_its_clients_and_rejoins(family: Family) -> Result<()> {
-    let play = started(family, &[]).await?;
+async fn a_deposed_source_disconnects_its_clients_and_rejoins(flavor: Flavor) -> Result<()> {
+    let play = started(flavor, &[]).await?;
     let s1 = play.server("s1")?;
     let mut open = sql::connect(&s1).await?;
     open.query_drop("BEGIN; INSERT INTO d.t VALUES (9, 'open')").await?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         let groups = "SET GLOBAL binlog_commit_wait_count=3, binlog_commit_wait_usec=2000000";
         sql::run(&s1, &[groups]).await?;
     }

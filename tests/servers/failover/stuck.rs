@@ -12,10 +12,10 @@ use crate::support::operator;
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_stuck_source_is_given_up_and_a_locked_one_is_not,
     status_follows_the_client_and_a_switchover_leaves_a_hung_binlog,
     no_client_gets_ok_when_a_former_sources_disk_returns,
@@ -86,9 +86,9 @@ async fn a_primary_whose_wal_disk_hangs_is_replaced() -> Result<()> {
     cluster.end().await
 }
 
-async fn a_stuck_source_is_given_up_and_a_locked_one_is_not(family: Family) -> Result<()> {
+async fn a_stuck_source_is_given_up_and_a_locked_one_is_not(flavor: Flavor) -> Result<()> {
     let (command, switches) = preloaded().await?;
-    let play = Playground::start_on_disk(command, family, &["--promote", "auto"]).await?;
+    let play = Playground::start_on_disk(command, flavor, &["--promote", "auto"]).await?;
     let ledger = Ledger::start_following(&play.source()?, &play.ready()?.servers, 2).await?;
     ledger.grows(50, SOON).await?;
 
@@ -132,11 +132,11 @@ async fn unhealthy(play: &Playground, code: &str, words: &str) -> Result<()> {
 }
 
 async fn status_follows_the_client_and_a_switchover_leaves_a_hung_binlog(
-    family: Family,
+    flavor: Flavor,
 ) -> Result<()> {
     let (command, switches) = preloaded().await?;
     let options = ["--replicas", "1", "--witnesses", "1", "--promote", "manual"];
-    let play = Playground::start_on_disk(command, family, &options).await?;
+    let play = Playground::start_on_disk(command, flavor, &options).await?;
     let source = play.source()?;
     let ledger = Ledger::start_following(&source, &play.ready()?.servers, 1).await?;
     let mut admin = sql::connect(&source).await?;
@@ -180,10 +180,10 @@ async fn status_follows_the_client_and_a_switchover_leaves_a_hung_binlog(
 
 /// The sessions that the fence has killed still wait for the disk. On MariaDB, one of them would release the
 /// commits of new clients along with its own.
-async fn no_client_gets_ok_when_a_former_sources_disk_returns(family: Family) -> Result<()> {
+async fn no_client_gets_ok_when_a_former_sources_disk_returns(flavor: Flavor) -> Result<()> {
     let (command, switches) = preloaded().await?;
     let options = ["--replicas", "1", "--witnesses", "1", "--promote", "manual"];
-    let play = Playground::start_on_disk(command, family, &options).await?;
+    let play = Playground::start_on_disk(command, flavor, &options).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     operator::promotable(&play, "s2").await?;
@@ -232,17 +232,17 @@ async fn no_client_gets_ok_when_a_former_sources_disk_returns(family: Family) ->
     play.end().await
 }
 
-async fn a_source_whose_binlog_was_reset_is_replaced(family: Family) -> Result<()> {
+async fn a_source_whose_binlog_was_reset_is_replaced(flavor: Flavor) -> Result<()> {
     let options = ["--replicas", "1", "--witnesses", "1", "--promote", "auto"];
-    let play = Playground::start_with(family, &options).await?;
+    let play = Playground::start_with(flavor, &options).await?;
     let source = play.source()?;
     let ledger = Ledger::start(&source, 2).await?;
     ledger.grows(100, SOON).await?;
     operator::promotable(&play, "s2").await?;
     let book = ledger.stop().await?;
-    let (role, reset) = match family {
-        Family::Mariadb => ("master", "RESET MASTER"),
-        Family::Mysql => ("source", "RESET BINARY LOGS AND GTIDS"),
+    let (role, reset) = match flavor {
+        Flavor::Mariadb => ("master", "RESET MASTER"),
+        Flavor::Mysql => ("source", "RESET BINARY LOGS AND GTIDS"),
     };
     // MariaDB suspends semi-sync during a reset, which the agent sees only by chance.
     sql::run(&source, &[&format!("SET GLOBAL rpl_semi_sync_{role}_enabled = 0")]).await?;
@@ -263,11 +263,11 @@ async fn a_source_whose_binlog_was_reset_is_replaced(family: Family) -> Result<(
     play.end().await
 }
 
-async fn a_source_that_has_switched_its_binlog_off_keeps_its_commits(family: Family) -> Result<()> {
+async fn a_source_that_has_switched_its_binlog_off_keeps_its_commits(flavor: Flavor) -> Result<()> {
     let options = ["--replicas", "1", "--witnesses", "1", "--promote", "auto"];
-    let play = Playground::start_with(family, &options).await?;
+    let play = Playground::start_with(flavor, &options).await?;
     let source = play.source()?;
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         // By default it aborts instead.
         sql::run(&source, &["SET GLOBAL binlog_error_action = IGNORE_ERROR"]).await?;
     }
@@ -314,7 +314,7 @@ async fn a_switchover_leaves_a_primary_that_refuses_all_logins() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_crashed_router_is_reported_and_it_delays_no_switchover() -> Result<()> {
     let play =
-        Playground::start_with(Family::Mariadb, &["--replicas", "1", "--routers", "2"]).await?;
+        Playground::start_with(Flavor::Mariadb, &["--replicas", "1", "--routers", "2"]).await?;
     operator::status(&play, "both routers report", |now| {
         (0..2).all(|index| now["routers"][index]["listen"].is_string())
     })

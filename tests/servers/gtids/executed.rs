@@ -8,10 +8,10 @@ use crate::support::native_replica::NativeReplica;
 use crate::support::operator::{self, SOON, alarm, order, plimsoll};
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, on_both_families, programs, sql, wait,
+    Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, programs, sql, wait,
 };
 
-on_both_families!(the_set_outlives_the_log_and_gives_a_backup_its_position; mysql: a_lost_set_is_recovered_from_the_servers);
+on_both_flavors!(the_set_outlives_the_log_and_gives_a_backup_its_position; mysql: a_lost_set_is_recovered_from_the_servers);
 
 const SMALL_LOG: [&str; 4] =
     ["--agent-option", "segment = \"64KiB\"", "--agent-option", "keep_bytes = \"128KiB\""];
@@ -41,47 +41,47 @@ async fn age(play: &Playground) -> Result<()> {
     .await
 }
 
-async fn has_gtids(server: &Server, family: Family, wanted: &str) -> Result<()> {
-    let found = sql::gtids(server, family).await?;
+async fn has_gtids(server: &Server, flavor: Flavor, wanted: &str) -> Result<()> {
+    let found = sql::gtids(server, flavor).await?;
     ensure!(found == wanted, "{} has {found}, not {wanted}", server.name);
     Ok(())
 }
 
-async fn the_set_outlives_the_log_and_gives_a_backup_its_position(family: Family) -> Result<()> {
+async fn the_set_outlives_the_log_and_gives_a_backup_its_position(flavor: Flavor) -> Result<()> {
     let (play, native) =
-        tokio::try_join!(cluster(family, &SMALL_LOG), NativeReplica::start(family))?;
+        tokio::try_join!(cluster(flavor, &SMALL_LOG), NativeReplica::start(flavor))?;
     let s1 = play.source()?;
     // As from an inbound channel: another origin, with a gap.
     for id in [1, 3] {
-        let origin = match family {
-            Family::Mariadb => format!("SET gtid_domain_id=7, server_id=77, gtid_seq_no={id}"),
-            Family::Mysql => format!("SET gtid_next='{OTHER}:{id}'"),
+        let origin = match flavor {
+            Flavor::Mariadb => format!("SET gtid_domain_id=7, server_id=77, gtid_seq_no={id}"),
+            Flavor::Mysql => format!("SET gtid_next='{OTHER}:{id}'"),
         };
         sql::run(&s1, &[&origin, &format!("INSERT INTO d.t VALUES ({id})")]).await?;
     }
     age(&play).await?;
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         sql::run(&s1, &[&format!("SET GLOBAL gtid_purged='+{OTHER}:50-60'")]).await?;
     }
-    let before = sql::gtids(&s1, family).await?;
+    let before = sql::gtids(&s1, flavor).await?;
     let s2 = promote(&play, "s2").await?;
-    has_gtids(&s2, family, &before).await?;
+    has_gtids(&s2, flavor, &before).await?;
     age(&play).await?;
     order(&play, &["member", "rebuild", "s1", "--yes"]).await?;
     insert(&s2, [4]).await?;
-    let before = sql::gtids(&s2, family).await?;
-    has_gtids(&promote(&play, "s1").await?, family, &before).await?;
+    let before = sql::gtids(&s2, flavor).await?;
+    has_gtids(&promote(&play, "s1").await?, flavor, &before).await?;
 
     insert(&s1, [5, 6]).await?;
     compare::caught_up(&play).await?;
-    let (log, at_backup) = (s2.agent.log.to_string_lossy(), sql::gtids(&s1, family).await?);
+    let (log, at_backup) = (s2.agent.log.to_string_lossy(), sql::gtids(&s1, flavor).await?);
     let position =
         async |how: &[&str]| plimsoll(&[&["backup-position", "--log", &log], how].concat()).await;
-    let dump = programs::dump(&play, family, &s2, &["d"]).await?;
+    let dump = programs::dump(&play, flavor, &s2, &["d"]).await?;
     let refused =
         position(&["--backup", &dump.to_string_lossy()]).await.err().context("no checkpoint")?;
     ensure!(refused.to_string().contains("Include the schema plimsoll"), "{refused}");
-    let dump = programs::dump(&play, family, &s2, &["d", "plimsoll"]).await?;
+    let dump = programs::dump(&play, flavor, &s2, &["d", "plimsoll"]).await?;
     insert(&s1, [7]).await?;
     programs::load(&native.server, &dump).await?;
     let Server { user, host, port, password, .. } = &native.server;
@@ -98,7 +98,7 @@ async fn the_set_outlives_the_log_and_gives_a_backup_its_position(family: Family
         &[&["restore", "--log", &log, "--until", "end", "--assume-committed"][..], &login].concat(),
     )
     .await?;
-    has_gtids(&native.server, family, &sql::gtids(&s1, family).await?).await?;
+    has_gtids(&native.server, flavor, &sql::gtids(&s1, flavor).await?).await?;
     native.set_position(position(&login).await?.trim()).await?;
     native.follow(&s1).await?;
     insert(&s1, [8]).await?;
@@ -107,18 +107,18 @@ async fn the_set_outlives_the_log_and_gives_a_backup_its_position(family: Family
 }
 
 /// With GTIDs off the log has no executed set, like that of an older release.
-async fn a_lost_set_is_recovered_from_the_servers(family: Family) -> Result<()> {
-    let play = cluster(family, &["--server-option", "gtid_mode=ON_PERMISSIVE"]).await?;
+async fn a_lost_set_is_recovered_from_the_servers(flavor: Flavor) -> Result<()> {
+    let play = cluster(flavor, &["--server-option", "gtid_mode=ON_PERMISSIVE"]).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     let purge = |numbers: &str| format!("SET GLOBAL gtid_purged='+{OTHER}:{numbers}'");
     sql::run(&s1, &["SET GLOBAL gtid_mode=ON", &purge("90-99")]).await?;
     sql::run(&s2, &["SET GLOBAL gtid_mode=ON", &purge("1-50")]).await?;
     operator::start(&play, &["s1-agent"]).await?;
     alarm(&play, "PLM272", &purge("51-89")).await?;
-    ensure!(sql::gtids(&s1, family).await?.contains(&format!("{OTHER}:1-50:90-99")));
+    ensure!(sql::gtids(&s1, flavor).await?.contains(&format!("{OTHER}:1-50:90-99")));
     sql::run(&s1, &[&purge("51-89")]).await?;
     no_alarm(&play, "PLM272").await?;
-    let before = sql::gtids(&s1, family).await?;
-    has_gtids(&promote(&play, "s2").await?, family, &before).await?;
+    let before = sql::gtids(&s1, flavor).await?;
+    has_gtids(&promote(&play, "s2").await?, flavor, &before).await?;
     play.end().await
 }

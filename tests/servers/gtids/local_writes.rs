@@ -6,17 +6,17 @@ use super::{IDS, cluster, insert, promote};
 use crate::servers::failover::former::is_source;
 use crate::support::operator::{SOON, alarm, order};
 use crate::support::playground::Server;
-use crate::support::{Family, Result, Signal, compare, ensure, http, on_both_families, sql, wait};
+use crate::support::{Flavor, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait};
 
-on_both_families!(a_write_during_the_promotion_is_not_hidden; mariadb: ddl_that_crash_recovery_logs_is_not_errant);
+on_both_flavors!(a_write_during_the_promotion_is_not_hidden; mariadb: ddl_that_crash_recovery_logs_is_not_errant);
 
 async fn runs(server: &Server, condition: &str) -> Result<u64> {
     let query = format!("SELECT ID FROM information_schema.PROCESSLIST WHERE {condition}");
     wait::until(condition, SOON, async || sql::number(server, &query).await).await
 }
 
-async fn a_write_during_the_promotion_is_not_hidden(family: Family) -> Result<()> {
-    let play = cluster(family, &[]).await?;
+async fn a_write_during_the_promotion_is_not_hidden(flavor: Flavor) -> Result<()> {
+    let play = cluster(flavor, &[]).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     sql::run(&s1, &["CREATE TABLE d.gate (id INT)"]).await?;
     sql::run(&s1, &["XA START 'x'", "INSERT INTO d.t VALUES (2)", "XA END 'x'", "XA PREPARE 'x'"])
@@ -45,7 +45,7 @@ async fn a_write_during_the_promotion_is_not_hidden(family: Family) -> Result<()
     let prepares = events
         .iter()
         .filter(|row| row.get::<String, _>(2).is_some_and(|kind| kind == "XA_prepare"));
-    ensure!(prepares.count() == usize::from(family == Family::Mysql), "{events:?}");
+    ensure!(prepares.count() == usize::from(flavor == Flavor::Mysql), "{events:?}");
     sql::run(&s2, &["XA COMMIT 'x'"]).await?;
     ensure!(sql::rows::<u64>(&s2, IDS).await? == [1, 2]);
     play.end().await
@@ -53,15 +53,15 @@ async fn a_write_during_the_promotion_is_not_hidden(family: Family) -> Result<()
 
 /// MariaDB completes an ALTER TABLE at startup if it was killed after it replaced the table's files. The kill is repeated
 /// until it falls there.
-async fn ddl_that_crash_recovery_logs_is_not_errant(family: Family) -> Result<()> {
-    let play = cluster(family, &[]).await?;
+async fn ddl_that_crash_recovery_logs_is_not_errant(flavor: Flavor) -> Result<()> {
+    let play = cluster(flavor, &[]).await?;
     let s1 = play.server("s1")?;
     insert(&s1, [1]).await?;
     for round in 0.. {
         ensure!(round < 100, "crash recovery never logged a statement");
         let s2 = play.server("s2")?;
         compare::caught_up(&play).await?;
-        if !sql::gtids(&s2, family).await?.is_empty() {
+        if !sql::gtids(&s2, flavor).await?.is_empty() {
             break;
         }
         let definition = play.dir().join("s2/d/t.frm");

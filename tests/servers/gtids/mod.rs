@@ -8,14 +8,14 @@ use super::failover::former::is_source;
 use crate::support::native_replica::NativeReplica;
 use crate::support::operator::{self, SOON, order};
 use crate::support::playground::Server;
-use crate::support::{Family, Playground, Result, compare, ensure, sql, wait};
+use crate::support::{Flavor, Playground, Result, compare, ensure, sql, wait};
 
 /// The table has no key, so a transaction that is applied twice shows.
 const IDS: &str = "SELECT id FROM d.t ORDER BY id";
 
 /// s1, s2 and a witness, with the empty table `d.t`.
-async fn cluster(family: Family, arguments: &[&str]) -> Result<Playground> {
-    let play = Playground::start_with_witness(family, arguments).await?;
+async fn cluster(flavor: Flavor, arguments: &[&str]) -> Result<Playground> {
+    let play = Playground::start_with_witness(flavor, arguments).await?;
     sql::run(&play.source()?, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT) ENGINE=InnoDB"])
         .await?;
     compare::caught_up(&play).await?;
@@ -23,8 +23,8 @@ async fn cluster(family: Family, arguments: &[&str]) -> Result<Playground> {
 }
 
 /// The same, and a native replica of s1.
-async fn with_native_replica(family: Family) -> Result<(Playground, NativeReplica)> {
-    let (play, native) = tokio::try_join!(cluster(family, &[]), NativeReplica::start(family))?;
+async fn with_native_replica(flavor: Flavor) -> Result<(Playground, NativeReplica)> {
+    let (play, native) = tokio::try_join!(cluster(flavor, &[]), NativeReplica::start(flavor))?;
     native.follow(&play.source()?).await?;
     native.shows(IDS, &[]).await?;
     Ok((play, native))

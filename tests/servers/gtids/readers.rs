@@ -7,11 +7,11 @@ use crate::servers::failover::follows;
 use crate::support::native_replica::{NativeReplica, change_source};
 use crate::support::operator::{self, SOON, alarm, order, start, stop};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, bail, compare, ensure, on_both_families, programs,
+    Context, Flavor, Playground, Result, Signal, bail, compare, ensure, on_both_flavors, programs,
     sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     without_a_replica_binlog_nothing_is_missed_silently,
     with_a_replica_binlog_it_can_read_any_server,
     discarded_gtids_are_reported_and_not_used_again;
@@ -19,10 +19,10 @@ on_both_families!(
     mysql: a_reader_that_was_never_seen_is_named_when_it_returns
 );
 
-async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> Result<()> {
-    let (play, native) = with_native_replica(family).await?;
+async fn without_a_replica_binlog_nothing_is_missed_silently(flavor: Flavor) -> Result<()> {
+    let (play, native) = with_native_replica(flavor).await?;
     let s1 = play.source()?;
-    sql::run(&s1, &[&change_source(&native.server, family)]).await?;
+    sql::run(&s1, &[&change_source(&native.server, flavor)]).await?;
     operator::promotable(&play, "s2").await?;
     let refused = order(&play, &["switchover", "--to", "s2"])
         .await
@@ -36,7 +36,7 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
     let s2 = promote(&play, "s2").await?;
     native.follow(&s1).await?;
     insert(&s2, [1]).await?;
-    stops_at_the_marker(&native, family, &[]).await?;
+    stops_at_the_marker(&native, flavor, &[]).await?;
     alarm(&play, "PLM271", "server_id 900").await?;
     let config = operator::config(&play, "s1-agent");
     let said = operator::plimsoll(&["doctor", "--config", &config.to_string_lossy()]).await?;
@@ -45,7 +45,7 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
     promote(&play, "s1").await?;
     insert(&s1, [2]).await?;
     native.follow(&s1).await?;
-    stops_at_the_marker(&native, family, &[]).await?;
+    stops_at_the_marker(&native, flavor, &[]).await?;
     no_alarm(&play, "PLM271").await?;
     for (server, rows) in [(&s2, &[1][..]), (&s1, &[1, 2])] {
         native.follow(server).await?;
@@ -54,7 +54,7 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
 
     // It lags at a switchover, and has a replication filter.
     stays_away(&play, &native).await?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         sql::run(
             &native.server,
             &["SET GLOBAL replicate_wild_do_table='d.%', GLOBAL replicate_ignore_db='other'"],
@@ -64,10 +64,10 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(family: Family) -> 
     insert(&s1, [3, 4]).await?;
     insert(&promote(&play, "s2").await?, [5]).await?;
     native.follow(&s2).await?;
-    stops_at_the_gap(&native, family, &[1, 2]).await?;
+    stops_at_the_gap(&native, flavor, &[1, 2]).await?;
     // The former source still sends what it has logged.
     native.follow(&s1).await?;
-    stops_at_the_marker(&native, family, &[1, 2, 3, 4]).await?;
+    stops_at_the_marker(&native, flavor, &[1, 2, 3, 4]).await?;
     open_xa_survives_a_failover(&play, &native, "s1").await?;
     a_reader_that_stays_gets_everything(&play, &native).await?;
     tokio::try_join!(native.play.end(), play.end()).map(drop)
@@ -116,8 +116,8 @@ async fn stays_away(play: &Playground, native: &NativeReplica) -> Result<()> {
     operator::protected(play, "").await.map(drop)
 }
 
-async fn strict_mode_keeps_every_domain_and_marks_gaps(family: Family) -> Result<()> {
-    let (play, native) = with_native_replica(family).await?;
+async fn strict_mode_keeps_every_domain_and_marks_gaps(flavor: Flavor) -> Result<()> {
+    let (play, native) = with_native_replica(flavor).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     for server in [&s1, &s2, &native.server] {
         sql::run(server, &["SET GLOBAL gtid_strict_mode=1"]).await?;
@@ -125,8 +125,8 @@ async fn strict_mode_keeps_every_domain_and_marks_gaps(family: Family) -> Result
     sql::run(&s1, &["SET gtid_domain_id=6", "INSERT INTO d.t VALUES (1)"]).await?;
     native.shows(IDS, &[1]).await?;
     stays_away(&play, &native).await?;
-    let before = sql::gtids(&s1, family).await?;
-    let after = sql::gtids(&promote(&play, "s2").await?, family).await?;
+    let before = sql::gtids(&s1, flavor).await?;
+    let after = sql::gtids(&promote(&play, "s2").await?, flavor).await?;
     ensure!(after == before, "{after} is not {before}");
 
     // The replica's sequence number passes the source's.
@@ -146,9 +146,9 @@ async fn strict_mode_keeps_every_domain_and_marks_gaps(family: Family) -> Result
 }
 
 /// A replica's server commits the table before its rows.
-async fn create_select_reaches_a_reader_of_a_replica_once(family: Family) -> Result<()> {
-    let logging = NativeReplica::start_with(family, &["--server-option", "log-slave-updates=ON"]);
-    let (play, native) = tokio::try_join!(cluster(family, &[]), logging)?;
+async fn create_select_reaches_a_reader_of_a_replica_once(flavor: Flavor) -> Result<()> {
+    let logging = NativeReplica::start_with(flavor, &["--server-option", "log-slave-updates=ON"]);
+    let (play, native) = tokio::try_join!(cluster(flavor, &[]), logging)?;
     let (s1, s2) = (play.source()?, play.server("s2")?);
     native.follow(&s1).await?;
     // As after native replication, whose position mariadb-backup would record.
@@ -160,7 +160,7 @@ async fn create_select_reaches_a_reader_of_a_replica_once(family: Family) -> Res
     let copy = async |name: &str, rest: &str| {
         sql::run(&s1, &[&format!("CREATE TABLE d.{name} SELECT * FROM d.t {rest}")]).await?;
         compare::caught_up(&play).await?;
-        ensure!(sql::gtids(&s2, family).await? == sql::gtids(&s1, family).await?);
+        ensure!(sql::gtids(&s2, flavor).await? == sql::gtids(&s1, flavor).await?);
         anyhow::Ok(format!("SELECT id FROM d.{name} ORDER BY id"))
     };
 
@@ -186,8 +186,8 @@ async fn create_select_reaches_a_reader_of_a_replica_once(family: Family) -> Res
     native.shows(&third, &[1, 2]).await?;
 
     ensure!(sql::number(&s2, "SELECT @@gtid_strict_mode AND @@gtid_current_pos = ''").await? == 1);
-    let before = sql::gtids(&s1, family).await?;
-    ensure!(sql::gtids(&promote(&play, "s2").await?, family).await? == before);
+    let before = sql::gtids(&s1, flavor).await?;
+    ensure!(sql::gtids(&promote(&play, "s2").await?, flavor).await? == before);
     insert(&s2, [3]).await?;
     native.shows(IDS, &[1, 2, 3]).await?;
     native.shows(&third, &[1, 2]).await?;
@@ -195,17 +195,17 @@ async fn create_select_reaches_a_reader_of_a_replica_once(family: Family) -> Res
     tokio::try_join!(native.play.end(), play.end()).map(drop)
 }
 
-async fn stops_at_the_gap(native: &NativeReplica, family: Family, rows: &[u64]) -> Result<()> {
+async fn stops_at_the_gap(native: &NativeReplica, flavor: Flavor, rows: &[u64]) -> Result<()> {
     let error = native.stopped().await?;
-    ensure!(error.contains(if family == Family::Mysql { "1236" } else { "PLM271" }), "{error}");
+    ensure!(error.contains(if flavor == Flavor::Mysql { "1236" } else { "PLM271" }), "{error}");
     ensure!(sql::rows::<u64>(&native.server, IDS).await? == rows, "it has passed the gap");
     Ok(())
 }
 
 /// MySQL's parallel replica names the failed statement only in the Performance Schema.
-async fn stops_at_the_marker(native: &NativeReplica, family: Family, rows: &[u64]) -> Result<()> {
+async fn stops_at_the_marker(native: &NativeReplica, flavor: Flavor, rows: &[u64]) -> Result<()> {
     let error = native.stopped().await?;
-    let words = if family == Family::Mysql { "failed executing transaction" } else { "PLM271" };
+    let words = if flavor == Flavor::Mysql { "failed executing transaction" } else { "PLM271" };
     ensure!(error.contains(words), "{error}");
     let found = sql::rows::<u64>(&native.server, IDS).await?;
     ensure!(found == rows, "it has stopped with {found:?}");
@@ -243,8 +243,8 @@ async fn open_xa_survives_a_failover(
     Ok(())
 }
 
-async fn with_a_replica_binlog_it_can_read_any_server(family: Family) -> Result<()> {
-    let (play, native) = with_native_replica(family).await?;
+async fn with_a_replica_binlog_it_can_read_any_server(flavor: Flavor) -> Result<()> {
+    let (play, native) = with_native_replica(flavor).await?;
     // The table was created without one.
     for agent in ["s1-agent", "s2-agent"] {
         operator::edit(&play, agent, "[agent.server]", "[agent.server]\nreplica_binlog = true")?;
@@ -275,7 +275,7 @@ async fn with_a_replica_binlog_it_can_read_any_server(family: Family) -> Result<
     lock.query_drop("BEGIN; SELECT * FROM d.gate FOR UPDATE").await?;
     insert(&s2, 2..=5).await?;
     sql::run(&s2, &["INSERT INTO d.gate VALUES (1)"]).await?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         // As in a replayed binlog: an old sequence number must not pass for progress.
         sql::run(&s2, &["SET gtid_seq_no=1", "INSERT INTO d.gate VALUES (2)"]).await?;
     }
@@ -291,15 +291,15 @@ async fn with_a_replica_binlog_it_can_read_any_server(family: Family) -> Result<
 
     // A backup of the replica records the source's GTIDs.
     let dump =
-        std::fs::read_to_string(programs::dump(&play, family, &play.server("s1")?, &["d"]).await?)?;
-    let gtids = sql::gtids(&s2, family).await?;
+        std::fs::read_to_string(programs::dump(&play, flavor, &play.server("s1")?, &["d"]).await?)?;
+    let gtids = sql::gtids(&s2, flavor).await?;
     ensure!(dump.replace(['\n', '+'], "").contains(&format!("'{gtids}'")), "no {gtids} in {dump}");
     open_xa_survives_a_failover(&play, &native, "s1").await?;
     tokio::try_join!(native.play.end(), play.end()).map(drop)
 }
 
-async fn discarded_gtids_are_reported_and_not_used_again(family: Family) -> Result<()> {
-    let (play, native) = with_native_replica(family).await?;
+async fn discarded_gtids_are_reported_and_not_used_again(flavor: Flavor) -> Result<()> {
+    let (play, native) = with_native_replica(flavor).await?;
     let s1 = play.source()?;
     let seen = s1.agent.log.with_file_name("discarded-gtids.json");
     wait::until("the agent has seen the reader", SOON, async || Ok(std::fs::metadata(&seen)?))
@@ -308,9 +308,9 @@ async fn discarded_gtids_are_reported_and_not_used_again(family: Family) -> Resu
     let writer = s1.clone();
     let in_flight = tokio::spawn(async move { insert(&writer, [1]).await });
     native.shows(IDS, &[1]).await?;
-    let position = match family {
-        Family::Mariadb => "SELECT @@gtid_slave_pos",
-        Family::Mysql => "SELECT @@gtid_executed",
+    let position = match flavor {
+        Flavor::Mariadb => "SELECT @@gtid_slave_pos",
+        Flavor::Mysql => "SELECT @@gtid_executed",
     };
     native.stop().await?;
     let held = sql::rows::<String>(&native.server, position).await?.concat();
@@ -325,7 +325,7 @@ async fn discarded_gtids_are_reported_and_not_used_again(family: Family) -> Resu
     play.restart("s1-agent").await?;
     follows(&play, "s1").await?;
     insert(&promote(&play, "s1").await?, [2]).await?;
-    ensure!(sql::gtids(&s1, family).await? != held, "{held} names a second transaction");
+    ensure!(sql::gtids(&s1, flavor).await? != held, "{held} names a second transaction");
     native.follow(&s1).await?;
     native.shows(IDS, &[1, 2]).await?;
     alarm(&play, "PLM270", "--readers-checked").await?;
@@ -337,8 +337,8 @@ async fn discarded_gtids_are_reported_and_not_used_again(family: Family) -> Resu
 }
 
 /// A MariaDB replica stops by itself.
-async fn a_reader_that_was_never_seen_is_named_when_it_returns(family: Family) -> Result<()> {
-    let (play, native) = tokio::try_join!(cluster(family, &[]), NativeReplica::start(family))?;
+async fn a_reader_that_was_never_seen_is_named_when_it_returns(flavor: Flavor) -> Result<()> {
+    let (play, native) = tokio::try_join!(cluster(flavor, &[]), NativeReplica::start(flavor))?;
     let s1 = play.source()?;
     play.signal("s1-agent", Signal::Stop).await?;
     let writer = s1.clone();

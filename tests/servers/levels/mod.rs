@@ -29,7 +29,7 @@ use self::service::Service;
 use self::speaker::Speaker;
 use crate::servers::router::changes::as_an_application;
 use crate::support::random::Choices;
-use crate::support::{Context, Family, Playground, Result, compare, ensure, run_within, sql};
+use crate::support::{Context, Flavor, Playground, Result, compare, ensure, run_within, sql};
 
 /// How many registers are to be read at each level.
 const WANTED: &str = "PLIMSOLL_TEST_READS";
@@ -45,12 +45,12 @@ const FAULTS: usize = 8;
 
 #[test]
 fn every_level_keeps_its_promise_on_mariadb() {
-    run_within(WITHIN, Family::Mariadb, every_level_keeps_its_promise);
+    run_within(WITHIN, Flavor::Mariadb, every_level_keeps_its_promise);
 }
 
 #[test]
 fn every_level_keeps_its_promise_on_mysql() {
-    run_within(WITHIN, Family::Mysql, every_level_keeps_its_promise);
+    run_within(WITHIN, Flavor::Mysql, every_level_keeps_its_promise);
 }
 
 /// Each promise, and who looks whether it was kept.
@@ -65,11 +65,11 @@ const CHECKS: [(&str, Check); 7] = [
     ("only what was written", times::written),
 ];
 
-async fn every_level_keeps_its_promise(family: Family) -> Result<()> {
+async fn every_level_keeps_its_promise(flavor: Flavor) -> Result<()> {
     let wanted = std::env::var(WANTED).ok().map(|text| text.parse::<u64>()).transpose()?;
     let wanted = wanted.unwrap_or(FEW);
-    let play = start(family, &["--promote", "auto"]).await?;
-    as_an_application(&play.source()?, family).await?;
+    let play = start(flavor, &["--promote", "auto"]).await?;
+    as_an_application(&play.source()?, flavor).await?;
     compare::caught_up(&play).await?;
     let mut random = Choices::new("levels");
     let (began, mut faults) = (Instant::now(), BTreeMap::new());
@@ -105,9 +105,9 @@ async fn every_level_keeps_its_promise(family: Family) -> Result<()> {
 }
 
 /// A cluster with two routers, and the registers on every server.
-async fn start(family: Family, arguments: &[&str]) -> Result<Playground> {
+async fn start(flavor: Flavor, arguments: &[&str]) -> Result<Playground> {
     let arguments = [&["--routers", "2", "--consistency", "session"], arguments].concat();
-    let play = Playground::start_with(family, &arguments).await?;
+    let play = Playground::start_with(flavor, &arguments).await?;
     let table = "CREATE TABLE levels.registers (id INT PRIMARY KEY, version INT UNSIGNED NOT NULL)";
     let rows: Vec<String> = (0..REGISTERS).map(|register| format!("({register}, 0)")).collect();
     let insert = format!("INSERT INTO levels.registers VALUES {}", rows.join(", "));

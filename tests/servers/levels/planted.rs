@@ -10,9 +10,9 @@ use super::history::sample::{at, read, wrote};
 use super::history::{History, NEVER};
 use super::{CHECKS, Clients, faults, sessions, start, times};
 use crate::support::random::Choices;
-use crate::support::{Context, Family, Result, Signal, ensure, on_both_families, sql, wait};
+use crate::support::{Context, Flavor, Result, Signal, ensure, on_both_flavors, sql, wait};
 
-on_both_families!(what_is_read_too_early_is_found, a_replica_past_the_commit_point_is_found);
+on_both_flavors!(what_is_read_too_early_is_found, a_replica_past_the_commit_point_is_found);
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -23,8 +23,8 @@ const READ: u64 = 5_000;
 /// More than enough.
 const TRIES: usize = 10;
 
-async fn what_is_read_too_early_is_found(family: Family) -> Result<()> {
-    let (play, mut random) = (start(family, &[]).await?, Choices::new("planted"));
+async fn what_is_read_too_early_is_found(flavor: Flavor) -> Result<()> {
+    let (play, mut random) = (start(flavor, &[]).await?, Choices::new("planted"));
     // Nobody writes what does not exist: the last check is shown by its own test.
     let (checks, _) = CHECKS.split_at(CHECKS.len() - 1);
     for (bug, broken) in [(Bug::WaitSkipped, checks), (Bug::TokenDropped, &checks[3..4])] {
@@ -55,16 +55,16 @@ async fn what_is_read_too_early_is_found(family: Family) -> Result<()> {
 
 /// A server that follows the source natively shows a write whose COMMIT still waits for its quorum. The source
 /// dies, and the write with it.
-async fn a_replica_past_the_commit_point_is_found(family: Family) -> Result<()> {
-    let play = start(family, &["--promote", "auto"]).await?;
+async fn a_replica_past_the_commit_point_is_found(flavor: Flavor) -> Result<()> {
+    let play = start(flavor, &["--promote", "auto"]).await?;
     let (source, native) = (play.source()?, play.server("s3")?);
     play.signal("s3-agent", Signal::Kill).await?;
     // It would wait for an ACK of its own.
-    sql::unprotect(&native, family).await?;
-    let follow = sql::follow(&source, family, &sql::binlog_end(&source, family).await?);
-    let begin = match family {
-        Family::Mariadb => "START SLAVE",
-        Family::Mysql => "START REPLICA",
+    sql::unprotect(&native, flavor).await?;
+    let follow = sql::follow(&source, flavor, &sql::binlog_end(&source, flavor).await?);
+    let begin = match flavor {
+        Flavor::Mariadb => "START SLAVE",
+        Flavor::Mysql => "START REPLICA",
     };
     sql::run(&native, &[&follow, begin]).await?;
     play.signal("s1-agent", Signal::Kill).await?;

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 
 use super::snapshot::{self, Observer, Snapshot};
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, ensure, http, operator, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, ensure, http, operator, sql, wait};
 
 /// A replica that has not caught up by then is stuck.
 const CATCH_UP_MAX: Duration = Duration::from_secs(120);
@@ -28,7 +28,7 @@ pub enum Problem {
 
 pub struct Cluster {
     pub play: Playground,
-    family: Family,
+    flavor: Flavor,
     pub source: Server,
     ours: Server,
     /// At the source, our replica and the native replica.
@@ -37,9 +37,9 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub async fn start(family: Family, catalog: &[&str]) -> Result<Cluster> {
+    pub async fn start(flavor: Flavor, catalog: &[&str]) -> Result<Cluster> {
         let options = SERVER_OPTIONS.map(|option| ["--server-option", option]);
-        let play = Playground::start_parallel(family, options.as_flattened()).await?;
+        let play = Playground::start_parallel(flavor, options.as_flattened()).await?;
         let (source, ours, native) = (play.source()?, play.server("s2")?, play.server("s3")?);
         let file = play.home().join("password");
         std::fs::write(&file, &source.password)?;
@@ -53,7 +53,7 @@ impl Cluster {
             Observer::open(&ours, catalog).await?,
             Observer::open(&native, catalog).await?,
         ];
-        Ok(Cluster { play, family, source, ours, observers, replica_binlog: false })
+        Ok(Cluster { play, flavor, source, ours, observers, replica_binlog: false })
     }
 
     pub async fn end(self) -> Result<()> {
@@ -98,7 +98,7 @@ impl Cluster {
     /// Drops every database and account that the test has created.
     pub async fn clear(&mut self) -> Result<()> {
         let mut statements = vec!["SET foreign_key_checks = 0".to_owned()];
-        statements.extend(self.observers[0].drop_statements(self.family).await?);
+        statements.extend(self.observers[0].drop_statements(self.flavor).await?);
         sql::run(&self.source, &statements.iter().map(String::as_str).collect::<Vec<_>>()).await
     }
 
@@ -134,7 +134,7 @@ impl Cluster {
         ours.reconnect(&self.ours).await?;
         let (source, ours) = tokio::try_join!(source.snapshot(), ours.snapshot())?;
         let (mut source, mut ours) = (snapshot::as_copied(source), snapshot::as_copied(ours));
-        if self.family == Family::Mariadb {
+        if self.flavor == Flavor::Mariadb {
             let bodies =
                 "SELECT CONCAT_WS(' ', db, name, HEX(body)) FROM mysql.event ORDER BY db, name";
             source.insert(bodies.to_owned(), sql::rows(&self.source, bodies).await?);
@@ -144,10 +144,10 @@ impl Cluster {
     }
 
     async fn native_error(&mut self) -> Result<Option<String>> {
-        let gtids = sql::gtids(&self.source, self.family).await?;
-        let has_all = match self.family {
-            Family::Mariadb => format!("SELECT MASTER_GTID_WAIT('{gtids}', 1) = 0"),
-            Family::Mysql => format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{gtids}', 1) = 0"),
+        let gtids = sql::gtids(&self.source, self.flavor).await?;
+        let has_all = match self.flavor {
+            Flavor::Mariadb => format!("SELECT MASTER_GTID_WAIT('{gtids}', 1) = 0"),
+            Flavor::Mysql => format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{gtids}', 1) = 0"),
         };
         let (began, conn) = (Instant::now(), &mut self.observers[2].conn);
         while conn.query_first(&has_all).await? != Some(true) {

@@ -4,7 +4,7 @@ use encoding_rs::{BIG5, EUC_JP, GBK, SHIFT_JIS, UTF_8, WINDOWS_1251, WINDOWS_125
 
 use super::grammar::{Expansion, Flags, Grammar, shuffle};
 use crate::support::random::Choices;
-use crate::support::{Context, Family, Result, bail, ensure};
+use crate::support::{Context, Flavor, Result, bail, ensure};
 
 /// Client sessions at the source. One runs at a time.
 pub const SESSIONS: usize = 4;
@@ -50,14 +50,14 @@ pub struct Generator<'a> {
 }
 
 /// The flags of a new session.
-pub fn initial_flags(family: Family) -> Flags {
-    let flags = [("flavor", &*family.to_string()), ("charset", "utf8mb4"), ("format", "ROW")];
+pub fn initial_flags(flavor: Flavor) -> Flags {
+    let flags = [("flavor", &*flavor.to_string()), ("charset", "utf8mb4"), ("format", "ROW")];
     flags.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 impl<'a> Generator<'a> {
-    pub fn new(grammar: &'a Grammar, family: Family, seed: u64) -> Generator<'a> {
-        let sessions = vec![initial_flags(family); SESSIONS];
+    pub fn new(grammar: &'a Grammar, flavor: Flavor, seed: u64) -> Generator<'a> {
+        let sessions = vec![initial_flags(flavor); SESSIONS];
         let random = Choices::from_seed(seed);
         Generator { grammar, random, sessions, session: 0, deck: Vec::new() }
     }

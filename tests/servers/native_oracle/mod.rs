@@ -21,7 +21,7 @@ use self::cluster::{Cluster, Problem};
 use self::grammar::Grammar;
 use self::round::Round;
 use self::tally::Tally;
-use crate::support::{Context, Family, Result, bail, ensure, run_within};
+use crate::support::{Context, Flavor, Result, bail, ensure, run_within};
 
 /// The short run: one round with `replica_binlog` and one without.
 const SHORT_RUN: usize = 2 * round::STATEMENTS;
@@ -35,12 +35,12 @@ const WITHIN: Duration = Duration::from_secs(4 * 60 * 60);
 
 #[test]
 fn replicas_agree_on_mariadb() {
-    run_within(WITHIN, Family::Mariadb, replicas_agree);
+    run_within(WITHIN, Flavor::Mariadb, replicas_agree);
 }
 
 #[test]
 fn replicas_agree_on_mysql() {
-    run_within(WITHIN, Family::Mysql, replicas_agree);
+    run_within(WITHIN, Flavor::Mysql, replicas_agree);
 }
 
 struct Options<'a> {
@@ -76,19 +76,19 @@ impl<'a> Options<'a> {
     }
 }
 
-async fn replicas_agree(family: Family) -> Result<()> {
-    let (grammar, flags) = (Grammar::load()?, generator::initial_flags(family));
+async fn replicas_agree(flavor: Flavor) -> Result<()> {
+    let (grammar, flags) = (Grammar::load()?, generator::initial_flags(flavor));
     let options = Options::from_environment(grammar.alternatives("kinds", &flags)?)?;
     let catalog = grammar.alternatives("catalog", &flags)?;
-    let mut cluster = Cluster::start(family, &catalog).await?;
+    let mut cluster = Cluster::start(flavor, &catalog).await?;
     let mut failures = Vec::new();
     for case in grammar.alternatives(REGRESSIONS, &flags)?.iter().filter(|_| options.regressions) {
-        let mut round = Round::new(&grammar, family, 0);
+        let mut round = Round::new(&grammar, flavor, 0);
         let problem = round.fixed(&mut cluster, case).await?;
         if let Some(Problem::Ours(text) | Problem::Native(text) | Problem::Both(text)) = &problem {
             failures.push(format!("a regression case failed:\n{}\n{text}", round.recent()));
         }
-        cluster = emptied(cluster, problem.is_some(), family, &catalog).await?;
+        cluster = emptied(cluster, problem.is_some(), flavor, &catalog).await?;
     }
 
     let (began, mut compared) = (Instant::now(), Tally::default());
@@ -96,9 +96,9 @@ async fn replicas_agree(family: Family) -> Result<()> {
     let mut more = !options.kinds.is_empty();
     while more {
         let seed = options.seed.wrapping_add(rounds);
-        let mut round = Round::new(&grammar, family, seed);
+        let mut round = Round::new(&grammar, flavor, seed);
         let outcome = round.random(&mut cluster, &options.kinds, &mut compared).await;
-        let place = format!("{family}, PLIMSOLL_TEST_SEED={seed}, transcript {}", round.save()?);
+        let place = format!("{flavor}, PLIMSOLL_TEST_SEED={seed}, transcript {}", round.save()?);
         let problem = outcome.with_context(|| format!("{place}:\n{}\n", round.recent()))?;
         match &problem {
             None => println!("{place}: equal, {:.0?}", began.elapsed()),
@@ -118,10 +118,10 @@ async fn replicas_agree(family: Family) -> Result<()> {
         more = compared.sent() + failed * round::STATEMENTS < options.statements
             && failed < FAILURES_MAX;
         if more {
-            cluster = emptied(cluster, problem.is_some(), family, &catalog).await?;
+            cluster = emptied(cluster, problem.is_some(), flavor, &catalog).await?;
         }
     }
-    println!("{family}: {rounds} rounds, {failed} failed, {abandoned} abandoned\n{compared}");
+    println!("{flavor}: {rounds} rounds, {failed} failed, {abandoned} abandoned\n{compared}");
     cluster.end().await?;
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     if rounds == 0 { Ok(()) } else { compared.check(&options.kinds) }
@@ -131,7 +131,7 @@ async fn replicas_agree(family: Family) -> Result<()> {
 async fn emptied(
     mut cluster: Cluster,
     after_problem: bool,
-    family: Family,
+    flavor: Flavor,
     catalog: &[&str],
 ) -> Result<Cluster> {
     cluster.clear().await?;
@@ -140,5 +140,5 @@ async fn emptied(
         Some(Problem::Ours(text)) if !after_problem => bail!("after dropping everything, {text}"),
         Some(_) => cluster.end().await?,
     }
-    Cluster::start(family, catalog).await
+    Cluster::start(flavor, catalog).await
 }

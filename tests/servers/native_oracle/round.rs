@@ -7,7 +7,7 @@ use super::cluster::{Cluster, Problem};
 use super::generator::Generator;
 use super::grammar::Grammar;
 use super::tally::Tally;
-use crate::support::{Family, Result, ensure};
+use crate::support::{Flavor, Result, ensure};
 
 /// Of a random round. It bounds the size of tables, and the time to repeat a failure.
 pub const STATEMENTS: usize = 1000;
@@ -15,7 +15,7 @@ pub const STATEMENTS: usize = 1000;
 const INTERVAL: usize = 100;
 
 pub struct Round<'a> {
-    family: Family,
+    flavor: Flavor,
     seed: u64,
     generator: Generator<'a>,
     clients: Clients,
@@ -24,9 +24,9 @@ pub struct Round<'a> {
 }
 
 impl<'a> Round<'a> {
-    pub fn new(grammar: &'a Grammar, family: Family, seed: u64) -> Round<'a> {
-        let generator = Generator::new(grammar, family, seed);
-        Round { family, seed, generator, clients: Clients::default(), equal_at: 0 }
+    pub fn new(grammar: &'a Grammar, flavor: Flavor, seed: u64) -> Round<'a> {
+        let generator = Generator::new(grammar, flavor, seed);
+        Round { flavor, seed, generator, clients: Clients::default(), equal_at: 0 }
     }
 
     /// Runs a regression case, all of whose statements must do what it expects.
@@ -80,7 +80,7 @@ impl<'a> Round<'a> {
 
     /// Writes all steps to a file, and returns its path.
     pub fn save(&self) -> Result<String> {
-        let name = format!("differential-{}-{}.sql", self.family, self.seed);
+        let name = format!("differential-{}-{}.sql", self.flavor, self.seed);
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
         std::fs::create_dir_all(dir)?;
         std::fs::write(dir.join(&name), self.clients.transcript.join("\n"))?;

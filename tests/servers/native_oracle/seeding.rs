@@ -7,7 +7,7 @@ use super::tally::Tally;
 use super::{Options, WITHIN, emptied, generator, round};
 use crate::support::operator::{self, order};
 use crate::support::random::Choices;
-use crate::support::{Family, Result, bail, ensure, interrupt, run_within, sql};
+use crate::support::{Flavor, Result, bail, ensure, interrupt, run_within, sql};
 
 /// Lists statements that each remove something that other objects may need.
 const LOSSES: [&str; 4] = [
@@ -33,12 +33,12 @@ const LARGE: [&str; 4] = [
 
 #[test]
 fn copies_equal_the_source_on_mariadb() {
-    run_within(WITHIN, Family::Mariadb, copies_equal_the_source);
+    run_within(WITHIN, Flavor::Mariadb, copies_equal_the_source);
 }
 
 #[test]
 fn copies_equal_the_source_on_mysql() {
-    run_within(WITHIN, Family::Mysql, copies_equal_the_source);
+    run_within(WITHIN, Flavor::Mysql, copies_equal_the_source);
 }
 
 /// Returns how many objects it has removed.
@@ -62,14 +62,14 @@ async fn age(cluster: &Cluster, choices: &mut Choices) -> Result<usize> {
     Ok(removed)
 }
 
-async fn copies_equal_the_source(family: Family) -> Result<()> {
-    let (grammar, flags) = (Grammar::load()?, generator::initial_flags(family));
+async fn copies_equal_the_source(flavor: Flavor) -> Result<()> {
+    let (grammar, flags) = (Grammar::load()?, generator::initial_flags(flavor));
     let options = Options::from_environment(grammar.alternatives("kinds", &flags)?)?;
     let catalog = grammar.alternatives("catalog", &flags)?;
     let (mut choices, mut removed) = (Choices::new("aging"), 0);
-    let mut cluster = Cluster::start(family, &catalog).await?;
+    let mut cluster = Cluster::start(flavor, &catalog).await?;
     for seed in (options.seed..).take(options.statements.div_ceil(round::STATEMENTS)) {
-        let mut round = Round::new(&grammar, family, seed);
+        let mut round = Round::new(&grammar, flavor, seed);
         // The other test judges the replicas that followed.
         round.random(&mut cluster, &options.kinds, &mut Tally::default()).await?;
         removed += age(&cluster, &mut choices).await?;
@@ -98,7 +98,7 @@ async fn copies_equal_the_source(family: Family) -> Result<()> {
             );
         }
         cluster.everywhere("SET GLOBAL sql_mode = DEFAULT").await?;
-        cluster = emptied(cluster, true, family, &catalog).await?;
+        cluster = emptied(cluster, true, flavor, &catalog).await?;
     }
     ensure!(removed > 0, "nothing has aged");
     cluster.end().await

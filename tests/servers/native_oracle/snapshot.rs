@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row, Value};
 
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Result, sql};
+use crate::support::{Context, Flavor, Result, sql};
 
 const SYSTEM_SCHEMAS: &str = "'mysql','information_schema','performance_schema','sys','plimsoll'";
 /// Those of the server and of the playground.
@@ -99,16 +99,16 @@ impl Observer {
     }
 
     /// Statements that drop all databases and accounts but the system's.
-    pub async fn drop_statements(&mut self, family: Family) -> Result<Vec<String>> {
+    pub async fn drop_statements(&mut self, flavor: Flavor) -> Result<Vec<String>> {
         let schemas = format!(
             "SELECT schema_name FROM information_schema.schemata \
              WHERE schema_name NOT IN ({SYSTEM_SCHEMAS})"
         );
         let drop = |name: String| format!("DROP DATABASE {}", quote(&name));
         let mut statements = self.conn.query_map(schemas, drop).await?;
-        let kinds: &[(&str, &str)] = match family {
-            Family::Mariadb => &[("USER", "is_role = 'N'"), ("ROLE", "is_role = 'Y'")],
-            Family::Mysql => &[("USER", "TRUE")],
+        let kinds: &[(&str, &str)] = match flavor {
+            Flavor::Mariadb => &[("USER", "is_role = 'N'"), ("ROLE", "is_role = 'Y'")],
+            Flavor::Mysql => &[("USER", "TRUE")],
         };
         for (kind, condition) in kinds {
             let accounts = self.accounts(condition).await?;

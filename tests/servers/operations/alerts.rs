@@ -12,7 +12,7 @@ use crate::servers::binlog_server::dump::Dump;
 use crate::servers::router::clients::cache;
 use crate::support::ledger::Ledger;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, operator, programs, run, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, http, operator, programs, run, wait,
 };
 
 #[tokio::test]
@@ -30,10 +30,10 @@ async fn promtool_accepts_the_rules_and_their_tests() -> Result<()> {
 
 #[test]
 fn alerts_and_grafana_use_metrics_that_exist() {
-    run(Family::Mariadb, alerts);
+    run(Flavor::Mariadb, alerts);
 }
 
-async fn alerts(family: Family) -> Result<()> {
+async fn alerts(flavor: Flavor) -> Result<()> {
     let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("ops/alerts.yml");
     let mut wanted = metrics_of_rules(&std::fs::read_to_string(rules)?);
     ensure!(wanted.len() > 10 && wanted.contains("plimsoll_protected"), "{wanted:?}");
@@ -53,7 +53,7 @@ async fn alerts(family: Family) -> Result<()> {
     }
     drop(roles);
 
-    let play = Playground::start_with(family, &["--routers", "1"]).await?;
+    let play = Playground::start_with(flavor, &["--routers", "1"]).await?;
     let ledger = Ledger::start(&play.source()?, 1).await?;
     ledger.grows(20, Duration::from_secs(30)).await?;
     ledger.stop().await?;

@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_sound_cluster_is_good,
     each_wrong_setting_is_named_and_mended,
     a_mended_setting_survives_a_restart,
@@ -81,8 +81,8 @@ async fn found(play: &Playground, server: &str) -> Result<(i32, Vec<(String, Str
     Ok((code, all.filter(|(_, verdict, _)| !["good", "note"].contains(&&**verdict)).collect()))
 }
 
-async fn a_sound_cluster_is_good(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_sound_cluster_is_good(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     // A replica without a binlog warns of its backups' GTIDs.
     for (server, warnings) in [("s1", &[][..]), ("s2", &["replica_binlog"])] {
         let (code, wrong) = found(&play, server).await?;
@@ -100,7 +100,7 @@ async fn a_sound_cluster_is_good(family: Family) -> Result<()> {
 }
 
 /// Variable, a wrong value, verdict.
-fn wrong_settings(family: Family) -> Vec<(&'static str, &'static str, &'static str)> {
+fn wrong_settings(flavor: Flavor) -> Vec<(&'static str, &'static str, &'static str)> {
     let mut all = vec![
         ("binlog_format", "MIXED", "wrong"),
         ("binlog_row_image", "MINIMAL", "warning"),
@@ -112,13 +112,13 @@ fn wrong_settings(family: Family) -> Vec<(&'static str, &'static str, &'static s
         ("event_scheduler", "ON", "wrong"),
         ("binlog_expire_logs_seconds", "60", "warning"),
     ];
-    all.extend(match family {
-        Family::Mariadb => [
+    all.extend(match flavor {
+        Flavor::Mariadb => [
             ("rpl_semi_sync_master_timeout", "10000", "wrong"),
             ("rpl_semi_sync_master_wait_point", "AFTER_COMMIT", "wrong"),
             ("rpl_semi_sync_master_wait_no_slave", "OFF", "wrong"),
         ],
-        Family::Mysql => [
+        Flavor::Mysql => [
             ("rpl_semi_sync_source_timeout", "10000", "wrong"),
             ("rpl_semi_sync_source_wait_no_replica", "OFF", "wrong"),
             ("rpl_semi_sync_source_wait_for_replica_count", "2", "wrong"),
@@ -128,10 +128,10 @@ fn wrong_settings(family: Family) -> Vec<(&'static str, &'static str, &'static s
 }
 
 /// At a replica, where nothing waits and its agent looks only when it starts.
-async fn each_wrong_setting_is_named_and_mended(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn each_wrong_setting_is_named_and_mended(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let server = play.server("s2")?;
-    let wrong = wrong_settings(family);
+    let wrong = wrong_settings(flavor);
     for (name, value, _) in &wrong {
         sql::run(&server, &[&format!("SET GLOBAL {name}={value}")]).await?;
     }
@@ -157,8 +157,8 @@ async fn each_wrong_setting_is_named_and_mended(family: Family) -> Result<()> {
 }
 
 /// A replica whose option file opens it and does not sync its binlog.
-async fn a_mended_setting_survives_a_restart(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn a_mended_setting_survives_a_restart(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let file = play.dir().join("conf/s2.cnf");
     let text = std::fs::read_to_string(&file)?;
     let wrong = text.replace("sync_binlog=1", "sync_binlog=0").replace("read_only=ON\n", "");
@@ -171,7 +171,7 @@ async fn a_mended_setting_survives_a_restart(family: Family) -> Result<()> {
     let (code, named) = found(&play, "s2").await?;
     // On MySQL, the agent has persisted `read_only`.
     let topics =
-        if family == Family::Mysql { &["sync_binlog"][..] } else { &["sync_binlog", "read_only"] };
+        if flavor == Flavor::Mysql { &["sync_binlog"][..] } else { &["sync_binlog", "read_only"] };
     for &topic in topics {
         let after = |finding: &&(String, String, String)| {
             finding.0 == topic && finding.1 == "wrong" && finding.2.contains("after a restart")
@@ -180,11 +180,11 @@ async fn a_mended_setting_survives_a_restart(family: Family) -> Result<()> {
     }
     ensure!(code == 1, "exit {code}");
     let (code, said) = run(&play, &["s2"], &["--fix", "--yes"]).await?;
-    match family {
+    match flavor {
         // Persisted by the server itself.
-        Family::Mysql => ensure!(code == 0, "{said}"),
+        Flavor::Mysql => ensure!(code == 0, "{said}"),
         // The server has nothing but its option file, which is the operator's.
-        Family::Mariadb => {
+        Flavor::Mariadb => {
             ensure!(code == 1, "{said}");
             let snippet = play.dir().join("conf/plimsoll-s2.cnf");
             let text = std::fs::read_to_string(&file)?;
@@ -201,8 +201,8 @@ async fn a_mended_setting_survives_a_restart(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn what_tables_and_accounts_bring_is_told(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn what_tables_and_accounts_bring_is_told(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let source = play.source()?;
     let statements = [
         "CREATE DATABASE d",
@@ -226,8 +226,8 @@ async fn what_tables_and_accounts_bring_is_told(family: Family) -> Result<()> {
 }
 
 /// What doctor says is missing is all that is missing.
-async fn the_least_privileges_are_enough_for_a_source(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn the_least_privileges_are_enough_for_a_source(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let source = play.source()?;
     play.signal("s1-agent", Signal::Kill).await?;
     let revoke = [
@@ -249,8 +249,8 @@ async fn the_least_privileges_are_enough_for_a_source(family: Family) -> Result<
 }
 
 /// `read_only` would hang behind COMMITs that wait, and refuse those to come.
-async fn a_source_that_ships_is_not_made_a_replica(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn a_source_that_ships_is_not_made_a_replica(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let source = play.source()?;
     protected(&source, SOON).await?;
     let fix = ["--role", "replica", "--fix", "--yes"];
@@ -267,13 +267,13 @@ async fn a_source_that_ships_is_not_made_a_replica(family: Family) -> Result<()>
 }
 
 /// A role that has a role has what doctor says is missing; an agent that has only that role ships.
-async fn rights_through_roles_are_followed(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn rights_through_roles_are_followed(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let (source, replica) = (play.source()?, play.server("s2")?);
     play.signal("s1-agent", Signal::Kill).await?;
-    let default = match family {
-        Family::Mariadb => "SET DEFAULT ROLE crew FOR 'plimsoll'@'%'",
-        Family::Mysql => "SET DEFAULT ROLE crew TO 'plimsoll'@'%'",
+    let default = match flavor {
+        Flavor::Mariadb => "SET DEFAULT ROLE crew FOR 'plimsoll'@'%'",
+        Flavor::Mysql => "SET DEFAULT ROLE crew TO 'plimsoll'@'%'",
     };
     let roles = [
         "SET sql_log_bin=0",
@@ -296,9 +296,9 @@ async fn rights_through_roles_are_followed(family: Family) -> Result<()> {
     let (code, text) = run(&play, &["s1"], &["--role", "source"]).await?;
     ensure!(code == 0 && !text.contains("which a source's agent does not need"), "{text}");
 
-    let powers = match family {
-        Family::Mariadb => "GRANT READ_ONLY ADMIN ON *.* TO bosun",
-        Family::Mysql => "GRANT CONNECTION_ADMIN ON *.* TO bosun",
+    let powers = match flavor {
+        Flavor::Mariadb => "GRANT READ_ONLY ADMIN ON *.* TO bosun",
+        Flavor::Mysql => "GRANT CONNECTION_ADMIN ON *.* TO bosun",
     };
     let writers = [
         "SET sql_log_bin=0",
@@ -355,14 +355,14 @@ async fn told_everywhere(play: &Playground, protected: bool) -> Result<()> {
     Ok(())
 }
 
-async fn a_changed_setting_is_unprotected_until_mended(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn a_changed_setting_is_unprotected_until_mended(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let source = play.source()?;
     protected(&source, SOON).await?;
     told_everywhere(&play, true).await?;
-    let prefix = match family {
-        Family::Mariadb => "rpl_semi_sync_master",
-        Family::Mysql => "rpl_semi_sync_source",
+    let prefix = match flavor {
+        Flavor::Mariadb => "rpl_semi_sync_master",
+        Flavor::Mysql => "rpl_semi_sync_source",
     };
     let (enabled, timeout) = (format!("{prefix}_enabled"), format!("{prefix}_timeout"));
     for (name, bad, good) in [
@@ -394,20 +394,20 @@ async fn a_changed_setting_is_unprotected_until_mended(family: Family) -> Result
 }
 
 /// A native replica of the source: the other server of the cluster, whose agent was ended.
-async fn a_foreign_acker_is_unprotected_until_it_is_gone(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_foreign_acker_is_unprotected_until_it_is_gone(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE f"]).await?;
     compare::caught_up(&play).await?;
     play.signal("s3-agent", Signal::Kill).await?;
     let native = play.server("s3")?;
-    let follow = sql::follow(&source, family, &sql::binlog_end(&source, family).await?);
-    let (start, stop) = match family {
-        Family::Mariadb => (
+    let follow = sql::follow(&source, flavor, &sql::binlog_end(&source, flavor).await?);
+    let (start, stop) = match flavor {
+        Flavor::Mariadb => (
             vec!["SET GLOBAL rpl_semi_sync_slave_enabled=1", &follow, "START SLAVE IO_THREAD"],
             "STOP SLAVE",
         ),
-        Family::Mysql => (
+        Flavor::Mysql => (
             vec![
                 "SET sql_log_bin=0",
                 "INSTALL PLUGIN rpl_semi_sync_replica SONAME 'semisync_replica.so'",
@@ -444,8 +444,8 @@ async fn a_foreign_acker_is_unprotected_until_it_is_gone(family: Family) -> Resu
 }
 
 /// MariaDB tells a COMMIT whose session is killed OK; MySQL keeps it waiting.
-async fn a_commit_that_a_kill_let_go_is_told_of(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn a_commit_that_a_kill_let_go_is_told_of(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE k", "CREATE TABLE k.t (id INT PRIMARY KEY)"]).await?;
     protected(&source, SOON).await?;
@@ -471,9 +471,9 @@ async fn a_commit_that_a_kill_let_go_is_told_of(family: Family) -> Result<()> {
     play.end().await
 }
 
-/// Both families keep our connection open after a RESET and send nothing more.
-async fn a_binlog_that_was_reset_is_told_of(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+/// Both flavors keep our connection open after a RESET and send nothing more.
+async fn a_binlog_that_was_reset_is_told_of(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE r"]).await?;
     protected(&source, SOON).await?;
@@ -482,9 +482,9 @@ async fn a_binlog_that_was_reset_is_told_of(family: Family) -> Result<()> {
     unprotected(&source, "sync_binlog").await?;
     sql::run(&source, &["SET GLOBAL sync_binlog=1"]).await?;
     protected(&source, SOON).await?;
-    let reset = match family {
-        Family::Mariadb => "RESET MASTER",
-        Family::Mysql => "RESET BINARY LOGS AND GTIDS",
+    let reset = match flavor {
+        Flavor::Mariadb => "RESET MASTER",
+        Flavor::Mysql => "RESET BINARY LOGS AND GTIDS",
     };
     sql::run(&source, &[reset]).await?;
     unprotected(&source, "RESET").await?;

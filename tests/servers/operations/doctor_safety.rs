@@ -5,13 +5,10 @@ use std::time::Duration;
 use super::doctor::ran;
 use crate::servers::failover::verb;
 use crate::support::{
-    Context, Family, Playground, Result, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
-    a_server_in_use_is_fixed_and_diagnosed,
-    filters_rule_out_protection_and_promotion
-);
+on_both_flavors!(a_server_in_use_is_fixed_and_diagnosed, filters_rule_out_protection_and_promotion);
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -21,18 +18,18 @@ async fn doctor(play: &Playground, arguments: &[&str]) -> Result<(i32, String)> 
     Ok((code, out + &said))
 }
 
-async fn a_server_in_use_is_fixed_and_diagnosed(family: Family) -> Result<()> {
+async fn a_server_in_use_is_fixed_and_diagnosed(flavor: Flavor) -> Result<()> {
     let options = ["binlog_format=MIXED", "sync_binlog=0", "performance_schema=ON"];
     let options = options.map(|option| ["--server-option", option]).concat();
     let play =
-        Playground::start_with(family, &[&["--bare", "--replicas", "0"], &options[..]].concat())
+        Playground::start_with(flavor, &[&["--bare", "--replicas", "0"], &options[..]].concat())
             .await?;
     let source = play.source()?;
     let old = sql::connect(&source).await?;
     let (_, text) = doctor(&play, &["--fix", "--yes"]).await?;
     ensure!(text.contains("read-only after each restart"), "{text}");
     let new = sql::connect(&source).await?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         let (main, ours) =
             (play.dir().join("conf/s1.cnf"), play.dir().join("conf/plimsoll-s1.cnf"));
         let text = std::fs::read_to_string(&main)?;
@@ -53,20 +50,20 @@ async fn a_server_in_use_is_fixed_and_diagnosed(family: Family) -> Result<()> {
     ensure!(sql::number(&source, "SELECT @@read_only").await? == 0, "the source is read-only");
     let write = sql::run(&source, &["CREATE DATABASE d"]);
     tokio::time::timeout(SOON, write).await.context("a COMMIT waits after --fix")??;
-    let filter = match family {
-        Family::Mariadb => "SET GLOBAL replicate_do_db='d'",
-        Family::Mysql => "CHANGE REPLICATION FILTER REPLICATE_DO_DB=(d)",
+    let filter = match flavor {
+        Flavor::Mariadb => "SET GLOBAL replicate_do_db='d'",
+        Flavor::Mysql => "CHANGE REPLICATION FILTER REPLICATE_DO_DB=(d)",
     };
     sql::run(&source, &[filter]).await?;
     let (code, text) = doctor(&play, &[]).await?;
     ensure!(code == 0 && text.contains("replicate-do-db"), "only a warning at a source: {text}");
-    an_absent_agent_is_wrong(&play, family).await?;
+    an_absent_agent_is_wrong(&play, flavor).await?;
     play.end().await
 }
 
-async fn an_absent_agent_is_wrong(play: &Playground, family: Family) -> Result<()> {
+async fn an_absent_agent_is_wrong(play: &Playground, flavor: Flavor) -> Result<()> {
     let source = play.source()?;
-    let side = if family == Family::Mysql { "source" } else { "master" };
+    let side = if flavor == Flavor::Mysql { "source" } else { "master" };
     for setting in ["timeout=4294967295", "wait_point=AFTER_SYNC", "enabled=1"] {
         sql::run(&source, &[&format!("SET GLOBAL rpl_semi_sync_{side}_{setting}")]).await?;
     }
@@ -93,11 +90,11 @@ async fn an_absent_agent_is_wrong(play: &Playground, family: Family) -> Result<(
     Ok(())
 }
 
-async fn filters_rule_out_protection_and_promotion(family: Family) -> Result<()> {
+async fn filters_rule_out_protection_and_promotion(flavor: Flavor) -> Result<()> {
     let filters = ["binlog-ignore-db=scratch", "replicate-wild-ignore-table=old.%"];
     let options = filters.map(|option| ["--server-option", option]).concat();
     let play =
-        Playground::start_with(family, &[&["--bare", "--replicas", "1"], &options[..]].concat())
+        Playground::start_with(flavor, &[&["--bare", "--replicas", "1"], &options[..]].concat())
             .await?;
     let named = |text: &str| {
         text.contains("binlog-ignore-db") && text.contains("replicate-wild-ignore-table")

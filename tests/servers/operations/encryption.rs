@@ -7,14 +7,14 @@ use mysql_async::prelude::Queryable;
 
 use crate::support::operator::{self, SOON};
 use crate::support::{
-    Family, Playground, Result, Signal, compare, ensure, on_one_family, sql, wait,
+    Flavor, Playground, Result, Signal, compare, ensure, on_one_flavor, sql, wait,
 };
 
-on_one_family!(mariadb, Mariadb, it_is_turned_on_under_load_and_a_failover_follows);
+on_one_flavor!(mariadb, Mariadb, it_is_turned_on_under_load_and_a_failover_follows);
 
-async fn it_is_turned_on_under_load_and_a_failover_follows(family: Family) -> Result<()> {
+async fn it_is_turned_on_under_load_and_a_failover_follows(flavor: Flavor) -> Result<()> {
     let play =
-        Playground::start_with_witness(family, &["--promote", "auto", "--encrypt=false"]).await?;
+        Playground::start_with_witness(flavor, &["--promote", "auto", "--encrypt=false"]).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     let before = operator::status(&play, "all have registered", operator::all_registered).await?;

@@ -12,10 +12,10 @@ use crate::support::ledger::Ledger;
 use crate::support::ports::free_address;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, wait,
 };
 
-on_both_families!(strangers_on_every_port);
+on_both_flavors!(strangers_on_every_port);
 
 const CLIENTS: u32 = 4;
 /// More than a port has places for strangers, and far fewer than a process may have open files.
@@ -32,8 +32,8 @@ struct Ports {
     http: Vec<String>,
 }
 
-async fn strangers_on_every_port(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn strangers_on_every_port(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let ports = ports(&play)?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
     ledger.grows(200, PATIENCE).await?;

@@ -8,15 +8,15 @@ use crate::support::ledger::Ledger;
 use crate::support::operator::{self, promotable};
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(there_and_back, attach_leaves_no_commit_without_an_ack);
+on_both_flavors!(there_and_back, attach_leaves_no_commit_without_an_ack);
 
 const SOON: Duration = Duration::from_secs(60);
 
-async fn there_and_back(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn there_and_back(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let began = Instant::now();
     let source = play.source()?;
     let ledger = Ledger::start_following(&source, &play.ready()?.servers, 4).await?;
@@ -36,7 +36,7 @@ async fn there_and_back(family: Family) -> Result<()> {
         promotable(&play, to).await?;
         ledger.during(operator::switchover(&play, to)).await?;
         ledger.grows(50, SOON).await?;
-        point_at(&play, family, from, to).await.with_context(|| format!("s3 follows {to}"))?;
+        point_at(&play, flavor, from, to).await.with_context(|| format!("s3 follows {to}"))?;
     }
 
     // One replicates natively already.
@@ -48,7 +48,7 @@ async fn there_and_back(family: Family) -> Result<()> {
     }
     ledger.grows(100, SOON).await.context("without any agent")?;
     for name in ["s2", "s3"] {
-        has_all(&source, &play.server(name)?, family).await?;
+        has_all(&source, &play.server(name)?, flavor).await?;
     }
     for name in ["coordinator-1", "s1-agent", "s2-agent", "s3-agent"] {
         play.restart(name).await?;
@@ -65,8 +65,8 @@ async fn there_and_back(family: Family) -> Result<()> {
     finish(play, ledger).await
 }
 
-async fn attach_leaves_no_commit_without_an_ack(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &["--observe"]).await?;
+async fn attach_leaves_no_commit_without_an_ack(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &["--observe"]).await?;
     let (source, replica) = (play.source()?, play.server("s2")?);
     let ledger = Ledger::start(&source, 1).await?;
     let password = play.dir().join("replication-password").to_string_lossy().into_owned();
@@ -75,9 +75,9 @@ async fn attach_leaves_no_commit_without_an_ack(family: Family) -> Result<()> {
         ["detach", "--replica", "s2", "--user", &source.user, "--password-file", &password];
     verb(&play, &detach).await?;
     let (up, down) =
-        if family == Family::Mysql { ("source", "replica") } else { ("master", "slave") };
+        if flavor == Flavor::Mysql { ("source", "replica") } else { ("master", "slave") };
     for (server, side) in [(&source, up), (&replica, down)] {
-        if family == Family::Mysql {
+        if flavor == Flavor::Mysql {
             let install =
                 format!("INSTALL PLUGIN rpl_semi_sync_{side} SONAME 'semisync_{side}.so'");
             sql::run(server, &["SET sql_log_bin = 0", &install]).await?;
@@ -94,7 +94,7 @@ async fn attach_leaves_no_commit_without_an_ack(family: Family) -> Result<()> {
     };
     let before = unacknowledged().await?;
 
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         sql::run(&source, &[&set("wait_for_replica_count = 2")]).await?;
         let refused = verb(&play, &["attach"]).await.err().context("attached with a count of 2")?;
         ensure!(refused.to_string().contains("wait_for_replica_count=1"), "{refused}");
@@ -131,11 +131,11 @@ async fn bad_accounts_change_nothing(play: &Playground) -> Result<()> {
 }
 
 /// Returns when a native replica has executed what the other one has now.
-async fn has_all(source: &Server, replica: &Server, family: Family) -> Result<()> {
-    let names = sql::gtids(source, family).await?;
-    let has = match family {
-        Family::Mysql => format!("SELECT GTID_SUBSET('{names}', @@global.gtid_executed)"),
-        Family::Mariadb => format!("SELECT MASTER_GTID_WAIT('{names}', 0) = 0"),
+async fn has_all(source: &Server, replica: &Server, flavor: Flavor) -> Result<()> {
+    let names = sql::gtids(source, flavor).await?;
+    let has = match flavor {
+        Flavor::Mysql => format!("SELECT GTID_SUBSET('{names}', @@global.gtid_executed)"),
+        Flavor::Mariadb => format!("SELECT MASTER_GTID_WAIT('{names}', 0) = 0"),
     };
     wait::until("the native replica has everything", SOON, async || {
         ensure!(sql::number(replica, &has).await? == 1, "{} lacks some of {names}", replica.name);
@@ -145,13 +145,13 @@ async fn has_all(source: &Server, replica: &Server, family: Family) -> Result<()
 }
 
 /// As an operator does it with a replica that is none of ours.
-async fn point_at(play: &Playground, family: Family, from: &str, to: &str) -> Result<()> {
+async fn point_at(play: &Playground, flavor: Flavor, from: &str, to: &str) -> Result<()> {
     let (from, to, s3) = (play.server(from)?, play.server(to)?, play.server("s3")?);
-    has_all(&from, &s3, family).await?;
-    let change = match family {
-        Family::Mariadb => format!("CHANGE MASTER TO MASTER_PORT={}", to.port),
-        Family::Mysql => format!("CHANGE REPLICATION SOURCE TO SOURCE_PORT={}", to.port),
+    has_all(&from, &s3, flavor).await?;
+    let change = match flavor {
+        Flavor::Mariadb => format!("CHANGE MASTER TO MASTER_PORT={}", to.port),
+        Flavor::Mysql => format!("CHANGE REPLICATION SOURCE TO SOURCE_PORT={}", to.port),
     };
     sql::run(&s3, &["STOP REPLICA", &change, "START REPLICA"]).await?;
-    has_all(&to, &s3, family).await
+    has_all(&to, &s3, flavor).await
 }

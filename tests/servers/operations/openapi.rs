@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::openapi::operations;
 use crate::packaging::capture;
 use crate::servers::router::clients::cache;
-use crate::support::{Context, Family, Playground, Result, ensure, http, operator, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, ensure, http, operator, sql, wait};
 
 /// Sends requests to one role, and collects the responses with their schemas.
 struct Client {
@@ -73,8 +73,8 @@ impl Client {
 
 #[test]
 fn responses_match_the_description_on_mariadb() {
-    crate::support::run(Family::Mariadb, async |family| {
-        let play = Playground::start_with(family, &["--routers", "1"]).await?;
+    crate::support::run(Flavor::Mariadb, async |flavor| {
+        let play = Playground::start_with(flavor, &["--routers", "1"]).await?;
         let write = ["CREATE DATABASE d", "CREATE TABLE d.t (i INT KEY)", "INSERT d.t VALUES (7)"];
         sql::run(&play.source()?, &write).await?;
         let token = http::token(&play.source()?.agent.http).await?;

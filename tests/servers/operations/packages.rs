@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::manual::{check_links, pages_below};
 use crate::packaging::{capture, cargo, files_in};
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Family, Result, ensure, http, sql};
+use crate::support::{Context, Flavor, Result, ensure, http, sql};
 
 const INSTALLED: [&str; 16] = [
     "share/man/man1/plimsoll.1.gz",
@@ -31,7 +31,7 @@ const INSTALLED: [&str; 16] = [
 
 #[test]
 fn both_packages_run_the_playground_on_mariadb() {
-    crate::support::run(Family::Mariadb, async |_| {
+    crate::support::run(Flavor::Mariadb, async |_| {
         let directory = tempfile::tempdir()?;
         let home = directory.path();
         let out = home.join("dist");

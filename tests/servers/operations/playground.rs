@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use crate::support::{Family, Playground, Result, Signal, ensure, on_both_families, sql, wait};
+use crate::support::{Flavor, Playground, Result, Signal, ensure, on_both_flavors, sql, wait};
 
-on_both_families!(
+on_both_flavors!(
     everything_is_there_and_gone_at_the_end,
     restart_starts_what_was_killed_and_what_still_runs,
     a_killed_playground_leaves_no_process,
     a_bare_one_has_servers_and_starts_the_rest_when_asked,
 );
 
-async fn everything_is_there_and_gone_at_the_end(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1", "--witnesses", "1"]).await?;
+async fn everything_is_there_and_gone_at_the_end(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1", "--witnesses", "1"]).await?;
     let ready = play.ready()?;
     ensure!(ready.servers.len() == 2 && ready.witnesses.len() == 1, "{ready:?}");
     ensure!(ready.coordinators.len() == 1 && ready.timestamps.len() == 3, "{ready:?}");
@@ -33,8 +33,8 @@ async fn everything_is_there_and_gone_at_the_end(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn restart_starts_what_was_killed_and_what_still_runs(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1", "--witnesses", "1"]).await?;
+async fn restart_starts_what_was_killed_and_what_still_runs(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1", "--witnesses", "1"]).await?;
     for name in ["s2", "s2-agent", "witness-1", "coordinator-1"] {
         let before = play.pid_of(name)?;
         play.signal(name, Signal::Kill).await?;
@@ -48,8 +48,8 @@ async fn restart_starts_what_was_killed_and_what_still_runs(family: Family) -> R
     play.end().await
 }
 
-async fn a_killed_playground_leaves_no_process(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn a_killed_playground_leaves_no_process(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let pids = play.pids()?;
     crate::support::playground::send(play.pid()?, Signal::Kill)?;
     wait::until("its children are gone", Duration::from_secs(10), async || {
@@ -65,9 +65,9 @@ async fn a_killed_playground_leaves_no_process(family: Family) -> Result<()> {
     .await
 }
 
-async fn a_bare_one_has_servers_and_starts_the_rest_when_asked(family: Family) -> Result<()> {
+async fn a_bare_one_has_servers_and_starts_the_rest_when_asked(flavor: Flavor) -> Result<()> {
     let options = ["--bare", "--replicas", "1", "--server-option", "max_connections=77"];
-    let play = Playground::start_with(family, &options).await?;
+    let play = Playground::start_with(flavor, &options).await?;
     for server in &play.ready()?.servers {
         let most = sql::number(server, "SELECT @@GLOBAL.max_connections").await?;
         ensure!(most == 77, "{} has max_connections = {most}", server.name);

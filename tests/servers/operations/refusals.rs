@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, on_both_families, operator, sql, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, on_both_flavors, operator, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_wrong_password,
     an_unreachable_server,
     a_missing_privilege,
@@ -40,8 +40,8 @@ async fn says(play: &Playground, agent: &str, groups: &[&[&str]]) -> Result<()> 
     .await
 }
 
-async fn a_wrong_password(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn a_wrong_password(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     play.signal("s2-agent", Signal::Kill).await?;
     std::fs::write(config(&play, "wrong"), "not the password")?;
     let file = config(&play, "s2-agent.toml");
@@ -57,8 +57,8 @@ async fn a_wrong_password(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn an_unreachable_server(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn an_unreachable_server(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let port = play.server("s2")?.port.to_string();
     play.signal("s2", Signal::Kill).await?;
     says(&play, "s2-agent", &[&[port.as_str()], &["refused", "reach", "connect"], &["plm201"]])
@@ -69,8 +69,8 @@ async fn an_unreachable_server(family: Family) -> Result<()> {
 }
 
 /// The host has lost its `data_dir`, and the first cluster may have another source by now.
-async fn a_new_cluster_at_a_protected_server(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "0", "--witnesses", "1"]).await?;
+async fn a_new_cluster_at_a_protected_server(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "0", "--witnesses", "1"]).await?;
     let lost = ["coordinator-1", "witness-1", "s1-agent"];
     operator::stop(&play, &lost, Signal::Kill).await?;
     operator::stop(&play, &["s1"], Signal::Kill).await?;
@@ -91,8 +91,8 @@ async fn a_new_cluster_at_a_protected_server(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn a_missing_privilege(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn a_missing_privilege(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let revoke = [
         "SET sql_log_bin = 0",
         "REVOKE ALL PRIVILEGES, GRANT OPTION FROM 'plimsoll'@'%'",
@@ -105,8 +105,8 @@ async fn a_missing_privilege(family: Family) -> Result<()> {
 }
 
 /// MariaDB has semi-sync built in; MySQL's is a plugin, which may be missing.
-async fn semi_sync_not_available(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn semi_sync_not_available(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     for name in ["s1-agent", "s1"] {
         play.signal(name, Signal::Kill).await?;
     }
@@ -120,8 +120,8 @@ async fn semi_sync_not_available(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn a_config_with_an_unknown_key(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--replicas", "1"]).await?;
+async fn a_config_with_an_unknown_key(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     play.signal("s2-agent", Signal::Kill).await?;
     let file = config(&play, "s2-agent.toml");
     let text = std::fs::read_to_string(&file)?;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::support::ledger::Ledger;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, wait,
 };
 
-on_both_families!(a_secret_is_changed_under_load);
+on_both_flavors!(a_secret_is_changed_under_load);
 
 const SOON: Duration = Duration::from_secs(30);
 const RENEWED: &str = "secrets and certificates renewed";
@@ -44,8 +44,8 @@ impl Secrets<'_> {
     }
 }
 
-async fn a_secret_is_changed_under_load(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn a_secret_is_changed_under_load(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let secrets = Secrets { play: &play, file: play.dir().join("conf/secret") };
     let old = std::fs::read_to_string(&secrets.file)?.trim_end().to_owned();
     let all = ["s1-agent", "s2-agent", "witness-1", "coordinator-1"];

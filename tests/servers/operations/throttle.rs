@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::support::ledger::Ledger;
-use crate::support::{Family, Playground, Result, Signal, ensure, http, on_both_families, wait};
+use crate::support::{Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, wait};
 
-on_both_families!(a_replica_that_lags_throttles);
+on_both_flavors!(a_replica_that_lags_throttles);
 
 const SOON: Duration = Duration::from_secs(30);
 const PATH: &str = "/v1/throttle?max_lag=1s";
@@ -22,8 +22,8 @@ async fn says(port: &str, status: u16, word: &str) -> Result<()> {
     .await
 }
 
-async fn a_replica_that_lags_throttles(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_replica_that_lags_throttles(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let (coordinator, source) = (play.coordinator()?, play.source()?);
     let (s2, s3) = (play.server("s2")?.agent.http, play.server("s3")?.agent.http);
     let ledger = Ledger::start(&source, 2).await?;

@@ -12,11 +12,11 @@ use tokio_util::sync::CancellationToken;
 use crate::servers::apply::path;
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, bail, compare, ensure, http, on_both_families, sql,
-    verify, wait,
+    Context, Flavor, Playground, Result, bail, compare, ensure, http, on_both_flavors, sql, verify,
+    wait,
 };
 
-on_both_families!(equal_under_writes, differences_are_named, nobody_stays_held);
+on_both_flavors!(equal_under_writes, differences_are_named, nobody_stays_held);
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -126,12 +126,12 @@ async fn more_is_written(rounds: &AtomicU64) -> Result<()> {
     .await
 }
 
-async fn equal_under_writes(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn equal_under_writes(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let source = play.source()?;
     path::mix(&source).await?;
     sql::run(&source, ODD).await?;
-    let more = if family == Family::Mariadb { ODD_MARIADB } else { ODD_MYSQL };
+    let more = if flavor == Flavor::Mariadb { ODD_MARIADB } else { ODD_MYSQL };
     sql::run(&source, more).await?;
     let rows: Vec<String> = (0..500).map(|id| format!("({id}, 0)")).collect();
     sql::run(
@@ -261,8 +261,8 @@ const fn planted(
     Planted { table, columns, row, there, says }
 }
 
-async fn differences_are_named(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn differences_are_named(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let source = play.source()?;
     plant_at_source(&source).await?;
     verify::equal(&play).await?;
@@ -367,8 +367,8 @@ async fn refusals(play: &Playground) -> Result<()> {
     Ok(())
 }
 
-async fn nobody_stays_held(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn nobody_stays_held(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let (source, replica) = (play.source()?, play.server("s2")?);
     let rows: Vec<String> = (0..2000).map(|id| format!("({id}, 0)")).collect();
     let insert = format!("INSERT INTO held.t VALUES {}", rows.join(","));

@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 
 use crate::support::operator::{self, SOON, order};
-use crate::support::{Context, Family, Playground, Result, Signal, ensure, http, run, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, http, run, sql, wait};
 
 const SCHEMA: [&str; 2] = ["CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)"];
 
 #[test]
 fn tokens_are_routed_by_engine_through_a_failover() {
-    run(Family::Mysql, async |family| {
+    run(Flavor::Mysql, async |flavor| {
         let arguments = ["--replicas", "1", "--promote", "auto"];
-        let play = Playground::start_with_postgres(family, &arguments).await?;
+        let play = Playground::start_with_postgres(flavor, &arguments).await?;
         let (source, replica) = (play.source()?, play.replicas()?.remove(0));
         sql::run(&source, &SCHEMA).await?;
         let token = write_and_read(&play, &source.name, 1).await?;
@@ -138,9 +138,9 @@ async fn its_outage_holds_nobody_up(play: &Playground, source: &str) -> Result<(
 
 #[test]
 fn it_does_not_count_for_ack_applied() {
-    run(Family::Mariadb, async |family| {
+    run(Flavor::Mariadb, async |flavor| {
         let play =
-            Playground::start_with_postgres(family, &["--replicas", "1", "--ack", "applied"])
+            Playground::start_with_postgres(flavor, &["--replicas", "1", "--ack", "applied"])
                 .await?;
         let (source, replica) = (play.source()?, play.replicas()?.remove(0));
         sql::run(&source, &SCHEMA).await?;

@@ -9,13 +9,13 @@ use super::{pause, script};
 use crate::support::operator::{self, SOON, order};
 use crate::support::postgres::{Role, expect, rows};
 use crate::support::{
-    Context, Family, Playground, Result, ensure, http, on_both_families, sql, verify, wait,
+    Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql, verify, wait,
 };
 
-on_both_families!(copies_end_with_the_sources_rows);
+on_both_flavors!(copies_end_with_the_sources_rows);
 
-async fn copies_end_with_the_sources_rows(family: Family) -> Result<()> {
-    let play = Playground::start_with_postgres(family, &["--replicas", "1"]).await?;
+async fn copies_end_with_the_sources_rows(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_postgres(flavor, &["--replicas", "1"]).await?;
     sql::run(&play.source()?, &["CREATE DATABASE d", "CREATE TABLE d.other (id INT PRIMARY KEY)"])
         .await?;
     Box::pin(a_difference_stops_tokens_for_its_table(&play)).await.context("a difference")?;
@@ -28,7 +28,7 @@ async fn copies_end_with_the_sources_rows(family: Family) -> Result<()> {
     Box::pin(the_writers_time_zone_does_not_count(&play)).await.context("writer's zone")?;
     Box::pin(no_token_covers_a_virtual_column_that_differs(&play)).await.context("unknown")?;
     Box::pin(a_copy_does_not_keep_a_passing_zone(&play)).await.context("passing zone")?;
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         Box::pin(rows_in_a_wrong_partition(&play)).await.context("wrong partition")?;
     }
     Box::pin(a_temporary_table_is_renamed(&play)).await.context("temporary")?;

@@ -2,14 +2,14 @@
 
 use super::{pause, script};
 use crate::support::postgres::{Role, expect, rows};
-use crate::support::{Family, Playground, Result, ensure, http, on_both_families, sql};
+use crate::support::{Flavor, Playground, Result, ensure, http, on_both_flavors, sql};
 
-on_both_families!(schema_changes_are_followed);
+on_both_flavors!(schema_changes_are_followed);
 
-async fn schema_changes_are_followed(family: Family) -> Result<()> {
+async fn schema_changes_are_followed(flavor: Flavor) -> Result<()> {
     let arguments = ["--postgres-agent-option", "include = ['*.t', '*.u']"];
-    let play = Playground::start_with_postgres(family, &arguments).await?;
-    let cases = script::cases(include_str!("ddl.txt"), "d", &play.source()?, family).await?;
+    let play = Playground::start_with_postgres(flavor, &arguments).await?;
+    let cases = script::cases(include_str!("ddl.txt"), "d", &play.source()?, flavor).await?;
     let mut failures = Vec::new();
     script::follow(&play, &cases, &mut failures).await?;
     script::note(&mut failures, "another owner's view", Box::pin(foreign_view(&play)).await);

@@ -5,10 +5,10 @@ use tokio_postgres::Client;
 use crate::support::operator::{SOON, order};
 use crate::support::postgres::{Role, expect, rows};
 use crate::support::{
-    Family, Playground, Result, Signal, ensure, on_both_families, operator, sql, wait,
+    Flavor, Playground, Result, Signal, ensure, on_both_flavors, operator, sql, wait,
 };
 
-on_both_families!(a_detached_database_is_standalone; mariadb: force_detaches_a_replica_that_is_behind; mysql: force_detaches_without_the_source);
+on_both_flavors!(a_detached_database_is_standalone; mariadb: force_detaches_a_replica_that_is_behind; mysql: force_detaches_without_the_source);
 
 const DATA: &[&str] = &[
     "SET sql_mode='', time_zone='+02:00'",
@@ -58,7 +58,7 @@ async fn follow_next_steps(play: &Playground, said: &str) -> Result<()> {
         .map(drop)
 }
 
-async fn a_detached_database_is_standalone(family: Family) -> Result<()> {
+async fn a_detached_database_is_standalone(flavor: Flavor) -> Result<()> {
     let arguments = [
         "--witnesses",
         "1",
@@ -67,7 +67,7 @@ async fn a_detached_database_is_standalone(family: Family) -> Result<()> {
         "--postgres-agent-option",
         "exclude = ['d.skipped']",
     ];
-    let play = Playground::start_with_postgres(family, &arguments).await?;
+    let play = Playground::start_with_postgres(flavor, &arguments).await?;
     let (source, pg) = (play.source()?, play.pg1());
     sql::run(&source, DATA).await?;
     pg.caught_up().await?;
@@ -130,8 +130,8 @@ async fn a_detached_database_is_standalone(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn force_detaches_without_the_source(family: Family) -> Result<()> {
-    let play = Playground::start_with_postgres(family, &[]).await?;
+async fn force_detaches_without_the_source(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_postgres(flavor, &[]).await?;
     let data = ["CREATE DATABASE d", "CREATE TABLE d.t (id SERIAL)", "INSERT INTO d.t VALUES (7)"];
     sql::run(&play.source()?, &data).await?;
     play.pg1().caught_up().await?;
@@ -150,8 +150,8 @@ async fn force_detaches_without_the_source(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn force_detaches_a_replica_that_is_behind(family: Family) -> Result<()> {
-    let play = Playground::start_with_postgres(family, &[]).await?;
+async fn force_detaches_a_replica_that_is_behind(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_postgres(flavor, &[]).await?;
     let data = [
         "CREATE DATABASE d",
         "CREATE SEQUENCE d.numbers",

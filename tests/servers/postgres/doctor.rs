@@ -5,10 +5,10 @@ use serde_json::Value;
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres::{Role, rows};
 use crate::support::{
-    Family, Playground, Result, Signal, ensure, on_both_families, operator, sql, verify,
+    Flavor, Playground, Result, Signal, ensure, on_both_flavors, operator, sql, verify,
 };
 
-on_both_families!(its_advice_lets_the_first_copy_succeed);
+on_both_flavors!(its_advice_lets_the_first_copy_succeed);
 
 const DATA: &[&str] = &[
     "SET sql_mode='ALLOW_INVALID_DATES'",
@@ -49,8 +49,8 @@ async fn expect(play: &Playground, is_sound: bool, lines: &[&str]) -> Result<Vec
     Ok(findings)
 }
 
-async fn its_advice_lets_the_first_copy_succeed(family: Family) -> Result<()> {
-    let play = Playground::start_with_postgres(family, &["--witnesses", "1"]).await?;
+async fn its_advice_lets_the_first_copy_succeed(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_postgres(flavor, &["--witnesses", "1"]).await?;
     let (source, pg) = (play.source()?, play.pg1());
     // As before the agent's first start.
     operator::stop(&play, &["pg1-agent"], Signal::Kill).await?;
@@ -85,7 +85,7 @@ async fn its_advice_lets_the_first_copy_succeed(family: Family) -> Result<()> {
     let advice = findings.iter().filter_map(|line| Some(line.split_once("types], add ")?.1));
     let advice: Vec<&str> = advice.collect();
     // MariaDB's JSON is text, which holds \u0000.
-    ensure!(advice.len() == 3 + usize::from(family == Family::Mysql), "{advice:?}");
+    ensure!(advice.len() == 3 + usize::from(flavor == Flavor::Mysql), "{advice:?}");
     operator::edit(&play, "pg1-agent", "'d.t.flag' = 'boolean'", &advice.join("\n"))?;
     rows(&admin, "DROP SCHEMA d CASCADE; GRANT CREATE ON DATABASE app TO plimsoll").await?;
     sql::run(&source, &["SET GLOBAL binlog_row_metadata=FULL"]).await?;

@@ -8,7 +8,7 @@ use crate::servers::setup::host::{Host, PATIENCE, Site, with_logs};
 use crate::servers::setup::tls::Authority;
 use crate::servers::setup::{files, until_status};
 use crate::support::postgres::{Role, Standalone, expect};
-use crate::support::{Context, Family, Result, ensure, run, wait};
+use crate::support::{Context, Flavor, Result, ensure, run, wait};
 
 const DATA: &str = "CREATE DATABASE shop; CREATE TABLE shop.items (id INT PRIMARY KEY); \
     CREATE TABLE shop.tmp (id INT PRIMARY KEY); INSERT INTO shop.items VALUES (1)";
@@ -16,17 +16,17 @@ const LISTEN: &str = "listen_addresses='*'";
 
 #[test]
 fn with_scram_and_with_tls_on_18() {
-    run(Family::Mariadb, async |family| {
+    run(Flavor::Mariadb, async |flavor| {
         let site = Site::new(&["db1", "pg1", "pg2"]).await?;
         let mut hosts =
             [Host::new("db1", &site)?, Host::new("pg1", &site)?, Host::new("pg2", &site)?];
-        let done = Box::pin(join(family, &mut hosts)).await;
+        let done = Box::pin(join(flavor, &mut hosts)).await;
         with_logs(done, &hosts)
     });
 }
 
-async fn join(family: Family, [db1, pg1, pg2]: &mut [Host<'_>; 3]) -> Result<()> {
-    db1.install_with(family, true, "log_bin=binlog\nbind-address=0.0.0.0").await?;
+async fn join(flavor: Flavor, [db1, pg1, pg2]: &mut [Host<'_>; 3]) -> Result<()> {
+    db1.install_with(flavor, true, "log_bin=binlog\nbind-address=0.0.0.0").await?;
     db1.value(DATA).await?;
     db1.run("plimsoll init --source mysql://root@localhost --yes").await?.succeeded()?;
     db1.start_service()?;

@@ -1,7 +1,7 @@
 //! PostgreSQL as a replica. The helpers are in `tests/support/postgres/`.
 //!
 //! ```text
-//! let play = Playground::start_with_postgres(family, &["--witnesses", "1"]).await?;
+//! let play = Playground::start_with_postgres(flavor, &["--witnesses", "1"]).await?;
 //! sql::run(&play.source()?, &["CREATE DATABASE shop", ...]).await?;
 //! let pg = play.pg1();
 //! pg.caught_up().await?;

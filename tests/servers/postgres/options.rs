@@ -3,9 +3,9 @@
 use super::script;
 use crate::support::operator::order;
 use crate::support::postgres::{Role, expect};
-use crate::support::{Family, Playground, Result, on_both_families, verify};
+use crate::support::{Flavor, Playground, Result, on_both_flavors, verify};
 
-on_both_families!(options_apply_to_the_log_and_to_copies);
+on_both_flavors!(options_apply_to_the_log_and_to_copies);
 
 const CASES: &str = r#"
 == Django's types
@@ -35,11 +35,11 @@ const OPTIONS: [&str; 3] = [
     "types = { '*.t.kept' = 'smallint' }",
 ];
 
-async fn options_apply_to_the_log_and_to_copies(family: Family) -> Result<()> {
+async fn options_apply_to_the_log_and_to_copies(flavor: Flavor) -> Result<()> {
     let arguments = OPTIONS.map(|option| ["--postgres-agent-option", option]).concat();
-    let play = Playground::start_with_postgres(family, &arguments).await?;
+    let play = Playground::start_with_postgres(flavor, &arguments).await?;
     let (cases, mut failures) =
-        (script::cases(CASES, "o", &play.source()?, family).await?, Vec::new());
+        (script::cases(CASES, "o", &play.source()?, flavor).await?, Vec::new());
     script::follow(&play, &cases, &mut failures).await?;
     let owner = play.pg1().connect(Role::Owner).await?;
     let recorded = "SELECT source_column, count FROM plimsoll.replacements ORDER BY 1";

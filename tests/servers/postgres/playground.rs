@@ -1,17 +1,17 @@
 //! The playground's PostgreSQL servers: their roles, their restarts, and that they follow.
 
 use crate::support::postgres::{Role, Standalone, expect};
-use crate::support::{Family, Playground, Result, Signal, ensure, run, sql};
+use crate::support::{Flavor, Playground, Result, Signal, ensure, run, sql};
 
 #[test]
 fn a_replica_follows_across_kills() {
-    run(Family::Mysql, |family| follows(family, None));
+    run(Flavor::Mysql, |flavor| follows(flavor, None));
 }
 
-pub async fn follows(family: Family, version: Option<&str>) -> Result<()> {
+pub async fn follows(flavor: Flavor, version: Option<&str>) -> Result<()> {
     let mut arguments = vec!["--postgres-agent-option", "exclude = ['shop.tmp_*']"];
     arguments.extend(version.into_iter().flat_map(|version| ["--postgres-version", version]));
-    let play = Playground::start_with_postgres(family, &arguments).await?;
+    let play = Playground::start_with_postgres(flavor, &arguments).await?;
     let (source, pg) = (play.source()?, play.pg1());
     let running = pg.rows("SHOW server_version").await?.concat();
     ensure!(running.starts_with(version.unwrap_or_default()), "{running} runs");
@@ -36,9 +36,9 @@ pub async fn follows(family: Family, version: Option<&str>) -> Result<()> {
 
 #[test]
 fn servers_have_their_roles_and_settings_and_restart() {
-    run(Family::Mariadb, async |family| {
+    run(Flavor::Mariadb, async |flavor| {
         let arguments = ["--bare", "--postgres-option", "work_mem=5MB"];
-        let play = Playground::start_with_postgres(family, &arguments).await?;
+        let play = Playground::start_with_postgres(flavor, &arguments).await?;
         let pg = play.pg1();
         let owner = pg.connect(Role::Owner).await?;
         owner.batch_execute("CREATE SCHEMA later; CREATE TABLE later.t AS SELECT 7").await?;

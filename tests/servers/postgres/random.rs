@@ -13,7 +13,7 @@ use crate::support::playground::Server;
 use crate::support::postgres::{Role, rows};
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, run_within, sql, verify, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, http, run_within, sql, verify, wait,
 };
 
 /// The number of kills on each flavor.
@@ -71,18 +71,18 @@ const SCHEMA: &[&str] = &[
 
 #[test]
 fn mariadb_ends_equal() {
-    run(Family::Mariadb);
+    run(Flavor::Mariadb);
 }
 
 #[test]
 fn mysql_ends_equal() {
-    run(Family::Mysql);
+    run(Flavor::Mysql);
 }
 
-fn run(family: Family) {
+fn run(flavor: Flavor) {
     let kills = std::env::var(KILLS).map_or(FEW, |text| text.parse().expect("a number"));
     let within = Duration::from_secs(300 + 60 * kills);
-    run_within(within, family, |family| Box::pin(ends_equal(family, kills)));
+    run_within(within, flavor, |flavor| Box::pin(ends_equal(flavor, kills)));
 }
 
 /// What the writer and the kills know of each other.
@@ -95,8 +95,8 @@ struct Progress {
     done: Cell<bool>,
 }
 
-async fn ends_equal(family: Family, kills: u64) -> Result<()> {
-    let mut random = Choices::new(&format!("PostgreSQL replica of {family}"));
+async fn ends_equal(flavor: Flavor, kills: u64) -> Result<()> {
+    let mut random = Choices::new(&format!("PostgreSQL replica of {flavor}"));
     let arguments = [
         "--replicas",
         "1",
@@ -107,7 +107,7 @@ async fn ends_equal(family: Family, kills: u64) -> Result<()> {
         "--server-option",
         "default_time_zone=+09:00",
     ];
-    let play = Playground::start_with_postgres(family, &arguments).await?;
+    let play = Playground::start_with_postgres(flavor, &arguments).await?;
     let pg = play.pg1();
     // Without its checkpoint the replica is new, and copies a source that has data.
     pg.caught_up().await?;

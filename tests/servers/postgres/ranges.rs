@@ -8,9 +8,9 @@ use mysql_async::prelude::Queryable;
 
 use crate::support::operator::order;
 use crate::support::postgres::Role;
-use crate::support::{Context, Family, Playground, Result, ensure, on_both_families, sql};
+use crate::support::{Context, Flavor, Playground, Result, ensure, on_both_flavors, sql};
 
-on_both_families!(a_copy_outlasts_ddl_and_writes);
+on_both_flavors!(a_copy_outlasts_ddl_and_writes);
 
 /// The source sorts `items` otherwise than PostgreSQL. `counters` is too large to be read under a lock.
 const SCHEMA: [&str; 14] = [
@@ -54,8 +54,8 @@ fn writes(round: u32) -> String {
     )
 }
 
-async fn a_copy_outlasts_ddl_and_writes(family: Family) -> Result<()> {
-    let play = Playground::start_with_postgres(family, &[]).await?;
+async fn a_copy_outlasts_ddl_and_writes(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_postgres(flavor, &[]).await?;
     sql::run(&play.source()?, &SCHEMA).await?;
     Box::pin(busy_tables(&play)).await?;
     sql::run(&play.source()?, &["DROP TABLE d.notes, d.items"]).await?;

@@ -19,7 +19,7 @@ use tokio_postgres::Client;
 use crate::support::operator::SOON;
 use crate::support::playground::Server;
 use crate::support::postgres::{Replica, Role, rows};
-use crate::support::{Context, Family, Playground, Result, bail, ensure, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, bail, ensure, sql, wait};
 
 enum Step {
     Source(String),
@@ -42,7 +42,7 @@ pub struct Case {
 }
 
 /// The cases for this source. Their databases' names start with `prefix`.
-pub async fn cases(text: &str, prefix: &str, source: &Server, family: Family) -> Result<Vec<Case>> {
+pub async fn cases(text: &str, prefix: &str, source: &Server, flavor: Flavor) -> Result<Vec<Case>> {
     let (major, _) = sql::version(source).await?;
     let mut all: Vec<Case> = Vec::new();
     let text = text.replace("\n    ", " ");
@@ -55,10 +55,10 @@ pub async fn cases(text: &str, prefix: &str, source: &Server, family: Family) ->
         let case = all.last_mut().with_context(|| format!("outside a case: {line}"))?;
         let line = line.replace("$db", &case.database);
         match line.split_once(' ').unwrap_or_default() {
-            ("only", "mariadb") => case.applies = family == Family::Mariadb,
-            ("only", "mysql") => case.applies = family == Family::Mysql,
-            ("only", "mysql 9") => case.applies = family == Family::Mysql && major >= 9,
-            ("only", "unlogged cascades") => case.applies = family == Family::Mariadb || major < 9,
+            ("only", "mariadb") => case.applies = flavor == Flavor::Mariadb,
+            ("only", "mysql") => case.applies = flavor == Flavor::Mysql,
+            ("only", "mysql 9") => case.applies = flavor == Flavor::Mysql && major >= 9,
+            ("only", "unlogged cascades") => case.applies = flavor == Flavor::Mariadb || major < 9,
             ("copies", "some") => case.copies = Copies::Some,
             ("copies", "any") => case.copies = Copies::Any,
             ("owner", statement) => case.steps.push(Step::Owner(statement.to_owned())),

@@ -18,17 +18,17 @@ use mysql_async::prelude::Queryable;
 use super::{pause, script};
 use crate::support::postgres::{Replica, Role, expect, rows};
 use crate::support::{
-    Family, Playground, Result, Signal, bail, ensure, http, on_both_families, operator, sql, wait,
+    Flavor, Playground, Result, Signal, bail, ensure, http, on_both_flavors, operator, sql, wait,
 };
 
-on_both_families!(the_replica_stops_visibly_and_goes_on);
+on_both_flavors!(the_replica_stops_visibly_and_goes_on);
 
 /// Well-formed, with the cluster's checksum 01020304.
 const FOREIGN_TOKEN: &str = "aAQIDBAAAAAEAAAAAAAAAAefmJmg";
 
-async fn the_replica_stops_visibly_and_goes_on(family: Family) -> Result<()> {
+async fn the_replica_stops_visibly_and_goes_on(flavor: Flavor) -> Result<()> {
     let arguments = ["--postgres-agent-option", "exclude = ['s.taken', 's.large']"];
-    let play = Playground::start_with_postgres(family, &arguments).await?;
+    let play = Playground::start_with_postgres(flavor, &arguments).await?;
     sql::run(&play.source()?, &["CREATE DATABASE s", "CREATE TABLE s.t (id INT PRIMARY KEY)"])
         .await?;
     play.pg1().caught_up().await?;
@@ -40,7 +40,7 @@ async fn the_replica_stops_visibly_and_goes_on(family: Family) -> Result<()> {
             ensure!(going.is_ok(), "stopped after {}: {going:?}\n{}", stringify!($case), failures.join("\n"));
         )+};
     }
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         cases!(caching_sha2_login);
     }
     cases!(wait_for, backlog_while_postgres_is_down, nul_in_text, impossible_date);

@@ -5,11 +5,9 @@ use mysql_async::prelude::Queryable;
 use super::script;
 use crate::support::playground::Server;
 use crate::support::postgres::{Role, expect};
-use crate::support::{
-    Context, Family, Playground, Result, Signal, on_both_families, operator, sql,
-};
+use crate::support::{Context, Flavor, Playground, Result, Signal, on_both_flavors, operator, sql};
 
-on_both_families!(values_arrive_unchanged_by_copy_and_by_log);
+on_both_flavors!(values_arrive_unchanged_by_copy_and_by_log);
 
 /// Characters outside ASCII, and the character sets that have them.
 const SAMPLES: &[(&str, &[&str])] = &[
@@ -36,13 +34,13 @@ const SAMPLES: &[(&str, &[&str])] = &[
     ("中🚢", &["gb18030", "utf16", "utf16le", "utf32", "utf8mb4"]),
 ];
 
-async fn values_arrive_unchanged_by_copy_and_by_log(family: Family) -> Result<()> {
-    let play = Playground::start_with_postgres(family, &["--bare"]).await?;
+async fn values_arrive_unchanged_by_copy_and_by_log(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_postgres(flavor, &["--bare"]).await?;
     let (source, pg) = (play.server("s1")?, play.pg1());
     let text = format!("{}\n{}", include_str!("values.txt"), character_sets(&source).await?);
     let mut failures = Vec::new();
 
-    let copied = script::cases(&text, "copied", &source, family).await?;
+    let copied = script::cases(&text, "copied", &source, flavor).await?;
     for case in &copied {
         script::note(&mut failures, "before the copy", Box::pin(case.write(&source)).await);
     }
@@ -52,7 +50,7 @@ async fn values_arrive_unchanged_by_copy_and_by_log(family: Family) -> Result<()
         case.read(pg, &mut failures).await?;
     }
 
-    let logged = script::cases(&text, "logged", &source, family).await?;
+    let logged = script::cases(&text, "logged", &source, flavor).await?;
     script::follow(&play, &logged, &mut failures).await?;
     let outcome = Box::pin(prepared_across_a_restart(&play)).await;
     script::note(&mut failures, "XA prepared across a restart of the agent", outcome);

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use crate::support::operator::{self, SOON};
 use crate::support::postgres::{Role, rows};
 use crate::support::verify::{command, equal, verify};
-use crate::support::{Family, Playground, Result, ensure, on_both_families, sql, wait};
+use crate::support::{Flavor, Playground, Result, ensure, on_both_flavors, sql, wait};
 
-on_both_families!(differences_are_named; mariadb: rows_beyond_the_memory_limit_are_named);
+on_both_flavors!(differences_are_named; mariadb: rows_beyond_the_memory_limit_are_named);
 
 /// A column's name and type, a value, and the nearest other value in PostgreSQL.
 type Case = (&'static str, &'static str, &'static str, &'static str);
@@ -59,17 +59,17 @@ const MARIADB: &[Case] = &[
 ];
 const VECTOR: Case = ("arrow", "VECTOR(2)", "STRING_TO_VECTOR('[0.1,-2e20]')", "'{0.1,2e20}'");
 
-async fn differences_are_named(family: Family) -> Result<()> {
+async fn differences_are_named(flavor: Flavor) -> Result<()> {
     let names = COLUMNS.iter().filter_map(|case| case.0.strip_prefix("as_"));
     let types: Vec<String> = names.map(|name| format!("'d.*.as_{name}' = '{name}'")).collect();
     let types = format!("types = {{ {} }}", types.join(", "));
     let option = "--postgres-agent-option";
     let arguments = ["--replicas", "1", option, &types, option, "exclude = ['d.skipped']"];
-    let play = Playground::start_with_postgres(family, &arguments).await?;
+    let play = Playground::start_with_postgres(flavor, &arguments).await?;
     let mut cases = COLUMNS.to_vec();
-    match family {
-        Family::Mariadb => cases.extend(MARIADB),
-        Family::Mysql => {
+    match flavor {
+        Flavor::Mariadb => cases.extend(MARIADB),
+        Flavor::Mysql => {
             cases.extend((sql::version(&play.source()?).await? >= (9, 0)).then_some(VECTOR))
         }
     }
@@ -250,8 +250,8 @@ async fn copy_is_reported(play: &Playground) -> Result<()> {
 }
 
 /// Long keys in the opposite order: too many rows wait for their counterparts, so a second snapshot must name the rows.
-async fn rows_beyond_the_memory_limit_are_named(family: Family) -> Result<()> {
-    let play = Playground::start_with_postgres(family, &[]).await?;
+async fn rows_beyond_the_memory_limit_are_named(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_postgres(flavor, &[]).await?;
     let long: Vec<String> = (1..16).map(|number| format!("k{number:060}")).collect();
     let declare = |name: &String| format!("{name} CHAR(80) DEFAULT '{}',", "x".repeat(80));
     let (columns, key): (String, String) = (long.iter().map(declare).collect(), long.join(","));

@@ -1,9 +1,9 @@
 //! Users' views in PostgreSQL when the columns under them get other types.
 
 use crate::support::postgres::{Role, rows};
-use crate::support::{Context, Family, Playground, Result, ensure, on_one_family, sql};
+use crate::support::{Context, Flavor, Playground, Result, ensure, on_one_flavor, sql};
 
-on_one_family!(mariadb, Mariadb, a_view_gives_what_its_query_gives_or_is_refused);
+on_one_flavor!(mariadb, Mariadb, a_view_gives_what_its_query_gives_or_is_refused);
 
 /// Old type, new type, and a value that only the new one holds.
 const CHANGES: [(&str, &str, &str); 4] = [
@@ -14,8 +14,8 @@ const CHANGES: [(&str, &str, &str); 4] = [
 ];
 const EXPRESSIONS: [&str; 3] = ["coalesce(x, 0)", "greatest(x, 0::bigint)", "x"];
 
-async fn a_view_gives_what_its_query_gives_or_is_refused(family: Family) -> Result<()> {
-    let play = Playground::start_with_postgres(family, &[]).await?;
+async fn a_view_gives_what_its_query_gives_or_is_refused(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_postgres(flavor, &[]).await?;
     sql::run(&play.source()?, &["CREATE DATABASE d"]).await?;
     Box::pin(no_old_cast_is_kept(&play)).await.context("casts")?;
     let swap = "CREATE TABLE new_@ LIKE @; ALTER TABLE new_@ MODIFY x TEXT; INSERT INTO new_@ SELECT * FROM @; \

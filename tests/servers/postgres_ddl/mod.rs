@@ -5,13 +5,13 @@ mod partitions;
 mod random;
 mod script;
 
-use crate::support::{Family, Playground, Result, on_both_families, sql};
+use crate::support::{Flavor, Playground, Result, on_both_flavors, sql};
 use oracle::Oracle;
 
-on_both_families!(followed_schema_equals_the_servers);
+on_both_flavors!(followed_schema_equals_the_servers);
 
-async fn followed_schema_equals_the_servers(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--bare", "--replicas", "0"]).await?;
+async fn followed_schema_equals_the_servers(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--bare", "--replicas", "0"]).await?;
     let server = play.source()?;
     let mut oracle =
         Oracle::new(sql::connect(&server).await?, sql::connect(&server).await?).await?;

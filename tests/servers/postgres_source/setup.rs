@@ -7,13 +7,13 @@ use super::operators;
 use super::stock::{NOBODY, Programs, Stock, URL, Writer, with_logs};
 use crate::servers::setup::host::{Site, outcome};
 use crate::support::operator::all_registered;
-use crate::support::{Context, Family, Result, ensure, run};
+use crate::support::{Context, Flavor, Result, ensure, run};
 
 const REPLICATION_RULE: &str = "host replication repl 10.77.0.0/24 scram-sha-256\n";
 
 #[test]
 fn from_stock_servers_to_a_protected_cluster_and_back() {
-    run(Family::Mariadb, async |_| {
+    run(Flavor::Mariadb, async |_| {
         let names = ["db1", "db2", "db3", "db4", "db5"];
         let (site, programs) = (Site::new(&names).await?, Programs::find()?);
         let [db1, db2, db3, db4, db5] = names.map(|name| Stock::new(name, &site, &programs));
@@ -25,7 +25,7 @@ fn from_stock_servers_to_a_protected_cluster_and_back() {
 
 #[test]
 fn a_server_that_admits_only_tls_stays_so() {
-    run(Family::Mariadb, async |_| {
+    run(Flavor::Mariadb, async |_| {
         let (site, programs) = (Site::new(&["db1", "db2"]).await?, Programs::find()?);
         let mut hosts =
             [Stock::new("db1", &site, &programs)?, Stock::new("db2", &site, &programs)?];
@@ -37,7 +37,7 @@ fn a_server_that_admits_only_tls_stays_so() {
 /// Who can connect, and what the application's role can do, is as before `init`, but for the member's own address.
 #[test]
 fn a_server_is_no_worse_off() {
-    run(Family::Mariadb, async |_| {
+    run(Flavor::Mariadb, async |_| {
         let (site, programs) = (Site::new(&["db1", "db2"]).await?, Programs::find()?);
         let mut hosts =
             [Stock::new("db1", &site, &programs)?, Stock::new("db2", &site, &programs)?];

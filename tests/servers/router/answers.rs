@@ -4,9 +4,9 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row, Value};
 
 use super::{connect, limits, options, start};
-use crate::support::{Context, Family, Playground, Result, compare, ensure, on_both_families, sql};
+use crate::support::{Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, sql};
 
-on_both_families!(every_command_is_answered_as_by_a_server);
+on_both_flavors!(every_command_is_answered_as_by_a_server);
 
 /// What a statement is answered with, as far as a client can see.
 #[derive(Debug, PartialEq)]
@@ -117,8 +117,8 @@ const STATEMENTS: &[&str] = &[
     "SELECT * FROM a.t",
 ];
 
-async fn every_command_is_answered_as_by_a_server(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn every_command_is_answered_as_by_a_server(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let (source, router) = (play.source()?, play.router()?);
     let mut direct = sql::connect(&source).await?;
     let mut answers = Vec::new();

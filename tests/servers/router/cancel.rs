@@ -12,10 +12,10 @@ use super::{connect, options};
 use crate::support::operator::order;
 use crate::support::playground::{Router, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(kill_ends_what_is_meant);
+on_both_flavors!(kill_ends_what_is_meant);
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -33,8 +33,8 @@ struct Blocked {
     thread: u64,
 }
 
-async fn kill_ends_what_is_meant(family: Family) -> Result<()> {
-    let cluster = Cluster::start(family).await?;
+async fn kill_ends_what_is_meant(flavor: Flavor) -> Result<()> {
+    let cluster = Cluster::start(flavor).await?;
     let mut locks = Vec::new();
     for server in &cluster.servers {
         let mut lock = sql::connect(server).await?;
@@ -53,7 +53,7 @@ async fn kill_ends_what_is_meant(family: Family) -> Result<()> {
         only_with_the_privilege(&cluster, router).await.with_context(context)?;
     }
     killed_at_the_server(&cluster).await?;
-    a_client_leaves(&cluster, family).await?;
+    a_client_leaves(&cluster, flavor).await?;
     drop(locks);
     for bystander in bystanders {
         bystander.task.await?.1.context("a bystander")?;
@@ -65,8 +65,8 @@ async fn kill_ends_what_is_meant(family: Family) -> Result<()> {
 
 impl Cluster {
     /// Both routers also have `guest`, without privileges, and `twin`, with the account of the first user.
-    async fn start(family: Family) -> Result<Cluster> {
-        let play = Playground::start_pair(family, &["--routers", "2"]).await?;
+    async fn start(flavor: Flavor) -> Result<Cluster> {
+        let play = Playground::start_pair(flavor, &["--routers", "2"]).await?;
         let source = play.source()?;
         let guest = format!("CREATE USER guest IDENTIFIED BY '{}'", source.password);
         let table = "CREATE TABLE k.t (id INT PRIMARY KEY)";
@@ -237,7 +237,7 @@ async fn killed_at_the_server(cluster: &Cluster) -> Result<()> {
     cluster.failed(blocked).await.map(drop)
 }
 
-async fn a_client_leaves(cluster: &Cluster, family: Family) -> Result<()> {
+async fn a_client_leaves(cluster: &Cluster, flavor: Flavor) -> Result<()> {
     let router = &cluster.routers[0];
     let client = |statements: &[&str]| {
         let mut command = python()?;
@@ -250,7 +250,7 @@ async fn a_client_leaves(cluster: &Cluster, family: Family) -> Result<()> {
     holder.query_drop("DO GET_LOCK('held', 0)").await?;
     let mut waits = vec![r#"DO GET_LOCK("held", 600)"#];
     // MySQL does not look for the client while it waits for a table.
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         waits.extend(["ALTER TABLE k.t ADD late INT", "SELECT 0 FROM k.t"]);
     }
     for statement in waits {

@@ -12,10 +12,10 @@ use crate::servers::failover::verb;
 use crate::support::operator::promotable;
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, bail, compare, ensure, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, bail, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     sessions_outlive_their_connections,
     a_reset_holds_on_later_connections,
     a_parameter_is_sent_whole_or_not_at_all,
@@ -26,8 +26,8 @@ on_both_families!(
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-async fn sessions_outlive_their_connections(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &["--routers", "1"]).await?;
+async fn sessions_outlive_their_connections(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &["--routers", "1"]).await?;
     let (source, router) = (play.source()?, play.router()?);
     let mut idle = connect(&router).await?;
     idle.query_drop("CREATE DATABASE m").await?;
@@ -89,8 +89,8 @@ async fn sessions_outlive_their_connections(family: Family) -> Result<()> {
 }
 
 /// The session has no connection to any server yet when it is reset.
-async fn a_reset_holds_on_later_connections(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn a_reset_holds_on_later_connections(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let mut said: Vec<Option<String>> = Vec::new();
     let (source, router) = (play.source()?, play.router()?);
     for port in [source.port, router.port] {
@@ -105,8 +105,8 @@ async fn a_reset_holds_on_later_connections(family: Family) -> Result<()> {
 }
 
 /// `long_data.py` has the connection at the source end while it sends a parameter in parts.
-async fn a_parameter_is_sent_whole_or_not_at_all(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn a_parameter_is_sent_whole_or_not_at_all(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let (source, router) = (play.source()?, play.router()?);
     let create = "CREATE TABLE d.t (id INT PRIMARY KEY, v LONGBLOB)";
     sql::run(&source, &["CREATE DATABASE d", create]).await?;
@@ -122,9 +122,9 @@ async fn a_parameter_is_sent_whole_or_not_at_all(family: Family) -> Result<()> {
 }
 
 /// Its agent is cut off, so that nobody acknowledges a COMMIT there any more.
-async fn a_source_that_was_replaced_is_not_waited_for(family: Family) -> Result<()> {
+async fn a_source_that_was_replaced_is_not_waited_for(flavor: Flavor) -> Result<()> {
     let play =
-        Playground::start_with_witness(family, &["--routers", "1", "--promote", "auto"]).await?;
+        Playground::start_with_witness(flavor, &["--routers", "1", "--promote", "auto"]).await?;
     let router = play.router()?;
     let mut conn = connect(&router).await?;
     conn.query_drop("CREATE DATABASE g").await?;
@@ -140,9 +140,9 @@ async fn a_source_that_was_replaced_is_not_waited_for(family: Family) -> Result<
 }
 
 /// Its first statement could run anywhere, and there is only the source.
-async fn a_session_that_begins_with_a_set_can_write(family: Family) -> Result<()> {
+async fn a_session_that_begins_with_a_set_can_write(flavor: Flavor) -> Result<()> {
     let arguments = ["--replicas", "0", "--witnesses", "2", "--routers", "1"];
-    let play = Playground::start_with(family, &arguments).await?;
+    let play = Playground::start_with(flavor, &arguments).await?;
     let mut conn = connect(&play.router()?).await?;
     conn.query_drop("CREATE DATABASE b").await?;
     for (first, write) in [
@@ -159,10 +159,10 @@ async fn a_session_that_begins_with_a_set_can_write(family: Family) -> Result<()
 }
 
 /// The server takes no writes any more, and the transaction could never be committed.
-async fn a_transaction_is_told_of_a_switchover(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &["--routers", "1"]).await?;
+async fn a_transaction_is_told_of_a_switchover(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &["--routers", "1"]).await?;
     let source = play.source()?;
-    as_an_application(&source, family).await?;
+    as_an_application(&source, flavor).await?;
     let mut conn = connect(&play.router()?).await?;
     conn.query_drop("CREATE DATABASE o").await?;
     conn.query_drop("CREATE TABLE o.t (id INT PRIMARY KEY)").await?;
@@ -188,10 +188,10 @@ async fn a_transaction_is_told_of_a_switchover(family: Family) -> Result<()> {
 }
 
 /// Takes from the playground's user what lets it write at a server that is closed.
-pub async fn as_an_application(source: &Server, family: Family) -> Result<()> {
-    let privileges = match family {
-        Family::Mariadb => "READ_ONLY ADMIN",
-        Family::Mysql => "CONNECTION_ADMIN, SUPER",
+pub async fn as_an_application(source: &Server, flavor: Flavor) -> Result<()> {
+    let privileges = match flavor {
+        Flavor::Mariadb => "READ_ONLY ADMIN",
+        Flavor::Mysql => "CONNECTION_ADMIN, SUPER",
     };
     let revoke = format!("REVOKE {privileges} ON *.* FROM '{}'@'%'", source.user);
     sql::run(source, &[&revoke]).await

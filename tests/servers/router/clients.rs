@@ -9,9 +9,9 @@ use tokio::process::Command;
 
 use super::{start, start_reference};
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, compare, ensure, on_both_families};
+use crate::support::{Context, Flavor, Playground, Result, compare, ensure, on_both_flavors};
 
-on_both_families!(
+on_both_flavors!(
     the_command_line_says_the_same,
     pythons_libraries_say_the_same,
     nodes_libraries_say_the_same,
@@ -52,26 +52,26 @@ SHOW TABLES; SHOW CREATE TABLE t; EXPLAIN SELECT * FROM t WHERE id = 1;
 DROP DATABASE c;
 ";
 
-async fn the_command_line_says_the_same(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn the_command_line_says_the_same(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let (source, router) = (play.source()?, play.router()?);
     let direct = At::server(&source);
     let through = At { port: router.port, ..direct };
     for options in [&["--table", "--verbose"][..], &["--quick", "--column-type-info"], &["--xml"]] {
-        let expected = command_line(family, &direct, options).await?;
+        let expected = command_line(flavor, &direct, options).await?;
         ensure!(expected.contains("nonsense") && expected.len() > 300, "{expected}");
-        let said = command_line(family, &through, options).await?;
+        let said = command_line(flavor, &through, options).await?;
         ensure!(said == expected, "{options:?}:\n{said}\n---- at the server\n{expected}");
     }
     compare::all_equal(&play).await?;
     play.end().await
 }
 
-/// Runs the script in the family's own client.
-async fn command_line(family: Family, at: &At<'_>, options: &[&str]) -> Result<String> {
-    let mut command = match family {
-        Family::Mariadb => Command::new("mariadb"),
-        Family::Mysql => mysql()?,
+/// Runs the script in the flavor's own client.
+async fn command_line(flavor: Flavor, at: &At<'_>, options: &[&str]) -> Result<String> {
+    let mut command = match flavor {
+        Flavor::Mariadb => Command::new("mariadb"),
+        Flavor::Mysql => mysql()?,
     };
     command.args(["--no-defaults", "--force", "--protocol=tcp"]).args(options);
     command.args(["-h", at.host, "-u", at.user, "-P", &at.port.to_string()]);
@@ -135,8 +135,8 @@ pub async fn run_within(max: Duration, mut command: Command, input: &[u8]) -> Re
     Ok(format!("{}\n{}\n{}", text(&done.stdout), text(&done.stderr), done.status))
 }
 
-async fn pythons_libraries_say_the_same(family: Family) -> Result<()> {
-    say_the_same(family, &["pymysql", "connector", "connector-c", "mysqlclient"], || {
+async fn pythons_libraries_say_the_same(flavor: Flavor) -> Result<()> {
+    say_the_same(flavor, &["pymysql", "connector", "connector-c", "mysqlclient"], || {
         let mut command = python()?;
         command.arg(script("clients.py"));
         Ok(command)
@@ -144,8 +144,8 @@ async fn pythons_libraries_say_the_same(family: Family) -> Result<()> {
     .await
 }
 
-async fn nodes_libraries_say_the_same(family: Family) -> Result<()> {
-    say_the_same(family, &["mysql2", "mariadb"], || {
+async fn nodes_libraries_say_the_same(flavor: Flavor) -> Result<()> {
+    say_the_same(flavor, &["mysql2", "mariadb"], || {
         let mut command = Command::new("node");
         command.arg(script("clients.js")).env("NODE_PATH", cache()?.join("node/node_modules"));
         Ok(command)
@@ -155,7 +155,7 @@ async fn nodes_libraries_say_the_same(family: Family) -> Result<()> {
 
 /// Runs a program that takes a library's name and where to log in: at a server, and through the router.
 async fn say_the_same(
-    family: Family,
+    flavor: Flavor,
     libraries: &[&str],
     program: impl Fn() -> Result<Command>,
 ) -> Result<()> {
@@ -167,7 +167,7 @@ async fn say_the_same(
     };
     // LOAD DATA LOCAL is off by default on MySQL.
     let files = ["--server-option", "local_infile=ON"];
-    let reference = start_reference(family, &files).await?;
+    let reference = start_reference(flavor, &files).await?;
     let mut expected = Vec::new();
     for library in libraries {
         let said = output(library, &At::server(&reference.source()?)).await?;
@@ -176,7 +176,7 @@ async fn say_the_same(
     }
     reference.end().await?;
 
-    let play = Playground::start_pair(family, &[&["--routers", "1"], &files[..]].concat()).await?;
+    let play = Playground::start_pair(flavor, &[&["--routers", "1"], &files[..]].concat()).await?;
     let source = play.source()?;
     let through = At { port: play.router()?.port, ..At::server(&source) };
     for (library, expected) in libraries.iter().zip(expected) {

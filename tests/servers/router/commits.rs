@@ -14,10 +14,10 @@ use super::reads::pools;
 use crate::servers::failover::verb;
 use crate::support::playground::{PLIMSOLL, Router};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     an_ok_needs_the_quorum,
     a_reused_gtid_confirms_nothing,
     observe_mode_needs_no_agent
@@ -25,9 +25,9 @@ on_both_families!(
 
 const SOON: Duration = Duration::from_secs(60);
 
-async fn start(family: Family, level: &str) -> Result<Playground> {
+async fn start(flavor: Flavor, level: &str) -> Result<Playground> {
     let play =
-        Playground::start_with_witness(family, &["--routers", "1", "--consistency", level]).await?;
+        Playground::start_with_witness(flavor, &["--routers", "1", "--consistency", level]).await?;
     let setup = [
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY)",
@@ -96,9 +96,9 @@ async fn all_hear(router: &Router, base: u32, ok: bool) -> Result<()> {
     Ok(())
 }
 
-async fn an_ok_needs_the_quorum(family: Family) -> Result<()> {
+async fn an_ok_needs_the_quorum(flavor: Flavor) -> Result<()> {
     // Without a quorum, the driver's strong read at login would fail before any write is tried.
-    let play = start(family, "session").await?;
+    let play = start(flavor, "session").await?;
     let (source, router) = (play.source()?, play.router()?);
     all_hear(&router, 100, true).await?;
     let token = http::token(&source.agent.http).await?;
@@ -117,7 +117,7 @@ async fn an_ok_needs_the_quorum(family: Family) -> Result<()> {
     .await?;
     connect(&router).await?.query_drop(kill).await?;
     ensure!(sql::number(&source, look).await? == 1, "the KILL has released the commit");
-    sql::unprotect(&source, family).await?;
+    sql::unprotect(&source, flavor).await?;
     all_hear(&router, 200, false).await?;
     let heard = cancelled.await?;
     ensure!(matches!(&heard, Err(Error::Server(error)) if error.state == "08007"), "{heard:?}");
@@ -147,11 +147,11 @@ async fn an_ok_needs_the_quorum(family: Family) -> Result<()> {
 }
 
 /// After a reset of the binlog, new commits get the GTIDs of transactions that the quorum has.
-async fn a_reused_gtid_confirms_nothing(family: Family) -> Result<()> {
+async fn a_reused_gtid_confirms_nothing(flavor: Flavor) -> Result<()> {
     let reset =
-        if family == Family::Mysql { "RESET BINARY LOGS AND GTIDS" } else { "RESET MASTER" };
+        if flavor == Flavor::Mysql { "RESET BINARY LOGS AND GTIDS" } else { "RESET MASTER" };
     for is_agent_frozen in [true, false] {
-        let play = start(family, "strong").await?;
+        let play = start(flavor, "strong").await?;
         let (source, mut conn) = (play.source()?, connect(&play.router()?).await?);
         for id in 1..=20 {
             conn.query_drop(format!("INSERT INTO d.t VALUES ({id})")).await?;
@@ -159,7 +159,7 @@ async fn a_reused_gtid_confirms_nothing(family: Family) -> Result<()> {
         if is_agent_frozen {
             play.signal("s1-agent", Signal::Stop).await?;
         }
-        sql::unprotect(&source, family).await?;
+        sql::unprotect(&source, flavor).await?;
         sql::run(&source, &[reset]).await?;
         // The agent may hold it instead.
         let insert = conn.query_drop("INSERT INTO d.t VALUES (21)");
@@ -191,8 +191,8 @@ async fn every_level_is_served(conn: &mut Conn, token: &str, id: u32) -> Result<
     Ok(())
 }
 
-async fn observe_mode_needs_no_agent(family: Family) -> Result<()> {
-    let play = start(family, "strong").await?;
+async fn observe_mode_needs_no_agent(flavor: Flavor) -> Result<()> {
+    let play = start(flavor, "strong").await?;
     let (source, router) = (play.source()?, play.router()?);
     statements_keep_their_meaning(connect(&router).await?).await?;
     verb(&play, &["protect", "off"]).await?;

@@ -5,15 +5,15 @@ use mysql_async::prelude::Queryable;
 
 use super::{options, start};
 use crate::support::playground::Server;
-use crate::support::{Family, Result, ensure, on_both_families, programs, sql};
+use crate::support::{Flavor, Result, ensure, on_both_flavors, programs, sql};
 
-on_both_families!(a_client_may_compress);
+on_both_flavors!(a_client_may_compress);
 
 /// Around the limits of an uncompressed frame, of a batch, and of a packet.
 const LENGTHS: [usize; 7] = [0, 45, 46, 65_531, 70_000, 0xff_fffb, 0x100_0010];
 
-async fn a_client_may_compress(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn a_client_may_compress(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let (source, router) = (play.source()?, play.router()?);
     for server in [source.clone(), play.server("s2")?] {
         sql::run(&server, &["SET GLOBAL local_infile = 1, GLOBAL max_allowed_packet = 67108864"])
@@ -38,7 +38,7 @@ async fn a_client_may_compress(family: Family) -> Result<()> {
          SELECT SUM(n) FROM d.t; SELECT * FROM d.t",
         file.display()
     );
-    let zstd = (family == Family::Mysql).then_some("--compression-algorithms=zstd");
+    let zstd = (flavor == Flavor::Mysql).then_some("--compression-algorithms=zstd");
     for option in ["--compress"].into_iter().chain(zstd) {
         let mut said = Vec::new();
         for port in [source.port, router.port] {
@@ -49,7 +49,7 @@ async fn a_client_may_compress(family: Family) -> Result<()> {
         ensure!(said[0].contains("6172835000") && said[0] == said[1], "{option}: {:.300}", said[1]);
     }
     // MySQL's client refuses to connect without zstd. MariaDB's would go on without compression.
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         let mut client = programs::tool(&Server { port: router.port, ..source }, "", "mariadb")?;
         let status = programs::run(client.args(["--compress", "-e", "status"])).await?;
         ensure!(status.contains("Compressed"), "{status}");

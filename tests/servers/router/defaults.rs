@@ -13,16 +13,16 @@ use tokio::net::TcpStream;
 
 use super::reads::tokens::status;
 use super::{connect, options};
-use crate::support::{Context, Family, Playground, Result, ensure, http, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, ensure, http, sql, wait};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const READ: &str = "SELECT FROM_UNIXTIME(86400), 1 / 3, MONTHNAME('2020-03-01'), WEEK('2021-01-01'), \
     1 || 0, (SELECT GROUP_CONCAT(a) FROM (SELECT 'abcdefghijkl' AS a) t)";
 
 /// Changes the global variables of a source and its replica s2.
-pub async fn check(play: &Playground, family: Family) -> Result<()> {
+pub async fn check(play: &Playground, flavor: Flavor) -> Result<()> {
     the_process_list_has_the_login_id(play).await?;
-    sessions_have_the_defaults_of_their_login(play, family).await?;
+    sessions_have_the_defaults_of_their_login(play, flavor).await?;
     the_greeting_has_the_default_autocommit(play).await?;
     pings_keep_a_snapshot(play).await?;
     wait_timeout_ends_a_session(play).await
@@ -83,7 +83,7 @@ async fn agree(routed: &mut Conn, direct: &mut Conn) -> Result<()> {
 
 async fn sessions_have_the_defaults_of_their_login(
     play: &Playground,
-    family: Family,
+    flavor: Flavor,
 ) -> Result<()> {
     let (source, router) = (play.source()?, play.router()?);
     // With these the driver sends nothing, so the session has no server connection yet.
@@ -99,9 +99,9 @@ async fn sessions_have_the_defaults_of_their_login(
         .await
     };
     over_http("\"0.3333\"").await?;
-    let own = match family {
-        Family::Mariadb => "SET GLOBAL default_regex_flags='DOTALL', max_statement_time=99.5",
-        Family::Mysql => "SET GLOBAL block_encryption_mode='aes-256-ecb', max_execution_time=99000",
+    let own = match flavor {
+        Flavor::Mariadb => "SET GLOBAL default_regex_flags='DOTALL', max_statement_time=99.5",
+        Flavor::Mysql => "SET GLOBAL block_encryption_mode='aes-256-ecb', max_execution_time=99000",
     };
     let at_replica = "SET GLOBAL default_week_format=3, max_join_size=1000000, sql_notes=0";
     sql::run(&play.server("s2")?, &[own, at_replica]).await?;

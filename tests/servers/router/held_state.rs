@@ -9,7 +9,7 @@ use mysql_async::{Conn, Error, Row, Value};
 use super::connect;
 use super::reads::tokens::status;
 use crate::support::playground::{Router, Server};
-use crate::support::{Context, Family, Playground, Result, bail, compare, ensure, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, bail, compare, ensure, sql, wait};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -98,15 +98,15 @@ const AT_SOURCE: &str = "SELECT @@sql_mode, @@time_zone, @@wait_timeout, @@optim
     @@collation_connection, @@sql_select_limit, CURRENT_ROLE(), DATABASE(), @a, @b, \
     IF(@a IS NULL, NULL, COLLATION(@a))";
 
-fn for_flavor(sql: &str, family: Family) -> String {
-    let prefix = if family == Family::Mariadb { "tx" } else { "transaction" };
+fn for_flavor(sql: &str, flavor: Flavor) -> String {
+    let prefix = if flavor == Flavor::Mariadb { "tx" } else { "transaction" };
     sql.replace("ISOLATION_VARIABLE", &format!("{prefix}_isolation"))
         .replace("READ_ONLY_VARIABLE", &format!("{prefix}_read_only"))
 }
 
-async fn run(conn: &mut Conn, script: &str, family: Family) -> Result<()> {
+async fn run(conn: &mut Conn, script: &str, flavor: Flavor) -> Result<()> {
     conn.query_drop("USE h").await?;
-    for statement in for_flavor(script, family).split('|') {
+    for statement in for_flavor(script, flavor).split('|') {
         let done = match statement.strip_prefix('?') {
             Some(sql) if sql.contains('?') => conn.exec_drop(sql, (PARAMETER,)).await,
             Some(sql) => conn.exec_drop(sql, ()).await,
@@ -117,68 +117,68 @@ async fn run(conn: &mut Conn, script: &str, family: Family) -> Result<()> {
     Ok(())
 }
 
-async fn row(conn: &mut Conn, sql: &str, family: Family) -> Result<Vec<Value>> {
-    let row: Option<Row> = conn.query_first(for_flavor(sql, family)).await?;
+async fn row(conn: &mut Conn, sql: &str, flavor: Flavor) -> Result<Vec<Value>> {
+    let row: Option<Row> = conn.query_first(for_flavor(sql, flavor)).await?;
     Ok(row.context("no row")?.unwrap())
 }
 
 /// Sessions that wait for a switchover.
 pub struct Sessions {
-    family: Family,
+    flavor: Flavor,
     /// With what a direct connection shows after the same script.
     free: Vec<(Script, Conn, Vec<Value>)>,
     bound: Vec<(Script, Conn)>,
 }
 
-pub async fn before_switchover(play: &Playground, family: Family) -> Result<Sessions> {
+pub async fn before_switchover(play: &Playground, flavor: Flavor) -> Result<Sessions> {
     let (source, router) = (play.source()?, play.router()?);
     let mut admin = sql::connect(&source).await?;
     for statement in SCHEMA {
-        admin.query_drop(for_flavor(statement, family)).await.context(*statement)?;
+        admin.query_drop(for_flavor(statement, flavor)).await.context(*statement)?;
     }
     admin.query_drop(format!("GRANT clerk TO '{}'@'%'", source.user)).await?;
     compare::caught_up(play).await?;
-    read_at_replica(&mut connect(&router).await?, &source, "SELECT * FROM h.v", family).await?;
+    read_at_replica(&mut connect(&router).await?, &source, "SELECT * FROM h.v", flavor).await?;
     for server in [source.clone(), play.server("s2")?] {
         sql::run(&server, &SHOW_SESSION).await?;
     }
 
-    let mut sessions = Sessions { family, free: Vec::new(), bound: Vec::new() };
+    let mut sessions = Sessions { flavor, free: Vec::new(), bound: Vec::new() };
     for script in FREE.iter().chain(FREE_IF_ASKED) {
         let mut direct = sql::connect(&source).await?;
-        run(&mut direct, script, family).await?;
-        let at_replica = row(&mut direct, AT_REPLICA, family).await?;
-        let at_source = row(&mut direct, AT_SOURCE, family).await?;
+        run(&mut direct, script, flavor).await?;
+        let at_replica = row(&mut direct, AT_REPLICA, flavor).await?;
+        let at_source = row(&mut direct, AT_SOURCE, flavor).await?;
         // One session stays idle, and one reads and then loses its source connection.
         let mut idle = connect(&router).await?;
-        run(&mut idle, script, family).await?;
-        let (mut reader, id) = session(&router, script, family).await?;
+        run(&mut idle, script, flavor).await?;
+        let (mut reader, id) = session(&router, script, flavor).await?;
         let read =
-            read_at_replica(&mut reader, &source, AT_REPLICA, family).await.context(*script)?;
+            read_at_replica(&mut reader, &source, AT_REPLICA, flavor).await.context(*script)?;
         ensure!(read == at_replica, "{script}: {read:?} at the replica, not {at_replica:?}");
         if FREE.contains(script) {
             kill(&mut admin, id).await?;
-            let now = row(&mut reader, AT_SOURCE, family).await.context(*script)?;
+            let now = row(&mut reader, AT_SOURCE, flavor).await.context(*script)?;
             ensure!(now == at_source, "{script}: {now:?} after KILL, not {at_source:?}");
         }
         sessions.free.push((script, idle, at_source));
     }
     for (index, script) in BOUND.iter().chain(&["LOCK TABLES t READ"]).enumerate() {
-        let (mut conn, id) = session(&router, script, family).await?;
+        let (mut conn, id) = session(&router, script, flavor).await?;
         kill(&mut admin, id).await?;
         fails(&mut conn, index, "PLM847").await.context(*script)?;
     }
     for script in BOUND {
-        sessions.bound.push((script, session(&router, script, family).await?.0));
+        sessions.bound.push((script, session(&router, script, flavor).await?.0));
     }
-    a_lost_transaction_fails_the_ping_and_the_statement(&router, &mut admin, family).await?;
-    set_transaction_waits_for_a_transaction(&router, family).await?;
-    the_source_connection_hears_of_other_commands(&router, &source, family).await?;
+    a_lost_transaction_fails_the_ping_and_the_statement(&router, &mut admin, flavor).await?;
+    set_transaction_waits_for_a_transaction(&router, flavor).await?;
+    the_source_connection_hears_of_other_commands(&router, &source, flavor).await?;
     Ok(sessions)
 }
 
 pub async fn after_switchover(sessions: Sessions, source: &Server) -> Result<()> {
-    let Sessions { family, free, bound } = sessions;
+    let Sessions { flavor, free, bound } = sessions;
     for (script, mut conn, expected) in free {
         // The router learns of the new source a moment after the coordinator.
         wait::until("the router knows the new source", PATIENCE, async || {
@@ -187,7 +187,7 @@ pub async fn after_switchover(sessions: Sessions, source: &Server) -> Result<()>
         })
         .await?;
         conn.ping().await.context(script)?;
-        let now = row(&mut conn, AT_SOURCE, family).await.context(script)?;
+        let now = row(&mut conn, AT_SOURCE, flavor).await.context(script)?;
         ensure!(now == expected, "{script}: {now:?} on the new source, not {expected:?}");
     }
     for (index, (script, mut conn)) in bound.into_iter().enumerate() {
@@ -197,10 +197,10 @@ pub async fn after_switchover(sessions: Sessions, source: &Server) -> Result<()>
 }
 
 /// A session that has run the script, and the id of its source connection.
-async fn session(router: &Router, script: &str, family: Family) -> Result<(Conn, u64)> {
+async fn session(router: &Router, script: &str, flavor: Flavor) -> Result<(Conn, u64)> {
     let mut conn = connect(router).await?;
     let id = conn.query_first("SELECT CONNECTION_ID()").await?.context("no id")?;
-    run(&mut conn, script, family).await?;
+    run(&mut conn, script, flavor).await?;
     Ok((conn, id))
 }
 
@@ -208,10 +208,10 @@ async fn read_at_replica(
     conn: &mut Conn,
     source: &Server,
     sql: &str,
-    family: Family,
+    flavor: Flavor,
 ) -> Result<Vec<Value>> {
     wait::until("the session reads at the replica", PATIENCE, async || {
-        let read = row(conn, sql, family).await?;
+        let read = row(conn, sql, flavor).await?;
         ensure!(status(conn, "last_statement_at").await? != source.name, "it read at the source");
         Ok(read)
     })
@@ -244,10 +244,10 @@ async fn fails(conn: &mut Conn, kind: usize, code: &str) -> Result<()> {
 async fn a_lost_transaction_fails_the_ping_and_the_statement(
     router: &Router,
     admin: &mut Conn,
-    family: Family,
+    flavor: Flavor,
 ) -> Result<()> {
     let (mut conn, id) =
-        session(router, "SET autocommit=0|INSERT INTO t VALUES (1)", family).await?;
+        session(router, "SET autocommit=0|INSERT INTO t VALUES (1)", flavor).await?;
     kill(admin, id).await?;
     fails(&mut conn, 0, "PLM846").await?;
     fails(&mut conn, 1, "PLM846").await?;
@@ -259,25 +259,25 @@ async fn a_lost_transaction_fails_the_ping_and_the_statement(
 }
 
 /// The read of `t` uses the characteristic up, and the statements before it do not.
-async fn set_transaction_waits_for_a_transaction(router: &Router, family: Family) -> Result<()> {
+async fn set_transaction_waits_for_a_transaction(router: &Router, flavor: Flavor) -> Result<()> {
     let script = "SET TRANSACTION READ ONLY|SELECT 1|DO 0|!INSERT INTO triggers (id) VALUES (1)\
                   |SELECT * FROM t|INSERT INTO triggers (id) VALUES (1)";
-    session(router, script, family).await.map(drop)
+    session(router, script, flavor).await.map(drop)
 }
 
 /// Any packet restarts `wait_timeout`. Counting them needs no clock.
 async fn the_source_connection_hears_of_other_commands(
     router: &Router,
     source: &Server,
-    family: Family,
+    flavor: Flavor,
 ) -> Result<()> {
     async fn received(conn: &mut Conn) -> Result<u64> {
         let row: Option<(String, u64)> =
             conn.query_first("SHOW SESSION STATUS LIKE 'Bytes_received'").await?;
         Ok(row.context("no Bytes_received")?.1)
     }
-    let (mut conn, _) = session(router, "DO GET_LOCK('alive', 0)", family).await?;
-    read_at_replica(&mut conn, source, "SELECT 1", family).await?;
+    let (mut conn, _) = session(router, "DO GET_LOCK('alive', 0)", flavor).await?;
+    read_at_replica(&mut conn, source, "SELECT 1", flavor).await?;
     // At most the header, the command, an empty list of query attributes, and the SQL.
     let own = 4 + 1 + 2 + "SHOW SESSION STATUS LIKE 'Bytes_received'".len() as u64;
     let start = received(&mut conn).await?;

@@ -11,9 +11,9 @@ use mysql_async::Error;
 use mysql_async::prelude::Queryable;
 
 use super::{connect, options, start};
-use crate::support::{Context, Family, Result, ensure, on_both_families, sql};
+use crate::support::{Context, Flavor, Result, ensure, on_both_flavors, sql};
 
-on_both_families!(strangers_are_not_noticed);
+on_both_flavors!(strangers_are_not_noticed);
 
 /// The session goes on until it has run this many, and as many strangers have connected.
 const STATEMENTS: u32 = 200;
@@ -22,8 +22,8 @@ const HALF_OPEN: usize = 100;
 /// What the router may take on meanwhile.
 const GROWTH_MAX: u64 = 64 << 20;
 
-async fn strangers_are_not_noticed(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn strangers_are_not_noticed(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let router = play.router()?;
     let mut there = connect(&router).await?;
     there.query_drop("CREATE DATABASE h").await?;

@@ -28,21 +28,21 @@ mod switchover;
 use mysql_async::{Conn, OptsBuilder};
 
 use crate::support::playground::Router;
-use crate::support::{Family, Playground, Result, sql};
+use crate::support::{Flavor, Playground, Result, sql};
 
 /// A source and a replica, with one router before them.
-async fn start(family: Family) -> Result<Playground> {
-    Playground::start_pair(family, &["--routers", "1"]).await
+async fn start(flavor: Flavor) -> Result<Playground> {
+    Playground::start_pair(flavor, &["--routers", "1"]).await
 }
 
 /// The same, for tests of tokens and of the level `session`, whose faults a strong read would hide.
-async fn start_at_session_level(family: Family) -> Result<Playground> {
-    Playground::start_pair(family, &["--routers", "1", "--consistency", "session"]).await
+async fn start_at_session_level(flavor: Flavor) -> Result<Playground> {
+    Playground::start_pair(flavor, &["--routers", "1", "--consistency", "session"]).await
 }
 
 /// A server alone, to compare the router's answers with. Its writes are not replicated, which saves time.
-async fn start_reference(family: Family, arguments: &[&str]) -> Result<Playground> {
-    Playground::start_with(family, &[&["--bare", "--replicas", "0"], arguments].concat()).await
+async fn start_reference(flavor: Flavor, arguments: &[&str]) -> Result<Playground> {
+    Playground::start_with(flavor, &[&["--bare", "--replicas", "0"], arguments].concat()).await
 }
 
 fn options(router: &Router) -> OptsBuilder {

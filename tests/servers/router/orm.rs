@@ -7,9 +7,9 @@ use tokio::process::Command;
 use super::clients::{At, cache, run_within, same_lines};
 use super::{start, start_reference};
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Result, compare, ensure, on_both_families, sql};
+use crate::support::{Context, Flavor, Result, compare, ensure, on_both_flavors, sql};
 
-on_both_families!(an_orms_own_tests_end_the_same);
+on_both_flavors!(an_orms_own_tests_end_the_same);
 
 /// What the tests want to find.
 const DATABASES: [&str; 3] = ["test", "test_schema", "test_schema_2"];
@@ -18,15 +18,15 @@ const TESTS_MAX: Duration = Duration::from_secs(270);
 /// One test reads on one connection what it has written on another.
 const STRONG: &str = "&init_command=SET%20plimsoll_consistency%3D'strong'";
 
-async fn an_orms_own_tests_end_the_same(family: Family) -> Result<()> {
-    let reference = start_reference(family, &[]).await?;
+async fn an_orms_own_tests_end_the_same(flavor: Flavor) -> Result<()> {
+    let reference = start_reference(flavor, &[]).await?;
     let alone = reference.source()?;
-    let expected = tests(family, &alone, &At::server(&alone), "").await?;
+    let expected = tests(flavor, &alone, &At::server(&alone), "").await?;
     reference.end().await?;
-    let play = start(family).await?;
+    let play = start(flavor).await?;
     let source = play.source()?;
     let through = At { port: play.router()?.port, ..At::server(&source) };
-    let outcomes = tests(family, &source, &through, STRONG).await?;
+    let outcomes = tests(flavor, &source, &through, STRONG).await?;
     let passed = expected.lines().filter(|line| line.starts_with("PASSED")).count();
     println!("{passed} tests pass at the server");
     ensure!(passed > 100, "{expected}");
@@ -36,14 +36,14 @@ async fn an_orms_own_tests_end_the_same(family: Family) -> Result<()> {
 }
 
 /// One line for each test.
-async fn tests(family: Family, source: &Server, at: &At<'_>, options: &str) -> Result<String> {
+async fn tests(flavor: Flavor, source: &Server, at: &At<'_>, options: &str) -> Result<String> {
     let create = DATABASES.map(|name| format!("CREATE DATABASE {name} CHARACTER SET utf8mb4"));
     sql::run(source, &create.each_ref().map(String::as_str)).await?;
     let At { host, port, user, password } = at;
     let login = format!("{user}:{password}@{host}:{port}/test?charset=utf8mb4{options}");
     let mut command = Command::new(cache()?.join("orm/bin/python"));
     command.args(["-m", "pytest", "-p", "no:cacheprovider", "--quiet", "--tb=no", "-rpfEsxX"]);
-    command.args(["--dburi", &format!("{family}+pymysql://{login}"), "test_suite.py"]);
+    command.args(["--dburi", &format!("{flavor}+pymysql://{login}"), "test_suite.py"]);
     // Lines are not cut off, and nothing is written beside the sources.
     command
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/servers/router/orm"))

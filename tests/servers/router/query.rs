@@ -10,10 +10,10 @@ use super::clients::cache;
 use crate::support::operator::SOON;
 use crate::support::playground::Router;
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     answers_are_typed_and_never_stale,
     a_write_with_a_key_runs_once,
     transactions_hold_until_they_end,
@@ -77,9 +77,9 @@ pub async fn query(
     post(router, "/v1/query", json!({ "sql": sql, "params": params }), headers).await
 }
 
-async fn start(family: Family, replicas: &str, routers: &str) -> Result<(Playground, Vec<Router>)> {
+async fn start(flavor: Flavor, replicas: &str, routers: &str) -> Result<(Playground, Vec<Router>)> {
     let play = Playground::start_with(
-        family,
+        flavor,
         &["--replicas", replicas, "--routers", routers, "--consistency", "session"],
     )
     .await?;
@@ -94,8 +94,8 @@ async fn start(family: Family, replicas: &str, routers: &str) -> Result<(Playgro
 const INSERT: &str = "INSERT INTO shop.t (v) VALUES (?)";
 const COUNT: &str = "SELECT COUNT(*) FROM shop.t";
 
-async fn answers_are_typed_and_never_stale(family: Family) -> Result<()> {
-    let (play, routers) = start(family, "2", "2").await?;
+async fn answers_are_typed_and_never_stale(flavor: Flavor) -> Result<()> {
+    let (play, routers) = start(flavor, "2", "2").await?;
     let insert = "INSERT INTO shop.t (v, d, n, b, at) VALUES (?, ?, ?, ?, '2026-01-02 03:04:05.6')";
     let params = json!(["it's ?", "1.50", 7, { "base64": "/w==" }]);
     let written = query(&routers[0], insert, params, &[]).await?.ok()?;
@@ -138,7 +138,7 @@ async fn answers_are_typed_and_never_stale(family: Family) -> Result<()> {
         }
     }
 
-    hidden_session_state(&play, &routers, family).await?;
+    hidden_session_state(&play, &routers, flavor).await?;
 
     let long = "SELECT a.id, REPEAT('x', 100) FROM shop.t a, shop.t b, shop.t c";
     let long = query(&routers[0], long, json!([]), &[]).await?.ok()?;
@@ -150,9 +150,9 @@ async fn answers_are_typed_and_never_stale(family: Family) -> Result<()> {
 }
 
 /// A view or a virtual column that depends on the session is read at the source.
-async fn hidden_session_state(play: &Playground, routers: &[Router], family: Family) -> Result<()> {
+async fn hidden_session_state(play: &Playground, routers: &[Router], flavor: Flavor) -> Result<()> {
     let mut objects = vec![("VIEW", "here", "AS SELECT CONNECTION_ID() AS id")];
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         objects.push(("TABLE", "computed", "(n INT, id BIGINT AS (CONNECTION_ID()))"));
     }
     for (kind, name, definition) in objects {
@@ -183,8 +183,8 @@ async fn refusals(router: &Router) -> Result<()> {
     Ok(())
 }
 
-async fn a_write_with_a_key_runs_once(family: Family) -> Result<()> {
-    let (play, routers) = start(family, "1", "2").await?;
+async fn a_write_with_a_key_runs_once(flavor: Flavor) -> Result<()> {
+    let (play, routers) = start(flavor, "1", "2").await?;
     let key = [("Idempotency-Key", "order-7")];
     // At once, at both routers: one runs, the others get its answer.
     let asked = (0..8).map(|index| {
@@ -227,8 +227,8 @@ async fn a_write_with_a_key_runs_once(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn transactions_hold_until_they_end(family: Family) -> Result<()> {
-    let (play, routers) = start(family, "1", "1").await?;
+async fn transactions_hold_until_they_end(flavor: Flavor) -> Result<()> {
+    let (play, routers) = start(flavor, "1", "1").await?;
     let router = &routers[0];
     let begin = async |body| -> Result<String> {
         let begun = post(router, "/v1/transactions", body, &[]).await?.ok()?;
@@ -269,13 +269,13 @@ async fn transactions_hold_until_they_end(family: Family) -> Result<()> {
 }
 
 /// The operator sets the cluster up anew, under the same name: what was written before is not there.
-async fn tokens_of_a_cluster_that_was_given_up_are_refused_by_name(family: Family) -> Result<()> {
-    let (before, routers) = start(family, "1", "1").await?;
+async fn tokens_of_a_cluster_that_was_given_up_are_refused_by_name(flavor: Flavor) -> Result<()> {
+    let (before, routers) = start(flavor, "1", "1").await?;
     let written = query(&routers[0], INSERT, json!(["a"]), &[]).await?.ok()?;
     let token = written.token.context("a write without a token")?;
     before.end().await?;
 
-    let (play, routers) = start(family, "1", "1").await?;
+    let (play, routers) = start(flavor, "1", "1").await?;
     let router = &routers[0];
     let named = |told: &str| -> Result<()> {
         ensure!(told.contains("PLM825") && told.contains("the token is from epoch"), "{told}");
@@ -316,8 +316,8 @@ const CHECKS: &str = "status_code_conformance,content_type_conformance,response_
                       response_schema_conformance,unsupported_method";
 
 /// A tester asks whatever `schemas/openapi.json` allows, and much that it does not.
-async fn the_description_holds(family: Family) -> Result<()> {
-    let (play, routers) = start(family, "1", "1").await?;
+async fn the_description_holds(flavor: Flavor) -> Result<()> {
+    let (play, routers) = start(flavor, "1", "1").await?;
     let mut tester = Command::new(cache()?.join("python/bin/schemathesis"));
     tester.args(["run", &format!("http://{}/v1/openapi.json", routers[0].http)]);
     tester.args(["--checks", CHECKS, "--phases", "examples,coverage,fuzzing", "--warnings", "off"]);

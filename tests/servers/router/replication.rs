@@ -8,10 +8,10 @@ use serde_json::json;
 use super::raw_client::{Login, Packet, RawClient, Reply};
 use super::{account, connect, start};
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, http, on_both_families, sql,
+    Context, Flavor, Playground, Result, compare, ensure, http, on_both_flavors, sql,
 };
 
-on_both_families!(no_write_bypasses_the_binlog);
+on_both_flavors!(no_write_bypasses_the_binlog);
 
 /// In a script `|` separates packets, `?` marks a prepared statement, and WRITE inserts a row.
 const REPLICATED: &[&str] = &[
@@ -82,12 +82,12 @@ async fn is_refused(play: &Playground, script: &str, words: &str) -> Result<()> 
     Ok(())
 }
 
-async fn no_write_bypasses_the_binlog(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn no_write_bypasses_the_binlog(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let (source, replica, router) = (play.source()?, play.server("s2")?, play.router()?);
     sql::run(&source, &["CREATE DATABASE r"]).await?;
     run(&play, SCHEMA).await??;
-    let own = if family == Family::Mysql { REPLICATED_MYSQL } else { REPLICATED_MARIADB };
+    let own = if flavor == Flavor::Mysql { REPLICATED_MYSQL } else { REPLICATED_MARIADB };
     for (rows, script) in (1..).zip(REPLICATED.iter().chain(own)) {
         run(&play, script).await?.context(*script)?;
         compare::caught_up(&play).await?;
@@ -96,7 +96,7 @@ async fn no_write_bypasses_the_binlog(family: Family) -> Result<()> {
             "not replicated: {script}"
         );
     }
-    let gtids = sql::gtids(&source, family).await?;
+    let gtids = sql::gtids(&source, flavor).await?;
     ensure!(!gtids.contains("aaaaaaaa"), "{gtids}");
 
     for (script, words) in REFUSED {
@@ -125,9 +125,9 @@ async fn no_write_bypasses_the_binlog(family: Family) -> Result<()> {
         "the session goes on without a binlog"
     );
 
-    ensure!(sql::gtids(&source, family).await? == gtids, "a refused packet has run");
+    ensure!(sql::gtids(&source, flavor).await? == gtids, "a refused packet has run");
     compare::all_equal(&play).await?;
     drop((raw, conn));
-    super::defaults::check(&play, family).await?;
+    super::defaults::check(&play, flavor).await?;
     play.end().await
 }

@@ -12,11 +12,11 @@ use crate::servers::failover::{follows, succeeded, verb};
 use crate::support::operator::promotable;
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
     verify, wait,
 };
 
-on_both_families!(unusual_globals_change_nothing, a_change_of_source_resets_the_old_role);
+on_both_flavors!(unusual_globals_change_nothing, a_change_of_source_resets_the_old_role);
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -41,9 +41,9 @@ async fn query<T: FromRow + Send + 'static>(
     Ok(rows)
 }
 
-async fn unusual_globals_change_nothing(family: Family) -> Result<()> {
+async fn unusual_globals_change_nothing(flavor: Flavor) -> Result<()> {
     let arguments = ["--replicas", "1", "--witnesses", "1", "--routers", "1"];
-    let play = Playground::start_with(family, &arguments).await?;
+    let play = Playground::start_with(flavor, &arguments).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     let setup = [
         "CREATE DATABASE d",
@@ -61,11 +61,11 @@ async fn unusual_globals_change_nothing(family: Family) -> Result<()> {
     let altered: Vec<String> = sql::rows(&s2, altered).await?;
     ensure!(altered == ["e"], "ALTER DATABASE without a name changed {altered:?}");
 
-    let own: &[&str] = match family {
-        Family::Mariadb => {
+    let own: &[&str] = match flavor {
+        Flavor::Mariadb => {
             &["sql_mode='ORACLE,EMPTY_STRING_IS_NULL'", "idle_transaction_timeout=1"]
         }
-        Family::Mysql => &["sql_mode='ANSI,NO_BACKSLASH_ESCAPES'", "sql_require_primary_key=1"],
+        Flavor::Mysql => &["sql_mode='ANSI,NO_BACKSLASH_ESCAPES'", "sql_require_primary_key=1"],
     };
     let common = [
         "autocommit=0",
@@ -80,8 +80,8 @@ async fn unusual_globals_change_nothing(family: Family) -> Result<()> {
     ];
     let mut admins = [sql::connect(&s1).await?, sql::connect(&s2).await?];
     // Privileged accounts skip init_connect.
-    as_an_application(&s1, family).await?;
-    if family == Family::Mariadb {
+    as_an_application(&s1, flavor).await?;
+    if flavor == Flavor::Mariadb {
         sql::run(&s1, &[&format!("REVOKE SUPER, CONNECTION ADMIN ON *.* FROM '{}'@'%'", s1.user)])
             .await?;
     }
@@ -118,9 +118,9 @@ const DEFINITIONS: &str = "SELECT CONCAT_WS(' ', event_name, definer, sql_mode, 
     collation_connection, status) FROM information_schema.events WHERE event_name <> 'once' ORDER BY 1";
 const ENABLED: &str = "SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'";
 
-async fn a_change_of_source_resets_the_old_role(family: Family) -> Result<()> {
+async fn a_change_of_source_resets_the_old_role(flavor: Flavor) -> Result<()> {
     let arguments = ["--replicas", "1", "--witnesses", "1", "--routers", "1"];
-    let play = Playground::start_with(family, &arguments).await?;
+    let play = Playground::start_with(flavor, &arguments).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     let setup = [
         "CREATE DATABASE d",
@@ -136,7 +136,7 @@ async fn a_change_of_source_resets_the_old_role(family: Family) -> Result<()> {
     let defined: Vec<String> = sql::rows(&s1, DEFINITIONS).await?;
     metrics_are_of_role(&s1, &s2).await?;
 
-    let sessions = Box::pin(held_state::before_switchover(&play, family)).await?;
+    let sessions = Box::pin(held_state::before_switchover(&play, flavor)).await?;
     switch(&play, &s1, &s2).await?;
     held_state::after_switchover(sessions, &s2).await?;
     let scheduler: Vec<String> = sql::rows(&s2, "SELECT @@event_scheduler").await?;

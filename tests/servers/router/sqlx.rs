@@ -9,16 +9,16 @@ use sqlx::{Column, Connection, Either, Executor, MySqlConnection, Row, TypeInfo}
 
 use super::start;
 use crate::support::operator::SOON;
-use crate::support::{Context, Family, Result, compare, ensure, on_both_families, wait};
+use crate::support::{Context, Flavor, Result, compare, ensure, on_both_flavors, wait};
 
-on_both_families!(sqlx_is_told_the_same);
+on_both_flavors!(sqlx_is_told_the_same);
 
 /// Another connection reads what one has written.
 const NEWEST: &str = "/* plimsoll: consistency=strong */";
 const ROWS: i64 = 20_000;
 
-async fn sqlx_is_told_the_same(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn sqlx_is_told_the_same(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let (source, router) = (play.source()?, play.router()?);
     let options = |host: &str, port| {
         let options = MySqlConnectOptions::new().host(host).port(port).username(&source.user);

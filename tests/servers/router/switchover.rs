@@ -14,17 +14,17 @@ use crate::servers::failover::{follows, verb};
 use crate::support::operator::promotable;
 use crate::support::playground::Router;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(privileged_clients_follow_the_source);
+on_both_flavors!(privileged_clients_follow_the_source);
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const INSERT: &str = "INSERT INTO p.t VALUES ()";
 
-async fn privileged_clients_follow_the_source(family: Family) -> Result<()> {
+async fn privileged_clients_follow_the_source(flavor: Flavor) -> Result<()> {
     let play =
-        Playground::start_with_witness(family, &["--routers", "1", "--promote", "auto"]).await?;
+        Playground::start_with_witness(flavor, &["--routers", "1", "--promote", "auto"]).await?;
     let schema = [
         "CREATE DATABASE p",
         "CREATE TABLE p.t (id INT AUTO_INCREMENT PRIMARY KEY)",

@@ -9,15 +9,15 @@ use mysql_async::prelude::Queryable;
 use super::failover::given_up;
 use crate::support::operator::{self, SOON};
 use crate::support::random::Choices;
-use crate::support::{Family, Result, Signal, compare, ensure, run_within, sql, wait};
+use crate::support::{Flavor, Result, Signal, compare, ensure, run_within, sql, wait};
 
-fn run(family: Family) {
+fn run(flavor: Flavor) {
     let kills: u32 =
         std::env::var("PLIMSOLL_TEST_FAULTS").map_or(1, |count| count.parse().expect("a number"));
-    run_within(Duration::from_secs(300) * kills, family, async |family| {
+    run_within(Duration::from_secs(300) * kills, flavor, async |flavor| {
         let mut choices = Choices::new("scale");
         for _ in 0..kills {
-            Box::pin(kill_during_migration(family, Duration::from_millis(choices.pick(200..3000))))
+            Box::pin(kill_during_migration(flavor, Duration::from_millis(choices.pick(200..3000))))
                 .await?;
         }
         Ok(())
@@ -27,19 +27,19 @@ fn run(family: Family) {
 mod mariadb {
     #[test]
     fn a_migration_survives_the_sources_death() {
-        super::run(super::Family::Mariadb);
+        super::run(super::Flavor::Mariadb);
     }
 }
 
 mod mysql {
     #[test]
     fn a_migration_survives_the_sources_death() {
-        super::run(super::Family::Mysql);
+        super::run(super::Flavor::Mysql);
     }
 }
 
-async fn kill_during_migration(family: Family, after: Duration) -> Result<()> {
-    let play = super::with_large_table(family).await?;
+async fn kill_during_migration(flavor: Flavor, after: Duration) -> Result<()> {
+    let play = super::with_large_table(flavor).await?;
     let (mut session, replicas) = (sql::connect(&play.source()?).await?, play.replicas()?);
     let migration = tokio::spawn(async move {
         let mut acknowledged = 0;

@@ -4,10 +4,10 @@ use super::{counter, lock_rows};
 use crate::support::operator::{self, SOON};
 use crate::support::playground::{NO_REPAIR, Server};
 use crate::support::{
-    Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, verify, wait,
+    Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, verify, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_statement_reads_no_other_tenant, an_interrupted_statement_takes_effect_once;
     mariadb: doctor_leaves_the_table_cache_alone
 );
@@ -57,8 +57,8 @@ async fn create_tenant(source: &Server, name: &str) -> Result<()> {
     .await
 }
 
-async fn a_statement_reads_no_other_tenant(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn a_statement_reads_no_other_tenant(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let (source, replica) = (play.source()?, play.server("s2")?);
     let read = async || {
         compare::caught_up(&play).await?;
@@ -100,8 +100,8 @@ async fn a_statement_reads_no_other_tenant(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn doctor_leaves_the_table_cache_alone(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn doctor_leaves_the_table_cache_alone(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let source = play.source()?;
     let tables = (0..200).map(|number| format!("CREATE TABLE d.t{number} (id INT PRIMARY KEY)"));
     let tables = Vec::from_iter(tables).join(";");
@@ -114,8 +114,8 @@ async fn doctor_leaves_the_table_cache_alone(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn an_interrupted_statement_takes_effect_once(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &NO_REPAIR).await?;
+async fn an_interrupted_statement_takes_effect_once(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &NO_REPAIR).await?;
     let source = play.source()?;
     create_tenant(&source, "d").await?;
     let tables = [
@@ -150,7 +150,7 @@ async fn an_interrupted_statement_takes_effect_once(family: Family) -> Result<()
     play.restart("s2-agent").await?;
     interrupt(&play, "TRUNCATE t").await?;
     let replica = play.server("s2")?;
-    let end = sql::binlog_end(&replica, family).await?;
+    let end = sql::binlog_end(&replica, flavor).await?;
     let events = format!("SHOW BINLOG EVENTS IN '{}'", end.split(':').next().unwrap_or_default());
     let events: Vec<(String, u64, String, u64, u64, String)> = sql::rows(&replica, &events).await?;
     ensure!(

@@ -9,18 +9,18 @@ use super::{ROWS, counter, lock_rows, with_large_table};
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_failover_repeats_no_work, writes_do_not_wait_for_many_events, idle_readers_do_not_prevent_a_failover,
     backups_do_not_prevent_a_failover;
     mariadb: a_blocked_successor_is_given_up, row_locks_do_not_prevent_a_failover
 );
 
 /// Both replicas are in the middle of a large UPDATE, where they wait for the returned sessions.
-async fn halfway(family: Family) -> Result<(Playground, Vec<(Server, Conn)>)> {
-    let play = with_large_table(family).await?;
+async fn halfway(flavor: Flavor) -> Result<(Playground, Vec<(Server, Conn)>)> {
+    let play = with_large_table(flavor).await?;
     let source = play.source()?;
     let mut blocked = Vec::new();
     for replica in play.replicas()? {
@@ -62,8 +62,8 @@ async fn each_row_was_updated_once(replica: &Server) -> Result<()> {
     Ok(())
 }
 
-async fn a_failover_repeats_no_work(family: Family) -> Result<()> {
-    let (play, blocked) = halfway(family).await?;
+async fn a_failover_repeats_no_work(flavor: Flavor) -> Result<()> {
+    let (play, blocked) = halfway(flavor).await?;
     // As an ALTER TABLE would, it runs on the replicas for longer than a successor may go without progress.
     let long = "INSERT INTO d.gate VALUES (2, SLEEP(18 * @@GLOBAL.read_only))";
     sql::run(&play.source()?, &["SET binlog_format = STATEMENT", long]).await?;
@@ -84,8 +84,8 @@ async fn a_failover_repeats_no_work(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn a_blocked_successor_is_given_up(family: Family) -> Result<()> {
-    let (play, mut blocked) = halfway(family).await?;
+async fn a_blocked_successor_is_given_up(flavor: Flavor) -> Result<()> {
+    let (play, mut blocked) = halfway(flavor).await?;
     play.signal("s1", Signal::Kill).await?;
     let status =
         operator::status(&play, "a successor is chosen", |now| now["source"] != "s1").await?;
@@ -103,8 +103,8 @@ async fn a_blocked_successor_is_given_up(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn idle_readers_do_not_prevent_a_failover(family: Family) -> Result<()> {
-    let play = with_large_table(family).await?;
+async fn idle_readers_do_not_prevent_a_failover(flavor: Flavor) -> Result<()> {
+    let play = with_large_table(flavor).await?;
     let mut sessions = Vec::new();
     for replica in play.replicas()? {
         let (mut reader, bystander) =
@@ -162,13 +162,13 @@ async fn fails_over_despite(play: Playground, holders: Vec<(Server, Conn)>) -> R
     play.end().await
 }
 
-async fn row_locks_do_not_prevent_a_failover(family: Family) -> Result<()> {
-    let (play, blocked) = halfway(family).await?;
+async fn row_locks_do_not_prevent_a_failover(flavor: Flavor) -> Result<()> {
+    let (play, blocked) = halfway(flavor).await?;
     fails_over_despite(play, blocked).await
 }
 
-async fn backups_do_not_prevent_a_failover(family: Family) -> Result<()> {
-    let play = with_large_table(family).await?;
+async fn backups_do_not_prevent_a_failover(flavor: Flavor) -> Result<()> {
+    let play = with_large_table(flavor).await?;
     let mut backups = Vec::new();
     for replica in play.replicas()? {
         let mut backup = sql::connect(&replica).await?;
@@ -178,8 +178,8 @@ async fn backups_do_not_prevent_a_failover(family: Family) -> Result<()> {
     fails_over_despite(play, backups).await
 }
 
-async fn writes_do_not_wait_for_many_events(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn writes_do_not_wait_for_many_events(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let (source, successor) = (play.source()?, play.server("s2")?);
     let event = |number, status| {
         format!("CREATE EVENT d.e{number} ON SCHEDULE EVERY 1 DAY {status} DO DO 1")
@@ -193,7 +193,7 @@ async fn writes_do_not_wait_for_many_events(family: Family) -> Result<()> {
 
     // Only MariaDB keeps its events in a table that a session can lock.
     let mut lock = sql::connect(&successor).await?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         lock.query_drop("LOCK TABLES mysql.event READ").await?;
     }
     operator::switchover(&play, "s2").await?;

@@ -8,7 +8,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, compare, operator, sql};
+use crate::support::{Context, Flavor, Playground, Result, compare, operator, sql};
 
 /// Of 4 kB each, so that a transaction on all has many chunks.
 const ROWS: u64 = 1 << 11;
@@ -28,8 +28,8 @@ async fn lock_rows(server: &Server, table: &str) -> Result<Conn> {
 }
 
 /// Three servers with automatic failover, [`ROWS`] rows in `d.t` and one in `d.gate`.
-async fn with_large_table(family: Family) -> Result<Playground> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+async fn with_large_table(flavor: Flavor) -> Result<Playground> {
+    let play = Playground::start_with(flavor, &["--promote", "auto"]).await?;
     let source = play.source()?;
     let tables = [
         "CREATE DATABASE d",

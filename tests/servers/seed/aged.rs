@@ -3,10 +3,10 @@
 use super::rebuild;
 use crate::support::playground::Server;
 use crate::support::{
-    Family, Playground, Result, compare, ensure, on_both_families, operator, sql, verify,
+    Flavor, Playground, Result, compare, ensure, on_both_flavors, operator, sql, verify,
 };
 
-on_both_families!(invalid_views_and_a_read_only_schema_are_copied_as_they_are);
+on_both_flavors!(invalid_views_and_a_read_only_schema_are_copied_as_they_are);
 
 const TABLE: &str = "CREATE TABLE $.t (id INT PRIMARY KEY, `wo``rd` VARCHAR(9))";
 const FUNCTION: &str = "CREATE FUNCTION $.f(a INT, b INT) RETURNS INT DETERMINISTIC RETURN a + b";
@@ -31,15 +31,15 @@ async fn run_in(server: &Server, number: usize, statements: &[&str]) -> Result<(
     sql::run(server, &[&statements.join(";").replace('$', &format!("d{number}"))]).await
 }
 
-async fn invalid_views_and_a_read_only_schema_are_copied_as_they_are(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn invalid_views_and_a_read_only_schema_are_copied_as_they_are(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     sql::run(
         &s1,
         &["CREATE DATABASE reports", "CREATE DATABASE old", "CREATE TABLE old.t SELECT 1 n"],
     )
     .await?;
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         sql::run(&s1, &["ALTER DATABASE old READ ONLY = 1"]).await?;
     }
     for (number, (loss, _)) in LOSSES.iter().enumerate() {
@@ -88,8 +88,8 @@ async fn invalid_views_and_a_read_only_schema_are_copied_as_they_are(family: Fam
 
 #[test]
 fn a_default_may_name_a_dropped_sequence() {
-    crate::support::run(Family::Mariadb, async |family| {
-        let play = Playground::start_with_witness(family, &[]).await?;
+    crate::support::run(Flavor::Mariadb, async |flavor| {
+        let play = Playground::start_with_witness(flavor, &[]).await?;
         let (s1, s2) = (play.server("s1")?, play.server("s2")?);
         let aging = [
             "CREATE DATABASE d; CREATE DATABASE gone; USE d; CREATE SEQUENCE `s``1`; CREATE SEQUENCE gone.s",

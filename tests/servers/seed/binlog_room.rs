@@ -2,13 +2,13 @@
 
 use super::repair::replace_source;
 use crate::servers::storage::full::shell;
-use crate::support::{Family, Playground, Result, compare, on_both_families, operator, sql};
+use crate::support::{Flavor, Playground, Result, compare, on_both_flavors, operator, sql};
 
-on_both_families!(binlogs_without_room_for_a_copy_are_moved);
+on_both_flavors!(binlogs_without_room_for_a_copy_are_moved);
 
-async fn binlogs_without_room_for_a_copy_are_moved(family: Family) -> Result<()> {
+async fn binlogs_without_room_for_a_copy_are_moved(flavor: Flavor) -> Result<()> {
     let options = ["--replicas", "1", "--witnesses", "1", "--promote", "auto"];
-    let play = Playground::start_in_own_mounts(family, &options).await?;
+    let play = Playground::start_in_own_mounts(flavor, &options).await?;
     let run = async |script: &str| {
         shell(&play, &format!("set -e; cd {}; {script}", play.dir().display())).await
     };
@@ -22,7 +22,7 @@ async fn binlogs_without_room_for_a_copy_are_moved(family: Family) -> Result<()>
         "INSERT INTO d.t VALUES (1, REPEAT('x', 2000000)); DELETE FROM d.t; FLUSH BINARY LOGS";
     sql::run(&source, &[four_megabytes; 16]).await?;
     let tail = "CREATE TABLE lost (id INT PRIMARY KEY)";
-    replace_source(&play, family, ("s1", tail), ("s2", "INSERT INTO t VALUES (2, '')")).await?;
+    replace_source(&play, flavor, ("s1", tail), ("s2", "INSERT INTO t VALUES (2, '')")).await?;
 
     run("(cd s1; md5sum $(head -n -1 binlog.index)) >sums; mkdir disk
          mount -t tmpfs -o size=$(($(du -smc --apparent-size s1 s1-agent | tail -1 | cut -f1) + 56))m none disk

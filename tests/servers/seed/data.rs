@@ -1,7 +1,7 @@
 //! Data of every kind that seeding must bring, as a server has it before it joins a cluster.
 
 use crate::support::playground::Server;
-use crate::support::{Family, Result, ensure, sql};
+use crate::support::{Flavor, Result, ensure, sql};
 
 const TABLES: &[&str] = &[
     "SET sql_log_bin=0, NAMES utf8mb4, time_zone='+05:30', sql_mode='NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'",
@@ -114,20 +114,20 @@ const MYSQL: &[&str] = &[
 ];
 
 /// Creates it outside the binlog.
-pub async fn create(server: &Server, family: Family) -> Result<()> {
-    let flavor = if family == Family::Mariadb { MARIADB } else { MYSQL };
+pub async fn create(server: &Server, flavor: Flavor) -> Result<()> {
+    let specific = if flavor == Flavor::Mariadb { MARIADB } else { MYSQL };
     // MySQL 9 has no MD5.
     let portable = |statement: &&str| {
         let hashed = |argument: &str| format!("LEFT(SHA2({argument}, 256), 32)");
         statement.replace("MD5_OF(n)", &hashed("n")).replace("MD5_OF(n DIV 2)", &hashed("n DIV 2"))
     };
     let statements: Vec<String> =
-        [TABLES, PROGRAMS, flavor].concat().iter().map(portable).collect();
+        [TABLES, PROGRAMS, specific].concat().iter().map(portable).collect();
     sql::run(server, &statements.iter().map(String::as_str).collect::<Vec<_>>()).await
 }
 
 /// Compares what `plimsoll verify` does not.
-pub async fn check_rest(source: &Server, replica: &Server, family: Family) -> Result<()> {
+pub async fn check_rest(source: &Server, replica: &Server, flavor: Flavor) -> Result<()> {
     let mut queries = vec![
         "SHOW GRANTS FOR shopper@'%'",
         "SHOW GRANTS FOR reader",
@@ -140,7 +140,7 @@ pub async fn check_rest(source: &Server, replica: &Server, family: Family) -> Re
         "SELECT CONCAT_WS(' ', HEX(one), HEX(many), HEX(wide), HEX(DEFAULT(word)), DEFAULT(asked)) FROM shop.moods",
         "SELECT CONCAT(@@local_infile, @@log_bin_trust_function_creators)",
     ];
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         queries.push("SELECT CONCAT_WS(' ', id, v, row_start, row_end) FROM shop.versioned FOR SYSTEM_TIME ALL ORDER BY 1");
     } else {
         queries.push(

@@ -6,24 +6,24 @@ use super::rebuild;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, SOON};
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_families!(a_copy_without_gtids_is_exact_or_refused);
+on_both_flavors!(a_copy_without_gtids_is_exact_or_refused);
 
-async fn a_copy_without_gtids_is_exact_or_refused(family: Family) -> Result<()> {
-    let options: &[&str] = match family {
-        Family::Mariadb => &[],
-        Family::Mysql => {
+async fn a_copy_without_gtids_is_exact_or_refused(flavor: Flavor) -> Result<()> {
+    let options: &[&str] = match flavor {
+        Flavor::Mariadb => &[],
+        Flavor::Mysql => {
             &["--server-option", "gtid_mode=OFF", "--server-option", "enforce_gtid_consistency=OFF"]
         }
     };
-    let play = Playground::start_pair(family, options).await?;
+    let play = Playground::start_pair(flavor, options).await?;
     let setup = ["CREATE DATABASE d", "CREATE TABLE d.t (n INT)", "INSERT INTO d.t VALUES (1)"];
     sql::run(&play.source()?, &setup).await?;
     compare::caught_up(&play).await?;
     refused_before_any_change(&play).await?;
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         a_long_query_blocks_neither_the_snapshot_nor_writers(&play).await?;
     }
     a_write_that_is_logged_late_is_applied_once(&play).await?;

@@ -4,10 +4,10 @@ use super::rebuild;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, SOON};
 use crate::support::{
-    Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
+    Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
 };
 
-on_both_families!(the_copy_moves_to_the_new_source);
+on_both_flavors!(the_copy_moves_to_the_new_source);
 
 async fn copying_from(play: &Playground, donor: &str) -> Result<()> {
     let what = format!("s3 copies {donor}");
@@ -18,8 +18,8 @@ async fn copying_from(play: &Playground, donor: &str) -> Result<()> {
     copying.await.map(drop)
 }
 
-async fn the_copy_moves_to_the_new_source(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+async fn the_copy_moves_to_the_new_source(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--promote", "auto"]).await?;
     let servers = [play.server("s1")?, play.server("s2")?, play.server("s3")?];
     let [s1, s2, s3] = &servers;
     // The last table is [agent.server].
@@ -52,7 +52,7 @@ async fn the_copy_moves_to_the_new_source(family: Family) -> Result<()> {
     book.check(s3).await?;
 
     // Its binlog has what it applied after the snapshot, under the source's GTIDs, and nothing of the copy.
-    let (theirs, ours) = (sql::gtids(s2, family).await?, sql::gtids(s3, family).await?);
+    let (theirs, ours) = (sql::gtids(s2, flavor).await?, sql::gtids(s3, flavor).await?);
     ensure!(ours == theirs, "s3 has {ours}, the source {theirs}");
     let events: Vec<mysql_async::Row> = sql::rows(s3, "SHOW BINLOG EVENTS").await?;
     let events: String = events.iter().filter_map(|event| event.get::<String, _>("Info")).collect();

@@ -17,19 +17,19 @@ use crate::support::ledger::Ledger;
 use crate::support::operator::{self, SOON, order};
 use crate::support::playground::NO_REPAIR;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
     verify, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     existing_data_reaches_empty_replicas_and_a_former_source,
     an_interrupted_copy_continues_and_never_serves
 );
 
 #[test]
 fn a_stray_file_stops_the_seed_with_its_fix() {
-    crate::support::run(Family::Mariadb, async |family| {
-        let play = Playground::start(family).await?;
+    crate::support::run(Flavor::Mariadb, async |flavor| {
+        let play = Playground::start(flavor).await?;
         let create = ["CREATE DATABASE shop", "CREATE TABLE shop.a (id INT PRIMARY KEY)"];
         sql::run(&play.source()?, &create).await?;
         compare::caught_up(&play).await?;
@@ -75,15 +75,15 @@ async fn restart_with_seed_request(play: &Playground, name: &str) -> Result<()> 
     play.restart(&agent).await
 }
 
-async fn existing_data_reaches_empty_replicas_and_a_former_source(family: Family) -> Result<()> {
+async fn existing_data_reaches_empty_replicas_and_a_former_source(flavor: Flavor) -> Result<()> {
     let play = Playground::start_with(
-        family,
+        flavor,
         &[&["--observe", "--promote", "auto"], &NO_REPAIR[..]].concat(),
     )
     .await?;
     let (s1, s2, s3) = (play.server("s1")?, play.server("s2")?, play.server("s3")?);
     play.signal("s2-agent", Signal::Stop).await?;
-    data::create(&s1, family).await?;
+    data::create(&s1, flavor).await?;
     let prepare =
         "XA START 'open'; INSERT INTO shop.audit VALUES ('xa'); XA END 'open'; XA PREPARE 'open'";
     sql::run(&s1, &[prepare]).await?;
@@ -131,27 +131,27 @@ async fn existing_data_reaches_empty_replicas_and_a_former_source(family: Family
     verify::equal(&play).await?;
     for replica in [&s2, &s3] {
         book.check(replica).await?;
-        data::check_rest(&s1, replica, family).await?;
+        data::check_rest(&s1, replica, flavor).await?;
     }
 
     // The seeded replica takes over, with the source's GTIDs. The old source has a transaction that cannot be undone.
     order(&play, &["protect", "on"]).await?;
     operator::protected(&play, "").await?;
     operator::promotable(&play, "s3").await?;
-    let gtids = sql::gtids(&s1, family).await?;
+    let gtids = sql::gtids(&s1, flavor).await?;
     order(&play, &["switchover", "--to", "s3"]).await?;
     operator::protected(&play, "s1").await?;
     ensure!(
-        sql::gtids(&s3, family).await? == gtids,
+        sql::gtids(&s3, flavor).await? == gtids,
         "{gtids} became {}",
-        sql::gtids(&s3, family).await?
+        sql::gtids(&s3, flavor).await?
     );
-    rebuild_a_former_source(&play, family).await?;
+    rebuild_a_former_source(&play, flavor).await?;
     play.end().await
 }
 
 /// `s3` is the source, and runs DDL that never reaches the log.
-async fn rebuild_a_former_source(play: &Playground, family: Family) -> Result<()> {
+async fn rebuild_a_former_source(play: &Playground, flavor: Flavor) -> Result<()> {
     let s3 = play.server("s3")?;
     operator::promotable(play, "s2").await?;
     let mut client = sql::connect(&s3).await?;
@@ -171,10 +171,10 @@ async fn rebuild_a_former_source(play: &Playground, family: Family) -> Result<()
     operator::promotable(play, "s3").await?;
     let found = verify::verify(play, &["--replica", "s3"]).await?;
     ensure!(found.code == Some(0), "{found:#?}");
-    let errant = sql::gtids(&s3, family).await?;
-    let own = match family {
-        Family::Mariadb => "-3-".to_owned(),
-        Family::Mysql => sql::rows::<String>(&s3, "SELECT @@server_uuid").await?.concat(),
+    let errant = sql::gtids(&s3, flavor).await?;
+    let own = match flavor {
+        Flavor::Mariadb => "-3-".to_owned(),
+        Flavor::Mysql => sql::rows::<String>(&s3, "SELECT @@server_uuid").await?.concat(),
     };
     ensure!(!errant.contains(&own), "it still has the lost transaction's GTID: {errant}");
     Ok(())
@@ -207,11 +207,11 @@ async fn copying(play: &Playground, attempts_before: usize) -> Result<usize> {
     Ok(attempts)
 }
 
-async fn an_interrupted_copy_continues_and_never_serves(family: Family) -> Result<()> {
+async fn an_interrupted_copy_continues_and_never_serves(flavor: Flavor) -> Result<()> {
     let short_logs =
         ["--agent-option", "segment = \"64KiB\"", "--agent-option", "keep_bytes = \"256KiB\""];
     let play =
-        Playground::start_with_witness(family, &[&short_logs[..], &NO_REPAIR].concat()).await?;
+        Playground::start_with_witness(flavor, &[&short_logs[..], &NO_REPAIR].concat()).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     let fill = "INSERT INTO d.keyless SELECT n, filler FROM d.keyless";
     sql::run(&s1, &["CREATE DATABASE d", "CREATE TABLE d.other (id INT PRIMARY KEY)"]).await?;

@@ -8,10 +8,10 @@ use crate::servers::failover::former::is_source;
 use crate::support::operator::{self, SOON, order};
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_former_source_returns_with_any_tail,
     only_the_rows_that_differ_are_copied,
     no_table_is_dropped_for_one_that_the_source_cannot_read
@@ -69,8 +69,8 @@ fn generate(choices: &mut Choices, kinds: &[&str]) -> String {
     (0..24).map(one).collect::<Vec<_>>().join(";")
 }
 
-async fn start(family: Family) -> Result<Playground> {
-    let play = Playground::start_with_witness(family, &["--promote", "auto"]).await?;
+async fn start(flavor: Flavor) -> Result<Playground> {
+    let play = Playground::start_with_witness(flavor, &["--promote", "auto"]).await?;
     sql::run(&play.source()?, &SCHEMA).await?;
     compare::caught_up(&play).await?;
     Ok(play)
@@ -104,7 +104,7 @@ async fn copied(play: &Playground, (name, number): (&str, usize), source: &str) 
 /// `old` answers OK for `tail` while no agent watches, and crashes. Then `new` runs `later`.
 pub(super) async fn replace_source(
     play: &Playground,
-    family: Family,
+    flavor: Flavor,
     (old, tail): (&str, &str),
     (new, later): (&str, &str),
 ) -> Result<()> {
@@ -116,10 +116,10 @@ pub(super) async fn replace_source(
     play.signal(&old_agent, Signal::Kill).await?;
     // Past the half second in which a server counts as having died with its agent.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    sql::unprotect(&server, family).await?;
+    sql::unprotect(&server, flavor).await?;
     sql::run(&server, &["USE d", tail]).await?;
     play.signal(old, Signal::Kill).await?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         // A full disk leaves part of an event, which only MySQL's recovery removes.
         let directory = play.dir().join(old);
         let index = std::fs::read_to_string(directory.join("binlog.index"))?;
@@ -136,15 +136,15 @@ async fn no_alarm(play: &Playground) -> Result<()> {
     operator::status(play, "PLM755 ends", |now| !now.to_string().contains("PLM755")).await.map(drop)
 }
 
-async fn a_former_source_returns_with_any_tail(family: Family) -> Result<()> {
-    let (play, mut choices) = (start(family).await?, Choices::new("tails"));
+async fn a_former_source_returns_with_any_tail(flavor: Flavor) -> Result<()> {
+    let (play, mut choices) = (start(flavor).await?, Choices::new("tails"));
     let s2 = play.server("s2")?;
     // It has no key to compare by, so only the binlog and the log can show that it is unchanged.
     sql::run(&play.source()?, &["CREATE TABLE d.keyless SELECT pad FROM d.large"]).await?;
     let later = generate(&mut choices, &ROW_CHANGES[2..]);
     // MySQL 9 logs the cascade, so there only the partial row keeps the tail from being undone.
     let tail = "DELETE FROM carts WHERE id = 7; SET binlog_row_image = MINIMAL; INSERT INTO large (id) VALUES (-1)";
-    replace_source(&play, family, ("s1", tail), ("s2", &later)).await?;
+    replace_source(&play, flavor, ("s1", tail), ("s2", &later)).await?;
     operator::start(&play, &["s1", "s1-agent"]).await?;
     let bytes = copied(&play, ("s1", 1), "s2").await?;
     ensure!(bytes < BYTES / 4, "{bytes} bytes were copied");
@@ -166,7 +166,7 @@ async fn a_former_source_returns_with_any_tail(family: Family) -> Result<()> {
     let tail = generate(&mut choices, &kinds)
         + "; DROP PROCEDURE p; XA START 'open'; DELETE FROM digits; XA END 'open'; XA PREPARE 'open'";
     let later = generate(&mut choices, &kinds) + "; DROP TABLE keyless";
-    replace_source(&play, family, ("s2", &tail), ("s1", &later)).await?;
+    replace_source(&play, flavor, ("s2", &tail), ("s1", &later)).await?;
     operator::start(&play, &["s2", "s2-agent"]).await?;
     let bytes = copied(&play, ("s2", 1), "s1").await?;
     ensure!(bytes < BYTES / 2, "{bytes} bytes were copied");
@@ -177,8 +177,8 @@ async fn a_former_source_returns_with_any_tail(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn only_the_rows_that_differ_are_copied(family: Family) -> Result<()> {
-    let (play, mut choices) = (start(family).await?, Choices::new("differences"));
+async fn only_the_rows_that_differ_are_copied(flavor: Flavor) -> Result<()> {
+    let (play, mut choices) = (start(flavor).await?, Choices::new("differences"));
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     rebuild(&play, "s2", &["--max-rate", "400K", "--no-wait"]).await?;
     seeding(&play, "a third is copied", |now| now["bytes"].as_u64() > Some(BYTES / 3)).await?;
@@ -218,8 +218,8 @@ async fn only_the_rows_that_differ_are_copied(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn no_table_is_dropped_for_one_that_the_source_cannot_read(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn no_table_is_dropped_for_one_that_the_source_cannot_read(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
     sql::run(&s1, &["CREATE TABLE d.keyless SELECT pad FROM d.large"]).await?;
     compare::caught_up(&play).await?;
@@ -249,8 +249,8 @@ async fn no_table_is_dropped_for_one_that_the_source_cannot_read(family: Family)
 
 #[test]
 fn a_table_without_its_file_is_copied_again() {
-    crate::support::run(Family::Mariadb, async |family| {
-        let play = start(family).await?;
+    crate::support::run(Flavor::Mariadb, async |flavor| {
+        let play = start(flavor).await?;
         operator::stop(&play, &["s2"], Signal::Terminate).await?;
         std::fs::remove_file(play.dir().join("s2/d/digits.ibd"))?;
         operator::start(&play, &["s2"]).await?;
@@ -272,8 +272,8 @@ fn a_table_without_its_file_is_copied_again() {
 
 #[test]
 fn an_applier_goes_on_when_its_servers_error_has_passed() {
-    crate::support::run(Family::Mariadb, async |family| {
-        let play = start(family).await?;
+    crate::support::run(Flavor::Mariadb, async |flavor| {
+        let play = start(flavor).await?;
         let obstacle = play.dir().join("s2/d/later.ibd");
         std::fs::create_dir_all(obstacle.join("file"))?;
         sql::run(&play.source()?, &["CREATE TABLE d.later (id INT PRIMARY KEY)"]).await?;
@@ -287,8 +287,8 @@ fn an_applier_goes_on_when_its_servers_error_has_passed() {
 
 #[test]
 fn a_table_that_nothing_writes_is_copied_again() {
-    crate::support::run(Family::Mariadb, async |family| {
-        let play = start(family).await?;
+    crate::support::run(Flavor::Mariadb, async |flavor| {
+        let play = start(flavor).await?;
         sql::run(&play.server("s2")?, &["SET sql_log_bin=0", "DROP TABLE d.words"]).await?;
         operator::alarm(&play, "PLM533", "words").await?;
         // The agent leaves a finding alone for so long.

@@ -3,10 +3,10 @@
 use crate::support::operator::{self, SOON, order};
 use crate::support::playground::Server;
 use crate::support::{
-    Family, Playground, Result, compare, ensure, http, on_both_families, sql, wait,
+    Flavor, Playground, Result, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(a_replica_gets_the_time_zones_or_is_not_used);
+on_both_flavors!(a_replica_gets_the_time_zones_or_is_not_used);
 
 /// Adds a zone that is `id` hours ahead of UTC since 2001.
 async fn add_zone(server: &Server, id: u32, logged: bool) -> Result<()> {
@@ -26,8 +26,8 @@ async fn knows_zone(server: &Server, id: u32) -> Result<()> {
     Ok(())
 }
 
-async fn a_replica_gets_the_time_zones_or_is_not_used(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn a_replica_gets_the_time_zones_or_is_not_used(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let (source, replica) = (play.source()?, play.server("s2")?);
     order(&play, &["pause"]).await?;
     add_zone(&source, 1, false).await?;

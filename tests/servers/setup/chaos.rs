@@ -17,7 +17,7 @@ use super::host_loss::until_whole;
 use super::until_status;
 use crate::servers::postgres_source::stock::{self, Programs, Stock};
 use crate::support::random::Choices;
-use crate::support::{Context, Family, Result, Signal, ensure, run_within, sql, wait};
+use crate::support::{Context, Flavor, Result, Signal, ensure, run_within, sql, wait};
 
 const NAMES: [&str; 3] = ["db1", "db2", "db3"];
 const PAUSE: Duration = Duration::from_millis(20);
@@ -35,18 +35,18 @@ fn time_limit() -> Duration {
 #[test]
 #[ignore = "long: cargo xtask chaos --hosts"]
 fn hosts_are_lost_in_turn_on_mysql() {
-    run_within(time_limit(), Family::Mysql, on_mysql_family);
+    run_within(time_limit(), Flavor::Mysql, on_mysql_flavor);
 }
 
 #[test]
 #[ignore = "long: cargo xtask chaos --hosts"]
 fn hosts_are_lost_in_turn_on_mariadb() {
-    run_within(time_limit(), Family::Mariadb, on_mysql_family);
+    run_within(time_limit(), Flavor::Mariadb, on_mysql_flavor);
 }
 
 #[test]
 fn hosts_are_lost_in_turn_on_postgresql() {
-    run_within(time_limit(), Family::Mariadb, async |_| {
+    run_within(time_limit(), Flavor::Mariadb, async |_| {
         let (site, programs) = (Site::new(&NAMES).await?, Programs::find()?);
         let [db1, db2, db3] = NAMES.map(|name| Stock::new(name, &site, &programs));
         let mut hosts = [db1?, db2?, db3?];
@@ -59,20 +59,20 @@ fn hosts_are_lost_in_turn_on_postgresql() {
     });
 }
 
-async fn on_mysql_family(family: Family) -> Result<()> {
+async fn on_mysql_flavor(flavor: Flavor) -> Result<()> {
     let site = Site::new(&NAMES).await?;
     let [db1, db2, db3] = NAMES.map(|name| Host::new(name, &site));
     let mut hosts = [db1?, db2?, db3?];
     let done = async {
-        Box::pin(build_on_mysql(family, &mut hosts)).await?;
+        Box::pin(build_on_mysql(flavor, &mut hosts)).await?;
         Box::pin(inject_faults(&mut hosts, Engine::Mysql)).await
     };
     let done = done.await;
     with_logs(done, &hosts)
 }
 
-async fn build_on_mysql(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
-    tokio::try_join!(db1.install_with(family, true, READY), db2.install_with(family, true, READY))?;
+async fn build_on_mysql(flavor: Flavor, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
+    tokio::try_join!(db1.install_with(flavor, true, READY), db2.install_with(flavor, true, READY))?;
     db1.value(
         "CREATE DATABASE shop; CREATE TABLE shop.orders (id BIGINT PRIMARY KEY); \
          CREATE USER app IDENTIFIED BY 'app'; GRANT SELECT, INSERT ON shop.* TO app",

@@ -8,18 +8,18 @@ use serde_json::json;
 use super::host::{Host, PATIENCE, Site, outcome, with_logs};
 use super::tls::Authority;
 use super::until_status;
-use crate::support::{Family, Result, ensure, on_one_family, wait};
+use crate::support::{Flavor, Result, ensure, on_one_flavor, wait};
 
-on_one_family!(mariadb, Mariadb, a_new_cluster_uses_tls_and_the_sources_defaults);
+on_one_flavor!(mariadb, Mariadb, a_new_cluster_uses_tls_and_the_sources_defaults);
 
-async fn a_new_cluster_uses_tls_and_the_sources_defaults(family: Family) -> Result<()> {
+async fn a_new_cluster_uses_tls_and_the_sources_defaults(flavor: Flavor) -> Result<()> {
     let site = Site::new(&["db1", "db2"]).await?;
     let mut hosts = [Host::new("db1", &site)?, Host::new("db2", &site)?];
-    let done = Box::pin(set_up(family, &mut hosts)).await;
+    let done = Box::pin(set_up(flavor, &mut hosts)).await;
     with_logs(done, &hosts)
 }
 
-async fn set_up(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
+async fn set_up(flavor: Flavor, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
     let ca = Authority::new("servers")?;
     let secure = |host, address| {
         anyhow::Ok(ca.sign(host, "own", address)? + "\nrequire_secure_transport=ON")
@@ -28,8 +28,8 @@ async fn set_up(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
         "\ndefault_time_zone='+09:00'\nsql_mode=''\ngroup_concat_max_len=4096\nft_min_word_len=2";
     let options = [secure(db1, "10.77.0.1")? + own, secure(db2, "10.77.0.2")?];
     tokio::try_join!(
-        db1.install_with(family, true, &options[0]),
-        db2.install_with(family, true, &options[1])
+        db1.install_with(flavor, true, &options[0]),
+        db2.install_with(flavor, true, &options[1])
     )?;
     db1.run("plimsoll init --source mysql://root@localhost --yes").await?.succeeded()?;
     db1.start_service()?;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
-use plimsoll::playground::{Installation, ServerFamily, copy_template};
+use plimsoll::playground::{Installation, ServerFlavor, copy_template};
 use plimsoll_driver::{Signal, send};
 
 use crate::support::network::{Cable, Network, Way};
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Family, Result, ensure, footprint, sql, wait};
+use crate::support::{Context, Flavor, Result, ensure, footprint, sql, wait};
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -90,28 +90,28 @@ impl<'a> Host<'a> {
     }
 
     /// Installs and starts a server. `includes`: its option file includes a directory, as Debian's does.
-    pub async fn install(&mut self, family: Family, includes: bool) -> Result<()> {
-        self.install_with(family, includes, "").await
+    pub async fn install(&mut self, flavor: Flavor, includes: bool) -> Result<()> {
+        self.install_with(flavor, includes, "").await
     }
 
     /// The same, with `more` lines in the option file.
-    pub async fn install_with(&mut self, family: Family, includes: bool, more: &str) -> Result<()> {
+    pub async fn install_with(&mut self, flavor: Flavor, includes: bool, more: &str) -> Result<()> {
         let version = std::env::var("PLIMSOLL_TEST_VERSION").ok();
-        self.install_version((family, version.as_deref()), includes, more).await
+        self.install_version((flavor, version.as_deref()), includes, more).await
     }
 
     pub async fn install_version(
         &mut self,
-        (family, version): (Family, Option<&str>),
+        (flavor, version): (Flavor, Option<&str>),
         includes: bool,
         more: &str,
     ) -> Result<()> {
-        let flavor =
-            if family == Family::Mysql { ServerFamily::Mysql } else { ServerFamily::Mariadb };
-        let installation = Installation::find(flavor, version)?;
+        let installed =
+            if flavor == Flavor::Mysql { ServerFlavor::Mysql } else { ServerFlavor::Mariadb };
+        let installation = Installation::find(installed, version)?;
         let directory = self.home.join("mysql");
         copy_template(&installation, &directory.join("data"))?;
-        let small = footprint::arguments(family, &["segment ="]);
+        let small = footprint::arguments(flavor, &["segment ="]);
         let small = small.into_iter().filter(|word| *word != "--server-option");
         let prefix = if version == Some("5.7") { "loose-" } else { "" };
         let small = small.map(|option| format!("{prefix}{option}"));
@@ -121,7 +121,7 @@ impl<'a> Host<'a> {
             "[mysqld]\n{lines}\ndatadir={at}/data\ntmpdir={at}\nsocket={at}/socket\npid-file={at}/pid\n\
              bind-address=127.0.0.1\nskip-name-resolve\nperformance_schema=OFF\ninnodb_buffer_pool_size=64M"
         );
-        if family == Family::Mariadb {
+        if flavor == Flavor::Mariadb {
             options += "\ninnodb_log_file_size=64M";
         }
         options += &format!("\n{more}");
@@ -136,7 +136,7 @@ impl<'a> Host<'a> {
             sql::open(no_password.clone()).await
         })
         .await?;
-        if family == Family::Mysql {
+        if flavor == Flavor::Mysql {
             root.query_drop("ALTER USER root@localhost IDENTIFIED BY 'it''s \\\\ a pässword'")
                 .await?;
         }
@@ -183,7 +183,7 @@ impl<'a> Host<'a> {
 
     fn root_password(&self) -> Option<&'static str> {
         let is_mysql =
-            self.installation.as_ref().is_some_and(|one| one.family == ServerFamily::Mysql);
+            self.installation.as_ref().is_some_and(|one| one.flavor == ServerFlavor::Mysql);
         is_mysql.then_some(ROOT_PASSWORD)
     }
 

@@ -10,23 +10,23 @@ use super::host::{Host, PATIENCE, READY, Site, with_logs};
 use super::until_status;
 use super::writer::{self, Writer};
 use crate::support::network::Cable;
-use crate::support::{Context, Family, Result, ensure, on_one_family, sql, wait};
+use crate::support::{Context, Flavor, Result, ensure, on_one_flavor, sql, wait};
 
-on_one_family!(mariadb, Mariadb, the_cluster_survives_the_loss_of_each_host);
+on_one_flavor!(mariadb, Mariadb, the_cluster_survives_the_loss_of_each_host);
 
 const ROUTER_PORT: u16 = 3307;
 
-async fn the_cluster_survives_the_loss_of_each_host(family: Family) -> Result<()> {
+async fn the_cluster_survives_the_loss_of_each_host(flavor: Flavor) -> Result<()> {
     let names = ["db1", "db2", "db3"];
     let site = Site::new(&names).await?;
     let [db1, db2, db3] = names.map(|name| Host::new(name, &site));
     let mut hosts = [db1?, db2?, db3?];
     let done = async {
-        Box::pin(build(family, &mut hosts)).await?;
+        Box::pin(build(flavor, &mut hosts)).await?;
         Box::pin(the_first_host_is_lost(&mut hosts)).await?;
         Box::pin(the_leaders_host_is_lost_with_its_store(&mut hosts)).await?;
         Box::pin(a_release_stops_failover(&mut hosts)).await?;
-        Box::pin(the_first_host_is_reinstalled(family, &mut hosts)).await?;
+        Box::pin(the_first_host_is_reinstalled(flavor, &mut hosts)).await?;
         Box::pin(the_secret_is_rotated(&hosts)).await?;
         Box::pin(two_hosts_are_lost(&mut hosts)).await
     };
@@ -39,8 +39,8 @@ fn append(host: &Host, text: &str) -> Result<()> {
 }
 
 /// db3 is a witness, with a router that lists only the first host.
-async fn build(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
-    tokio::try_join!(db1.install_with(family, true, READY), db2.install_with(family, true, READY))?;
+async fn build(flavor: Flavor, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
+    tokio::try_join!(db1.install_with(flavor, true, READY), db2.install_with(flavor, true, READY))?;
     db1.value(writer::EXISTING_DATA).await?;
     db1.value("CREATE USER remote IDENTIFIED BY 'remote'; GRANT INSERT ON shop.* TO remote")
         .await?;
@@ -179,14 +179,14 @@ async fn the_leaders_host_is_lost_with_its_store(
 
 /// It is promoted in the last step, so it must have every row.
 async fn the_first_host_is_reinstalled(
-    family: Family,
+    flavor: Flavor,
     [db1, db2, db3]: &mut [Host<'_>; 3],
 ) -> Result<()> {
     let writer = Writer::start(db2);
     db1.power_off().await?;
     until_status(db2, "db1 is missed", |status| status["members"][0]["live"] == false).await?;
     db1.wipe()?;
-    db1.install_with(family, true, READY).await?;
+    db1.install_with(flavor, true, READY).await?;
     // The witness lacks the agents' password, and has db2 issue the invitation.
     let printed = db3.run("plimsoll invite --replicas 1").await?.succeeded()?.out;
     let join = format!("{} --yes --agent-port 7011 --coordinator-port 7100", printed.trim());

@@ -22,21 +22,21 @@ use serde_json::Value;
 use self::host::{Host, PATIENCE, Site, outcome, with_logs};
 use self::page::Page;
 use self::writer::Writer;
-use crate::support::{Context, Family, Result, Signal, ensure, on_both_families, sql, wait};
+use crate::support::{Context, Flavor, Result, Signal, ensure, on_both_flavors, sql, wait};
 
-on_both_families!(the_getting_started_page_leads_to_a_protected_cluster);
+on_both_flavors!(the_getting_started_page_leads_to_a_protected_cluster);
 
-async fn the_getting_started_page_leads_to_a_protected_cluster(family: Family) -> Result<()> {
+async fn the_getting_started_page_leads_to_a_protected_cluster(flavor: Flavor) -> Result<()> {
     let names = ["db1", "db2", "db3"];
     let site = Site::new(&names).await?;
     let [db1, db2, db3] = names.map(|name| Host::new(name, &site));
     let mut hosts = [db1?, db2?, db3?];
-    let done = Box::pin(follow_the_page(family, &mut hosts)).await;
+    let done = Box::pin(follow_the_page(flavor, &mut hosts)).await;
     with_logs(done, &hosts)
 }
 
-async fn follow_the_page(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
-    tokio::try_join!(db1.install(family, true), db2.install(family, false))?;
+async fn follow_the_page(flavor: Flavor, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
+    tokio::try_join!(db1.install(flavor, true), db2.install(flavor, false))?;
     db1.value(writer::EXISTING_DATA).await?;
     db2.value("CREATE DATABASE old; CREATE TABLE old.t (id INT PRIMARY KEY)").await?;
     db2.value("CREATE USER only_here").await?;

@@ -9,19 +9,19 @@ use serde_json::{Value, json};
 use super::host::{Host, PATIENCE, READY, Site, with_logs};
 use super::writer::{self, Writer};
 use super::{files, until_status};
-use crate::support::{Context, Family, Result, Signal, ensure, on_both_families, sql, wait};
+use crate::support::{Context, Flavor, Result, Signal, ensure, on_both_flavors, sql, wait};
 
-on_both_families!(each_routine_task_is_one_command; mariadb: leave_as_the_source_dies_loses_nothing);
+on_both_flavors!(each_routine_task_is_one_command; mariadb: leave_as_the_source_dies_loses_nothing);
 
 /// Status still calls the cluster healthy for a moment.
-async fn leave_as_the_source_dies_loses_nothing(family: Family) -> Result<()> {
+async fn leave_as_the_source_dies_loses_nothing(flavor: Flavor) -> Result<()> {
     let site = Site::new(&["db1", "db2"]).await?;
     let mut hosts = [Host::new("db1", &site)?, Host::new("db2", &site)?];
     let done = async {
         let [db1, db2] = &mut hosts;
         tokio::try_join!(
-            db1.install_with(family, true, READY),
-            db2.install_with(family, false, READY)
+            db1.install_with(flavor, true, READY),
+            db2.install_with(flavor, false, READY)
         )?;
         Box::pin(build_an_older_cluster(db1, db2)).await?;
         db1.run("plimsoll coordinator enable --all").await?.succeeded()?;
@@ -70,7 +70,7 @@ async fn an_unreadable_checkpoint_is_not_taken_for_none(replica: &Host<'_>) -> R
     replica.value(&format!("{rename} moved TO source_offset")).await.map(drop)
 }
 
-async fn each_routine_task_is_one_command(family: Family) -> Result<()> {
+async fn each_routine_task_is_one_command(flavor: Flavor) -> Result<()> {
     let names = ["db1", "db2", "app"];
     let site = Site::new(&names).await?;
     let [db1, db2, app] = names.map(|name| Host::new(name, &site));
@@ -78,15 +78,15 @@ async fn each_routine_task_is_one_command(family: Family) -> Result<()> {
     let done = async {
         let [db1, db2, app] = &mut hosts;
         tokio::try_join!(
-            db1.install_with(family, true, READY),
-            db2.install_with(family, false, READY)
+            db1.install_with(flavor, true, READY),
+            db2.install_with(flavor, false, READY)
         )?;
         let found = [option_files(db1)?, option_files(db2)?];
         Box::pin(build_an_older_cluster(db1, db2)).await?;
         let writer = Writer::start(db1);
-        match family {
-            Family::Mariadb => Box::pin(one_command_converts_the_cluster(db1, db2)).await?,
-            Family::Mysql => Box::pin(every_host_gets_a_coordinator(db1, db2)).await?,
+        match flavor {
+            Flavor::Mariadb => Box::pin(one_command_converts_the_cluster(db1, db2)).await?,
+            Flavor::Mysql => Box::pin(every_host_gets_a_coordinator(db1, db2)).await?,
         }
         Box::pin(the_coordinator_moves(db1, db2)).await?;
         Box::pin(a_lost_store_is_recovered_while_plimsoll_runs(db2)).await?;
@@ -98,7 +98,7 @@ async fn each_routine_task_is_one_command(family: Family) -> Result<()> {
         writer.finish_at(db2).await?;
         Box::pin(restarts_need_no_configured_coordinator(db2, app)).await?;
         Box::pin(a_replica_leaves_and_returns_without_a_restart(db1, db2)).await?;
-        Box::pin(every_host_leaves(family, [db1, db2, app])).await?;
+        Box::pin(every_host_leaves(flavor, [db1, db2, app])).await?;
         ensure!([option_files(db1)?, option_files(db2)?] == found, "an option file differs");
         Ok(())
     };
@@ -400,7 +400,7 @@ async fn leave_names_a_reader(host: &Host<'_>) -> Result<()> {
 }
 
 /// db2 is the source, and has the coordinator.
-async fn every_host_leaves(family: Family, [db1, db2, app]: [&mut Host<'_>; 3]) -> Result<()> {
+async fn every_host_leaves(flavor: Flavor, [db1, db2, app]: [&mut Host<'_>; 3]) -> Result<()> {
     db2.run("plimsoll leave --yes").await?.failed_with("db2 is the source")?;
     let saved = db1.home.join("etc/data/agent/held-of-epoch-1.undecided");
     std::fs::write(&saved, "")?;
@@ -433,7 +433,7 @@ async fn every_host_leaves(family: Family, [db1, db2, app]: [&mut Host<'_>; 3]) 
         plan.contains("Keep the settings"),
         "a disconnected reader would lose the binlog: {plan}"
     );
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         leave_names_a_reader(db1).await?;
     }
     db2.value("DROP USER reader").await?;

@@ -4,21 +4,21 @@ use std::fs;
 
 use super::host::{Host, PATIENCE, Site};
 use super::until_status;
-use crate::support::{Family, Result, Signal, ensure, on_one_family, wait};
+use crate::support::{Flavor, Result, Signal, ensure, on_one_flavor, wait};
 
-on_one_family!(mysql, Mysql, flushes_plugin_and_gtids_wait_for_protection);
-on_one_family!(mariadb, Mariadb, the_agent_sets_the_flushes_when_protection_begins_elsewhere);
+on_one_flavor!(mysql, Mysql, flushes_plugin_and_gtids_wait_for_protection);
+on_one_flavor!(mariadb, Mariadb, the_agent_sets_the_flushes_when_protection_begins_elsewhere);
 
 const INIT: &str = "plimsoll init --source mysql://root@localhost --yes";
 const SETTINGS: &str = "SELECT CONCAT_WS(' ', @@gtid_mode, @@enforce_gtid_consistency, @@sync_binlog, \
     @@innodb_flush_log_at_trx_commit, COUNT(*)) FROM information_schema.PLUGINS WHERE PLUGIN_NAME LIKE '%semi_sync%'";
 
-async fn flushes_plugin_and_gtids_wait_for_protection(family: Family) -> Result<()> {
+async fn flushes_plugin_and_gtids_wait_for_protection(flavor: Flavor) -> Result<()> {
     let site = Site::new(&["db1", "db2"]).await?;
     let mut db1 = Host::new("db1", &site)?;
     let options = "bind-address=0.0.0.0\r\ngtid_mode=OFF\r\nenforce_gtid_consistency=OFF\r\nsync_binlog=0\r\n\
         innodb_flush_log_at_trx_commit=2";
-    db1.install_with(family, false, options).await?;
+    db1.install_with(flavor, false, options).await?;
     db1.value("CREATE DATABASE d; CREATE TABLE d.t (id INT PRIMARY KEY) ENGINE=MyISAM").await?;
     let (main, own) = (db1.home.join("mysql/my.cnf"), db1.home.join("mysql/my-plimsoll.cnf"));
     let original = fs::read_to_string(&main)?;
@@ -38,7 +38,7 @@ async fn flushes_plugin_and_gtids_wait_for_protection(family: Family) -> Result<
     ensure!(fs::read_to_string(&main)? == format!("{original}\n!include {}\n", own.display()));
 
     let mut db2 = Host::new("db2", &site)?;
-    db2.install_with(family, false, options).await?;
+    db2.install_with(flavor, false, options).await?;
     db2.set_up(&(db1.run("plimsoll invite").await?.succeeded()?.out + " --yes")).await?;
     db2.start_service()?;
     db2.logs("db2 is seeded and replicating").await?;
@@ -96,12 +96,12 @@ async fn flushes_plugin_and_gtids_wait_for_protection(family: Family) -> Result<
     Ok(())
 }
 
-async fn the_agent_sets_the_flushes_when_protection_begins_elsewhere(family: Family) -> Result<()> {
+async fn the_agent_sets_the_flushes_when_protection_begins_elsewhere(flavor: Flavor) -> Result<()> {
     const FLUSHES: &str = "SELECT CONCAT(@@sync_binlog, @@innodb_flush_log_at_trx_commit)";
     let site = Site::new(&["db1"]).await?;
     let mut db1 = Host::new("db1", &site)?;
     let options = "bind-address=0.0.0.0\nlog_bin=binlog\ninnodb_flush_log_at_trx_commit=2";
-    db1.install_with(family, false, options).await?;
+    db1.install_with(flavor, false, options).await?;
     db1.set_up(INIT).await?;
     db1.start_service()?;
     until_status(&db1, "the cluster runs", |status| status["healthy"] == true).await?;

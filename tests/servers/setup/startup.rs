@@ -4,22 +4,22 @@ use std::fs;
 
 use super::host::{Host, PATIENCE, READY, Site, with_logs};
 use super::until_status;
-use crate::support::{Family, Result, Signal, ensure, on_both_families, wait};
+use crate::support::{Flavor, Result, Signal, ensure, on_both_flavors, wait};
 
-on_both_families!(each_agent_decides_how_its_server_starts);
+on_both_flavors!(each_agent_decides_how_its_server_starts);
 
-async fn each_agent_decides_how_its_server_starts(family: Family) -> Result<()> {
+async fn each_agent_decides_how_its_server_starts(flavor: Flavor) -> Result<()> {
     let site = Site::new(&["db1", "db2"]).await?;
     let mut hosts = [Host::new("db1", &site)?, Host::new("db2", &site)?];
-    let done = Box::pin(change_modes_and_roles(family, &mut hosts)).await;
+    let done = Box::pin(change_modes_and_roles(flavor, &mut hosts)).await;
     with_logs(done, &hosts)
 }
 
-async fn change_modes_and_roles(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
+async fn change_modes_and_roles(flavor: Flavor, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
     let options = format!("{READY}\nevent_scheduler=ON");
     tokio::try_join!(
-        db1.install_with(family, true, &options),
-        db2.install_with(family, false, &options)
+        db1.install_with(flavor, true, &options),
+        db2.install_with(flavor, false, &options)
     )?;
     db1.set_up("plimsoll init --source mysql://root@localhost --yes").await?;
     db1.start_service()?;
@@ -43,7 +43,7 @@ async fn change_modes_and_roles(family: Family, [db1, db2]: &mut [Host<'_>; 2]) 
     restarts(db1, READ_ONLY).await?;
     until_ready(db1, "db2").await?;
 
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         let file = db2.home.join("mysql/my-plimsoll.cnf");
         fs::write(&file, fs::read_to_string(&file)?.replace("init_file", "#init_file"))?;
         db1.run("plimsoll protect on --force").await?.failed_with("PLM257")?;

@@ -8,9 +8,9 @@ use tokio::io::AsyncWriteExt;
 
 use super::host::{Host, Outcome, PATIENCE, Site, with_logs};
 use super::until_status;
-use crate::support::{Context, Family, Result, ensure, on_one_family, wait};
+use crate::support::{Context, Flavor, Result, ensure, on_one_flavor, wait};
 
-on_one_family!(mariadb, Mariadb, a_host_joins_with_tls_and_only_listed_databases_are_deleted);
+on_one_flavor!(mariadb, Mariadb, a_host_joins_with_tls_and_only_listed_databases_are_deleted);
 
 const READ_TOKEN: &str = "a-token-that-only-reads\n";
 const CREDENTIALS: &str = "AWS_SECRET_ACCESS_KEY=a=b/c+\n";
@@ -41,19 +41,19 @@ impl Authority {
     }
 }
 
-async fn a_host_joins_with_tls_and_only_listed_databases_are_deleted(family: Family) -> Result<()> {
+async fn a_host_joins_with_tls_and_only_listed_databases_are_deleted(flavor: Flavor) -> Result<()> {
     let site = Site::new(&["db1", "db2"]).await?;
     let mut hosts = [Host::new("db1", &site)?, Host::new("db2", &site)?];
-    let done = Box::pin(join(family, &mut hosts)).await;
+    let done = Box::pin(join(flavor, &mut hosts)).await;
     with_logs(done, &hosts)
 }
 
-async fn join(family: Family, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
+async fn join(flavor: Flavor, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
     let ca = Authority::new("ours")?;
     let options = [ca.sign(db1, "own", "10.77.0.1")?, ca.sign(db2, "own", "10.77.0.2")?];
     tokio::try_join!(
-        db1.install_with(family, true, &options[0]),
-        db2.install_with(family, true, &options[1])
+        db1.install_with(flavor, true, &options[0]),
+        db2.install_with(flavor, true, &options[1])
     )?;
     db1.value(super::writer::EXISTING_DATA).await?;
     db2.value("CREATE DATABASE old; CREATE TABLE old.t (id INT PRIMARY KEY)").await?;

@@ -7,9 +7,9 @@ use std::process::Command;
 use super::host::{Host, Site, outcome, with_logs};
 use super::tls::Authority;
 use super::until_status;
-use crate::support::{Family, Result, Signal, ensure, on_both_families};
+use crate::support::{Flavor, Result, Signal, ensure, on_both_flavors};
 
-on_both_families!(a_stock_server_is_no_worse_off, a_hardened_server_is_no_worse_off);
+on_both_flavors!(a_stock_server_is_no_worse_off, a_hardened_server_is_no_worse_off);
 
 /// Those of the server, its spare port, the router and the binlog port.
 const PORTS: [u16; 4] = [3306, 7003, 6446, 7306];
@@ -78,7 +78,7 @@ async fn compare(server: &Host<'_>, before: &Abilities, step: &str) -> Result<()
     Ok(())
 }
 
-async fn set_up_and_leave(family: Family, is_hardened: bool) -> Result<()> {
+async fn set_up_and_leave(flavor: Flavor, is_hardened: bool) -> Result<()> {
     let site = Site::new(&["db1", "db2"]).await?;
     let mut hosts = [Host::new("db1", &site)?, Host::new("db2", &site)?];
     let done = Box::pin(async {
@@ -89,7 +89,7 @@ async fn set_up_and_leave(family: Family, is_hardened: bool) -> Result<()> {
                 options = signed.lines().take(2).collect::<Vec<_>>().join("\n");
                 options += "\nrequire_secure_transport=ON\nlocal_infile=OFF\nevent_scheduler=ON";
             }
-            host.install_with(family, true, &options).await?;
+            host.install_with(flavor, true, &options).await?;
         }
         let [db1, db2] = &mut hosts;
         db1.value(
@@ -132,10 +132,10 @@ async fn set_up_and_leave(family: Family, is_hardened: bool) -> Result<()> {
     with_logs(done, &hosts)
 }
 
-async fn a_stock_server_is_no_worse_off(family: Family) -> Result<()> {
-    set_up_and_leave(family, false).await
+async fn a_stock_server_is_no_worse_off(flavor: Flavor) -> Result<()> {
+    set_up_and_leave(flavor, false).await
 }
 
-async fn a_hardened_server_is_no_worse_off(family: Family) -> Result<()> {
-    set_up_and_leave(family, true).await
+async fn a_hardened_server_is_no_worse_off(flavor: Flavor) -> Result<()> {
+    set_up_and_leave(flavor, true).await
 }

@@ -12,17 +12,17 @@ use crate::servers::apply::large::dumped;
 use crate::servers::failover::{succeeded, verb};
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(no_statement_stops_capture);
+on_both_flavors!(no_statement_stops_capture);
 
 const SOON: Duration = Duration::from_secs(90);
 /// Eight rows, 3.2 MB: over the limit of 2 MiB.
 const ROWS: &str = "SELECT id, REPEAT('x', 400000) AS v FROM c.seed";
 
-async fn no_statement_stops_capture(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn no_statement_stops_capture(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     for (agent, binlog) in [("s3-agent", true), ("s2-agent", false), ("s1-agent", false)] {
         let path = play.dir().join(format!("conf/{agent}.toml"));
         let keys = format!("[agent.server]\nmax_transaction = \"2MiB\"\nreplica_binlog = {binlog}");
@@ -56,9 +56,9 @@ async fn no_statement_stops_capture(family: Family) -> Result<()> {
         .await?;
     succeeded(&play, "s1").await?;
     let prepared = http::token(&s2.agent.http).await?;
-    let compress = match family {
-        Family::Mariadb => "SET GLOBAL log_bin_compress=ON",
-        Family::Mysql => "SET GLOBAL binlog_transaction_compression=ON",
+    let compress = match flavor {
+        Flavor::Mariadb => "SET GLOBAL log_bin_compress=ON",
+        Flavor::Mysql => "SET GLOBAL binlog_transaction_compression=ON",
     };
     commit(&s2, &["XA COMMIT 'held'", compress]).await?;
     xa(&s2, "packed", &["XA PREPARE 'packed'", "XA COMMIT 'packed'"]).await?;

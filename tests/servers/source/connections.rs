@@ -7,10 +7,10 @@ use tokio::task::JoinSet;
 
 use crate::support::operator::{self, SOON};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, bail, compare, ensure, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, bail, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     an_agent_returns_to_a_server_full_of_waiting_commits,
     an_idle_agent_holds_few_connections_and_sends_few_statements
 );
@@ -18,8 +18,8 @@ on_both_families!(
 /// Small, so that it fills quickly; the agent's own sessions are among them.
 const CONNECTIONS: u32 = 24;
 
-async fn an_agent_returns_to_a_server_full_of_waiting_commits(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn an_agent_returns_to_a_server_full_of_waiting_commits(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let source = play.source()?;
     let limit = format!("SET GLOBAL max_connections = {CONNECTIONS}");
     sql::run(&source, &["CREATE DATABASE m", "CREATE TABLE m.t (id INT PRIMARY KEY)", &limit])
@@ -73,12 +73,12 @@ async fn an_agent_returns_to_a_server_full_of_waiting_commits(family: Family) ->
 }
 
 async fn an_idle_agent_holds_few_connections_and_sends_few_statements(
-    family: Family,
+    flavor: Flavor,
 ) -> Result<()> {
     const OTHERS: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
                           WHERE ID <> CONNECTION_ID() AND USER NOT IN ('system user', 'event_scheduler')";
     const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Connections', 'Questions')";
-    let play = Playground::start_pair(family, &[]).await?;
+    let play = Playground::start_pair(flavor, &[]).await?;
     operator::protected(&play, "").await?;
     let check = async |name: &str, limit: u64, logins_max: u64, rate_max: f64| {
         let mut conn = sql::connect(&play.server(name)?).await?;

@@ -6,11 +6,11 @@ use crate::servers::commits::protection::has_all;
 use crate::support::ledger::Ledger;
 use crate::support::operator::SOON;
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, compare, ensure, run, sql};
+use crate::support::{Context, Flavor, Playground, Result, compare, ensure, run, sql};
 
 #[test]
 fn capture_resumes_after_gtids_are_switched_on() {
-    run(Family::Mysql, switch_on);
+    run(Flavor::Mysql, switch_on);
 }
 
 /// Strong reads at the source, under writes.
@@ -32,9 +32,9 @@ async fn the_source_shows_what_a_replica_has_shown(play: &Playground) -> Result<
     Ok(())
 }
 
-async fn switch_on(family: Family) -> Result<()> {
+async fn switch_on(flavor: Flavor) -> Result<()> {
     let arguments = ["--replicas", "1", "--routers", "1", "--server-option", "gtid_mode=OFF"];
-    let play = Playground::start_with(family, &arguments).await?;
+    let play = Playground::start_with(flavor, &arguments).await?;
     let source = play.source()?;
     let ledger = Ledger::start(&Server { port: play.router()?.port, ..source.clone() }, 2).await?;
     ledger.grows(50, SOON).await?;

@@ -4,9 +4,9 @@ use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::support::operator::SOON;
-use crate::support::{Family, Playground, Result, ensure, on_both_families, sql, wait};
+use crate::support::{Flavor, Playground, Result, ensure, on_both_flavors, sql, wait};
 
-on_both_families!(probes_are_no_handshake_errors);
+on_both_flavors!(probes_are_no_handshake_errors);
 
 /// Servers keep no count for 127.0.0.1, so this connects from another loopback address.
 async fn connect(port: u16) -> Result<TcpStream> {
@@ -15,8 +15,8 @@ async fn connect(port: u16) -> Result<TcpStream> {
     Ok(socket.connect(([127, 0, 0, 1], port).into()).await?)
 }
 
-async fn probes_are_no_handshake_errors(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--bare", "--replicas", "0"]).await?;
+async fn probes_are_no_handshake_errors(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--bare", "--replicas", "0"]).await?;
     // Without name resolution there is no host cache.
     let file = play.dir().join("conf/s1.cnf");
     std::fs::write(

@@ -5,10 +5,10 @@ use std::time::Duration;
 use crate::servers::failover::{follows, succeeded, verb};
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(only_unshipped_files_are_missed, a_rollover_is_reported_and_can_be_fixed);
+on_both_flavors!(only_unshipped_files_are_missed, a_rollover_is_reported_and_can_be_fixed);
 
 const SOON: Duration = Duration::from_secs(90);
 const TABLE: [&str; 2] = ["CREATE DATABASE p", "CREATE TABLE p.t (id SERIAL)"];
@@ -54,8 +54,8 @@ pub async fn status_says(play: &Playground, text: &str) -> Result<()> {
     .await
 }
 
-async fn only_unshipped_files_are_missed(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn only_unshipped_files_are_missed(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let (s1, s2) = (play.server("s1")?, play.server("s2")?);
 
     println!("while the agent is down, before the first transaction");
@@ -101,10 +101,10 @@ async fn only_unshipped_files_are_missed(family: Family) -> Result<()> {
         "with a transaction that was not shipped, under a GTID source that the log does not know"
     );
     play.signal("s2-agent", Signal::Kill).await?;
-    sql::unprotect(&s2, family).await?;
-    let (set, gtid) = match family {
-        Family::Mariadb => ("SET gtid_domain_id=7, server_id=77".to_owned(), "7-77-1"),
-        Family::Mysql => {
+    sql::unprotect(&s2, flavor).await?;
+    let (set, gtid) = match flavor {
+        Flavor::Mariadb => ("SET gtid_domain_id=7, server_id=77".to_owned(), "7-77-1"),
+        Flavor::Mysql => {
             let gtid = "77777777-7777-7777-7777-777777777777:1";
             (format!("SET gtid_next='{gtid}'"), gtid)
         }
@@ -117,15 +117,15 @@ async fn only_unshipped_files_are_missed(family: Family) -> Result<()> {
 }
 
 /// MySQL runs without GTIDs here: then only the logged rotation lets capture resume after the purge.
-async fn a_rollover_is_reported_and_can_be_fixed(family: Family) -> Result<()> {
-    let (arguments, reset) = match family {
-        Family::Mariadb => (&["--bare"][..], "RESET MASTER TO 999997"),
-        Family::Mysql => (
+async fn a_rollover_is_reported_and_can_be_fixed(flavor: Flavor) -> Result<()> {
+    let (arguments, reset) = match flavor {
+        Flavor::Mariadb => (&["--bare"][..], "RESET MASTER TO 999997"),
+        Flavor::Mysql => (
             &["--bare", "--server-option", "gtid_mode=OFF"][..],
             "RESET BINARY LOGS AND GTIDS TO 999997",
         ),
     };
-    let play = Playground::start_with_witness(family, arguments).await?;
+    let play = Playground::start_with_witness(flavor, arguments).await?;
     let s1 = play.server("s1")?;
     sql::run(&s1, &[reset]).await?;
     for name in ["coordinator-1", "s2-agent", "witness-1", "s1-agent"] {

@@ -10,11 +10,11 @@ use crate::support::dump_relay::Relay;
 use crate::support::ledger::Ledger;
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, bail, compare, ensure, http, on_both_families,
+    Context, Flavor, Playground, Result, Signal, bail, compare, ensure, http, on_both_flavors,
     operator, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_master_that_lost_its_tail_is_refused,
     a_master_that_wrote_its_tail_anew_is_refused,
     a_reset_under_a_living_agent_is_refused,
@@ -43,49 +43,49 @@ fn insert(source: &Server, id: u32) -> JoinHandle<Result<()>> {
     )
 }
 
-fn reset(family: Family) -> &'static str {
-    match family {
-        Family::Mariadb => "RESET MASTER",
-        Family::Mysql => "RESET BINARY LOGS AND GTIDS",
+fn reset(flavor: Flavor) -> &'static str {
+    match flavor {
+        Flavor::Mariadb => "RESET MASTER",
+        Flavor::Mysql => "RESET BINARY LOGS AND GTIDS",
     }
 }
 
-async fn a_master_that_lost_its_tail_is_refused(family: Family) -> Result<()> {
-    is_refused(family, &[]).await
+async fn a_master_that_lost_its_tail_is_refused(flavor: Flavor) -> Result<()> {
+    is_refused(flavor, &[]).await
 }
 
 /// The same statements again: file names, offsets and (on MariaDB) GTIDs may all be as they were.
-async fn a_master_that_wrote_its_tail_anew_is_refused(family: Family) -> Result<()> {
-    is_refused(family, ROWS).await
+async fn a_master_that_wrote_its_tail_anew_is_refused(flavor: Flavor) -> Result<()> {
+    is_refused(flavor, ROWS).await
 }
 
-async fn is_refused(family: Family, anew: &[&str]) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn is_refused(flavor: Flavor, anew: &[&str]) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let source = play.source()?;
     sql::run(&source, ROWS).await?;
     compare::caught_up(&play).await?;
-    let before = sql::binlog_end(&source, family).await?;
+    let before = sql::binlog_end(&source, flavor).await?;
     play.signal("s1-agent", Signal::Kill).await?;
-    sql::unprotect(&source, family).await?;
-    sql::run(&source, &[reset(family)]).await?;
+    sql::unprotect(&source, flavor).await?;
+    sql::run(&source, &[reset(flavor)]).await?;
     if !anew.is_empty() {
         sql::run(&source, &["SET sql_log_bin = 0", "DROP DATABASE r"]).await?;
         sql::run(&source, anew).await?;
     }
-    println!("{before} before, {} after", sql::binlog_end(&source, family).await?);
+    println!("{before} before, {} after", sql::binlog_end(&source, flavor).await?);
     play.restart("s1-agent").await?;
     refused(&play).await?;
     play.end().await
 }
 
 /// Nobody waits at that moment, and nothing but the binlog is gone: the agent keeps its connection.
-async fn a_reset_under_a_living_agent_is_refused(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn a_reset_under_a_living_agent_is_refused(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let source = play.source()?;
     sql::run(&source, ROWS).await?;
     compare::caught_up(&play).await?;
-    sql::run(&source, &[reset(family)]).await?;
-    // Neither family tells its dump thread: what is committed now is not sent, and so must wait.
+    sql::run(&source, &[reset(flavor)]).await?;
+    // Neither flavor tells its dump thread: what is committed now is not sent, and so must wait.
     let mut commit = insert(&source, 99);
     let early = tokio::time::timeout(LONG, &mut commit).await;
     ensure!(early.is_err(), "a COMMIT was acknowledged: {early:?}");
@@ -104,12 +104,12 @@ async fn a_reset_under_a_living_agent_is_refused(family: Family) -> Result<()> {
 /// MariaDB's SHOW MASTER STATUS waits behind the COMMIT, and keeps its connection even if the client leaves.
 #[test]
 fn the_agent_does_not_use_up_connections_behind_a_stuck_commit() {
-    crate::support::run(Family::Mariadb, async |family| {
-        let play = Playground::start_with_witness(family, &[]).await?;
+    crate::support::run(Flavor::Mariadb, async |flavor| {
+        let play = Playground::start_with_witness(flavor, &[]).await?;
         let source = play.source()?;
         sql::run(&source, ROWS).await?;
         compare::caught_up(&play).await?;
-        sql::run(&source, &[reset(family)]).await?;
+        sql::run(&source, &[reset(flavor)]).await?;
         let commits = [insert(&source, 98), insert(&source, 99)];
         let blocked =
             "SELECT TIME FROM information_schema.PROCESSLIST WHERE INFO='SHOW MASTER STATUS'";
@@ -166,25 +166,25 @@ async fn is_open(server: &Server) -> Result<()> {
 }
 
 /// A server that restarts has committed its unacknowledged tail before anybody vouched for it.
-async fn a_server_restart_commits_its_tail_before_it_opens(family: Family) -> Result<()> {
-    restarts(family, &["s1"]).await
+async fn a_server_restart_commits_its_tail_before_it_opens(flavor: Flavor) -> Result<()> {
+    restarts(flavor, &["s1"]).await
 }
 
 async fn a_restart_of_server_and_agent_commits_the_tail_before_it_opens(
-    family: Family,
+    flavor: Flavor,
 ) -> Result<()> {
-    restarts(family, &["s1", "s1-agent"]).await
+    restarts(flavor, &["s1", "s1-agent"]).await
 }
 
-async fn restarts(family: Family, killed: &[&str]) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn restarts(flavor: Flavor, killed: &[&str]) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let source = play.source()?;
     sql::run(&source, ROWS).await?;
     compare::caught_up(&play).await?;
     for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Stop).await?;
     }
-    let end = sql::binlog_end(&source, family).await?;
+    let end = sql::binlog_end(&source, flavor).await?;
     let commit = insert(&source, 100);
     wait::until("the COMMIT waits, its row in the binlog", SOON, async || {
         ensure!(!commit.is_finished(), "COMMIT returned without a quorum");
@@ -233,8 +233,8 @@ pub async fn waiting(server: &Server) -> Result<u64> {
 }
 
 /// Rotations under load, with and without an agent that sees them.
-async fn the_binlog_rotates_and_agents_resume(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &[]).await?;
+async fn the_binlog_rotates_and_agents_resume(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &[]).await?;
     let source = play.source()?;
     let ledger = Ledger::start(&source, 4).await?;
     let mut conn = sql::connect(&source).await?;
@@ -267,8 +267,8 @@ async fn the_binlog_rotates_and_agents_resume(family: Family) -> Result<()> {
 }
 
 /// MariaDB deadlocks if the old connection is still open at the agent.
-async fn a_silent_dump_is_replaced(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn a_silent_dump_is_replaced(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     let source = play.source()?;
     let relay = Relay::to(source.port).await?;
     let port = |port| format!("port = {port}\n");

@@ -10,10 +10,10 @@ use crate::servers::failover::{finish, follows, succeeded};
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, SOON};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(commits_apply_and_failover_work, a_localhost_account_logs_in);
+on_both_flavors!(commits_apply_and_failover_work, a_localhost_account_logs_in);
 
 fn socket(play: &Playground, server: &str) -> PathBuf {
     play.dir().join(server).join("server.sock")
@@ -44,9 +44,9 @@ async fn uses_only_the_socket(play: &Playground, name: &str, condition: &str) ->
     .await
 }
 
-async fn commits_apply_and_failover_work(family: Family) -> Result<()> {
+async fn commits_apply_and_failover_work(flavor: Flavor) -> Result<()> {
     const DUMP: &str = "COMMAND LIKE 'Binlog Dump%'";
-    let play = Playground::start_with(family, &["--promote", "auto"]).await?;
+    let play = Playground::start_with(flavor, &["--promote", "auto"]).await?;
     for name in ["s2", "s3", "s1"] {
         configure(&play, name, "")?;
         play.signal(&format!("{name}-agent"), Signal::Kill).await?;
@@ -80,8 +80,8 @@ async fn commits_apply_and_failover_work(family: Family) -> Result<()> {
     finish(play, ledger).await
 }
 
-async fn a_localhost_account_logs_in(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--bare", "--replicas", "0"]).await?;
+async fn a_localhost_account_logs_in(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--bare", "--replicas", "0"]).await?;
     let (source, user) = (play.source()?, connection(&play, "s1")?.user);
     let account = format!("'{user}'@'localhost'");
     let create = format!("CREATE USER {account} IDENTIFIED BY 'local'");

@@ -5,29 +5,29 @@ use std::process::Command;
 
 use crate::support::tail_checks::{self, Target};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, bail, ensure, on_both_families, sql,
+    Context, Flavor, Playground, Result, Signal, bail, ensure, on_both_flavors, sql,
 };
 
-on_both_families!(the_replication_client);
+on_both_flavors!(the_replication_client);
 
 /// Against a server of the playground whose agent is dead, so that nobody else is attached.
-async fn the_replication_client(family: Family) -> Result<()> {
-    let play = Playground::start_pair(family, &[]).await?;
+async fn the_replication_client(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
     play.signal("s1-agent", Signal::Kill).await?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         // MySQL makes itself certificates.
         give_certificates(&play)?;
         play.restart("s1").await?;
     }
     let server = play.server("s1")?;
-    sql::unprotect(&server, family).await?;
+    sql::unprotect(&server, flavor).await?;
     sql::run(&server, &["SET GLOBAL read_only = 0"]).await?;
     let target = Target {
         host: server.host.clone(),
         port: server.port,
         user: server.user.clone(),
         password: server.password.clone(),
-        family,
+        flavor,
     };
     if let Err(error) = tail_checks::all(&target).await {
         bail!("{error}");

@@ -10,11 +10,11 @@ use tokio::process::Command;
 use crate::support::operator::{SOON, alarm, not_promotable, order, promotable, start, stop};
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, programs,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, programs,
     sql, wait,
 };
 
-on_both_families!(a_restored_replica_is_adopted);
+on_both_flavors!(a_restored_replica_is_adopted);
 
 const SCHEMA: &[&str] = &[
     "CREATE DATABASE a",
@@ -65,23 +65,23 @@ async fn load(play: &Playground, dump: &Path) -> Result<()> {
     stops_and_says_what_to_do(play, "s2").await
 }
 
-async fn a_restored_replica_is_adopted(family: Family) -> Result<()> {
+async fn a_restored_replica_is_adopted(flavor: Flavor) -> Result<()> {
     let clone = [
         "--server-option",
         "plugin-load-add=mysql_clone.so",
         "--server-option",
         "performance_schema=ON",
     ];
-    let options: &[&str] = if family == Family::Mysql { &clone } else { &[] };
-    let play = Playground::start_with_witness(family, options).await?;
+    let options: &[&str] = if flavor == Flavor::Mysql { &clone } else { &[] };
+    let play = Playground::start_with_witness(flavor, options).await?;
     let source = play.source()?;
     sql::run(&source, SCHEMA).await?;
     work(&source, 1).await?;
     let (dump, _) =
-        tokio::try_join!(programs::dump(&play, family, &source, &["a"]), work(&source, 2))?;
+        tokio::try_join!(programs::dump(&play, flavor, &source, &["a"]), work(&source, 2))?;
     work(&source, 3).await?;
     load(&play, &dump).await?;
-    refuses_what_is_not_in_the_log(&play, family).await?;
+    refuses_what_is_not_in_the_log(&play, flavor).await?;
     programs::run(Command::new("gzip").arg("--keep").arg(&dump)).await?;
     let packed = format!("{}.gz", dump.display());
     let said = adopt(&play, &["--backup", &packed]).await?;
@@ -89,19 +89,19 @@ async fn a_restored_replica_is_adopted(family: Family) -> Result<()> {
     promotable(&play, "s2").await?;
     refused(&play, &["--backup", &packed], "already replicating").await?;
 
-    a_wrong_position_is_never_promotable(&play, family).await?;
-    a_dump_of_a_replica_has_its_checkpoint(&play, family).await?;
-    a_physical_backup_of_the_source(&play, family).await?;
+    a_wrong_position_is_never_promotable(&play, flavor).await?;
+    a_dump_of_a_replica_has_its_checkpoint(&play, flavor).await?;
+    a_physical_backup_of_the_source(&play, flavor).await?;
     compare::all_equal(&play).await?;
     play.end().await
 }
 
-async fn a_wrong_position_is_never_promotable(play: &Playground, family: Family) -> Result<()> {
+async fn a_wrong_position_is_never_promotable(play: &Playground, flavor: Flavor) -> Result<()> {
     let source = play.source()?;
-    let dump = programs::dump(play, family, &source, &["a", "--flush-logs"]).await?;
-    let right = sql::binlog_end(&source, family).await?;
+    let dump = programs::dump(play, flavor, &source, &["a", "--flush-logs"]).await?;
+    let right = sql::binlog_end(&source, flavor).await?;
     sql::run(&source, &["INSERT INTO a.keyless VALUES (77, 'missed')"]).await?;
-    let late = sql::gtids(&source, family).await?;
+    let late = sql::gtids(&source, flavor).await?;
     load(play, &dump).await?;
     refused(play, &["--at", &late], "the position or the backup was wrong").await?;
     alarm(play, "PLM532", "a.keyless").await?;
@@ -123,9 +123,9 @@ async fn a_wrong_position_is_never_promotable(play: &Playground, family: Family)
 }
 
 /// Its binlog position and GTIDs are the replica's own.
-async fn a_dump_of_a_replica_has_its_checkpoint(play: &Playground, family: Family) -> Result<()> {
+async fn a_dump_of_a_replica_has_its_checkpoint(play: &Playground, flavor: Flavor) -> Result<()> {
     let s2 = play.server("s2")?;
-    let dump = programs::dump(play, family, &s2, &["a", "plimsoll"]).await?;
+    let dump = programs::dump(play, flavor, &s2, &["a", "plimsoll"]).await?;
     work(&play.source()?, 4).await?;
     stop(play, &["s2-agent"], Signal::Kill).await?;
     programs::load(&s2, &dump).await?;
@@ -138,15 +138,15 @@ async fn a_dump_of_a_replica_has_its_checkpoint(play: &Playground, family: Famil
 }
 
 /// It brings the source's checkpoint along.
-async fn a_physical_backup_of_the_source(play: &Playground, family: Family) -> Result<()> {
+async fn a_physical_backup_of_the_source(play: &Playground, flavor: Flavor) -> Result<()> {
     let (source, copy) = (play.source()?, play.dir().join("copy"));
     let data = async |server: &Server| {
         sql::rows::<String>(server, "SELECT @@datadir").await?.pop().context("no datadir")
     };
     let (theirs, own) = (data(&source).await?, data(&play.server("s2")?).await?);
     let target = format!("--target-dir={}", copy.display());
-    let position = match family {
-        Family::Mariadb => {
+    let position = match flavor {
+        Flavor::Mariadb => {
             let mut backup = programs::tool(&source, "", "mariadb-backup")?;
             backup.arg(format!("--password={}", source.password));
             programs::run(backup.args(["--backup", &format!("--datadir={theirs}"), &target]))
@@ -155,7 +155,7 @@ async fn a_physical_backup_of_the_source(play: &Playground, family: Family) -> R
             programs::run(Command::new("mariadb-backup").args(prepare)).await?;
             format!("--backup={}", copy.display())
         }
-        Family::Mysql => {
+        Flavor::Mysql => {
             sql::run(&source, &[&format!("CLONE LOCAL DATA DIRECTORY '{}'", copy.display())])
                 .await?;
             "--clone".to_owned()
@@ -183,11 +183,11 @@ async fn stops_and_says_what_to_do(play: &Playground, name: &str) -> Result<()> 
     .await
 }
 
-async fn refuses_what_is_not_in_the_log(play: &Playground, family: Family) -> Result<()> {
-    let (foreign, ahead) = match family {
-        Family::Mariadb => ("77-7-7", "0-1-999999".to_owned()),
-        Family::Mysql => {
-            let gtids = sql::gtids(&play.source()?, family).await?;
+async fn refuses_what_is_not_in_the_log(play: &Playground, flavor: Flavor) -> Result<()> {
+    let (foreign, ahead) = match flavor {
+        Flavor::Mariadb => ("77-7-7", "0-1-999999".to_owned()),
+        Flavor::Mysql => {
+            let gtids = sql::gtids(&play.source()?, flavor).await?;
             let uuid = gtids.split(':').next().unwrap_or_default().to_owned();
             ("77777777-7777-7777-7777-777777777777:1-7", format!("{uuid}:1-999999"))
         }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::full::{disk, shell};
-use crate::support::{Family, Playground, Result, Signal, compare, ensure, http, run, sql, wait};
+use crate::support::{Flavor, Playground, Result, Signal, compare, ensure, http, run, sql, wait};
 
 const SOON: Duration = Duration::from_secs(90);
 const AGENTS: [&str; 2] = ["s2-agent", "s1-agent"];
@@ -13,7 +13,7 @@ const FILL: &str = "INSERT INTO full.t SELECT random_bytes(1024) FROM full.seq_1
 
 #[test]
 fn retention_recovers_a_cluster_whose_log_disks_are_all_full() {
-    run(Family::Mariadb, recovers);
+    run(Flavor::Mariadb, recovers);
 }
 
 async fn alarm(play: &Playground, code: &str, raised: bool) -> Result<()> {
@@ -25,12 +25,12 @@ async fn alarm(play: &Playground, code: &str, raised: bool) -> Result<()> {
     .await
 }
 
-async fn recovers(family: Family) -> Result<()> {
+async fn recovers(flavor: Flavor) -> Result<()> {
     // The default limits would prevent it.
     let options = ["segment = \"1MiB\"", "keep_free = \"never\"", "keep_bytes = \"never\""];
     let options = options.map(|option| ["--agent-option", option]);
     let arguments = [&["--replicas", "1"], options.as_flattened()].concat();
-    let play = Playground::start_in_own_mounts(family, &arguments).await?;
+    let play = Playground::start_in_own_mounts(flavor, &arguments).await?;
     for agent in AGENTS {
         play.signal(agent, Signal::Kill).await?;
         disk(&play, &play.dir().join(agent), "10m").await?;

@@ -16,29 +16,29 @@ use crate::support::ledger::Ledger;
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::storage::{Kind, Storage};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, run, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, run, sql, wait,
 };
 
 const SOON: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_cluster_lives_on_its_archive_in_a_folder() {
-    run(Family::Mariadb, |family| archived(family, Kind::Folder, Code::ARCHIVE_CONFIG));
+    run(Flavor::Mariadb, |flavor| archived(flavor, Kind::Folder, Code::ARCHIVE_CONFIG));
 }
 
 #[test]
 fn a_cluster_lives_on_its_archive_in_s3() {
-    run(Family::Mysql, |family| archived(family, Kind::Signed, Code::ARCHIVE_AWAY));
+    run(Flavor::Mysql, |flavor| archived(flavor, Kind::Signed, Code::ARCHIVE_AWAY));
 }
 
 #[test]
 fn a_server_that_lagged_takes_over_with_the_archive() {
-    run(Family::Mysql, successor);
+    run(Flavor::Mysql, successor);
 }
 
 /// Logs as short as they may be beside an archive.
 async fn started(
-    family: Family,
+    flavor: Flavor,
     storage: &Storage,
     (segment, keep): (&str, &str),
     more: &[&str],
@@ -51,15 +51,15 @@ async fn started(
     ];
     let options = options.iter().flat_map(|one| ["--agent-option", one]);
     let arguments: Vec<&str> = options.chain(more.iter().copied()).collect();
-    let play = Playground::start_with(family, &arguments).await?;
+    let play = Playground::start_with(flavor, &arguments).await?;
     let table = "CREATE TABLE test.bulk (id INT AUTO_INCREMENT PRIMARY KEY, v LONGBLOB)";
     sql::run(&play.source()?, &["CREATE DATABASE IF NOT EXISTS test", table]).await?;
     Ok(play)
 }
 
-async fn archived(family: Family, kind: Kind, away: Code) -> Result<()> {
+async fn archived(flavor: Flavor, kind: Kind, away: Code) -> Result<()> {
     let mut storage = Storage::start(kind).await?;
-    let play = started(family, &storage, ("64KiB", "256KiB"), &[]).await?;
+    let play = started(flavor, &storage, ("64KiB", "256KiB"), &[]).await?;
     let (source, s2, s3) = (play.source()?, play.server("s2")?, play.server("s3")?);
     let ledger = Ledger::start(&source, 1).await?;
     let between = prepared_and_committed(&source).await?;
@@ -105,10 +105,10 @@ async fn prepared_and_committed(source: &Server) -> Result<String> {
 }
 
 /// Two servers and a witness. The only server that is left lacks what the witness has removed.
-async fn successor(family: Family) -> Result<()> {
+async fn successor(flavor: Flavor) -> Result<()> {
     let storage = Storage::start(Kind::Folder).await?;
     let more = ["--replicas", "1", "--witnesses", "1", "--promote", "auto"];
-    let play = started(family, &storage, ("1MiB", "1MiB"), &more).await?;
+    let play = started(flavor, &storage, ("1MiB", "1MiB"), &more).await?;
     let (source, s2) = (play.source()?, play.server("s2")?);
     a_large_transaction_is_told_whole(&play, &source, &s2).await?;
 

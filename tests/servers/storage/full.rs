@@ -8,7 +8,7 @@ use tokio::process::Command;
 
 use crate::support::playground::PLIMSOLL;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, run, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, run, sql, wait,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -21,19 +21,19 @@ const FILL: &str = "INSERT INTO full.t SELECT random_bytes(1024) FROM full.seq_1
 
 #[test]
 fn a_member_without_room_says_so_and_goes_on_by_itself() {
-    run(Family::Mariadb, without_room);
+    run(Flavor::Mariadb, without_room);
 }
 
 #[test]
 fn the_cluster_goes_on_without_the_source_s_log() {
-    run(Family::Mariadb, source_without_room);
+    run(Flavor::Mariadb, source_without_room);
 }
 
 /// COMMITs need the source's own log no more than any other. What it lacks comes from the others.
-async fn source_without_room(family: Family) -> Result<()> {
+async fn source_without_room(flavor: Flavor) -> Result<()> {
     // The logs are compared from their first record.
     let arguments = [&CLUSTER[..], &["--agent-option", "keep_free = \"never\""]].concat();
-    let play = Playground::start_in_own_mounts(family, &arguments).await?;
+    let play = Playground::start_in_own_mounts(flavor, &arguments).await?;
     let log = play.source()?.agent.log;
     let folder = log.parent().context("the log has no folder")?.to_owned();
     play.signal("s1-agent", Signal::Kill).await?;
@@ -95,8 +95,8 @@ async fn source_without_room(family: Family) -> Result<()> {
     play.end().await
 }
 
-async fn without_room(family: Family) -> Result<()> {
-    let play = Playground::start_in_own_mounts(family, &CLUSTER).await?;
+async fn without_room(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_in_own_mounts(flavor, &CLUSTER).await?;
     let source = play.source()?;
     let replica = play.server("s2")?;
     let folder = replica.agent.log.parent().context("the log has no folder")?.to_owned();

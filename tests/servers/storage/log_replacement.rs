@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::retention::{begins_behind, write};
 use crate::support::operator::order;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, run_within, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, run_within, sql, wait,
 };
 
 const AGENT: &str = "s3-agent";
@@ -42,11 +42,11 @@ async fn returns(play: &Playground, replacements: usize) -> Result<()> {
 
 #[test]
 fn a_log_that_is_rolled_back_corrupt_or_too_far_behind_is_replaced() {
-    run_within(4 * WITHIN, Family::Mariadb, async |family| {
+    run_within(4 * WITHIN, Flavor::Mariadb, async |flavor| {
         let options = ["segment = \"64KiB\"", "keep_free = \"1048576GiB\""];
         let options = options.map(|one| ["--agent-option", one]);
         let options = [options.as_flattened(), &["--promote", "auto"]].concat();
-        let play = Playground::start_with(family, &options).await?;
+        let play = Playground::start_with(flavor, &options).await?;
         let (source, s3) = (play.source()?, play.server("s3")?);
         let table = "CREATE TABLE test.bulk (id INT AUTO_INCREMENT PRIMARY KEY, v BLOB)";
         sql::run(&source, &["CREATE DATABASE IF NOT EXISTS test", table]).await?;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use crate::support::ledger::Ledger;
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(old_segments_become_smaller);
+on_both_flavors!(old_segments_become_smaller);
 
 const SOON: Duration = Duration::from_secs(60);
 /// Hexadecimal digits: LZ4 stores them, Zstandard halves them.
@@ -16,8 +16,8 @@ const ROW: &str = "INSERT INTO r.digits (d) VALUES \
      (CONCAT(SHA2(RAND(), 512), SHA2(RAND(), 512), SHA2(RAND(), 512), SHA2(RAND(), 512)))";
 
 /// `s1` and `s2` with small segments that are old at once; `s3` compresses nothing again.
-async fn start(family: Family) -> Result<Playground> {
-    let play = Playground::start_with(family, &["--agent-option", "segment = \"64KiB\""]).await?;
+async fn start(flavor: Flavor) -> Result<Playground> {
+    let play = Playground::start_with(flavor, &["--agent-option", "segment = \"64KiB\""]).await?;
     for (name, after) in [("s1", "1s"), ("s2", "1s"), ("s3", "off")] {
         let file = play.dir().join("conf").join(format!("{name}-agent.toml"));
         let config = std::fs::read_to_string(&file).context("read the agent's configuration")?;
@@ -46,8 +46,8 @@ async fn become_smaller(servers: &[Server], segments: f64) -> Result<()> {
     Ok(())
 }
 
-async fn old_segments_become_smaller(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn old_segments_become_smaller(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let source = play.source()?;
     let table = "CREATE TABLE r.digits (id INT AUTO_INCREMENT PRIMARY KEY, d TEXT) ENGINE=InnoDB";
     sql::run(&source, &["CREATE DATABASE r", table]).await?;

@@ -8,18 +8,18 @@ use std::time::Duration;
 use crate::support::ledger::Ledger;
 use crate::support::playground::PLIMSOLL;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, run, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, run, wait,
 };
 
 const SOON: Duration = Duration::from_secs(30);
 
 #[test]
 fn damage_is_found_and_mended_from_another_member() {
-    run(Family::Mariadb, mended);
+    run(Flavor::Mariadb, mended);
 }
 
-async fn mended(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn mended(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let ledger = Ledger::start(&play.source()?, 4).await?;
     ledger.grows(100, SOON).await?;
     // A new epoch begins a segment: the first one is sealed then.

@@ -14,11 +14,11 @@ use crate::support::operator::{SOON, plimsoll, stop};
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::storage::{Kind, Storage};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, programs,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, programs,
     sql, wait,
 };
 
-on_both_families!(a_dropped_table_is_recovered);
+on_both_flavors!(a_dropped_table_is_recovered);
 
 const SCHEMA: &[&str] = &[
     "CREATE DATABASE shop",
@@ -64,14 +64,14 @@ async fn write(source: &Server, table: &str) -> Result<()> {
     Ok(conn.disconnect().await?)
 }
 
-async fn live(play: &Playground, family: Family) -> Result<Past> {
+async fn live(play: &Playground, flavor: Flavor) -> Result<Past> {
     let source = play.source()?;
     sql::run(&source, SCHEMA).await?;
     let early_token = http::token(&source.agent.http).await?;
     for _ in 0..3 {
         write(&source, "orders").await?;
     }
-    let dump = programs::dump(play, family, &source, &["shop"]).await?;
+    let dump = programs::dump(play, flavor, &source, &["shop"]).await?;
     write(&source, "orders").await?;
     let middle = (http::token(&source.agent.http).await?, orders(&source).await?);
     let statements = [
@@ -152,12 +152,12 @@ impl Restore {
     }
 }
 
-async fn a_dropped_table_is_recovered(family: Family) -> Result<()> {
+async fn a_dropped_table_is_recovered(flavor: Flavor) -> Result<()> {
     let storage = Storage::start(Kind::Folder).await?;
     let option = format!("archive = \"{}\"", storage.url());
     let options = ["--agent-option", "segment = \"64KiB\"", "--agent-option", &option];
-    let play = Playground::start_pair(family, &options).await?;
-    let past = live(&play, family).await?;
+    let play = Playground::start_pair(flavor, &options).await?;
+    let past = live(&play, flavor).await?;
     let (source, s2) = (play.source()?, play.server("s2")?);
     let (dir, temporary) = (s2.agent.log.display().to_string(), play.dir().join("restore"));
     fs::create_dir(&temporary)?;

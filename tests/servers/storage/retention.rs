@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use crate::support::playground::{NO_REPAIR, PLIMSOLL, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, compare, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     segments_go_and_whoever_needs_them_is_named,
     who_is_given_up_is_told_the_way_out,
     a_consumer_keeps_what_was_prepared_before_its_place,
@@ -67,8 +67,8 @@ async fn sound(server: &Server) -> Result<()> {
     Ok(())
 }
 
-async fn segments_go_and_whoever_needs_them_is_named(family: Family) -> Result<()> {
-    let play = with_short_logs(family).await?;
+async fn segments_go_and_whoever_needs_them_is_named(flavor: Flavor) -> Result<()> {
+    let play = with_short_logs(flavor).await?;
     let (source, s2, s3) = (play.source()?, play.server("s2")?, play.server("s3")?);
     write_and_await_rotation(&source).await?;
     write_and_await_rotation(&source).await?;
@@ -163,18 +163,18 @@ async fn replaced_from_where_the_log_begins(
 }
 
 /// Agents with segments of 64 KiB, and of these a few.
-async fn with_short_logs(family: Family) -> Result<Playground> {
+async fn with_short_logs(flavor: Flavor) -> Result<Playground> {
     let options = ["segment = \"64KiB\"", "keep_bytes = \"256KiB\""];
     let options = options.map(|option| ["--agent-option", option]).concat();
-    let play = Playground::start_with(family, &options).await?;
+    let play = Playground::start_with(flavor, &options).await?;
     let table = "CREATE TABLE test.bulk (id INT AUTO_INCREMENT PRIMARY KEY, v BLOB)";
     sql::run(&play.source()?, &["CREATE DATABASE IF NOT EXISTS test", table]).await?;
     Ok(play)
 }
 
 /// Its changes are fed at its XA COMMIT, which the consumer has yet to see.
-async fn a_consumer_keeps_what_was_prepared_before_its_place(family: Family) -> Result<()> {
-    let play = with_short_logs(family).await?;
+async fn a_consumer_keeps_what_was_prepared_before_its_place(flavor: Flavor) -> Result<()> {
+    let play = with_short_logs(flavor).await?;
     let source = play.source()?;
     let tail = |more: &[&str]| {
         let mut tail = tokio::process::Command::new(PLIMSOLL);
@@ -247,8 +247,8 @@ async fn a_consumer_keeps_what_was_prepared_before_its_place(family: Family) -> 
 }
 
 /// Its records from 1 on are nowhere any more.
-async fn a_source_s_new_log_begins_where_the_others_do(family: Family) -> Result<()> {
-    let play = with_short_logs(family).await?;
+async fn a_source_s_new_log_begins_where_the_others_do(flavor: Flavor) -> Result<()> {
+    let play = with_short_logs(flavor).await?;
     let (source, s2, s3) = (play.source()?, play.server("s2")?, play.server("s3")?);
     write_and_await_rotation(&source).await?;
     write_and_await_rotation(&source).await?;
@@ -261,10 +261,10 @@ async fn a_source_s_new_log_begins_where_the_others_do(family: Family) -> Result
 }
 
 /// The disk is nearly full, it seems: the member that is away is given up, and told the way out.
-async fn who_is_given_up_is_told_the_way_out(family: Family) -> Result<()> {
+async fn who_is_given_up_is_told_the_way_out(flavor: Flavor) -> Result<()> {
     let options = ["segment = \"64KiB\"", "keep_free = \"1048576GiB\""];
     let options = options.map(|option| ["--agent-option", option]).concat();
-    let play = Playground::start_with(family, &[&options[..], &NO_REPAIR].concat()).await?;
+    let play = Playground::start_with(flavor, &[&options[..], &NO_REPAIR].concat()).await?;
     let (source, s3) = (play.source()?, play.server("s3")?);
     let table = "CREATE TABLE test.bulk (id INT AUTO_INCREMENT PRIMARY KEY, v BLOB)";
     sql::run(&source, &["CREATE DATABASE IF NOT EXISTS test", table]).await?;

@@ -13,26 +13,26 @@ use crate::servers::setup::host_loss::{until_three_can_lead, until_whole};
 use crate::servers::setup::until_status;
 use crate::servers::setup::writer::{self, Writer};
 use crate::support::playground::{PLIMSOLL, Server};
-use crate::support::{Context, Family, Result, ensure, on_one_family, sql, wait};
+use crate::support::{Context, Flavor, Result, ensure, on_one_flavor, sql, wait};
 
-on_one_family!(mariadb, Mariadb, one_host_at_a_time all_hosts_at_once);
+on_one_flavor!(mariadb, Mariadb, one_host_at_a_time all_hosts_at_once);
 
 const BINLOG_PORT: u16 = 7306;
 const ROUTER_PORT: u16 = 6446;
 const FIRST_FILE: &str = "plimsoll.00000000000000000001";
 
 /// The leader avoids the source's host, so an old one leads a new agent, and then a new one an old source.
-async fn one_host_at_a_time(family: Family) -> Result<()> {
-    Box::pin(upgrade(family, &[&[2], &[1], &[0]])).await
+async fn one_host_at_a_time(flavor: Flavor) -> Result<()> {
+    Box::pin(upgrade(flavor, &[&[2], &[1], &[0]])).await
 }
 
 /// No released process is left to pass its state on, so all of it comes from the disks.
-async fn all_hosts_at_once(family: Family) -> Result<()> {
-    Box::pin(upgrade(family, &[&[2, 1, 0]])).await
+async fn all_hosts_at_once(flavor: Flavor) -> Result<()> {
+    Box::pin(upgrade(flavor, &[&[2, 1, 0]])).await
 }
 
 /// Each step lists the hosts that restart together.
-async fn upgrade(family: Family, steps: &[&[usize]]) -> Result<()> {
+async fn upgrade(flavor: Flavor, steps: &[&[usize]]) -> Result<()> {
     let names = ["db1", "db2", "db3"];
     let site = Site::new(&names).await?;
     let [db1, db2, db3] = names.map(|name| Host::new(name, &site));
@@ -41,7 +41,7 @@ async fn upgrade(family: Family, steps: &[&[usize]]) -> Result<()> {
         host.binary = super::from_xtask("PLIMSOLL_RELEASED")?;
     }
     let done = Box::pin(async {
-        Box::pin(set_up(family, &mut hosts)).await?;
+        Box::pin(set_up(flavor, &mut hosts)).await?;
         let writer = Writer::start(&hosts[0]);
         writer.goes_on().await?;
         let saved = Saved::read(&hosts).await?;
@@ -63,8 +63,8 @@ async fn upgrade(family: Family, steps: &[&[usize]]) -> Result<()> {
 }
 
 /// db2 is a replica with a router, and db3 a witness.
-async fn set_up(family: Family, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
-    tokio::try_join!(db1.install_with(family, true, READY), db2.install_with(family, true, READY))?;
+async fn set_up(flavor: Flavor, [db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
+    tokio::try_join!(db1.install_with(flavor, true, READY), db2.install_with(flavor, true, READY))?;
     db1.value(writer::EXISTING_DATA).await?;
     db1.value(
         "CREATE TABLE shop.routed (id SERIAL); CREATE USER remote IDENTIFIED BY 'remote'; \

@@ -17,10 +17,10 @@ use crate::support::ledger::Ledger;
 use crate::support::operator::{self, SOON};
 use crate::support::playground::{PLIMSOLL, Router, Server};
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(a_rolling_upgrade_loses_nothing);
+on_both_flavors!(a_rolling_upgrade_loses_nothing);
 
 const CLIENTS: u32 = 4;
 /// Routers may be upgraded at any time: one goes first and one last.
@@ -130,12 +130,12 @@ fn through(router: &Router, server: &Server) -> Server {
     Server { host, port, user, password, ..server.clone() }
 }
 
-async fn a_rolling_upgrade_loses_nothing(family: Family) -> Result<()> {
+async fn a_rolling_upgrade_loses_nothing(flavor: Flavor) -> Result<()> {
     let released = from_xtask("PLIMSOLL_RELEASED")?;
     let installation = Installation { dir: tempfile::tempdir()? };
     let old = installation.install(&released)?;
     let options = ["--witnesses", "1", "--routers", "2", "--promote", "auto"];
-    let play = Playground::start_by(Command::new(installation.path()), family, &options).await?;
+    let play = Playground::start_by(Command::new(installation.path()), flavor, &options).await?;
     let source = play.source()?;
     let ledger = Ledger::start(&through(&play.router()?, &source), CLIENTS).await?;
     sql::run(&source, &["CREATE TABLE ledger.steps (step VARCHAR(64))"]).await?;

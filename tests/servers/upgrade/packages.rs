@@ -3,20 +3,20 @@
 use crate::compatibility::tower;
 use crate::servers::applications::{self, Packages};
 use crate::servers::router::header::{self, client};
-use crate::support::{Family, Playground, Result, on_one_family};
+use crate::support::{Flavor, Playground, Result, on_one_flavor};
 
 /// The same service as for today's crate, compiled with the released one.
 #[allow(clippy::duplicate_mod)]
 #[path = "../router/header/service.rs"]
 mod service;
 
-on_one_family!(mariadb, Mariadb, released_middleware_carries_tokens);
+on_one_flavor!(mariadb, Mariadb, released_middleware_carries_tokens);
 
 const SOURCE: &str = "PLIMSOLL_RELEASED_SOURCE";
 
-async fn released_middleware_carries_tokens(family: Family) -> Result<()> {
+async fn released_middleware_carries_tokens(flavor: Flavor) -> Result<()> {
     let source = super::from_xtask(SOURCE)?;
-    let play = Playground::start_with(family, &header::OPTIONS).await?;
+    let play = Playground::start_with(flavor, &header::OPTIONS).await?;
     Box::pin(header::check_services(&play, &source, service::start)).await?;
     play.end().await
 }
@@ -30,12 +30,12 @@ fn released_packages_work_with_a_postgres_source() -> Result<()> {
 
 #[test]
 fn released_applications_work_with_todays_packages() -> Result<()> {
-    let (source, family) = (super::from_xtask(SOURCE)?, Some(Family::Mariadb));
+    let (source, flavor) = (super::from_xtask(SOURCE)?, Some(Flavor::Mariadb));
     // The release tells servers apart by a view with a stored function, which only the source answers.
     let (schema, copy) = ("tests/servers/applications/cluster.py", source.join("cluster.py"));
     std::fs::copy(std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(schema), &copy)?;
     std::fs::rename(copy, source.join(schema))?;
     let stacks = ["django", "sequelize"];
-    applications::test_in((&source, Packages::Current), family, "checks.py", &stacks);
+    applications::test_in((&source, Packages::Current), flavor, "checks.py", &stacks);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What applications are made of, for both families: Python's and Node's libraries, each set in a folder of
+//! What applications are made of, for both flavors: Python's and Node's libraries, each set in a folder of
 //! its own in the servers cache. The tests are applications, too.
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `cargo xtask servers`: both server families on this machine, without containers.
+//! `cargo xtask servers`: both server flavors on this machine, without containers.
 //!
 //! In: the machine's own package sources. Out: MariaDB and the tools as packages, MySQL as a private
 //! root and what the tests' applications are made of in the servers cache (`$PLIMSOLL_SERVERS`, or `~/.cache/plimsoll/servers`). Does only what is
@@ -24,19 +24,19 @@ use crate::shell::Root;
 
 /// The flavor of a cluster's servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Family {
+pub enum Flavor {
     /// MariaDB
     Mariadb,
     /// MySQL
     Mysql,
 }
 
-impl Family {
+impl Flavor {
     /// As `--server` takes it.
     pub fn name(self) -> &'static str {
         match self {
-            Family::Mariadb => "mariadb",
-            Family::Mysql => "mysql",
+            Flavor::Mariadb => "mariadb",
+            Flavor::Mysql => "mysql",
         }
     }
 }
@@ -54,17 +54,17 @@ pub enum Source {
 
 impl Source {
     /// `None` for PostgreSQL.
-    pub fn family(self) -> Option<Family> {
+    pub fn flavor(self) -> Option<Flavor> {
         match self {
-            Source::Mariadb => Some(Family::Mariadb),
-            Source::Mysql => Some(Family::Mysql),
+            Source::Mariadb => Some(Flavor::Mariadb),
+            Source::Mysql => Some(Flavor::Mysql),
             Source::Postgresql => None,
         }
     }
 
     /// As `--server` takes it.
     pub fn name(self) -> &'static str {
-        self.family().map_or("postgresql", Family::name)
+        self.flavor().map_or("postgresql", Flavor::name)
     }
 }
 
@@ -83,7 +83,7 @@ const TEST_BUILD_PACKAGES: [&str; 2] = ["pkg-config", "libssl-dev"];
 /// The distribution's version: 15 on Debian 12.
 const POSTGRESQL: &str = "postgresql";
 
-/// Everything on every supported machine, whatever its family of distributions.
+/// Everything on every supported machine, whatever its flavor of distributions.
 const PACKAGES: &[&str] = &[
     "mariadb-server",
     "mariadb-client",
@@ -252,8 +252,8 @@ impl Distribution {
             let found = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
             found.unwrap_or_default().trim_matches('"').to_owned()
         };
-        let family = format!("{} {}", value("ID"), value("ID_LIKE"));
-        let is = |name: &str| family.split_whitespace().any(|word| word == name);
+        let flavor = format!("{} {}", value("ID"), value("ID_LIKE"));
+        let is = |name: &str| flavor.split_whitespace().any(|word| word == name);
         if is("ubuntu") {
             return Some(Distribution::Ubuntu);
         }

@@ -13,7 +13,7 @@ use self::scratch::Scratch;
 use self::selection::{ALL_DRIVERS, REAL_SERVERS, Selection, UPGRADE};
 use self::skipped::Skip;
 use crate::servers::versions::{self, VERSIONS};
-use crate::servers::{self, Family};
+use crate::servers::{self, Flavor};
 use crate::stages::Stages;
 use crate::{cargo, released, shell};
 
@@ -33,7 +33,7 @@ pub struct Args {
     /// Run all server tests on this flavor, and none on the other. By default, tests that do not depend
     /// on the flavor run on MariaDB only.
     #[arg(long, value_enum, conflicts_with = "quick")]
-    server: Option<Family>,
+    server: Option<Flavor>,
     /// Also run the event coverage, failover, detach and attach tests on every supported server version.
     /// Without this, each version gets one short test.
     #[arg(long, conflicts_with_all = ["quick", "areas", "server"])]

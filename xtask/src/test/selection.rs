@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::skipped::Skip;
 use crate::cargo;
-use crate::servers::Family;
+use crate::servers::Flavor;
 
 /// The tests that start database servers.
 pub const REAL_SERVERS: &str = "test(/^(servers|compatibility::cluster)::/)";
@@ -121,7 +121,7 @@ impl Selection {
     ///
     /// # Errors
     /// An area has characters that no crate or test name has.
-    pub fn new(areas: &[String], server: Option<Family>, packages: &[String]) -> Result<Selection> {
+    pub fn new(areas: &[String], server: Option<Flavor>, packages: &[String]) -> Result<Selection> {
         let mut any = Vec::new();
         for area in areas {
             let plain = area.chars().all(|c| c.is_ascii_alphanumeric() || "_-:".contains(c));
@@ -139,7 +139,7 @@ impl Selection {
             if any.is_empty() { "all()".to_owned() } else { format!("({})", any.join(" | ")) };
         if let Some(server) = server {
             let other =
-                if server == Family::Mysql { Family::Mariadb } else { Family::Mysql }.name();
+                if server == Flavor::Mysql { Flavor::Mariadb } else { Flavor::Mysql }.name();
             filter += &format!(
                 " & not test(/^(servers|compatibility)::.*(::{other}(::|_[0-9])|_{other}$)/)"
             );
@@ -171,7 +171,7 @@ pub fn packages() -> Result<Vec<String>> {
 mod tests {
     use super::*;
 
-    fn filter(areas: &[&str], server: Option<Family>, skips: &[Skip]) -> Result<String> {
+    fn filter(areas: &[&str], server: Option<Flavor>, skips: &[Skip]) -> Result<String> {
         let areas: Vec<String> = areas.iter().map(|area| (*area).to_owned()).collect();
         Ok(Selection::new(&areas, server, &["plimsoll-router".to_owned()])?.filter(skips))
     }
@@ -190,7 +190,7 @@ mod tests {
     fn the_other_flavor_and_skipped_tests_are_left_out() {
         let skip = Skip { tests: "servers::storage::full::".to_owned(), reason: String::new() };
         assert_eq!(
-            filter(&[], Some(Family::Mariadb), &[skip]).unwrap(),
+            filter(&[], Some(Flavor::Mariadb), &[skip]).unwrap(),
             "all() & not test(/^(servers|compatibility)::.*(::mysql(::|_[0-9])|_mysql$)/) & not test(/^servers::storage::full::/)"
         );
     }

@@ -11,7 +11,7 @@ use mysql_async::{Conn, OptsBuilder};
 pub use plimsoll_driver::ready::Server;
 use plimsoll_driver::{Playground, Signal, exists, send, send_to_postgres};
 use serde_json::Value;
-pub use xtask::servers::Family;
+pub use xtask::servers::Flavor;
 
 use crate::session::Session;
 
@@ -32,28 +32,28 @@ impl Deref for Cluster {
 
 impl Cluster {
     /// Starts one with these further arguments and returns when it is usable.
-    pub async fn start(family: Family, arguments: &[&str]) -> Result<Cluster> {
-        Cluster::start_with(family, arguments, &[]).await
+    pub async fn start(flavor: Flavor, arguments: &[&str]) -> Result<Cluster> {
+        Cluster::start_with(flavor, arguments, &[]).await
     }
 
     /// The same, with environment variables for all its processes.
     pub async fn start_with(
-        family: Family,
+        flavor: Flavor,
         arguments: &[&str],
         environment: &[(&str, PathBuf)],
     ) -> Result<Cluster> {
-        Cluster::start_of(&program(), family, arguments, environment).await
+        Cluster::start_of(&program(), flavor, arguments, environment).await
     }
 
     /// The same, with another `plimsoll` binary.
     pub async fn start_of(
         program: &Path,
-        family: Family,
+        flavor: Flavor,
         arguments: &[&str],
         environment: &[(&str, PathBuf)],
     ) -> Result<Cluster> {
         let mut command = Command::new(program);
-        command.args(["playground", "--server", family.name()]).args(arguments);
+        command.args(["playground", "--server", flavor.name()]).args(arguments);
         command.envs(environment.iter().cloned());
         let mut playground = Playground::spawn(program, command)?;
         playground.usable().await?;

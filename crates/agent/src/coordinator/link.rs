@@ -26,9 +26,9 @@ fn registration(
     let server = config.server_connection().map(|server| ServerAddress {
         host: server.host.clone(),
         port: server.port,
-        family: config
+        flavor: config
             .postgres_server()
-            .map(|_| plimsoll_node::cluster::POSTGRES_FAMILY.to_owned()),
+            .map(|_| plimsoll_node::cluster::POSTGRES_FLAVOR.to_owned()),
         uuid: None,
     });
     let known =

@@ -58,7 +58,7 @@ impl Dump {
         };
         let start = u64::from(u32::from_le_bytes(command[1..5].try_into().expect("4 bytes")));
         if semi_sync {
-            // Both families take the position that is asked for as an ACK.
+            // Both flavors take the position that is asked for as an ACK.
             self.server.state().release(start);
         }
         let Dump { server, reader, writer } = self;

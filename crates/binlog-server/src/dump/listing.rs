@@ -1,7 +1,7 @@
 //! The events of one file, as a dump would send them. Blocks.
 
 use plimsoll_mysql::binlog::{Checksum, Event, EventFlags, EventKind, FormatDescription};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use wal::Lsn;
 
 use super::request::Dialect;
@@ -24,7 +24,7 @@ impl Listing {
     pub fn open(
         mut history: History,
         (file, offset): (Option<Lsn>, u64),
-        (family, server_id): (Family, u32),
+        (flavor, server_id): (Flavor, u32),
         visible: Lsn,
     ) -> Result<Listing, Error> {
         let position = match file {
@@ -33,7 +33,7 @@ impl Listing {
                 .map(|first| Position { offset: offset.max(first.offset), ..first })?,
         };
         let start = start::by_position(&mut history, position, visible)?;
-        let stream = Stream::new(history, start, Dialect::plain(family), server_id);
+        let stream = Stream::new(history, start, Dialect::plain(flavor), server_id);
         Ok(Listing {
             stream,
             file: position.file,

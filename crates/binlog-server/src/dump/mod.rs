@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use plimsoll_mysql::protocol::transport::{self, ReadHalf, WriteHalf};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_node::explain::Code;
 use tokio::io::AsyncWriteExt;
 use tokio::task::spawn_blocking;
@@ -268,5 +268,5 @@ pub fn record_before(
     visible: Lsn,
 ) -> Result<(History, Lsn), Error> {
     let start = start::by_position(&mut history, position, visible)?;
-    Stream::new(history, start, Dialect::plain(Family::Mysql), 0).seek(visible)
+    Stream::new(history, start, Dialect::plain(Flavor::Mysql), 0).seek(visible)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use plimsoll_mysql::binlog::reader::Reader;
 use plimsoll_mysql::binlog::{self, Checksum, MariadbGtidList, MysqlGtidSet};
 use plimsoll_mysql::protocol::server::command::BINLOG_DUMP_GTID;
-use plimsoll_mysql::server::{Family, Row, text};
+use plimsoll_mysql::server::{Flavor, Row, text};
 
 use crate::error::Error;
 
@@ -18,8 +18,8 @@ const CAPABILITY_GTID: u64 = 4;
 const HEARTBEAT_MIN: Duration = Duration::from_millis(1);
 
 /// The query for the row that [`Request::parse`] takes.
-pub fn settings_query(family: Family) -> String {
-    let skip_replication = if family == Family::Mariadb { "@@skip_replication" } else { "0" };
+pub fn settings_query(flavor: Flavor) -> String {
+    let skip_replication = if flavor == Flavor::Mariadb { "@@skip_replication" } else { "0" };
     let values = [
         "COALESCE(@source_binlog_checksum, @master_binlog_checksum)",
         "COALESCE(@source_heartbeat_period, @master_heartbeat_period)",
@@ -54,7 +54,7 @@ pub struct Until {
 /// How a reader wants its events.
 #[derive(Debug, Clone, Copy)]
 pub struct Dialect {
-    pub family: Family,
+    pub flavor: Flavor,
     /// What it expects of the first event. `None` if it does not understand checksums.
     pub checksum: Option<Checksum>,
     /// It expects the semi-sync header before each event.
@@ -71,10 +71,10 @@ pub struct Dialect {
 
 impl Dialect {
     /// That of a current native replica.
-    pub fn plain(family: Family) -> Dialect {
+    pub fn plain(flavor: Flavor) -> Dialect {
         let checksum = Some(Checksum::Crc32);
         Dialect {
-            family,
+            flavor,
             checksum,
             semi_sync: false,
             annotate_rows: true,
@@ -109,16 +109,16 @@ pub struct Request {
 
 impl Request {
     /// `command` is a `COM_BINLOG_DUMP` or `COM_BINLOG_DUMP_GTID`.
-    pub fn parse(command: &[u8], settings: &Row, family: Family) -> Result<Request, Error> {
+    pub fn parse(command: &[u8], settings: &Row, flavor: Flavor) -> Result<Request, Error> {
         let Dump { flags, server_id, file, offset, gtids } =
             Dump::read(command).map_err(|_| Error::Malformed("the dump request"))?;
-        if family == Family::Mariadb && gtids.is_some() {
+        if flavor == Flavor::Mariadb && gtids.is_some() {
             return Err(Error::Unsupported("MySQL's GTIDs in a MariaDB cluster"));
         }
         let is_set = |column: usize| settings.get(column).is_some_and(Option::is_some);
         let number = |column: usize| text(settings, column).parse::<f64>().unwrap_or(0.0) as u64;
         let list = |column: usize| {
-            let list = (family == Family::Mariadb && is_set(column))
+            let list = (flavor == Flavor::Mariadb && is_set(column))
                 .then(|| text(settings, column).parse());
             list.transpose().map_err(|error: binlog::BadGtidSet| {
                 Error::Position(format!("{:.200}", error.to_string()))
@@ -145,7 +145,7 @@ impl Request {
             heartbeat: (number(1) > 0).then(|| Duration::from_nanos(number(1)).max(HEARTBEAT_MIN)),
             write_timeout: Duration::from_secs(number(3).clamp(1, u32::MAX.into())),
             dialect: Dialect {
-                family,
+                flavor,
                 checksum: is_set(0).then_some(checksum),
                 semi_sync: number(2) != 0,
                 annotate_rows: flags & SEND_ANNOTATE_ROWS != 0,

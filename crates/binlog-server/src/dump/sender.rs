@@ -4,7 +4,7 @@ use bytes::Bytes;
 use plimsoll_mysql::binlog::{
     self, Checksum, Event, EventFlags, EventHeader, EventKind, FormatDescription, MariadbGtidList,
 };
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use wal::{BinlogPosition, Gtid};
 
 use super::events::Builder;
@@ -68,7 +68,7 @@ impl Sender {
 
     /// Whether the reader expects [`Sender::previous_gtids`] after a file's header.
     pub fn takes_gtid_lists(&self) -> bool {
-        self.dialect.family == Family::Mariadb && self.dialect.gtid_events
+        self.dialect.flavor == Flavor::Mariadb && self.dialect.gtid_events
     }
 
     pub fn previous_gtids(&mut self, list: &MariadbGtidList, file: &File) -> Result<(), Error> {
@@ -103,20 +103,20 @@ impl Sender {
         };
         let to = Position { file: file.lsn, offset };
         let is_forward = offset > expected && u32::try_from(offset).is_ok();
-        match (self.dialect.family, is_forward, list) {
+        match (self.dialect.flavor, is_forward, list) {
             (_, true, _) if self.is_copying && offset - expected >= self.builder.overhead() => {
                 self.fill(offset - expected, &file)?
             }
             // MySQL adds lengths up, and ignores the offsets in events. A ROTATE would also start a new relay log.
-            (Family::Mysql, true, _) if by_gtid => self.packets.event(self.builder.heartbeat(to)?),
-            (Family::Mysql, ..) => self.packets.event(self.builder.artificial_rotate(to)?),
-            (Family::Mariadb, true, Some(list)) => {
+            (Flavor::Mysql, true, _) if by_gtid => self.packets.event(self.builder.heartbeat(to)?),
+            (Flavor::Mysql, ..) => self.packets.event(self.builder.artificial_rotate(to)?),
+            (Flavor::Mariadb, true, Some(list)) => {
                 self.packets.event(self.builder.gtid_list(list, offset, false)?)
             }
             // MariaDB takes a higher offset from the next event.
-            (Family::Mariadb, true, None) => {}
+            (Flavor::Mariadb, true, None) => {}
             // After any ROTATE it expects a format description.
-            (Family::Mariadb, false, _) => return self.open(&file, offset),
+            (Flavor::Mariadb, false, _) => return self.open(&file, offset),
         }
         self.at = Some((file, offset));
         Ok(())

@@ -27,9 +27,9 @@ impl Session<'_> {
     pub(super) async fn query(&mut self, command: &mut Command) -> Result<(), Error> {
         let query = command.payload();
         let sql = self.backend.split(query)?.1;
-        let statement = Statement::of(sql, self.family());
+        let statement = Statement::of(sql, self.flavor());
         if !matches!(statement, Statement::Unsupported(_)) {
-            self.admit(Effect::of(sql, self.family())).await?;
+            self.admit(Effect::of(sql, self.flavor())).await?;
         }
         let table = match statement {
             Statement::Other { replacements, keeps_snapshot } => {
@@ -137,7 +137,7 @@ impl Session<'_> {
     async fn settings(&mut self, query: &[u8]) -> Result<Table, Error> {
         let (mut table, mut found) = (self.backend.table(query).await?, None);
         for row in &mut table.rows {
-            if let Some(variable) = Variable::named(text(row, 0).as_bytes(), self.family())
+            if let Some(variable) = Variable::named(text(row, 0).as_bytes(), self.flavor())
                 && let Some(value) = row.get_mut(1)
             {
                 *value = Some(self.value(variable, &mut found).await?.into_bytes());

@@ -14,7 +14,7 @@ use plimsoll_mysql::protocol::server::command::{self, Command};
 use plimsoll_mysql::protocol::server::ok::{OkPacket, Status};
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_mysql::protocol::server::relay::{Kind, Relay};
-use plimsoll_mysql::server::{Family, Row};
+use plimsoll_mysql::server::{Flavor, Row};
 
 use crate::error::Error;
 
@@ -27,7 +27,7 @@ const STRANGE: protocol::Error = protocol::Error::Malformed { what: "the server'
 
 pub struct Backend {
     pipe: Pipe,
-    pub family: Family,
+    pub flavor: Flavor,
     /// Its connection id at the server.
     pub id: u32,
     /// As of the last answer.
@@ -55,7 +55,7 @@ pub struct Table {
 impl Backend {
     pub fn new(connection: Connection, manner: &Manner) -> Backend {
         Backend {
-            family: if connection.greeting.is_mariadb() { Family::Mariadb } else { Family::Mysql },
+            flavor: if connection.greeting.is_mariadb() { Flavor::Mariadb } else { Flavor::Mysql },
             id: connection.greeting.session,
             status: Status(connection.greeting.status).lasting(),
             pipe: Pipe::new(connection.stream),

@@ -2,7 +2,7 @@
 
 use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::lexer::{Lexer, Token};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_mysql::sql::Cursor;
 
 use super::variables::Variable;
@@ -27,10 +27,10 @@ pub enum Effect {
 }
 
 impl Effect {
-    pub fn of(sql: &[u8], family: Family) -> Effect {
-        let mut sql = Cursor::new(Lexer::in_session(sql, &StatusVars::default(), family));
+    pub fn of(sql: &[u8], flavor: Flavor) -> Effect {
+        let mut sql = Cursor::new(Lexer::in_session(sql, &StatusVars::default(), flavor));
         let effects =
-            std::iter::from_fn(|| sql.begin_statement().then(|| of_statement(&mut sql, family)));
+            std::iter::from_fn(|| sql.begin_statement().then(|| of_statement(&mut sql, flavor)));
         let both = |one: Effect, next| {
             if one.max(next) == Effect::Read { Effect::Read } else { Effect::Write }
         };
@@ -38,10 +38,10 @@ impl Effect {
     }
 }
 
-fn of_statement(sql: &mut Cursor<'_>, family: Family) -> Effect {
+fn of_statement(sql: &mut Cursor<'_>, flavor: Flavor) -> Effect {
     let sets_mode = sql.clone().statement().any(|token| match token {
         Token::Word(name) | Token::Name(name) => {
-            token.is("WRITE") || Variable::named(name, family) == Some(Variable::ReadOnly)
+            token.is("WRITE") || Variable::named(name, flavor) == Some(Variable::ReadOnly)
         }
         _ => false,
     });

@@ -42,7 +42,7 @@ impl Session<'_> {
         let file = file.map(|name| parse_file_name(&name).ok_or_else(unknown)).transpose()?;
         self.catch_up(|| *self.server.log.visible().borrow()).await;
         let (history, visible) = (self.server.history(), self.server.visible()?);
-        let identity = (self.family(), self.server.server_id());
+        let identity = (self.flavor(), self.server.server_id());
         let mut listing = spawn_blocking(move || {
             Listing::open(history, (file, from), identity, visible).map(Box::new)
         })

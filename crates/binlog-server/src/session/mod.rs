@@ -20,7 +20,7 @@ use plimsoll_mysql::protocol::server::answer::Expected;
 use plimsoll_mysql::protocol::server::command::{self, Command};
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_mysql::protocol::server::table;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use wal::BinlogPosition;
 
 use self::backend::Backend;
@@ -103,8 +103,8 @@ pub async fn run(server: &Arc<BinlogServer>, slot: &Slot, mut client: Pipe) -> i
 }
 
 impl Session<'_> {
-    fn family(&self) -> Family {
-        self.backend.family
+    fn flavor(&self) -> Flavor {
+        self.backend.flavor
     }
 
     /// `None` if the client has left, or the server has closed its session, as it does after `wait_timeout`.
@@ -132,11 +132,11 @@ impl Session<'_> {
             command::QUERY if command.held => return self.query(command).await,
             // Its end has not been read.
             command::QUERY => self.admit(Effect::Write).await?,
-            command::STMT_PREPARE if Statement::of(rest, self.family()).is_about_binlogs() => {
+            command::STMT_PREPARE if Statement::of(rest, self.flavor()).is_about_binlogs() => {
                 return Err(Error::NotPrepared);
             }
             command::STMT_PREPARE => {
-                let is_read = command.held && Effect::of(rest, self.family()) == Effect::Read;
+                let is_read = command.held && Effect::of(rest, self.flavor()) == Effect::Read;
                 let effect = if is_read { Effect::Read } else { Effect::Write };
                 self.admit(effect).await?;
                 self.writes.prepared = self.writes.prepared.max(effect);
@@ -201,8 +201,8 @@ impl Session<'_> {
         }
         self.require_privilege().await?;
         let settings =
-            self.backend.rows(&settings_query(self.family())).await?.pop().unwrap_or_default();
-        let mut request = Request::parse(command.payload(), &settings, self.family())?;
+            self.backend.rows(&settings_query(self.flavor())).await?.pop().unwrap_or_default();
+        let mut request = Request::parse(command.payload(), &settings, self.flavor())?;
         request.is_replica = self.is_replica;
         if request.gtids.is_none() {
             request.dialect.fills_gaps = self.is_mysqlbinlog;

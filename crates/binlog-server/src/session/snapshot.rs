@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::protocol::server::ok::Status;
-use plimsoll_mysql::server::{self, Family, quote, text};
+use plimsoll_mysql::server::{self, Flavor, quote, text};
 use plimsoll_mysql_backend::apply::{Role as CheckpointRole, read_checkpoint};
 use plimsoll_mysql_backend::verify;
 use tokio::time::{Instant, sleep, timeout};
@@ -138,9 +138,9 @@ impl Session<'_> {
 
     async fn snapshot_at_known_record(&mut self, query: &[u8]) -> Result<(Table, Lsn), Error> {
         let mut own = self.own_session().await?;
-        let found = match (self.role()?, self.family()) {
+        let found = match (self.role()?, self.flavor()) {
             (Role::Replica, _) => self.snapshot_at_replica(query, &mut own).await?,
-            (Role::Source, Family::Mariadb) => {
+            (Role::Source, Flavor::Mariadb) => {
                 let done = self.backend.table(query).await?;
                 let rows = self.backend.rows("SHOW STATUS WHERE Variable_name IN ('Binlog_snapshot_file', 'Binlog_snapshot_position')").await?;
                 let value =
@@ -151,7 +151,7 @@ impl Session<'_> {
                 (done, self.source_at(BinlogPosition::new(value(0), offset)).await?.lsn)
             }
             // MySQL does not tell a snapshot's position, so this one may be earlier.
-            (Role::Source, Family::Mysql) => {
+            (Role::Source, Flavor::Mysql) => {
                 let lsn = self.source_now(&mut own).await?;
                 (self.backend.table(query).await?, lsn)
             }
@@ -210,7 +210,7 @@ impl Session<'_> {
     }
 
     async fn source_now(&self, own: &mut server::Session) -> Result<Lsn, Error> {
-        if own.family() == Family::Mariadb {
+        if own.flavor() == Flavor::Mariadb {
             let position = verify::snapshot::open_mariadb(own).await?;
             return Ok(self.source_at(position).await?.lsn);
         }

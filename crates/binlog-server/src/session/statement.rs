@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::lexer::{Lexer, Token};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_mysql::sql::Cursor;
 
 use super::variables::Variable;
@@ -78,12 +78,12 @@ pub enum Value {
 }
 
 impl Statement {
-    pub fn of(sql: &[u8], family: Family) -> Statement {
+    pub fn of(sql: &[u8], flavor: Flavor) -> Statement {
         // Backup programs put keywords into executable comments.
-        let mut sql = Cursor::new(Lexer::in_session(sql, &StatusVars::default(), family));
+        let mut sql = Cursor::new(Lexer::in_session(sql, &StatusVars::default(), flavor));
         let mut all = Vec::new();
         while sql.begin_statement() {
-            all.push(classify(sql.clone(), family));
+            all.push(classify(sql.clone(), flavor));
             sql.skip_statement();
         }
         if all.len() == 1 {
@@ -112,7 +112,7 @@ impl Statement {
     }
 }
 
-fn classify(mut sql: Cursor<'_>, family: Family) -> Statement {
+fn classify(mut sql: Cursor<'_>, flavor: Flavor) -> Statement {
     sql.skip_prefix();
     let has = |word: &str| sql.clone().statement().any(|token| token.is(word));
     match () {
@@ -145,20 +145,20 @@ fn classify(mut sql: Cursor<'_>, family: Family) -> Statement {
         () if sql.is("UNLOCK TABLES|TABLE") => Statement::Unlock,
         () if sql.is("KILL") => kill(sql.ahead()),
         () if sql.is_any(&["PREPARE", "EXECUTE IMMEDIATE"])
-            && quotes_binlog_statement(sql.clone(), family) =>
+            && quotes_binlog_statement(sql.clone(), flavor) =>
         {
             Statement::Unsupported("preparing this statement; send it as it is")
         }
         () => Statement::Other {
             keeps_snapshot: sql.is_any(&READS) || sql.is("ROLLBACK") && has("TO"),
-            replacements: if sql.is("SELECT|SET") { replacements(sql, family) } else { Vec::new() },
+            replacements: if sql.is("SELECT|SET") { replacements(sql, flavor) } else { Vec::new() },
         },
     }
 }
 
-fn quotes_binlog_statement(mut sql: Cursor<'_>, family: Family) -> bool {
+fn quotes_binlog_statement(mut sql: Cursor<'_>, flavor: Flavor) -> bool {
     let text = sql.statement().find(|token| matches!(token, Token::Text(_)));
-    matches!(text, Some(Token::Text(sql)) if Statement::of(sql, family).is_about_binlogs())
+    matches!(text, Some(Token::Text(sql)) if Statement::of(sql, flavor).is_about_binlogs())
 }
 
 fn number(token: &Token<'_>) -> Option<u64> {
@@ -199,7 +199,7 @@ fn kill(mut sql: Cursor<'_>) -> Statement {
     }
 }
 
-fn replacements(mut sql: Cursor<'_>, family: Family) -> Vec<Replacement> {
+fn replacements(mut sql: Cursor<'_>, flavor: Flavor) -> Vec<Replacement> {
     let (words, spans): (Vec<_>, Vec<_>) = std::iter::from_fn(|| sql.take_spanned()).unzip();
     let is_select = words[0].is("SELECT");
     let (mut found, mut depth, mut in_columns) = (Vec::new(), 0_i64, is_select);
@@ -207,7 +207,7 @@ fn replacements(mut sql: Cursor<'_>, family: Family) -> Vec<Replacement> {
         depth +=
             i64::from(*token == Token::Symbol(b'(')) - i64::from(*token == Token::Symbol(b')'));
         in_columns &= depth > 0 || !token.is("FROM");
-        let Some((value, length)) = value_at(&words[index..], family) else { continue };
+        let Some((value, length)) = value_at(&words[index..], flavor) else { continue };
         let starts_item = depth == 0 && (index == 1 || words[index - 1] == Token::Symbol(b','));
         // In SET, that is the variable that is assigned.
         if starts_item && !is_select {
@@ -223,10 +223,10 @@ fn replacements(mut sql: Cursor<'_>, family: Family) -> Vec<Replacement> {
 }
 
 /// The value that `tokens` begin with, and the number of its tokens.
-fn value_at(tokens: &[Token<'_>], family: Family) -> Option<(Value, usize)> {
+fn value_at(tokens: &[Token<'_>], flavor: Flavor) -> Option<(Value, usize)> {
     const AT: Token<'_> = Token::Symbol(b'@');
     let variable =
-        |name: &[u8], length| Some((Value::Variable(Variable::named(name, family)?), length));
+        |name: &[u8], length| Some((Value::Variable(Variable::named(name, flavor)?), length));
     match tokens {
         [AT, AT, _, Token::Symbol(b'.'), Token::Word(name), ..] => variable(name, 5),
         [AT, AT, Token::Word(name), ..] => variable(name, 3),
@@ -238,7 +238,7 @@ fn value_at(tokens: &[Token<'_>], family: Family) -> Option<(Value, usize)> {
             offset,
             Token::Symbol(b')'),
             ..,
-        ] if family == Family::Mariadb && function.is("BINLOG_GTID_POS") => Some((
+        ] if flavor == Flavor::Mariadb && function.is("BINLOG_GTID_POS") => Some((
             Value::GtidPosition(String::from_utf8_lossy(file).into_owned(), number(offset)?),
             6,
         )),
@@ -282,7 +282,7 @@ mod tests {
             ("SELECT '@@server_id', @server_id; COMMIT", other(false)),
             ("", other(true)),
         ] {
-            assert_eq!(Statement::of(sql.as_bytes(), Family::Mysql), expected, "{sql}");
+            assert_eq!(Statement::of(sql.as_bytes(), Flavor::Mysql), expected, "{sql}");
         }
         for sql in [
             "KILL USER app",
@@ -294,7 +294,7 @@ mod tests {
             "KILL QUERY ID 4",
         ] {
             assert!(
-                matches!(Statement::of(sql.as_bytes(), Family::Mariadb), Statement::Unsupported(_)),
+                matches!(Statement::of(sql.as_bytes(), Flavor::Mariadb), Statement::Unsupported(_)),
                 "{sql}"
             );
         }
@@ -311,7 +311,7 @@ mod tests {
             ("SELECT @@server_uuid", "SELECT @@server_uuid"),
         ] {
             let Statement::Other { replacements, .. } =
-                Statement::of(sql.as_bytes(), Family::Mariadb)
+                Statement::of(sql.as_bytes(), Flavor::Mariadb)
             else {
                 panic!("{sql}");
             };

@@ -1,6 +1,6 @@
 //! The system and status variables that describe the cluster's binlog at a binlog port, and not the local server's. [pure]
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Variable {
@@ -20,23 +20,23 @@ pub enum Variable {
 }
 
 impl Variable {
-    pub fn named(name: &[u8], family: Family) -> Option<Variable> {
-        Some(match (&name.to_ascii_lowercase()[..], family) {
+    pub fn named(name: &[u8], flavor: Flavor) -> Option<Variable> {
+        Some(match (&name.to_ascii_lowercase()[..], flavor) {
             (b"server_id", _) => Variable::ServerId,
-            (b"log_slave_updates", _) | (b"log_replica_updates", Family::Mysql) => {
+            (b"log_slave_updates", _) | (b"log_replica_updates", Flavor::Mysql) => {
                 Variable::LogsUpdates
             }
-            (b"transaction_read_only", _) | (b"tx_read_only", Family::Mariadb) => {
+            (b"transaction_read_only", _) | (b"tx_read_only", Flavor::Mariadb) => {
                 Variable::ReadOnly
             }
             (b"binlog_checksum", _) => Variable::Checksum,
             (b"binlog_snapshot_file", _) => Variable::SnapshotFile,
             (b"binlog_snapshot_position", _) => Variable::SnapshotOffset,
-            (b"server_uuid", Family::Mysql) => Variable::ServerUuid,
-            (b"gtid_purged", Family::Mysql) => Variable::Purged,
-            (b"gtid_executed" | b"binlog_snapshot_gtid_executed", Family::Mysql)
-            | (b"gtid_binlog_pos" | b"gtid_current_pos", Family::Mariadb) => Variable::GtidPosition,
-            (b"gtid_binlog_state", Family::Mariadb) => Variable::GtidState,
+            (b"server_uuid", Flavor::Mysql) => Variable::ServerUuid,
+            (b"gtid_purged", Flavor::Mysql) => Variable::Purged,
+            (b"gtid_executed" | b"binlog_snapshot_gtid_executed", Flavor::Mysql)
+            | (b"gtid_binlog_pos" | b"gtid_current_pos", Flavor::Mariadb) => Variable::GtidPosition,
+            (b"gtid_binlog_state", Flavor::Mariadb) => Variable::GtidState,
             _ => return None,
         })
     }

@@ -20,10 +20,10 @@ fn source_engine(
     registered.get(&state.source).and_then(engine_of)
 }
 
-/// `None` without a server. An agent of MySQL or MariaDB does not name its `family`.
+/// `None` without a server. An agent of MySQL or MariaDB does not name its `flavor`.
 fn engine_of(registration: &Registration) -> Option<DatabaseEngine> {
-    Some(match registration.server.as_ref()?.family.as_deref() {
-        Some(plimsoll_node::cluster::POSTGRES_FAMILY) => DatabaseEngine::Postgresql,
+    Some(match registration.server.as_ref()?.flavor.as_deref() {
+        Some(plimsoll_node::cluster::POSTGRES_FLAVOR) => DatabaseEngine::Postgresql,
         _ => DatabaseEngine::Mysql,
     })
 }

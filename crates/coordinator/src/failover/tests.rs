@@ -95,7 +95,7 @@ impl Rig {
 
     fn register(&mut self, member: &str) {
         let server =
-            ServerAddress { host: member.to_owned(), port: 3306, family: None, uuid: None };
+            ServerAddress { host: member.to_owned(), port: 3306, flavor: None, uuid: None };
         let registration = Registration {
             member: name(member),
             log: Some(LogIdentity { cluster: CLUSTER, incarnation: LIFE }),

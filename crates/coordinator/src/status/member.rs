@@ -115,8 +115,8 @@ fn state(entry: Option<&Entry>, age: Option<Duration>, live: bool) -> String {
 }
 
 fn server(server: &ServerAddress) -> ServerStatus {
-    let family = server.family.clone();
-    ServerStatus { host: server.host.clone(), port: server.port, family }
+    let flavor = server.flavor.clone();
+    ServerStatus { host: server.host.clone(), port: server.port, flavor }
 }
 
 fn expected_role(member: &Member, snapshot: &Snapshot) -> MemberRole {

@@ -70,7 +70,7 @@ impl Rig {
             server: (!member.starts_with('w')).then(|| ServerAddress {
                 host: member.to_owned(),
                 port: 3306,
-                family: None,
+                flavor: None,
                 uuid: None,
             }),
             tail: None,

@@ -259,7 +259,8 @@ pub struct ServerStatus {
     pub port: u16,
     /// `mysql`, `mariadb` or `postgresql`; omitted until the agent has reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub family: Option<String>,
+    #[serde(rename = "family")]
+    pub flavor: Option<String>,
 }
 
 /// Whether a member counts towards the quorum.

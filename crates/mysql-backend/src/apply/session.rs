@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::server::startup::{self, Startup};
-use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_mysql::server::{self, Flavor, Session};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -90,7 +90,7 @@ impl Standing {
         };
         super::execute::prepared_xa::roll_back_prepared(&mut session).await?;
         session.execute(context::ROWS).await?;
-        if session.family() == Family::Mysql {
+        if session.flavor() == Flavor::Mysql {
             session.execute(server::session_state::MYSQL_APPLIER).await?;
         }
         if options.replica_binlog {

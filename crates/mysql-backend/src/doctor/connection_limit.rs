@@ -1,6 +1,6 @@
 //! Whether the agent's account may open as many connections as a source needs.
 
-use plimsoll_mysql::server::{Error, Family, Session};
+use plimsoll_mysql::server::{Error, Flavor, Session};
 
 use super::finding::{Finding, Verdict};
 
@@ -13,9 +13,9 @@ const NEEDED: u32 = 8;
 /// As [`Session::rows`].
 pub async fn connection_limit(session: &mut Session) -> Result<Option<Finding>, Error> {
     // A session has its account's limit, or else the global one, from which MariaDB exempts administrators.
-    let sql = match session.family() {
-        Family::Mysql => "SELECT @@max_user_connections",
-        Family::Mariadb => "SELECT NULLIF(@@max_user_connections, @@GLOBAL.max_user_connections)",
+    let sql = match session.flavor() {
+        Flavor::Mysql => "SELECT @@max_user_connections",
+        Flavor::Mariadb => "SELECT NULLIF(@@max_user_connections, @@GLOBAL.max_user_connections)",
     };
     let limit = session.value(sql).await?.and_then(|limit| limit.parse().ok());
     Ok(limit.filter(|limit| (1..NEEDED).contains(limit)).map(|limit: u32| {

@@ -3,7 +3,7 @@
 //! MySQL shows each session's value where the Performance Schema is on. Otherwise the only evidence is a
 //! [`FormatChange`], which `--fix` records when it changes the format.
 
-use plimsoll_mysql::server::{Error, Family, Session, Variables, text};
+use plimsoll_mysql::server::{Error, Flavor, Session, Variables, text};
 use serde::{Deserialize, Serialize};
 
 use super::facts::Role;
@@ -58,7 +58,7 @@ pub(super) async fn with_old_format(
         return Ok(Vec::new());
     }
     let condition = match change {
-        _ if session.family() == Family::Mysql && variables.is_on("performance_schema") => {
+        _ if session.flavor() == Flavor::Mysql && variables.is_on("performance_schema") => {
             "ID IN (SELECT PROCESSLIST_ID FROM performance_schema.threads \
              JOIN performance_schema.variables_by_thread USING (THREAD_ID) \
              WHERE VARIABLE_NAME = 'binlog_format' AND VARIABLE_VALUE <> 'ROW')"

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use plimsoll_mysql::server::external::Writes;
-use plimsoll_mysql::server::{self, Error, Family, Session, Variables};
+use plimsoll_mysql::server::{self, Error, Flavor, Session, Variables};
 use plimsoll_node::explain::Code;
 
 use super::facts::{Account, Facts, Role};
@@ -33,7 +33,7 @@ const OPTIONAL: [(&str, &str); 3] =
 pub async fn examine_external(session: &mut Session) -> Result<Vec<Finding>, Error> {
     let facts = Facts {
         role: Role::Source,
-        family: session.family(),
+        flavor: session.flavor(),
         version: session.version().to_owned(),
         variables: Variables::global(session).await?,
         status: Variables::default(),
@@ -41,7 +41,7 @@ pub async fn examine_external(session: &mut Session) -> Result<Vec<Finding>, Err
         readers: Vec::new(),
         own_clients: 0,
     };
-    let mut found = privileges(facts.family, &probe::account::account(session).await?);
+    let mut found = privileges(facts.flavor, &probe::account::account(session).await?);
     let may_read = super::sound(&found);
     found.extend(
         checks::quick(&facts).into_iter().filter(|it| TOPICS.contains(&it.topic)).map(by_owner),
@@ -108,7 +108,7 @@ fn replica(writes: Writes) -> Option<Finding> {
         .then(|| Finding::new("read_replica", Verdict::Note, what))
 }
 
-fn privileges(family: Family, account: &Account) -> Vec<Finding> {
+fn privileges(flavor: Flavor, account: &Account) -> Vec<Finding> {
     let reads_position =
         ["REPLICATION CLIENT", "BINLOG MONITOR", "SUPER"].iter().any(|name| account.may(name));
     let needed = [
@@ -127,7 +127,7 @@ fn privileges(family: Family, account: &Account) -> Vec<Finding> {
     let mut found =
         vec![Finding::good("privileges", format!("{who} can read the binlog and the tables"))];
     for (name, objects) in OPTIONAL.iter().filter(|(name, _)| !account.may(name)) {
-        let what = format!("with {name} on *.*, a {family} replica would also get the {objects}");
+        let what = format!("with {name} on *.*, a {flavor} replica would also get the {objects}");
         found.push(Finding::new("privileges", Verdict::Note, what));
     }
     found

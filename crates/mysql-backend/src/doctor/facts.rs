@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::server::{Family, Variables};
+use plimsoll_mysql::server::{Flavor, Variables};
 use serde::{Deserialize, Serialize};
 
 /// What the server is to be.
@@ -20,8 +20,8 @@ pub enum Role {
 pub struct Facts {
     /// What it is to be.
     pub role: Role,
-    /// Family.
-    pub family: Family,
+    /// Flavor.
+    pub flavor: Flavor,
     /// `@@version`.
     pub version: String,
     /// Running values.

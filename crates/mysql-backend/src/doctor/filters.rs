@@ -1,6 +1,6 @@
 //! Binlog and replication filters, by which a server leaves rows out without an error.
 
-use plimsoll_mysql::server::{Error, Family, Row, Session, text};
+use plimsoll_mysql::server::{Error, Flavor, Row, Session, text};
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
 
@@ -26,11 +26,11 @@ pub fn of_binlog(status: &Row) -> Vec<String> {
 
 /// The server-wide replication filters, as `option="value"`. Never waits behind COMMITs.
 pub async fn of_replication(session: &mut Session) -> Result<Vec<String>, Error> {
-    let sql = match session.family() {
-        Family::Mysql => {
+    let sql = match session.flavor() {
+        Flavor::Mysql => {
             "SELECT FILTER_NAME, FILTER_RULE FROM performance_schema.replication_applier_global_filters"
         }
-        Family::Mariadb => "SHOW GLOBAL VARIABLES LIKE 'replicate%'",
+        Flavor::Mariadb => "SHOW GLOBAL VARIABLES LIKE 'replicate%'",
     };
     let rows = match session
         .rows(sql)
@@ -47,7 +47,7 @@ pub async fn of_replication(session: &mut Session) -> Result<Vec<String>, Error>
 /// The replication filters that [`of_replication`] misses: MySQL shows none while its Performance Schema is
 /// off. They are taken from its option files.
 pub async fn hidden(session: &mut Session, server: &ServerConfig) -> Result<Vec<String>, Error> {
-    if session.family() == Family::Mariadb
+    if session.flavor() == Flavor::Mariadb
         || session.value("SELECT @@performance_schema").await?.as_deref() == Some("1")
     {
         return Ok(Vec::new());

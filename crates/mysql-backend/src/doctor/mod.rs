@@ -48,13 +48,13 @@ pub use probe::lacking_privileges;
 pub use probe::{facts, inventory, writers};
 pub use waiting::read_only_source;
 
-use plimsoll_mysql::server::{Family, Variables};
+use plimsoll_mysql::server::{Flavor, Variables};
 use plimsoll_node::explain::{Code, Coded};
 
 /// Why the COMMITs of a source that runs do not depend on our quorum alone (I3): one sentence each,
 /// with the way out; empty if they do. From its global variables and semi-sync counters.
-pub fn unprotected(family: Family, variables: &Variables, status: &Variables) -> Vec<Coded> {
-    let mut found = checks::demanded(family, variables);
+pub fn unprotected(flavor: Flavor, variables: &Variables, status: &Variables) -> Vec<Coded> {
+    let mut found = checks::demanded(flavor, variables);
     found.extend(checks::semi_sync(variables, status, 1));
     let wrong = found.iter().filter(|finding| finding.verdict <= Verdict::Wrong);
     let code = |finding: &Finding| finding.code.unwrap_or(Code::UNPROTECTED_SETTING);

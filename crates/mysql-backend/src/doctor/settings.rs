@@ -4,7 +4,7 @@ use super::facts::Role;
 use super::finding::Verdict;
 
 /// A variable in its spellings, and what it must be. A server that knows none of the spellings is
-/// right: the variable was dropped because one value is left, or belongs to the other family.
+/// right: the variable was dropped because one value is left, or belongs to the other flavor.
 pub(super) struct Setting {
     pub names: &'static [&'static str],
     pub right: Right,

@@ -21,11 +21,11 @@ const MARIADB: &[(&str, &str)] = &[
 ];
 
 /// A sound source of MariaDB; of MySQL with other names.
-fn source(family: Family) -> Facts {
+fn source(flavor: Flavor) -> Facts {
     let mut variables: Vec<(String, String)> =
         MARIADB.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let mut clients = "rpl_semi_sync_master";
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         clients = "rpl_semi_sync_source";
         for (name, _) in &mut variables {
             *name = name.replace("wait_no_slave", "wait_no_replica").replace("master", "source");
@@ -43,7 +43,7 @@ fn source(family: Family) -> Facts {
     let status = [("status", "ON"), ("clients", "1"), ("wait_sessions", "0"), ("no_tx", "0")];
     Facts {
         role: Role::Source,
-        family,
+        flavor,
         version: "10.11.19-MariaDB".to_owned(),
         variables: variables.into_iter().collect(),
         status: status
@@ -67,10 +67,10 @@ fn not_good(findings: Vec<Finding>) -> Vec<Finding> {
 
 #[test]
 fn a_sound_source_has_nothing_wrong() {
-    for family in [Family::Mariadb, Family::Mysql] {
-        assert_eq!(not_good(quick(&source(family))), [], "{family}");
-        let facts = source(family);
-        assert_eq!(unprotected(family, &facts.variables, &facts.status), []);
+    for flavor in [Flavor::Mariadb, Flavor::Mysql] {
+        assert_eq!(not_good(quick(&source(flavor))), [], "{flavor}");
+        let facts = source(flavor);
+        assert_eq!(unprotected(flavor, &facts.variables, &facts.status), []);
     }
 }
 
@@ -103,7 +103,7 @@ fn each_wrong_setting_is_named_with_what_mends_it() {
         ("binlog_expire_logs_seconds", "60", Warning, false, "binlog_expire_logs_seconds=604800"),
         ("binlog_expire_logs_seconds", "0", Note, false, ""),
     ] {
-        let mut facts = source(Family::Mysql);
+        let mut facts = source(Flavor::Mysql);
         set(&mut facts, name, bad);
         let found: Vec<_> =
             quick(&facts).into_iter().filter(|finding| finding.verdict < Verdict::Good).collect();
@@ -115,7 +115,7 @@ fn each_wrong_setting_is_named_with_what_mends_it() {
 
 #[test]
 fn mariadb_keeps_a_setting_only_in_its_option_file() {
-    let mut facts = source(Family::Mariadb);
+    let mut facts = source(Flavor::Mariadb);
     set(&mut facts, "sync_binlog", "0");
     let found = not_good(quick(&facts));
     assert_eq!(statements(&found), ["SET GLOBAL sync_binlog=1"]);
@@ -125,28 +125,28 @@ fn mariadb_keeps_a_setting_only_in_its_option_file() {
 
 #[test]
 fn what_a_restart_makes_of_a_setting_counts() {
-    for (family, statement) in
-        [(Family::Mariadb, None), (Family::Mysql, Some("SET PERSIST_ONLY read_only=ON"))]
+    for (flavor, statement) in
+        [(Flavor::Mariadb, None), (Flavor::Mysql, Some("SET PERSIST_ONLY read_only=ON"))]
     {
         for (after, verdict) in [
             (AfterRestart::Value("OFF".to_owned()), Verdict::Wrong),
             (AfterRestart::Unknown, Verdict::Warning),
         ] {
-            let mut facts = source(family);
+            let mut facts = source(flavor);
             facts.after_restart.insert("read_only".to_owned(), after);
             let found = not_good(quick(&facts));
             let [finding] = &found[..] else { panic!("{found:#?}") };
             assert_eq!((finding.topic, finding.verdict), ("read_only", verdict));
             // Never SET GLOBAL: it would close the source.
             assert_eq!(statements(&found), Vec::from_iter(statement));
-            assert_eq!(option_file(&found).is_some(), family == Family::Mariadb);
+            assert_eq!(option_file(&found).is_some(), flavor == Flavor::Mariadb);
         }
     }
 }
 
 #[test]
 fn a_replica_is_closed_and_quiet() {
-    let mut facts = source(Family::Mysql);
+    let mut facts = source(Flavor::Mysql);
     facts.role = Role::Replica;
     let topics: Vec<&str> = not_good(quick(&facts)).iter().map(|finding| finding.topic).collect();
     assert_eq!(topics, ["read_only", "event_scheduler"]);
@@ -160,7 +160,7 @@ fn a_replica_is_closed_and_quiet() {
 
 #[test]
 fn other_readers_are_told_apart() {
-    let mut facts = source(Family::Mariadb);
+    let mut facts = source(Flavor::Mariadb);
     facts.readers.push(Reader { user: "repl".into(), host: "h:2".into(), ours: false });
     let found = not_good(quick(&facts));
     assert_eq!((found.len(), found[0].topic), (1, "other_readers"));
@@ -169,12 +169,12 @@ fn other_readers_are_told_apart() {
     facts.status = facts.status.iter().chain(two).collect();
     let found = not_good(quick(&facts));
     assert!(found.iter().any(|finding| finding.topic == "semi_sync" && finding.refuses));
-    assert_eq!(unprotected(Family::Mariadb, &facts.variables, &facts.status).len(), 1);
+    assert_eq!(unprotected(Flavor::Mariadb, &facts.variables, &facts.status).len(), 1);
 }
 
 #[test]
 fn semi_sync_that_is_off_before_the_agent_comes_is_its_affair() {
-    let mut facts = source(Family::Mariadb);
+    let mut facts = source(Flavor::Mariadb);
     set(&mut facts, "rpl_semi_sync_master_enabled", "OFF");
     facts.own_clients = 0;
     facts.readers.clear();
@@ -203,7 +203,7 @@ const LEAST: &[&str] = &[
 
 #[test]
 fn missing_privileges_are_named_with_their_grant() {
-    let facts = source(Family::Mariadb);
+    let facts = source(Flavor::Mariadb);
     let mut inventory = account(LEAST);
     let own = ["INSERT", "UPDATE", "DELETE", "CREATE", "DROP"];
     inventory.account.schema = own.map(str::to_owned).to_vec();
@@ -220,7 +220,7 @@ fn missing_privileges_are_named_with_their_grant() {
 
 #[test]
 fn a_replica_repeats_everything_and_may_grant() {
-    let mut facts = source(Family::Mariadb);
+    let mut facts = source(Flavor::Mariadb);
     facts.role = Role::Replica;
     set(&mut facts, "read_only", "ON");
     set(&mut facts, "event_scheduler", "OFF");
@@ -251,14 +251,14 @@ fn what_only_a_look_at_everything_shows() {
         ("spare_port", Inventory { fallback_port: Some(1), ..base() }),
     ];
     for (topic, inventory) in cases {
-        let found = not_good(all(&source(Family::Mariadb), &inventory));
+        let found = not_good(all(&source(Flavor::Mariadb), &inventory));
         assert_eq!((found.len(), found[0].topic), (1, topic));
     }
 }
 
 #[test]
 fn servers_are_held_against_each_other() {
-    let source = source(Family::Mariadb);
+    let source = source(Flavor::Mariadb);
     let mut replica = source.clone();
     replica.role = Role::Replica;
     let both = |replica: &Facts| {
@@ -283,14 +283,14 @@ fn an_old_version_is_a_warning() {
         ("11.4.2-MariaDB", Verdict::Good),
         ("10.6.1-MariaDB", Verdict::Warning),
     ] {
-        let facts = Facts { version: version.to_owned(), ..source(Family::Mariadb) };
+        let facts = Facts { version: version.to_owned(), ..source(Flavor::Mariadb) };
         assert_eq!(all(&facts, &account(&[]))[0].verdict, verdict, "{version}");
     }
 }
 
 #[test]
 fn the_option_file_keeps_earlier_lines() {
-    let mut facts = source(Family::Mariadb);
+    let mut facts = source(Flavor::Mariadb);
     set(&mut facts, "sync_binlog", "0");
     set(&mut facts, "log_bin", "OFF");
     let found = quick(&facts);
@@ -313,7 +313,7 @@ fn the_option_file_keeps_earlier_lines() {
 fn no_fix_makes_commits_wait_and_no_semi_sync_setting_refuses() {
     for role in [Role::Source, Role::Replica] {
         for (enabled, own_clients) in [("ON", 0), ("ON", 1), ("OFF", 0), ("OFF", 1)] {
-            let mut facts = Facts { role, own_clients, ..source(Family::Mariadb) };
+            let mut facts = Facts { role, own_clients, ..source(Flavor::Mariadb) };
             set(&mut facts, "rpl_semi_sync_master_enabled", enabled);
             set(&mut facts, "rpl_semi_sync_master_timeout", "10000");
             set(&mut facts, "rpl_semi_sync_master_wait_point", "AFTER_COMMIT");
@@ -328,7 +328,7 @@ fn no_fix_makes_commits_wait_and_no_semi_sync_setting_refuses() {
 
 #[test]
 fn an_observed_source_is_not_made_to_start_read_only() {
-    let mut facts = Facts { own_clients: 0, ..source(Family::Mysql) };
+    let mut facts = Facts { own_clients: 0, ..source(Flavor::Mysql) };
     set(&mut facts, "rpl_semi_sync_source_enabled", "OFF");
     facts.after_restart.insert("read_only".to_owned(), AfterRestart::Value("OFF".to_owned()));
     assert_eq!(not_good(quick(&facts)), []);
@@ -345,7 +345,7 @@ fn a_binlog_number_near_its_rollover_is_a_warning() {
 
 #[test]
 fn a_server_that_encrypts_its_data_is_told_that_the_log_does_not() {
-    let mut facts = source(Family::Mariadb);
+    let mut facts = source(Flavor::Mariadb);
     for (value, expected) in [("OFF", None), ("FORCE", Some(Verdict::Warning))] {
         set(&mut facts, "innodb_encrypt_tables", value);
         let found = all(&facts, &Inventory::default());

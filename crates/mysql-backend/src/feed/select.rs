@@ -74,8 +74,8 @@ impl Tables {
             _ if self.0.is_empty() => true,
             Change::Row(row) => self.wants(&row.table),
             Change::Statement { database, text, event } => {
-                let (session, family) = unicode_session(event);
-                self.wants_statement(&Statement::new(text.as_bytes(), &session, family), database)
+                let (session, flavor) = unicode_session(event);
+                self.wants_statement(&Statement::new(text.as_bytes(), &session, flavor), database)
             }
         }
     }
@@ -102,7 +102,7 @@ impl Tables {
 #[cfg(test)]
 mod tests {
     use plimsoll_mysql::binlog::StatusVars;
-    use plimsoll_mysql::server::Family;
+    use plimsoll_mysql::server::Flavor;
 
     use super::*;
 
@@ -111,7 +111,7 @@ mod tests {
         let tables: Tables = "d.t,whole.*".parse().unwrap();
         let wants = |sql: &str| {
             tables.wants_statement(
-                &Statement::new(sql.as_bytes(), &StatusVars::default(), Family::Mariadb),
+                &Statement::new(sql.as_bytes(), &StatusVars::default(), Flavor::Mariadb),
                 "d",
             )
         };

@@ -1,6 +1,6 @@
 //! Switches MySQL's `gtid_mode` on without a restart.
 
-use plimsoll_mysql::server::{Error, Family, Session, text};
+use plimsoll_mysql::server::{Error, Flavor, Session, text};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
@@ -29,7 +29,7 @@ pub async fn announce(session: &mut Session) -> Result<(), Error> {
 
 /// Whether the agent's account has set the mode, as [`follow_source`] does.
 pub async fn is_set_by(session: &mut Session, user: &str) -> Result<bool, Error> {
-    if session.family() != Family::Mysql {
+    if session.flavor() != Flavor::Mysql {
         return Ok(false);
     }
     let sql =
@@ -54,7 +54,7 @@ pub async fn follow_source(session: &mut Session, server: &ServerConfig) -> Resu
 }
 
 async fn enable_if_applied(session: &mut Session, server: &ServerConfig) -> Result<(), Error> {
-    if !server.manage_settings || session.family() != Family::Mysql {
+    if !server.manage_settings || session.flavor() != Flavor::Mysql {
         return Ok(());
     }
     let row = session.row("SELECT @@GLOBAL.gtid_mode").await?;

@@ -1,7 +1,7 @@
 //! Reads and extends a server's GTID state. Whatever writes to the binlog here needs semi-sync to be off.
 
 use plimsoll_mysql::binlog::{GtidState, MysqlGtidSet};
-use plimsoll_mysql::server::{Error, Family, Session, binlog_readers, text};
+use plimsoll_mysql::server::{Error, Flavor, Session, binlog_readers, text};
 use plimsoll_node::explain::Code;
 use serde::{Deserialize, Serialize};
 use wal::Gtid;
@@ -28,9 +28,9 @@ pub struct ServerGtids {
 
 impl ServerGtids {
     pub async fn read(session: &mut Session) -> Result<ServerGtids, Error> {
-        let sql = match session.family() {
-            Family::Mysql => "SELECT @@GLOBAL.server_uuid, @@GLOBAL.gtid_executed",
-            Family::Mariadb => "SELECT @@GLOBAL.server_id, @@GLOBAL.gtid_binlog_state",
+        let sql = match session.flavor() {
+            Flavor::Mysql => "SELECT @@GLOBAL.server_uuid, @@GLOBAL.gtid_executed",
+            Flavor::Mariadb => "SELECT @@GLOBAL.server_id, @@GLOBAL.gtid_binlog_state",
         };
         let row = session.row(sql).await?;
         Ok(ServerGtids { origin: text(&row, 0), executed: parse(text(&row, 1))? })
@@ -50,9 +50,9 @@ pub fn parse(found: String) -> Result<GtidState, Error> {
 /// Whether the server has logged this GTID already, as it does for a statement that failed halfway.
 /// MySQL would ignore a second transaction with it, and MariaDB would log a duplicate.
 pub(crate) async fn is_logged(session: &mut Session, gtid: &Gtid) -> Result<bool, Error> {
-    let sql = match session.family() {
-        Family::Mysql => format!("SELECT GTID_SUBSET('{gtid}', @@GLOBAL.gtid_executed)"),
-        Family::Mariadb => format!("SELECT FIND_IN_SET('{gtid}', @@GLOBAL.gtid_binlog_state) > 0"),
+    let sql = match session.flavor() {
+        Flavor::Mysql => format!("SELECT GTID_SUBSET('{gtid}', @@GLOBAL.gtid_executed)"),
+        Flavor::Mariadb => format!("SELECT FIND_IN_SET('{gtid}', @@GLOBAL.gtid_binlog_state) > 0"),
     };
     Ok(session.value(sql).await?.as_deref() == Some("1"))
 }
@@ -74,13 +74,13 @@ pub(crate) fn log_as(gtid: Option<&Gtid>) -> Vec<String> {
 
 /// Logs a transaction without changes under `gtid`, unless the server has that GTID. Leaves the session's binlog off.
 pub(crate) async fn log_empty(session: &mut Session, gtid: &Gtid) -> Result<(), Error> {
-    let empty = match session.family() {
+    let empty = match session.flavor() {
         // The server skips a GTID that it has.
-        Family::Mysql => "BEGIN;COMMIT;SET gtid_next='AUTOMATIC'",
-        Family::Mariadb if ServerGtids::read(session).await?.executed.contains(gtid) => {
+        Flavor::Mysql => "BEGIN;COMMIT;SET gtid_next='AUTOMATIC'",
+        Flavor::Mariadb if ServerGtids::read(session).await?.executed.contains(gtid) => {
             return Ok(());
         }
-        Family::Mariadb => NO_OP,
+        Flavor::Mariadb => NO_OP,
     };
     match session.execute_unbounded(logged(gtid, empty)).await {
         Err(error) if error.number() == Some(OUT_OF_ORDER) => session.without_binlog().await,
@@ -133,7 +133,7 @@ pub(crate) async fn add_empty(session: &mut Session, missing: &GtidState) -> Res
 /// Clears the position at which a MariaDB server left native replication. mariadb-backup would record it for ever after.
 pub(crate) async fn forget_native_position(session: &mut Session) -> Result<(), Error> {
     const HAS_ONE: &str = "SELECT 1 FROM DUAL WHERE @@GLOBAL.gtid_slave_pos <> ''";
-    if session.family() == Family::Mysql || session.value(HAS_ONE).await?.is_none() {
+    if session.flavor() == Flavor::Mysql || session.value(HAS_ONE).await?.is_none() {
         return Ok(());
     }
     match session.execute("SET GLOBAL gtid_slave_pos=''").await {
@@ -189,7 +189,7 @@ async fn mark_gap(session: &mut Session, last: &Gtid) -> Result<(), Error> {
 /// On MySQL, `gtid_purged` would refuse them that rest too, and mean nothing to one that reads by file and position. So
 /// the call of [`mark_gap`] is logged there as well: under one missing GTID, or under none if the server has no GTIDs.
 pub(crate) async fn stop_readers(session: &mut Session, missing: &GtidState) -> Result<(), Error> {
-    if session.family() == Family::Mariadb {
+    if session.flavor() == Flavor::Mariadb {
         return add_unlogged(session, missing).await;
     }
     let last = missing.mysql().iter().find_map(|(uuid, tag, intervals)| {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Session, Variables, quote, scheduled_events, text};
+use plimsoll_mysql::server::{self, Flavor, Session, Variables, quote, scheduled_events, text};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
@@ -181,9 +181,9 @@ impl Server {
     }
 
     fn user_tables(&self) -> String {
-        let view = match self.session.family() {
-            Family::Mariadb => "INNODB_SYS_TABLES",
-            Family::Mysql => "INNODB_TABLES",
+        let view = match self.session.flavor() {
+            Flavor::Mariadb => "INNODB_SYS_TABLES",
+            Flavor::Mysql => "INNODB_TABLES",
         };
         format!(
             "FROM information_schema.{view} user_tables WHERE NAME LIKE '%/%' AND NAME NOT LIKE '%#sql%' \
@@ -196,7 +196,7 @@ impl Server {
         if !self.owner.as_ref().is_some_and(Owner::is_source) {
             return Ok(());
         }
-        let wrote_it = match (&first.gtid, self.session.family()) {
+        let wrote_it = match (&first.gtid, self.session.flavor()) {
             (Some(gtid), _) => {
                 let state = ServerGtids::read(&mut self.session).await?;
                 // An earlier restore has added the GTIDs that it replayed.
@@ -205,11 +205,11 @@ impl Server {
                     None => state.executed.contains(gtid),
                 }
             }
-            (None, Family::Mysql) => {
+            (None, Flavor::Mysql) => {
                 let uuid = self.session.value("SELECT @@server_uuid").await?.unwrap_or_default();
                 source_uuids(log)?.contains(&uuid)
             }
-            (None, Family::Mariadb) => false,
+            (None, Flavor::Mariadb) => false,
         };
         match wrote_it {
             false => Ok(()),

@@ -3,7 +3,7 @@
 use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::changes::charset_of_collation;
 use plimsoll_mysql::lexer::Lexer;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::{Context, Statement, TableName};
 
@@ -103,8 +103,8 @@ impl Session {
     /// For text that is Unicode already.
     pub fn lexer<'a>(&self, text: &'a str) -> Lexer<'a> {
         let vars = StatusVars { sql_mode: Some(self.sql_mode), ..StatusVars::default() };
-        let family = if self.mariadb { Family::Mariadb } else { Family::Mysql };
-        Lexer::in_session(text.as_bytes(), &vars, family)
+        let flavor = if self.mariadb { Flavor::Mariadb } else { Flavor::Mysql };
+        Lexer::in_session(text.as_bytes(), &vars, flavor)
     }
 
     /// Whether one of these bits of `sql_mode` is set.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_mysql::server::{Family, Session, quote, quote_bytes, text};
+use plimsoll_mysql::server::{Flavor, Session, quote, quote_bytes, text};
 
 use super::objects::run;
 use crate::snapshot::{Blob, Error, GrantTable, grant_tables, quoted};
@@ -80,13 +80,13 @@ pub(super) async fn replace(
     tables: &[GrantTable],
     keeps: impl Fn(&str) -> bool,
 ) -> Result<(), Error> {
-    let names = grant_tables(session.family());
+    let names = grant_tables(session.flavor());
     if !tables.iter().map(|table| table.name.as_str()).eq(names.iter().copied()) {
         return Err(Error::Failed(
             "the donor has sent other grant tables than this server has".to_owned(),
         ));
     }
-    if session.family() == Family::Mariadb {
+    if session.flavor() == Flavor::Mariadb {
         // They are Aria tables, which a full disk can leave marked as crashed.
         for name in &names {
             let checked = session.rows(format!("CHECK TABLE mysql.{name}")).await?;

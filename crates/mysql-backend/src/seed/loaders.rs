@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_mysql::server::{self, Family, Session, session_state, text};
+use plimsoll_mysql::server::{self, Flavor, Session, session_state, text};
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::config::ServerConfig;
 use tokio::task::JoinSet;
@@ -37,18 +37,18 @@ pub(super) async fn session(config: &ServerConfig) -> Result<Session, Error> {
 
 pub(super) async fn configure(session: &mut Session) -> Result<(), Error> {
     session.without_binlog().await?;
-    let flavor = match session.family() {
-        Family::Mariadb => "SET check_constraint_checks=0, enforce_storage_engine=NULL \
+    let specific = match session.flavor() {
+        Flavor::Mariadb => "SET check_constraint_checks=0, enforce_storage_engine=NULL \
              /*M!101100 , explicit_defaults_for_timestamp=1, system_versioning_insert_history=1 */"
             .to_owned(),
-        Family::Mysql => format!(
+        Flavor::Mysql => format!(
             "{}, sql_require_primary_key=0, explicit_defaults_for_timestamp=1",
             session_state::MYSQL_APPLIER
         ),
     };
     let sql = format!(
         "SET {SQL_MODE}, foreign_key_checks=0, unique_checks=1, innodb_strict_mode=0, sql_notes=0, \
-         lock_wait_timeout=60, innodb_lock_wait_timeout=3600;{flavor};\
+         lock_wait_timeout=60, innodb_lock_wait_timeout=3600;{specific};\
          SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"
     );
     session.execute(sql).await?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_node::explain::Coded;
 use serde::{Deserialize, Serialize};
 use wal::{Lsn, Timestamp};
@@ -137,7 +137,8 @@ pub struct Start {
     /// That record's timestamp, which tells it from another history's.
     pub timestamp: Timestamp,
     /// The donor's flavor.
-    pub family: Family,
+    #[serde(rename = "family")]
+    pub flavor: Flavor,
     /// The donor's `lower_case_table_names`.
     pub lower_case_table_names: String,
     /// The GTID state to give the server. A promotion adds what the log has.

@@ -1,6 +1,6 @@
 //! Drops all objects, and creates databases and tables.
 
-use plimsoll_mysql::server::{self, Family, Session, is_own_table, text};
+use plimsoll_mysql::server::{self, Flavor, Session, is_own_table, text};
 
 use super::definition::{Definition, find};
 use super::kept::{Kept, own_objects};
@@ -125,7 +125,7 @@ pub(super) async fn create_tables(
     for table in tables {
         let (name, mut sql) = (table.quoted(), table.definition.0.clone());
         if let Some(mut definition) = Definition::parse(&table.definition.0) {
-            if session.family() == Family::Mysql {
+            if session.flavor() == Flavor::Mysql {
                 definition.inherit_collation();
             }
             let plain =

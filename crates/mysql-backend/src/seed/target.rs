@@ -189,8 +189,8 @@ impl Target {
         let session = &mut self.session;
         let lower_case =
             session.value("SELECT @@lower_case_table_names").await?.unwrap_or_default();
-        let why = if session.family() != start.family {
-            format!("this server is {}, and the donor is {}", session.family(), start.family)
+        let why = if session.flavor() != start.flavor {
+            format!("this server is {}, and the donor is {}", session.flavor(), start.flavor)
         } else if server::identity(session).await?.uuid == source {
             "this server is the source, or a copy with its identity: check agent.server, and give a copy its own \
              server_id and auto.cnf"

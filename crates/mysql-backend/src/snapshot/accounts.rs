@@ -4,7 +4,7 @@
 //! that they name exist.
 
 use plimsoll_mysql::server::version::is_mysql_5_7;
-use plimsoll_mysql::server::{Family, Session, text};
+use plimsoll_mysql::server::{Flavor, Session, text};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Blob;
@@ -25,10 +25,10 @@ pub struct GrantTable {
 }
 
 /// The grant tables of a flavor. The first has one row for each account and role.
-pub fn grant_tables(family: Family) -> Vec<&'static str> {
-    let own: &[&str] = match family {
-        Family::Mariadb => &["global_priv", "roles_mapping"],
-        Family::Mysql => {
+pub fn grant_tables(flavor: Flavor) -> Vec<&'static str> {
+    let own: &[&str] = match flavor {
+        Flavor::Mariadb => &["global_priv", "roles_mapping"],
+        Flavor::Mysql => {
             &["user", "global_grants", "role_edges", "default_roles", "password_history"]
         }
     };
@@ -49,8 +49,8 @@ impl GrantTable {
 /// `session` is outside the snapshot, so that each statement sees the overrides that are in force while it runs.
 pub(super) async fn read(session: &mut Session) -> Result<Vec<GrantTable>, Error> {
     let mut tables = Vec::new();
-    for name in grant_tables(session.family()) {
-        if is_mysql_5_7(session.family(), session.version()) && SINCE_MYSQL_8.contains(&name) {
+    for name in grant_tables(session.flavor()) {
+        if is_mysql_5_7(session.flavor(), session.version()) && SINCE_MYSQL_8.contains(&name) {
             tables.push(GrantTable {
                 name: name.to_owned(),
                 columns: Vec::new(),

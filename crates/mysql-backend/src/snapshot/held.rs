@@ -3,7 +3,7 @@
 //! Their rows are then the snapshot's, however often they are written. The lock is a metadata lock that waits for
 //! every transaction that has written to them, so none of their writes is still to be logged.
 
-use plimsoll_mysql::server::{Family, Session};
+use plimsoll_mysql::server::{Flavor, Session};
 
 use super::reader::SETTINGS;
 use super::{Batch, Error, Scan, Storage, Table};
@@ -60,7 +60,7 @@ impl Lock {
     /// The lock was not granted in time, or the tables are too large after all.
     pub async fn take(mut session: Session, tables: &[Table]) -> Result<Lock, Error> {
         // MariaDB's read lock does not wait for transactions.
-        let mode = if session.family() == Family::Mariadb { "WRITE" } else { "READ" };
+        let mode = if session.flavor() == Flavor::Mariadb { "WRITE" } else { "READ" };
         let locks: Vec<String> =
             tables.iter().map(|table| format!("{} {mode}", table.quoted())).collect();
         session.execute(format!("{SETTINGS};{LIMITS};LOCK TABLES {}", locks.join(","))).await?;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_mysql::server::{self, Flavor, Session};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use tokio::time::{Instant, sleep};
@@ -35,7 +35,7 @@ impl KeptLocks {
         reader: &mut Session,
         server: &ServerConfig,
     ) -> Result<Option<KeptLocks>, server::Error> {
-        if !reader.is_external() || reader.family() != Family::Mariadb {
+        if !reader.is_external() || reader.flavor() != Flavor::Mariadb {
             return Ok(None);
         }
         let (uuid, id) = (server::identity(reader).await?.uuid, reader.id());

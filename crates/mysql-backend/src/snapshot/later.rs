@@ -11,7 +11,7 @@ use plimsoll_mysql::binlog::{
 };
 use plimsoll_mysql::changes::Dialect;
 use plimsoll_mysql::lexer::{Lexer, Token};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_mysql::sql::{Cursor, has_words, words};
 use wal::{Body, Gtid, LogReader, Lsn, Record, Transaction, TransactionClass};
 
@@ -283,11 +283,11 @@ impl Later {
 
     /// # Errors
     /// [`Error::Changed`]: a definition or an account may have changed.
-    pub fn check_catalog(&self, family: Family) -> Result<(), Error> {
+    pub fn check_catalog(&self, flavor: Flavor) -> Result<(), Error> {
         let is_written =
             |name: &&str| self.written.contains(&(b"mysql".to_vec(), name.as_bytes().to_vec()));
         let ddl = self.ddl.iter().find(|ddl| ddl.changes_catalog()).map(|ddl| ddl.head.clone());
-        let grants = || grant_tables(family).into_iter().find(is_written);
+        let grants = || grant_tables(flavor).into_iter().find(is_written);
         match ddl.or_else(|| Some(format!("a write to mysql.{}", grants()?))) {
             Some(what) => {
                 Err(Error::Changed(format!("{what} ran while the definitions were read")))

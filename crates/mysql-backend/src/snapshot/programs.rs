@@ -180,7 +180,7 @@ pub(super) async fn read(session: &mut Session) -> Result<Vec<Program>, Error> {
             definition,
             sql_mode: match text(&row, 1) {
                 _ if !stored => String::new(),
-                modes if is_mysql_5_7(session.family(), session.version()) => {
+                modes if is_mysql_5_7(session.flavor(), session.version()) => {
                     mysql_5_7::without_removed_modes(&modes)
                 }
                 modes => modes,

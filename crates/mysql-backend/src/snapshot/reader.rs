@@ -265,7 +265,7 @@ impl Snapshot {
         let mut catalog = Catalog {
             databases,
             tables: table::read(session, contents).await?,
-            is_mysql_5_7: is_mysql_5_7(session.family(), session.version()),
+            is_mysql_5_7: is_mysql_5_7(session.flavor(), session.version()),
             ..Catalog::default()
         };
         if contents == Contents::Everything {

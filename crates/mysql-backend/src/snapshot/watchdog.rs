@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Session, external};
+use plimsoll_mysql::server::{self, Flavor, Session, external};
 use plimsoll_node::config::ServerConfig;
 use tokio_util::sync::CancellationToken;
 
@@ -43,9 +43,9 @@ pub(super) async fn is_awaited(
     session: &mut Session,
     tables: &[String],
 ) -> Result<bool, server::Error> {
-    let prefix = match session.family() {
-        Family::Mariadb => "SET STATEMENT lock_wait_timeout=0 FOR SELECT",
-        Family::Mysql => "SELECT /*+ MAX_EXECUTION_TIME(100) */",
+    let prefix = match session.flavor() {
+        Flavor::Mariadb => "SET STATEMENT lock_wait_timeout=0 FOR SELECT",
+        Flavor::Mysql => "SELECT /*+ MAX_EXECUTION_TIME(100) */",
     };
     let probes: Vec<String> =
         tables.iter().map(|it| format!("{prefix} 1 FROM {it} LIMIT 0")).collect();

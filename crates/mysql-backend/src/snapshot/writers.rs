@@ -3,7 +3,7 @@
 //! In statement format, such a write is visible at once, but logged only when the transaction ends. Until then the
 //! transaction holds a metadata lock on the table, whatever else it has done.
 
-use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_mysql::server::{self, Flavor, Session};
 
 use super::Table;
 
@@ -18,10 +18,10 @@ const NO_WRITER: [u16; 3] = [1031, 1049, 1146];
 /// # Errors
 /// The server's.
 pub async fn has_writer(session: &mut Session, table: &Table) -> Result<bool, server::Error> {
-    let lock = match session.family() {
+    let lock = match session.flavor() {
         // MariaDB's read lock does not wait for transactions. Unlike other flushes, this one does not wait for reads.
-        Family::Mariadb => format!("FLUSH TABLES {} FOR EXPORT", table.quoted()),
-        Family::Mysql => format!("LOCK TABLES {} READ", table.quoted()),
+        Flavor::Mariadb => format!("FLUSH TABLES {} FOR EXPORT", table.quoted()),
+        Flavor::Mysql => format!("LOCK TABLES {} READ", table.quoted()),
     };
     let sql =
         format!("SET @plimsoll_wait=@@lock_wait_timeout, lock_wait_timeout=1;{lock};UNLOCK TABLES");

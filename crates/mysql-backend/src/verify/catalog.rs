@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use plimsoll_mysql::server::version::is_mysql_5_7;
-use plimsoll_mysql::server::{Family, Session, quote};
+use plimsoll_mysql::server::{Flavor, Session, quote};
 
 use super::Error;
 use super::column::quoted;
@@ -74,7 +74,7 @@ struct Listed {
 
 /// Reads everything, or `only` these tables, in the session's snapshot as far as the server gives definitions by it.
 pub(super) async fn read(session: &mut Session, only: &[TableName]) -> Result<Catalog, Error> {
-    let is_old = is_mysql_5_7(session.family(), session.version());
+    let is_old = is_mysql_5_7(session.flavor(), session.version());
     let mut objects = Vec::from_iter(is_old.then(super::across_versions::marker));
     let mut missing =
         if session.is_external() { missing_to_see_all(session).await? } else { Vec::new() };
@@ -191,7 +191,7 @@ async fn columns(
     session: &mut Session,
     filter: &str,
 ) -> Result<BTreeMap<TableName, Vec<Typed>>, Error> {
-    let family = session.family();
+    let flavor = session.flavor();
     let sql = format!(
         "SELECT TABLE_SCHEMA,TABLE_NAME,COLUMN_NAME,DATA_TYPE,CHARACTER_OCTET_LENGTH,\
          CHARACTER_SET_NAME,EXTRA FROM information_schema.COLUMNS \
@@ -204,7 +204,7 @@ async fn columns(
         let kind = KeyKind::of(&data_type, Some(charset.as_str()).filter(|name| !name.is_empty()));
         // MariaDB's may be of functions that give something else each time; its value follows from
         // the definition and the other columns, which are compared.
-        let digested = family == Family::Mysql || !extra.contains("VIRTUAL");
+        let digested = flavor == Flavor::Mysql || !extra.contains("VIRTUAL");
         let column = Column { name: column, data_type, octets: octets.parse().ok() };
         let typed = Typed { column, kind, digested };
         tables.entry(TableName { schema, name }).or_default().push(typed);

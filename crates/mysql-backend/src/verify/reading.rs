@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use plimsoll_mysql::server::version::is_mysql_5_7;
-use plimsoll_mysql::server::{Family, Row, Session};
+use plimsoll_mysql::server::{Flavor, Row, Session};
 use plimsoll_node::config::ServerConfig;
 
 use super::message::{Catalog, Chunk, RowPrint, Table, TableName};
@@ -29,9 +29,9 @@ pub struct Reading {
 /// # Errors
 /// The server's.
 pub async fn settle(session: &mut Session) -> Result<(), Error> {
-    let unlimited = match session.family() {
-        Family::Mariadb => "max_statement_time=0",
-        Family::Mysql => "max_execution_time=0",
+    let unlimited = match session.flavor() {
+        Flavor::Mariadb => "max_statement_time=0",
+        Flavor::Mysql => "max_execution_time=0",
     };
     session
         .execute(format!(
@@ -51,13 +51,13 @@ impl Reading {
     /// The server's.
     pub async fn begin(mut session: Session) -> Result<Reading, Error> {
         session.execute("SAVEPOINT plimsoll_verify").await?;
-        let has_old_source = is_mysql_5_7(session.family(), session.version());
+        let has_old_source = is_mysql_5_7(session.flavor(), session.version());
         Ok(Reading { session, tables: HashMap::new(), kept_locks: None, has_old_source })
     }
 
     /// The same at a replica of a server with this version.
     pub async fn begin_behind(session: Session, source_version: &str) -> Result<Reading, Error> {
-        let has_old_source = is_mysql_5_7(session.family(), source_version);
+        let has_old_source = is_mysql_5_7(session.flavor(), source_version);
         Ok(Reading { has_old_source, ..Reading::begin(session).await? })
     }
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Session, quote};
+use plimsoll_mysql::server::{self, Flavor, Session, quote};
 use wal::{BinlogPosition, Gtid};
 
 use super::Error;
@@ -76,7 +76,7 @@ pub async fn nothing_between(
 /// # Errors
 /// [`Error::NoGtids`]; the server's.
 pub async fn check_mysql(session: &mut Session) -> Result<(), Error> {
-    if session.family() != Family::Mysql {
+    if session.flavor() != Flavor::Mysql {
         return Ok(());
     }
     let gtid_mode = session.value("SELECT @@GLOBAL.gtid_mode").await?.unwrap_or_default();

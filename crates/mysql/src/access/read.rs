@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use super::host::{Host, Peer, Rules};
 use super::{Account, AccountList, Accounts, names};
-use crate::server::{Error, Family, Row, Session, quote, text, version};
+use crate::server::{Error, Flavor, Row, Session, quote, text, version};
 
 /// With more accounts, a list has only those for the addresses that were asked about.
 const COMPLETE_MAX: usize = 8;
@@ -46,8 +46,8 @@ const MYSQL: &str = "SELECT Host, User = '', plugin, COALESCE(authentication_str
 /// # Errors
 /// The session's.
 pub async fn common_hosts(session: &mut Session) -> Result<Vec<String>, Error> {
-    let has_global_priv = session.family() == Family::Mariadb
-        && version::has_new_account_order(session.family(), session.version());
+    let has_global_priv = session.flavor() == Flavor::Mariadb
+        && version::has_new_account_order(session.flavor(), session.version());
     let table = if has_global_priv { "global_priv" } else { "user" };
     let sql =
         format!("SELECT Host FROM mysql.{table} GROUP BY Host HAVING COUNT(*) > 100 LIMIT 32");
@@ -76,13 +76,13 @@ pub async fn read(
     hosts: &[String],
 ) -> Result<Accounts, Error> {
     let (select, rules) = match (
-        session.family(),
-        version::has_new_account_order(session.family(), session.version()),
+        session.flavor(),
+        version::has_new_account_order(session.flavor(), session.version()),
     ) {
-        (Family::Mariadb, true) => (MARIADB, Rules::Mariadb),
-        (Family::Mariadb, false) => (MARIADB_10_3, Rules::Original),
-        (Family::Mysql, true) => (MYSQL, Rules::Mysql),
-        (Family::Mysql, false) => (MYSQL, Rules::Original),
+        (Flavor::Mariadb, true) => (MARIADB, Rules::Mariadb),
+        (Flavor::Mariadb, false) => (MARIADB_10_3, Rules::Original),
+        (Flavor::Mysql, true) => (MYSQL, Rules::Mysql),
+        (Flavor::Mysql, false) => (MYSQL, Rules::Original),
     };
     let sql = format!(
         "{select} CAST(User AS BINARY) IN (CAST({} AS BINARY), '') {} LIMIT {ROWS_MAX}",

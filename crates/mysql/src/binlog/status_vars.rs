@@ -20,7 +20,7 @@ pub struct StatusVars<'a> {
     /// OPTION_ bits: auto_is_null, foreign_key_checks and unique_checks off, autocommit off, and
     /// MariaDB's own.
     pub flags2: Option<u32>,
-    /// `sql_mode` bits of the server's family.
+    /// `sql_mode` bits of the server's flavor.
     pub sql_mode: Option<u64>,
     /// `std`, always.
     pub catalog: Option<&'a [u8]>,
@@ -90,7 +90,7 @@ impl<'a> StatusVars<'a> {
         Ok(vars)
     }
 
-    /// Those of MySQL 5.x, which both families write.
+    /// Those of MySQL 5.x, which both flavors write.
     fn decode_old(&mut self, code: u8, reader: &mut Reader<'a>) -> Result<(), Error> {
         match code {
             0 => self.flags2 = Some(reader.u32()?),

@@ -1,6 +1,6 @@
 //! Character sets, by the numbers of their collations: names of all, texts of the common ones.
 
-/// A character set, as both families call it.
+/// A character set, as both flavors call it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Charset(&'static str);
 
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn collations_of_both_families() {
+    fn collations_of_both_flavors() {
         let table = [
             (8, "latin1"),
             (33, "utf8mb3"),

@@ -25,8 +25,8 @@ enum Clause {
 
 /// `text`, the statement of `event` in Unicode, without credentials.
 pub fn hide<'a>(text: &'a str, event: &Event) -> Cow<'a, str> {
-    let (session, family) = unicode_session(event);
-    hide_with(text, Lexer::in_session(text.as_bytes(), &session, family))
+    let (session, flavor) = unicode_session(event);
+    hide_with(text, Lexer::in_session(text.as_bytes(), &session, flavor))
 }
 
 /// As [`hide`], with a lexer at the start of `text`.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::Error;
 use crate::binlog::{self, Checksum, Event, EventKind, QueryEvent, StatusVars};
 use crate::lexer::{Lexer, Token};
-use crate::server::Family;
+use crate::server::Flavor;
 use crate::sql::Cursor;
 
 /// First keywords of statements that are logged because they changed rows. A call of a stored function
@@ -45,19 +45,19 @@ pub fn tokens(lexer: Lexer<'_>) -> impl Iterator<Item = Token<'_>> + Clone {
 /// sent it. That includes a temporary table, whose query may call a stored function, even through a view.
 /// `text` is the statement of `event`, converted to Unicode.
 pub fn is_dml(text: &str, event: &Event) -> bool {
-    let (session, family) = unicode_session(event);
-    changes_rows(Lexer::in_session(text.as_bytes(), &session, family))
+    let (session, flavor) = unicode_session(event);
+    changes_rows(Lexer::in_session(text.as_bytes(), &session, flavor))
 }
 
 /// The settings and flavor under which the statement of `event` is read, once it is converted to Unicode.
-pub fn unicode_session(event: &Event) -> (StatusVars<'static>, Family) {
+pub fn unicode_session(event: &Event) -> (StatusVars<'static>, Flavor) {
     // A checksum would only lengthen the event's own text, which is not used.
     let body = query_body(event, Checksum::None).ok().flatten().unwrap_or_default();
     let session = QueryEvent::decode(&body).and_then(|query| query.session()).unwrap_or_default();
     // MySQL logs this variable with every statement.
     let is_mysql = session.default_collation_for_utf8mb4.is_some();
-    let family = if is_mysql { Family::Mysql } else { Family::Mariadb };
-    (StatusVars { sql_mode: session.sql_mode, ..StatusVars::default() }, family)
+    let flavor = if is_mysql { Flavor::Mysql } else { Flavor::Mariadb };
+    (StatusVars { sql_mode: session.sql_mode, ..StatusVars::default() }, flavor)
 }
 
 /// As [`is_dml`], for the statement that `lexer` is about to read.

@@ -11,7 +11,7 @@ use super::charset::Charset;
 use super::legacy_charset::{characters, decode_legacy};
 use crate::binlog::{Event, EventFlags, QueryEvent, StatusVars};
 use crate::lexer::{Lexer, Token};
-use crate::server::Family;
+use crate::server::Flavor;
 
 /// Flag of a QUERY event: the statement may depend on its connection, as through a temporary table.
 pub const THREAD_SPECIFIC: EventFlags = EventFlags(0x4);
@@ -43,8 +43,8 @@ fn convert(sql: &[u8], client: Charset, session: &StatusVars<'_>, mariadb: bool)
     let header = sql.get(..header_len(sql, mariadb)).and_then(|part| str::from_utf8(part).ok());
     let mut text = header.unwrap_or_default().to_owned();
     let sql = sql.get(text.len()..).unwrap_or_default();
-    let family = if mariadb { Family::Mariadb } else { Family::Mysql };
-    let mut lexer = Lexer::in_session(sql, session, family);
+    let flavor = if mariadb { Flavor::Mariadb } else { Flavor::Mysql };
+    let mut lexer = Lexer::in_session(sql, session, flavor);
     let (mut done, mut introducer) = (0, None);
     while let Some(token) = lexer.next() {
         if let Token::Text(quoted) | Token::Name(quoted) = token {

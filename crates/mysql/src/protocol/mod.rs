@@ -1,4 +1,4 @@
-//! The protocol between clients and servers of both families, as far as more than one part speaks it.
+//! The protocol between clients and servers of both flavors, as far as more than one part speaks it.
 //!
 //! In: a socket, and whom to log in as. Out: a logged-in [`Connection`] on which commands are given and
 //! packets come back, whole and bounded. The replication client (`tail`) and the router's backends are

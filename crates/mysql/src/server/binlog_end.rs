@@ -2,7 +2,7 @@
 
 use wal::BinlogPosition;
 
-use super::{Error, Family, Row, Session};
+use super::{Error, Flavor, Row, Session};
 use crate::server::connection::session::text;
 
 /// Syntax error: the server does not know this spelling.
@@ -26,9 +26,9 @@ pub async fn binlog_end(session: &mut Session) -> Result<BinlogPosition, Error> 
 
 /// The status row: file, offset, … MySQL renamed the statement; MariaDB keeps the old spelling.
 pub async fn status(session: &mut Session) -> Result<Row, Error> {
-    let spellings: &[&str] = match session.family() {
-        Family::Mysql => &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"],
-        Family::Mariadb => &["SHOW MASTER STATUS", "SHOW BINLOG STATUS"],
+    let spellings: &[&str] = match session.flavor() {
+        Flavor::Mysql => &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"],
+        Flavor::Mariadb => &["SHOW MASTER STATUS", "SHOW BINLOG STATUS"],
     };
     let mut refused = Error::NoBinlog;
     for spelling in spellings {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use plimsoll_node::config::ServerConfig;
 
-use super::{Error, Family, Row, Session, text};
+use super::{Error, Flavor, Row, Session, text};
 
 /// Columns: connection id, user, host without the port, and whether the user is this session's.
 const DUMP_THREADS: &str = "SELECT ID, USER, REGEXP_REPLACE(HOST, ':[0-9]+$', ''), \
@@ -37,10 +37,10 @@ impl Readers {
     ) -> Result<BTreeSet<String>, Error> {
         let threads = session.rows(DUMP_THREADS).await?;
         if threads != self.threads {
-            let registered = match session.family() {
+            let registered = match session.flavor() {
                 _ if threads.is_empty() => Ok(Vec::new()),
-                Family::Mysql => session.rows("SHOW REPLICAS").await,
-                Family::Mariadb => session.rows("SHOW SLAVE HOSTS").await,
+                Flavor::Mysql => session.rows("SHOW REPLICAS").await,
+                Flavor::Mariadb => session.rows("SHOW SLAVE HOSTS").await,
             };
             *self =
                 Readers { names: names(&threads, &unless_refused(registered)?, agent), threads };

@@ -1,6 +1,6 @@
 //! What stands between a client's COMMIT and its OK at a server right now.
 
-use super::{Error, Family, SemiSync, Session, Variables};
+use super::{Error, Flavor, SemiSync, Session, Variables};
 
 /// The semi-sync timeout that agents set, in milliseconds. A shorter one is somebody else's setup.
 const UNLIMITED: u64 = 4_294_967_295;
@@ -27,7 +27,7 @@ impl CommitGate {
 
     /// Semi-sync's settings and status, `read_only` and `event_scheduler`.
     pub async fn sample(session: &mut Session) -> Result<Variables, Error> {
-        if session.family() != Family::Mariadb {
+        if session.flavor() != Flavor::Mariadb {
             return CommitGate::poll(session).await;
         }
         // An account statement may be waiting for the ACK of an agent that is not attached yet.

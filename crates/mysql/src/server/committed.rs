@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::BinlogPosition;
 
-use super::{Error, Family, Session, Variables, binlog_end, executed_gtids, quote, text};
+use super::{Error, Flavor, Session, Variables, binlog_end, executed_gtids, quote, text};
 use crate::binlog::MysqlGtidSet;
 use crate::binlog::commit::Commit;
 
@@ -29,7 +29,7 @@ impl Committed {
     /// # Errors
     /// As [`Session::rows`].
     pub async fn read(session: &mut Session) -> Result<Committed, Error> {
-        if session.family() == Family::Mysql {
+        if session.flavor() == Flavor::Mysql {
             return Ok(match session.value("SELECT @@GLOBAL.gtid_mode").await?.as_deref() {
                 Some("ON") => Committed::Gtids(executed_gtids(session).await?),
                 _ => Committed::UpTo(binlog_end(session).await?),

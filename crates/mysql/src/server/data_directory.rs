@@ -13,7 +13,7 @@ use plimsoll_node::explain::Code;
 
 use super::flushes::Flushes;
 use super::page_cache::in_own_thread;
-use super::{Error, Family, Session};
+use super::{Error, Flavor, Session};
 
 /// Linux reports a failed write-back once, and drops the pages. A later sync that succeeds says nothing about them.
 static HAS_FAILED: AtomicBool = AtomicBool::new(false);
@@ -30,7 +30,7 @@ impl DataDirectory {
 
     /// Call it after a DDL statement at a replica, whose binlog may not have it.
     pub async fn sync_after_ddl(session: &mut Session) -> Result<(), Error> {
-        if session.family() == Family::Mariadb {
+        if session.flavor() == Flavor::Mariadb {
             let directory = DataDirectory::of(session).await?;
             if Flushes::read(session).await?.are_relaxed() {
                 directory.sync().await;

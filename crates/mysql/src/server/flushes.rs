@@ -3,7 +3,7 @@
 //! Relaxed, a server still writes both before COMMIT returns, so only a failure of its host loses anything. The
 //! setting is recognized by its `sync_binlog`, which acts like 0 and which nobody else chooses.
 
-use super::{Error, Family, Session, Variables, text};
+use super::{Error, Flavor, Session, Variables, text};
 
 /// `sync_binlog` while the flushes are relaxed.
 pub const RELAXED: &str = "4294967295";
@@ -88,7 +88,7 @@ async fn buffer_redo(session: &mut Session) -> Result<(), Error> {
     let is_due = "SELECT SUM(VARIABLE_NAME='INNODB_LOG_FILE_BUFFERING' AND GLOBAL_VALUE='OFF' \
                   AND GLOBAL_VALUE_ORIGIN IN ('COMPILE-TIME','AUTO')) > SUM(VARIABLE_NAME='INNODB_LOG_ARCHIVE' \
                   AND GLOBAL_VALUE='ON') FROM information_schema.SYSTEM_VARIABLES";
-    if session.family() == Family::Mariadb && session.value(is_due).await?.as_deref() == Some("1") {
+    if session.flavor() == Flavor::Mariadb && session.value(is_due).await?.as_deref() == Some("1") {
         change(session, "SET GLOBAL innodb_log_file_buffering=ON").await?;
     }
     Ok(())

@@ -3,7 +3,7 @@
 use wal::{BinlogPosition, Gtid};
 
 use super::binlog_end::SYNTAX;
-use super::{Error, Family, Session, binlog_readers, quote, semi_sync};
+use super::{Error, Flavor, Session, binlog_readers, quote, semi_sync};
 use crate::binlog::MysqlGtidSet;
 
 const WHAT: &str = "reset its binlog and GTIDs";
@@ -15,13 +15,13 @@ const PRIVILEGES: &str = "RELOAD and SUPER (MySQL: SYSTEM_VARIABLES_ADMIN; Maria
 /// # Errors
 /// As [`Session::rows`].
 pub async fn executed_gtids(session: &mut Session) -> Result<String, Error> {
-    value(session, executed(session.family())).await
+    value(session, executed(session.flavor())).await
 }
 
-fn executed(family: Family) -> &'static str {
-    match family {
-        Family::Mysql => "SELECT @@GLOBAL.gtid_executed",
-        Family::Mariadb => "SELECT @@GLOBAL.gtid_binlog_pos",
+fn executed(flavor: Flavor) -> &'static str {
+    match flavor {
+        Flavor::Mysql => "SELECT @@GLOBAL.gtid_executed",
+        Flavor::Mariadb => "SELECT @@GLOBAL.gtid_binlog_pos",
     }
 }
 
@@ -30,9 +30,9 @@ fn executed(family: Family) -> &'static str {
 /// # Errors
 /// As [`Session::rows`].
 pub async fn gtids_in_use(session: &mut Session) -> Result<String, Error> {
-    let sql = match session.family() {
-        Family::Mysql => "SELECT IF(@@GLOBAL.gtid_mode = 'OFF', '', @@GLOBAL.gtid_executed)",
-        family @ Family::Mariadb => executed(family),
+    let sql = match session.flavor() {
+        Flavor::Mysql => "SELECT IF(@@GLOBAL.gtid_mode = 'OFF', '', @@GLOBAL.gtid_executed)",
+        flavor @ Flavor::Mariadb => executed(flavor),
     };
     value(session, sql).await
 }
@@ -52,8 +52,8 @@ pub async fn gtids_before(
     end: &BinlogPosition,
     later: &[Gtid],
 ) -> Result<String, Error> {
-    match session.family() {
-        Family::Mysql => {
+    match session.flavor() {
+        Flavor::Mysql => {
             let now = executed_gtids(session).await?;
             let unread =
                 |_| Error::Answer { what: "the query for its executed GTIDs", found: now.clone() };
@@ -64,7 +64,7 @@ pub async fn gtids_before(
             }
             Ok(now.subtract(&gone).to_string())
         }
-        Family::Mariadb => {
+        Flavor::Mariadb => {
             let state = value(session, "SELECT @@GLOBAL.gtid_binlog_state").await?;
             let at_end = format!("SELECT BINLOG_GTID_POS({},{})", quote(&end.file), end.offset);
             // NULL where it cannot read the file: not the same as no GTIDs.
@@ -105,9 +105,9 @@ fn same_origin(one: &Gtid, other: &Gtid) -> bool {
 /// # Errors
 /// [`Error::Foreign`] where it has executed others; as [`Session::execute`].
 pub async fn stand_at(session: &mut Session, gtids: &str) -> Result<(), Error> {
-    let sql = match session.family() {
-        Family::Mariadb => format!("SET GLOBAL gtid_slave_pos={}", quote(gtids)),
-        Family::Mysql => {
+    let sql = match session.flavor() {
+        Flavor::Mariadb => format!("SET GLOBAL gtid_slave_pos={}", quote(gtids)),
+        Flavor::Mysql => {
             let executed = executed_gtids(session).await?;
             let read = |text: &str| {
                 let unread = |_| Error::Answer { what: "GTIDs", found: text.to_owned() };
@@ -140,9 +140,9 @@ pub async fn reset_binlog(session: &mut Session, gtids: &str) -> Result<(), Erro
     if waiting > 0 {
         return Err(Error::Waiting { sessions: waiting });
     }
-    let (resets, variable) = match session.family() {
-        Family::Mysql => (&["RESET BINARY LOGS AND GTIDS", "RESET MASTER"][..], "gtid_purged"),
-        Family::Mariadb => (&["RESET MASTER"][..], "gtid_binlog_state"),
+    let (resets, variable) = match session.flavor() {
+        Flavor::Mysql => (&["RESET BINARY LOGS AND GTIDS", "RESET MASTER"][..], "gtid_purged"),
+        Flavor::Mariadb => (&["RESET MASTER"][..], "gtid_binlog_state"),
     };
     let mut done = Ok(Vec::new());
     for reset in resets {

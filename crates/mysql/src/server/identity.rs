@@ -1,6 +1,6 @@
 //! Who a server is.
 
-use super::{Error, Family, Session, quote};
+use super::{Error, Flavor, Session, quote};
 use crate::server::connection::session::text;
 
 /// A server, told apart from every other and from its own copies.
@@ -10,8 +10,8 @@ pub struct ServerIdentity {
     pub uuid: String,
     /// `@@version`.
     pub version: String,
-    /// Its family.
-    pub family: Family,
+    /// Its flavor.
+    pub flavor: Flavor,
     /// `@@server_id`.
     pub server_id: u32,
 }
@@ -24,20 +24,20 @@ pub struct ServerIdentity {
 /// # Errors
 /// As [`Session::execute`].
 pub async fn identity(session: &mut Session) -> Result<ServerIdentity, Error> {
-    let family = session.family();
+    let flavor = session.flavor();
     let server_id = session.value("SELECT @@server_id").await?.unwrap_or_default();
     let server_id = server_id
         .parse()
         .map_err(|_| Error::Answer { what: "@@server_id", found: server_id.clone() })?;
-    let uuid = match family {
-        Family::Mysql => session.value("SELECT @@server_uuid").await?.unwrap_or_default(),
-        Family::Mariadb if session.is_external() => {
+    let uuid = match flavor {
+        Flavor::Mysql => session.value("SELECT @@server_uuid").await?.unwrap_or_default(),
+        Flavor::Mariadb if session.is_external() => {
             crate::server::connection::external::mariadb_uuid(server_id)
         }
-        Family::Mariadb => kept_uuid(session, server_id).await?,
+        Flavor::Mariadb => kept_uuid(session, server_id).await?,
     };
     let version = session.version().to_owned();
-    Ok(ServerIdentity { uuid, version, family, server_id })
+    Ok(ServerIdentity { uuid, version, flavor, server_id })
 }
 
 async fn kept_uuid(session: &mut Session, server_id: u32) -> Result<String, Error> {

@@ -6,7 +6,7 @@
 //!
 //! Invariants: whatever the agent writes on a server is written with the session's binlog off, so
 //! that it never waits for an ACK that nobody gives yet and never makes a transaction of its own.
-//! Only `version` decides from version numbers, which mean different things in the two families and
+//! Only `version` decides from version numbers, which mean different things in the two flavors and
 //! change their scheme: the server is asked what it knows. No session that may wait is killed (I3).
 //!
 //! Does not: read the binlog (tail), apply anything (apply), decide who is source (agent).
@@ -18,7 +18,7 @@ mod commit_gate;
 pub mod committed;
 pub mod data_directory;
 mod error;
-mod family;
+mod flavor;
 pub mod flushes;
 mod gtid_state;
 mod identity;
@@ -49,7 +49,7 @@ pub use connection::session::{Row, Session, driver_options, text};
 pub use connection::session_state;
 pub use connection::tunnel::Tunnel;
 pub use error::Error;
-pub use family::Family;
+pub use flavor::Flavor;
 pub use gtid_state::{executed_gtids, gtids_before, gtids_in_use, reset_binlog, stand_at};
 pub use identity::{ServerIdentity, identity};
 pub use mode::{hold_writes, is_read_only, let_write, make_replica, set_read_only};

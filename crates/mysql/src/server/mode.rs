@@ -1,6 +1,6 @@
 //! Whether a server takes writes.
 
-use super::{Error, Family, Session, Variables, scheduled_events};
+use super::{Error, Flavor, Session, Variables, scheduled_events};
 
 const ADMIN: &str = "SUPER (MySQL: SYSTEM_VARIABLES_ADMIN and CONNECTION_ADMIN; \
                      MariaDB: READ_ONLY ADMIN)";
@@ -19,11 +19,11 @@ const LOCK_WAIT: u16 = 1205;
 /// # Errors
 /// [`Error::Privilege`]; [`Error::Deadline`] where sessions hold it up.
 pub async fn set_read_only(session: &mut Session, read_only: bool) -> Result<(), Error> {
-    let sql = match (session.family(), read_only) {
-        (Family::Mariadb, true) => "SET GLOBAL read_only=1",
-        (Family::Mariadb, false) => "SET GLOBAL read_only=0",
-        (Family::Mysql, true) => "SET GLOBAL super_read_only=0; SET GLOBAL read_only=1",
-        (Family::Mysql, false) => {
+    let sql = match (session.flavor(), read_only) {
+        (Flavor::Mariadb, true) => "SET GLOBAL read_only=1",
+        (Flavor::Mariadb, false) => "SET GLOBAL read_only=0",
+        (Flavor::Mysql, true) => "SET GLOBAL super_read_only=0; SET GLOBAL read_only=1",
+        (Flavor::Mysql, false) => {
             "SET GLOBAL super_read_only=0; SET GLOBAL read_only=0; SET GLOBAL offline_mode=0"
         }
     };

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use wal::BinlogPosition;
 
-use super::{Error, Family, Session, Variables, disable_semi_sync, version};
+use super::{Error, Flavor, Session, Variables, disable_semi_sync, version};
 
 /// The server's own replication from one source, as it is set up; it may stand still.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,13 +52,13 @@ const PRIVILEGES: &str = "REPLICATION_SLAVE_ADMIN and REPLICATION CLIENT (MariaD
 /// # Errors
 /// [`Error::Privilege`]; as [`Session::rows`].
 pub async fn native(session: &mut Session) -> Result<Vec<Native>, Error> {
-    let sql = match session.family() {
+    let sql = match session.flavor() {
         // Only an external source can be so old.
-        Family::Mysql if version::numbers(session.version()) < Some((8, 0, 22)) => {
+        Flavor::Mysql if version::numbers(session.version()) < Some((8, 0, 22)) => {
             "SHOW SLAVE STATUS"
         }
-        Family::Mysql => "SHOW REPLICA STATUS",
-        Family::Mariadb => "SHOW ALL SLAVES STATUS",
+        Flavor::Mysql => "SHOW REPLICA STATUS",
+        Flavor::Mariadb => "SHOW ALL SLAVES STATUS",
     };
     let rows = session.named_rows(sql).await;
     let rows =
@@ -100,19 +100,19 @@ impl Upstream {
     }
 
     /// From the GTIDs that the server has, or where they are off from `from`.
-    fn follow(&self, family: Family, tls: bool, from: Option<&BinlogPosition>) -> String {
-        let (statement, word) = match family {
-            Family::Mariadb => ("CHANGE MASTER TO", "MASTER"),
-            Family::Mysql => ("CHANGE REPLICATION SOURCE TO", "SOURCE"),
+    fn follow(&self, flavor: Flavor, tls: bool, from: Option<&BinlogPosition>) -> String {
+        let (statement, word) = match flavor {
+            Flavor::Mariadb => ("CHANGE MASTER TO", "MASTER"),
+            Flavor::Mysql => ("CHANGE REPLICATION SOURCE TO", "SOURCE"),
         };
-        let from = match (from, family) {
+        let from = match (from, flavor) {
             (Some(BinlogPosition { file, offset }), _) => {
                 format!("{word}_LOG_FILE={},{word}_LOG_POS={offset}", literal(file))
             }
-            (None, Family::Mariadb) => "MASTER_USE_GTID=slave_pos".to_owned(),
-            (None, Family::Mysql) => "SOURCE_AUTO_POSITION=1".to_owned(),
+            (None, Flavor::Mariadb) => "MASTER_USE_GTID=slave_pos".to_owned(),
+            (None, Flavor::Mysql) => "SOURCE_AUTO_POSITION=1".to_owned(),
         };
-        let key = if family == Family::Mysql { ",GET_SOURCE_PUBLIC_KEY=1" } else { "" };
+        let key = if flavor == Flavor::Mysql { ",GET_SOURCE_PUBLIC_KEY=1" } else { "" };
         format!(
             "{statement} {word}_HOST={},{word}_PORT={},{word}_USER={},{word}_PASSWORD={},\
              {word}_SSL={}{key},{from}",
@@ -153,7 +153,7 @@ pub async fn replicate(
         session.execute(format!("SET GLOBAL {name}=0")).await?;
     }
     session.execute("SET SESSION sql_mode=''").await?;
-    let follow = upstream.follow(session.family(), tls, from);
+    let follow = upstream.follow(session.flavor(), tls, from);
     let begun = session.execute(format!("{follow};START REPLICA IO_THREAD")).await;
     let begun = match begun {
         Ok(_) => until(session, |native| native.receives).await,
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_family_tells_its_replication_in_its_own_words() {
+    fn each_flavor_tells_its_replication_in_its_own_words() {
         let mysql = [
             ("Source_Host", "s1"),
             ("Source_Port", "3306"),
@@ -248,11 +248,11 @@ mod tests {
         let (host, user, password) = ("s1".to_owned(), "r".to_owned(), r"a'b\".to_owned());
         let upstream = Upstream { host, port: 3306, user, password };
         assert_eq!(
-            upstream.follow(Family::Mariadb, false, None),
+            upstream.follow(Flavor::Mariadb, false, None),
             r"CHANGE MASTER TO MASTER_HOST='s1',MASTER_PORT=3306,MASTER_USER='r',MASTER_PASSWORD='a''b\\',MASTER_SSL=0,MASTER_USE_GTID=slave_pos"
         );
         let from = BinlogPosition::new("b.1", 4);
-        let mysql = upstream.follow(Family::Mysql, true, Some(&from));
+        let mysql = upstream.follow(Flavor::Mysql, true, Some(&from));
         assert!(mysql.ends_with(
             "SOURCE_SSL=1,GET_SOURCE_PUBLIC_KEY=1,SOURCE_LOG_FILE='b.1',SOURCE_LOG_POS=4"
         ));

@@ -10,7 +10,7 @@ use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 
 use super::binlog_end::SYNTAX;
-use super::{Error, Family, Row, Session, quote, quote_bytes, quote_name, text};
+use super::{Error, Flavor, Row, Session, quote, quote_bytes, quote_name, text};
 use crate::server::connection::session_state;
 
 const AS_REPLICA: [&str; 2] = ["DISABLE ON REPLICA", "DISABLE ON SLAVE"];
@@ -42,10 +42,10 @@ pub async fn suspend(session: &mut Session) -> Result<(), Error> {
 
 /// As [`suspend`], without listing the other events, unless this one has been renamed or the server refuses.
 pub async fn suspend_one(session: &mut Session, schema: &str, name: &str) -> Result<(), Error> {
-    let (table, schema_column, name_column) = match session.family() {
+    let (table, schema_column, name_column) = match session.flavor() {
         // Its information_schema reads every event, whatever the condition.
-        Family::Mariadb => ("mysql.event", "db", "name"),
-        Family::Mysql => ("information_schema.EVENTS", "EVENT_SCHEMA", "EVENT_NAME"),
+        Flavor::Mariadb => ("mysql.event", "db", "name"),
+        Flavor::Mysql => ("information_schema.EVENTS", "EVENT_SCHEMA", "EVENT_NAME"),
     };
     let sql = format!(
         "SELECT {schema_column}, {name_column}, DEFINER, SQL_MODE, CHARACTER_SET_CLIENT, COLLATION_CONNECTION, \

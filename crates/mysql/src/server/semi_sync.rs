@@ -3,11 +3,11 @@
 use super::variables::is_on;
 use super::{Error, Session, Variables};
 
-/// The longest timeout both families take, in milliseconds (49 days), started anew by every wait:
+/// The longest timeout both flavors take, in milliseconds (49 days), started anew by every wait:
 /// with "wait without replica" on, neither server was ever seen to fall back to asynchronous.
 const TIMEOUT: &str = "4294967295";
 
-/// Both families' default, in milliseconds.
+/// Both flavors' default, in milliseconds.
 const USUAL_TIMEOUT: &str = "10000";
 
 /// One set of names for the same variables. A feature is asked for by name, never by version.

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use super::release::MISSING;
-use super::{Error, Family, Session};
+use super::{Error, Flavor, Session};
 
 const STORED: &str = "SELECT read_only FROM plimsoll.startup WHERE server_id=@@GLOBAL.server_id";
 const PERSISTED_OFF: &str = "SELECT 1 FROM performance_schema.persisted_variables \
@@ -46,7 +46,7 @@ pub async fn is_read_only(session: &mut Session) -> Result<Option<bool>, Error> 
 /// As [`Session::execute`].
 pub async fn store(session: &mut Session, startup: Startup) -> Result<(), Error> {
     let (stored, read_only) = (is_read_only(session).await?, startup == Startup::ReadOnly);
-    let persists = session.family() == Family::Mysql;
+    let persists = session.flavor() == Flavor::Mysql;
     // The row says 1 for as long as MySQL may have our settings.
     if let Startup::AsConfigured { scheduler_was_off } = startup
         && persists

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Error, Family, Session};
+use super::{Error, Flavor, Session};
 use crate::server::connection::session::text;
 
 /// Unknown system variable.
@@ -60,9 +60,9 @@ impl Variables {
         condition: &str,
     ) -> Result<Variables, Error> {
         // MySQL fills these two tables even with the Performance Schema off.
-        let schema = match session.family() {
-            Family::Mysql => "performance_schema",
-            Family::Mariadb => "information_schema",
+        let schema = match session.flavor() {
+            Flavor::Mysql => "performance_schema",
+            Flavor::Mariadb => "information_schema",
         };
         let select = format!("SELECT VARIABLE_NAME, VARIABLE_VALUE FROM {schema}");
         let sql = format!(

@@ -1,6 +1,6 @@
 //! Which server versions are supported, untested or refused. Pure.
 
-use super::{Error, Family};
+use super::{Error, Flavor};
 
 /// Marks the [`Error::Answer`] that refuses a server for its version.
 pub(super) const UNSUPPORTED: &str = "@@version";
@@ -20,13 +20,13 @@ pub enum Support {
 }
 
 /// Classifies `@@version`.
-pub fn support(family: Family, version: &str) -> Support {
+pub fn support(flavor: Flavor, version: &str) -> Support {
     let Some(found) = numbers(version) else { return Support::Untested };
-    let (oldest, tested) = match family {
-        Family::Mysql => ((8, 0, 22), (8, 0, 22)..(10, 0, 0)),
+    let (oldest, tested) = match flavor {
+        Flavor::Mysql => ((8, 0, 22), (8, 0, 22)..(10, 0, 0)),
         // Started with `--version` to pass for MySQL: the number is not its own.
-        Family::Mariadb if Family::detect(version, "") != family => return Support::Untested,
-        Family::Mariadb => ((10, 3, 0), (10, 11, 0)..(11, 9, 0)),
+        Flavor::Mariadb if Flavor::detect(version, "") != flavor => return Support::Untested,
+        Flavor::Mariadb => ((10, 3, 0), (10, 11, 0)..(11, 9, 0)),
     };
     match found {
         _ if found < oldest => Support::Refused,
@@ -36,10 +36,10 @@ pub fn support(family: Family, version: &str) -> Support {
 }
 
 /// Whether it has its flavor's current order of accounts. MariaDB has `mysql.global_priv` since then too.
-pub(crate) fn has_new_account_order(family: Family, version: &str) -> bool {
-    match family {
-        Family::Mysql => numbers(version) >= Some((8, 0, 23)),
-        Family::Mariadb => numbers(version).is_none_or(|found| !matches!(found, (10, 3, _))),
+pub(crate) fn has_new_account_order(flavor: Flavor, version: &str) -> bool {
+    match flavor {
+        Flavor::Mysql => numbers(version) >= Some((8, 0, 23)),
+        Flavor::Mariadb => numbers(version).is_none_or(|found| !matches!(found, (10, 3, _))),
     }
 }
 
@@ -51,8 +51,8 @@ pub fn numbers(version: &str) -> Option<(u32, u32, u32)> {
 }
 
 /// Only an external source can be one.
-pub fn is_mysql_5_7(family: Family, version: &str) -> bool {
-    family == Family::Mysql && matches!(numbers(version), Some((5, 7, _)))
+pub fn is_mysql_5_7(flavor: Flavor, version: &str) -> bool {
+    flavor == Flavor::Mysql && matches!(numbers(version), Some((5, 7, _)))
 }
 
 fn is_mysql_5_7_or_later(version: &str) -> bool {
@@ -60,16 +60,16 @@ fn is_mysql_5_7_or_later(version: &str) -> bool {
 }
 
 /// Every session calls this before it is handed out, so a refused server is never changed.
-pub(super) fn admit(family: Family, version: &str, external: bool) -> Result<(), Error> {
-    match support(family, version) {
+pub(super) fn admit(flavor: Flavor, version: &str, external: bool) -> Result<(), Error> {
+    match support(flavor, version) {
         Support::Refused
-            if external && family == Family::Mysql && is_mysql_5_7_or_later(version) =>
+            if external && flavor == Flavor::Mysql && is_mysql_5_7_or_later(version) =>
         {
             Ok(())
         }
         Support::Refused => Err(Error::Answer {
             what: UNSUPPORTED,
-            found: format!("{family} {}", version.escape_debug()),
+            found: format!("{flavor} {}", version.escape_debug()),
         }),
         Support::Supported | Support::Untested => Ok(()),
     }
@@ -97,8 +97,8 @@ mod tests {
             ("11.8.9-MariaDB", Supported),
             ("12.3.1-MariaDB", Untested),
         ] {
-            assert_eq!(support(Family::detect(version, ""), version), expected, "{version}");
+            assert_eq!(support(Flavor::detect(version, ""), version), expected, "{version}");
         }
-        assert_eq!(support(Family::Mariadb, "5.7.30"), Untested);
+        assert_eq!(support(Flavor::Mariadb, "5.7.30"), Untested);
     }
 }

@@ -1,10 +1,10 @@
-//! SQL to tokens, as both families' own lexers cut it. Bytes, not UTF-8; nothing is copied.
+//! SQL to tokens, as both flavors' own lexers cut it. Bytes, not UTF-8; nothing is copied.
 
 use std::ops::Range;
 
 use crate::binlog::StatusVars;
 use crate::changes::charset_of_collation;
-use crate::server::Family;
+use crate::server::Flavor;
 
 /// Bits of `sql_mode`. MySQL has no MSSQL mode.
 const ANSI_QUOTES: u64 = 1 << 2;
@@ -120,7 +120,7 @@ pub struct Lexer<'a> {
     /// Where the last token starts.
     start: usize,
     /// The server that has run the statement; see [`Lexer::in_session`].
-    logged: Option<Family>,
+    logged: Option<Flavor>,
     encoding: Encoding,
     /// `[a]` is a name.
     brackets: bool,
@@ -146,21 +146,21 @@ impl<'a> Lexer<'a> {
     /// For a statement from the binlog, under its event's `sql_mode` and character set. Returns numbers as
     /// words, because `db.1e5` names a table. Reads on through executable comments: the server turns those
     /// that are too new for it into plain comments before it logs the statement.
-    pub fn in_session(sql: &'a [u8], session: &StatusVars<'_>, family: Family) -> Lexer<'a> {
+    pub fn in_session(sql: &'a [u8], session: &StatusVars<'_>, flavor: Flavor) -> Lexer<'a> {
         let mode = |bit: u64| session.sql_mode.unwrap_or(0) & bit != 0;
         let (ansi_quotes, backslash) = (mode(ANSI_QUOTES), !mode(NO_BACKSLASH_ESCAPES));
         let client = session.charset.and_then(|set| charset_of_collation(set.client.into()));
         Lexer {
-            logged: Some(family),
+            logged: Some(flavor),
             encoding: Encoding::of(client),
-            brackets: family == Family::Mariadb && mode(MSSQL),
+            brackets: flavor == Flavor::Mariadb && mode(MSSQL),
             ..Lexer::new(sql, Syntax { ansi_quotes, backslash, utf8: true, readable: true })
         }
     }
 
     /// [`Lexer::in_session`] on MariaDB, for UTF-8 and the default `sql_mode`.
     pub fn logged(sql: &'a [u8]) -> Lexer<'a> {
-        Lexer::in_session(sql, &StatusVars::default(), Family::Mariadb)
+        Lexer::in_session(sql, &StatusVars::default(), Flavor::Mariadb)
     }
 
     /// Where the last token stands, with its quotes.
@@ -223,10 +223,10 @@ impl<'a> Lexer<'a> {
 
     fn comment(&mut self) -> Token<'a> {
         let body = self.sql.get(self.at + 2..).unwrap_or_default();
-        // Run by some servers, and skipped by others: by family and version.
+        // Run by some servers, and skipped by others: by flavor and version.
         match self.logged {
-            Some(family) => {
-                if let Some(marker) = executable_marker(body, family) {
+            Some(flavor) => {
+                if let Some(marker) = executable_marker(body, flavor) {
                     self.at += 2 + marker;
                     self.executing = true;
                     return Token::Comment(&[]);
@@ -312,22 +312,22 @@ impl<'a> Lexer<'a> {
     }
 }
 
-/// The length of `!` or `M!` with its version, if `family` runs the comment that continues with `body`.
-fn executable_marker(body: &[u8], family: Family) -> Option<usize> {
-    let (marker, rest) = match (body, family) {
+/// The length of `!` or `M!` with its version, if `flavor` runs the comment that continues with `body`.
+fn executable_marker(body: &[u8], flavor: Flavor) -> Option<usize> {
+    let (marker, rest) = match (body, flavor) {
         ([b'!', rest @ ..], _) => (1, rest),
-        ([b'M', b'!', rest @ ..], Family::Mariadb) => (2, rest),
+        ([b'M', b'!', rest @ ..], Flavor::Mariadb) => (2, rest),
         _ => return None,
     };
-    let digits = match (run(rest, |byte| byte.is_ascii_digit()), family) {
+    let digits = match (run(rest, |byte| byte.is_ascii_digit()), flavor) {
         // Fewer digits are not a version, and may start a name.
         (0..=4, _) => 0,
-        (6.., Family::Mariadb) => 6,
-        (6, Family::Mysql) if rest.get(6).is_some_and(u8::is_ascii_whitespace) => 6,
+        (6.., Flavor::Mariadb) => 6,
+        (6, Flavor::Mysql) if rest.get(6).is_some_and(u8::is_ascii_whitespace) => 6,
         _ => 5,
     };
     let version = rest[..digits].iter().fold(0, |sum, digit| sum * 10 + u32::from(digit - b'0'));
-    let skipped = family == Family::Mariadb && marker == 1 && MYSQL_ONLY.contains(&version);
+    let skipped = flavor == Flavor::Mariadb && marker == 1 && MYSQL_ONLY.contains(&version);
     (!skipped).then_some(marker + digits)
 }
 

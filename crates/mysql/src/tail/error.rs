@@ -45,7 +45,7 @@ pub enum Error {
     /// The server ended the dump.
     #[error("the server ended the binlog dump")]
     DumpEnded,
-    /// GTIDs of one family for a server of the other.
+    /// GTIDs of one flavor for a server of the other.
     #[error(
         "cannot start at {start} on {version}: MySQL and MariaDB GTIDs are not interchangeable"
     )]
@@ -88,7 +88,7 @@ pub enum DumpRefusal {
     Other,
 }
 
-/// Errors 1236 and 1373 and the like come with a text only; both families' are here.
+/// Errors 1236 and 1373 and the like come with a text only; both flavors' are here.
 const REFUSALS: [(&str, DumpRefusal); 15] = [
     ("could not find first log file name", DumpRefusal::FileMissing),
     ("could not find target log", DumpRefusal::FileMissing),

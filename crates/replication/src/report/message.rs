@@ -162,7 +162,8 @@ pub struct ServerAddress {
     /// TCP port.
     pub port: u16,
     /// `mysql` or `mariadb`; `None` while the server has not been reached.
-    pub family: Option<String>,
+    #[serde(rename = "family")]
+    pub flavor: Option<String>,
     /// The server's identity, where known.
     pub uuid: Option<String>,
 }

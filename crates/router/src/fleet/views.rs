@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_node::wire::{self, Identity, PeerRole};
 use plimsoll_replication::ship::message::kind::INQUIRY;
 use tokio::sync::watch;
@@ -51,7 +51,7 @@ impl Question {
 
 impl Fleet {
     /// The views that `replica` has at least since its last standing. `None` if they are not known.
-    pub(crate) async fn views(&self, replica: &Target, family: Family) -> Option<Arc<Views>> {
+    pub(crate) async fn views(&self, replica: &Target, flavor: Flavor) -> Option<Arc<Views>> {
         // The first may be a question from before the last change.
         for _ in 0..2 {
             let (version, mut question) = {
@@ -63,7 +63,7 @@ impl Fleet {
                 let identity = &self.lookups.as_ref()?.identity;
                 let question = known.views.asked.get_or_insert_with(|| {
                     let (to, answer) = watch::channel(None);
-                    let asking = ask(known.listen.clone(), identity.clone(), family);
+                    let asking = ask(known.listen.clone(), identity.clone(), flavor);
                     tokio::spawn(async move {
                         to.send_replace(timeout(ANSWER_WITHIN, asking).await.ok().flatten());
                     });
@@ -86,11 +86,11 @@ impl Fleet {
     }
 }
 
-async fn ask(address: String, identity: Identity, family: Family) -> Option<Arc<Views>> {
+async fn ask(address: String, identity: Identity, flavor: Flavor) -> Option<Arc<Views>> {
     let connection = wire::connect(&address, &identity, PeerRole::Member, READS_WAIT).await;
     let (mut to, from) = connection.ok()?.split();
     to.send_json(INQUIRY, &"views").await.ok()?;
     let answer = from.with_limit(ANSWER_MAX).next().await.ok()??;
     let all: Vec<(String, String)> = answer.json().ok()?;
-    tokio::task::spawn_blocking(move || Arc::new(Views::of(&all, family))).await.ok()
+    tokio::task::spawn_blocking(move || Arc::new(Views::of(&all, flavor))).await.ok()
 }

@@ -13,7 +13,7 @@ use plimsoll_mysql::protocol::server::command::{
 use plimsoll_mysql::protocol::server::ok::OkPacket;
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_mysql::protocol::server::relay::{Broken, Kind, Relay};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 use plimsoll_node::explain::Code;
 use tokio::time::timeout;
@@ -270,10 +270,10 @@ impl Backend {
     }
 
     pub fn dialect(&self) -> Dialect {
-        let family = if self.greeting.is_mariadb() { Family::Mariadb } else { Family::Mysql };
+        let flavor = if self.greeting.is_mariadb() { Flavor::Mariadb } else { Flavor::Mysql };
         let mut numbers = self.greeting.version().split(['.', '-']).map(str::parse);
         let mut next = || numbers.next().and_then(Result::ok).unwrap_or(0);
-        Dialect { family, version: (next(), next(), next()) }
+        Dialect { flavor, version: (next(), next(), next()) }
     }
 
     /// Runs the first commands of a session, and reads [`Backend::initial`] in the same round trip.

@@ -19,7 +19,7 @@ fn replication(sql: &[u8], facts: &Facts) {
     }
     let row = [None, Some(Vec::new()), Some([b"CREATE PROCEDURE p() ", sql].concat())];
     for procedure in check(b"CALL d.p", facts, None, Edits::Impossible).unwrap_or_default().calls {
-        drop(procedure.check(&row, facts.family));
+        drop(procedure.check(&row, facts.flavor));
     }
 }
 
@@ -33,14 +33,14 @@ pub fn session_state(bytes: &[u8], facts: &Facts) {
     }
     replication(bytes, facts);
     let view = ("v".to_owned(), String::from_utf8_lossy(bytes).into_owned());
-    let _ = crate::statement::views::Views::of(&[view], facts.family).named_in(bytes, facts);
+    let _ = crate::statement::views::Views::of(&[view], facts.flavor).named_in(bytes, facts);
     super::hand_over::replay::Replay::default().note(
         &[plimsoll_mysql::protocol::server::command::QUERY],
         bytes,
         facts,
     );
     let _ = crate::tls_requirement::check(Some(b"0"), Some(bytes));
-    let dialect = Dialect { family: facts.family, version: (8, 0, 0) };
+    let dialect = Dialect { flavor: facts.flavor, version: (8, 0, 0) };
     drop(Variables::read(bytes).statement(&Variables::read(b"time_zone=;system_zone="), dialect));
     drop(LoginIds([(0, 1)].into()).translate(bytes));
     let mut rows = Rows::default();

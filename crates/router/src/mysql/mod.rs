@@ -1,7 +1,7 @@
 //! The router's MySQL protocol: applications log in as at a server, and each of their commands goes to
 //! the server where it belongs.
 //!
-//! In: connections of any client of either family. Out: what the servers answer, packet by packet, as
+//! In: connections of any client of either flavor. Out: what the servers answer, packet by packet, as
 //! they send it; only what tells where an answer ends and how the session stands is looked into.
 //!
 //! The way of a command: `listener` -> `login` -> `session` -> `routing` -> `backend`. `builtin`, `prepared`, `cancel`

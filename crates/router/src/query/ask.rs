@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, HeaderName};
 use mysql_async::Value;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
 use serde::de::{self, DeserializeOwned, SeqAccess, Visitor};
@@ -135,12 +135,12 @@ impl Ask {
 impl Ask {
     /// See [`stays_in_transaction`].
     pub fn stays_in_transaction(&self) -> bool {
-        stays_in_transaction(self.sql.as_bytes(), &Facts::new(Family::Mysql))
+        stays_in_transaction(self.sql.as_bytes(), &Facts::new(Flavor::Mysql))
     }
 
     /// See [`is_refused_whole`].
     pub fn is_refused_whole(&self) -> bool {
-        is_refused_whole(self.sql.as_bytes(), &Facts::new(Family::Mysql))
+        is_refused_whole(self.sql.as_bytes(), &Facts::new(Flavor::Mysql))
     }
 }
 

@@ -45,10 +45,10 @@ impl Api {
     }
 
     async fn globals(&self, target: &Target) -> Option<(Variables, Dialect)> {
-        let family = self.family().await.ok()?;
+        let flavor = self.flavor().await.ok()?;
         let mut conn =
             self.pools.get(target, Access::Defaults, Instant::now() + ANSWER_WITHIN).await.ok()?;
-        let dialect = Dialect { family, version: conn.server_version() };
+        let dialect = Dialect { flavor, version: conn.server_version() };
         let value: Vec<u8> =
             conn.query_first::<Option<_>, _>(dialect.query(Scope::Global)).await.ok()???;
         Some((

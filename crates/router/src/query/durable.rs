@@ -3,7 +3,7 @@
 use mysql_async::Conn;
 use mysql_async::consts::StatusFlags;
 use mysql_async::prelude::Queryable;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_mysql::server::own_gtid;
 use wal::Timestamp;
 
@@ -49,7 +49,7 @@ impl Api {
 
     /// The driver has no session tracking, so this takes a query.
     async fn last_commit(&self, conn: &mut Conn) -> Option<Commit> {
-        if self.family().await.ok()? == Family::Mariadb {
+        if self.flavor().await.ok()? == Flavor::Mariadb {
             let gtid: Vec<u8> = conn.query_first("SELECT @@last_gtid").await.ok()??;
             return Some(Commit::reported(&gtid));
         }

@@ -53,7 +53,7 @@ use self::pools::Pools;
 pub use self::routes::describe;
 use self::transactions::Transactions;
 use crate::fleet::{Fleet, Target};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_node::config::QueryConfig;
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::{BoundedListener, Busy, Door, refuse};
@@ -77,7 +77,7 @@ pub struct Parts {
     fleet: Fleet,
     pools: Pools,
     transactions: Transactions,
-    family: OnceCell<Family>,
+    flavor: OnceCell<Flavor>,
     tls_verdict: plain_http::Cache,
 }
 
@@ -96,8 +96,8 @@ impl Api {
         let transactions =
             Transactions::new(config.connections.div_ceil(2), config.transaction_idle);
         let pools = Pools::new(config.clone());
-        let (family, tls_verdict) = Default::default();
-        Api(Arc::new(Parts { config, fleet, pools, transactions, family, tls_verdict }))
+        let (flavor, tls_verdict) = Default::default();
+        Api(Arc::new(Parts { config, fleet, pools, transactions, flavor, tls_verdict }))
     }
 
     /// Takes its port, for `more` paths, too.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_node::token::Token;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -53,7 +53,7 @@ impl Api {
     /// [`Error`]. Where the page has begun, it must be told there.
     pub(super) async fn answer(&self, ask: &Ask, page: &mut Page) -> Result<Option<Token>, Error> {
         // Servers' settings do not change how SQL is read here: `Pools` sets them.
-        let facts = Facts::new(self.family().await?);
+        let facts = Facts::new(self.flavor().await?);
         let verdict = classify(ask.sql.as_bytes(), &facts)?;
         let wish = verdict.wish.or(ask.wish.clone());
         self.after(&wish)?;
@@ -74,7 +74,7 @@ impl Api {
     }
 
     /// Whose functions there are: asked once.
-    pub(super) async fn family(&self) -> Result<Family, Error> {
+    pub(super) async fn flavor(&self) -> Result<Flavor, Error> {
         let ask = async || {
             let deadline = Instant::now() + self.config.max_wait;
             let reading = self.fleet.reader(Need::Any, &Seen::default(), deadline).await?;
@@ -82,9 +82,9 @@ impl Api {
             let versions = conn.query_first("SELECT @@version, @@version_comment").await;
             let (version, comment): (String, String) =
                 versions.map_err(Error::driver)?.unwrap_or_default();
-            Ok(Family::detect(&version, &comment))
+            Ok(Flavor::detect(&version, &comment))
         };
-        self.family.get_or_try_init(ask).await.copied()
+        self.flavor.get_or_try_init(ask).await.copied()
     }
 
     /// The token that a request brings. A write waits for nothing; but what it is to follow must be here.
@@ -178,10 +178,10 @@ impl Api {
         if reading.source {
             return Ok(false);
         }
-        let family = self.family().await?;
-        let views = self.fleet.views(&reading.target, family).await;
+        let flavor = self.flavor().await?;
+        let views = self.fleet.views(&reading.target, flavor).await;
         Ok(views
-            .is_none_or(|views| views.named_in(ask.sql.as_bytes(), &Facts::new(family)).is_some()))
+            .is_none_or(|views| views.named_in(ask.sql.as_bytes(), &Facts::new(flavor)).is_some()))
     }
 
     async fn read_at(
@@ -207,7 +207,7 @@ impl Api {
         page: &mut Page,
         deadline: Instant,
     ) -> Result<Option<Token>, Error> {
-        let facts = Facts::new(self.family().await?);
+        let facts = Facts::new(self.flavor().await?);
         let (impact, mut lost) = (Impact::of(ask.sql.as_bytes(), &facts), 0);
         loop {
             let (target, mut conn, _permit) = self.admitted(impact.writes, deadline).await?;
@@ -328,7 +328,7 @@ impl Api {
         }
         page.begin(&open.target().name, None);
         let running = async {
-            let writes = Impact::of(ask.sql.as_bytes(), &Facts::new(self.family().await?)).writes;
+            let writes = Impact::of(ask.sql.as_bytes(), &Facts::new(self.flavor().await?)).writes;
             let _permit = match &open.home {
                 Home::Source(target) if writes => {
                     Some(self.admit_transaction(target).await.map_err(Error::RolledBack)?)

@@ -59,7 +59,7 @@ impl Api {
             let (_, mut conn) = self.at_source(deadline).await?;
             let row: Option<Row> = conn.query_first(procedure.query()).await.ok().flatten();
             let values = [0, 1, 2].map(|index| row.as_ref()?.get_opt(index)?.ok());
-            tree.add(procedure.check(&values, facts.family)).map_err(unreplicated)?;
+            tree.add(procedure.check(&values, facts.flavor)).map_err(unreplicated)?;
         }
         Ok(())
     }

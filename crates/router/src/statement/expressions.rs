@@ -70,7 +70,7 @@ pub fn hex_literal(bytes: &[u8]) -> String {
 fn is_stored(before: Token<'_>, name: Token<'_>, context: &Context<'_>) -> bool {
     match name {
         Token::Word(name) if before != Token::Symbol(b'.') => {
-            call(name, context.facts.family) == Call::Unknown
+            call(name, context.facts.flavor) == Call::Unknown
         }
         _ => true,
     }
@@ -124,7 +124,7 @@ fn lock_name(
             Token::Number(digits) => sql += std::str::from_utf8(digits).ok()?,
             token @ Token::Word(word)
                 if token.is_any(&DETERMINISTIC)
-                    && call(word, context.facts.family) == Call::Harmless =>
+                    && call(word, context.facts.flavor) == Call::Harmless =>
             {
                 sql += std::str::from_utf8(word).ok()?;
             }

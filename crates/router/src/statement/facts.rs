@@ -1,13 +1,13 @@
 //! What must be known of a session to read its SQL as the server does.
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 /// A session as it is before the statement runs. The servers tell its changes with their OK packets
 /// (`session_track_system_variables`): hand them to [`Facts::told`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// Whose functions there are.
-    pub family: Family,
+    pub flavor: Flavor,
     /// How quotes are read.
     pub sql_mode: SqlMode,
     /// Of the client's bytes.
@@ -23,10 +23,10 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// A fresh session with the family's defaults.
-    pub fn new(family: Family) -> Facts {
+    /// A fresh session with the flavor's defaults.
+    pub fn new(flavor: Flavor) -> Facts {
         Facts {
-            family,
+            flavor,
             sql_mode: SqlMode::default(),
             charset: Charset::Utf8,
             transaction: Transaction::None,

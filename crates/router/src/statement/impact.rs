@@ -79,7 +79,7 @@ impl Impact {
                 Token::Unclear(_) => true,
                 Token::Word(_) if token.is_any(&["NEXTVAL", "SETVAL"]) => true,
                 Token::Word(name) if tokens.at(b'(') => {
-                    before == Token::Symbol(b'.') || call(name, facts.family) == Call::Unknown
+                    before == Token::Symbol(b'.') || call(name, facts.flavor) == Call::Unknown
                 }
                 Token::Name(_) => tokens.at(b'('),
                 _ if token.is_any(&[
@@ -133,7 +133,7 @@ pub fn is_process_list(sql: &[u8], facts: &Facts) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_mysql::server::Family;
+    use plimsoll_mysql::server::Flavor;
 
     use super::*;
 
@@ -167,7 +167,7 @@ mod tests {
         ] {
             for sql in packets.split('|') {
                 assert_eq!(
-                    Impact::of(sql.as_bytes(), &Facts::new(Family::Mariadb)),
+                    Impact::of(sql.as_bytes(), &Facts::new(Flavor::Mariadb)),
                     expected,
                     "{sql}"
                 );

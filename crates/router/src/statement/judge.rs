@@ -228,7 +228,7 @@ fn look_at_call(
 ) {
     let called = match token {
         // Built-in functions have no quotes and no database.
-        Token::Word(name) if before != Token::Symbol(b'.') => call(name, facts.family),
+        Token::Word(name) if before != Token::Symbol(b'.') => call(name, facts.flavor),
         _ => Call::Unknown,
     };
     match called {

@@ -208,7 +208,7 @@ impl Contents {
                         found.user_variables |= before != token && !tokens.at(b'@');
                     }
                     Token::Word(name) if tokens.at(b'(') => {
-                        let at_source = matches!(call(name, facts.family), Call::AtSource(_));
+                        let at_source = matches!(call(name, facts.flavor), Call::AtSource(_));
                         found.needs_source |= at_source && !token.is_any(&SAME_EVERYWHERE);
                     }
                     _ => {}
@@ -227,7 +227,7 @@ impl Contents {
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_mysql::server::Family;
+    use plimsoll_mysql::server::Flavor;
 
     use super::*;
 
@@ -266,13 +266,13 @@ mod tests {
             ("CALL report()", Usage::SourceOnly),
             ("EXECUTE s", Usage::SourceOnly),
         ] {
-            assert_eq!(usage(sql.as_bytes(), &Facts::new(Family::Mariadb)), expected, "{sql}");
+            assert_eq!(usage(sql.as_bytes(), &Facts::new(Flavor::Mariadb)), expected, "{sql}");
         }
     }
 
     #[test]
     fn a_session_is_read_only_by_statement_or_by_variable() {
-        let facts = Facts::new(Family::Mysql);
+        let facts = Facts::new(Flavor::Mysql);
         let of = |name: &str, sql: &str| {
             let setting = Setting { name: name.to_owned(), sql: sql.into(), computed: false };
             Characteristics::of_session([&setting].into_iter(), &facts)

@@ -1,7 +1,7 @@
 //! `SET`: which settings can be repeated on another connection, and which are for the router.
 
 use plimsoll_mysql::lexer::Token;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::facts::Facts;
 use super::tokens::{Tokens, took_unclear};
@@ -192,9 +192,9 @@ fn assignment<'a>(tokens: &mut Tokens<'a>, facts: &Facts) -> Assignment<'a> {
 
 /// In MySQL the commas separate roles, and in MariaDB assignments.
 fn skip_roles(tokens: &mut Tokens<'_>, facts: &Facts) {
-    match facts.family {
-        Family::Mysql => tokens.skip_statement(),
-        Family::Mariadb => rest(tokens, drop),
+    match facts.flavor {
+        Flavor::Mysql => tokens.skip_statement(),
+        Flavor::Mariadb => rest(tokens, drop),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The table of cases, and what holds for every statement.
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use proptest::prelude::*;
 
 use super::*;
@@ -8,21 +8,21 @@ use super::*;
 /// One line of `cases.txt` with its heading.
 struct Case {
     verdict: &'static str,
-    families: Vec<Family>,
+    flavors: Vec<Flavor>,
     sql: Vec<u8>,
 }
 
 fn cases() -> Vec<Case> {
-    let both = [Family::Mysql, Family::Mariadb];
-    let (mut verdict, mut families, mut cases) = ("", both.to_vec(), Vec::new());
+    let both = [Flavor::Mysql, Flavor::Mariadb];
+    let (mut verdict, mut flavors, mut cases) = ("", both.to_vec(), Vec::new());
     for line in include_str!("cases.txt").lines() {
         if let Some(heading) = line.strip_prefix("== ") {
-            let of = |family: &Family| heading.strip_suffix(&format!(" {family}").to_lowercase());
-            let own = both.iter().find_map(|family| of(family).map(|rest| (rest, vec![*family])));
-            (verdict, families) = own.unwrap_or((heading, both.to_vec()));
+            let of = |flavor: &Flavor| heading.strip_suffix(&format!(" {flavor}").to_lowercase());
+            let own = both.iter().find_map(|flavor| of(flavor).map(|rest| (rest, vec![*flavor])));
+            (verdict, flavors) = own.unwrap_or((heading, both.to_vec()));
         } else if !verdict.is_empty() && !line.is_empty() {
             let sql = line.replace("\\n", "\n").replace("\\t", "\t").replace("\\0", "\0");
-            cases.push(Case { verdict, families: families.clone(), sql: sql.into_bytes() });
+            cases.push(Case { verdict, flavors: flavors.clone(), sql: sql.into_bytes() });
         }
     }
     cases
@@ -65,12 +65,12 @@ fn each_case_has_its_verdict() {
     let cases = cases();
     assert!(cases.len() > 300, "{}", cases.len());
     let mut wrong = Vec::new();
-    for Case { verdict, families, sql } in cases {
-        for family in families {
-            let found = told(&classify(&sql, &Facts::new(family)));
+    for Case { verdict, flavors, sql } in cases {
+        for flavor in flavors {
+            let found = told(&classify(&sql, &Facts::new(flavor)));
             if found != verdict {
                 let sql = String::from_utf8_lossy(&sql).into_owned();
-                wrong.push(format!("{family}: {sql:?}\n    is {found}, not {verdict}"));
+                wrong.push(format!("{flavor}: {sql:?}\n    is {found}, not {verdict}"));
             }
         }
     }
@@ -83,7 +83,7 @@ fn verdict(sql: &str, facts: &Facts) -> String {
 
 #[test]
 fn the_session_has_its_say() {
-    let fresh = Facts::new(Family::Mysql);
+    let fresh = Facts::new(Flavor::Mysql);
     let writing = Facts { transaction: Transaction::ReadWrite, ..fresh.clone() };
     let reading = Facts { transaction: Transaction::ReadOnly, ..fresh.clone() };
     let manual = Facts { autocommit: false, ..fresh.clone() };
@@ -110,7 +110,7 @@ fn the_session_has_its_say() {
 
 #[test]
 fn sql_mode_and_character_set_say_how_quotes_are_read() {
-    let mut facts = Facts::new(Family::Mariadb);
+    let mut facts = Facts::new(Flavor::Mariadb);
     let backslash = r"SELECT '\', ' FOR UPDATE -- '";
     assert_eq!(verdict(backslash, &facts), "source lock none");
     facts.told("sql_mode", "STRICT_TRANS_TABLES,NO_BACKSLASH_ESCAPES");
@@ -127,7 +127,7 @@ fn sql_mode_and_character_set_say_how_quotes_are_read() {
     assert_eq!(verdict("SELECT 1", &facts), "source unclear unknown");
 
     let facts = |charset: &str| {
-        let mut facts = Facts::new(Family::Mysql);
+        let mut facts = Facts::new(Flavor::Mysql);
         facts.told("character_set_client", charset);
         facts
     };
@@ -144,7 +144,7 @@ fn sql_mode_and_character_set_say_how_quotes_are_read() {
 
 #[test]
 fn what_may_have_committed_a_part_is_known() {
-    let facts = Facts::new(Family::Mysql);
+    let facts = Facts::new(Flavor::Mysql);
     for (sql, stays, refused_whole) in [
         ("INSERT INTO t VALUES (1)", true, true),
         ("(SELECT 1) UNION (SELECT 2); UPDATE t SET a = 'x;y'", true, true),
@@ -164,7 +164,7 @@ fn what_may_have_committed_a_part_is_known() {
 
 #[test]
 fn a_read_that_may_call_what_writes_is_known() {
-    let facts = Facts::new(Family::Mysql);
+    let facts = Facts::new(Flavor::Mysql);
     for (sql, expected) in [
         ("SELECT 1", true),
         ("(SELECT 1) UNION SELECT NOW()", true),
@@ -187,7 +187,7 @@ fn a_read_that_may_call_what_writes_is_known() {
 
 #[test]
 fn a_call_is_found_wherever_it_stands() {
-    let facts = Facts::new(Family::Mysql);
+    let facts = Facts::new(Flavor::Mysql);
     for (sql, expected) in [
         ("CREATE TABLE t (a INT); SELECT 'CALL p()'", true),
         ("SELECT 1; CALL p()", false),
@@ -200,7 +200,7 @@ fn a_call_is_found_wherever_it_stands() {
 
 #[test]
 fn a_set_is_counted_only_if_it_is_one() {
-    let facts = Facts::new(Family::Mysql);
+    let facts = Facts::new(Flavor::Mysql);
     for (sql, expected) in [
         ("SET @a = 1", true),
         ("/* SELECT */ set @a = ';', NAMES utf8mb4;", true),
@@ -214,7 +214,7 @@ fn a_set_is_counted_only_if_it_is_one() {
 
 #[test]
 fn a_hint_is_read_wherever_it_stands() {
-    let wish = |sql: &str| classify(sql.as_bytes(), &Facts::new(Family::Mysql)).unwrap().wish;
+    let wish = |sql: &str| classify(sql.as_bytes(), &Facts::new(Flavor::Mysql)).unwrap().wish;
     let hint = "/* plimsoll: consistency=bounded=500ms after=aYB max_wait=200ms */";
     let expected = Wish::parse("consistency=bounded=500ms after=aYB max_wait=200ms").unwrap();
     for sql in [
@@ -236,7 +236,7 @@ fn a_hint_is_read_wherever_it_stands() {
 fn settings_can_be_said_again() {
     let sql =
         b"SET NAMES utf8mb4 COLLATE utf8mb4_bin , @@session.sql_mode = 'a,b',SESSION autocommit=1;";
-    let place = classify(sql, &Facts::new(Family::Mysql)).unwrap().place;
+    let place = classify(sql, &Facts::new(Flavor::Mysql)).unwrap().place;
     let Place::Settings(settings) = place else { panic!("{place:?}") };
     let again: Vec<_> = settings.iter().map(|one| String::from_utf8_lossy(&one.sql)).collect();
     let expected =
@@ -271,7 +271,7 @@ proptest! {
 
     #[test]
     fn no_bytes_panic(sql in proptest::collection::vec(any::<u8>(), 0..80)) {
-        let _ = classify(&sql, &Facts::new(Family::Mysql));
+        let _ = classify(&sql, &Facts::new(Flavor::Mysql));
     }
 
     /// Whatever stands between two tokens, the verdict is the same.
@@ -279,7 +279,7 @@ proptest! {
     fn white_space_and_comments_change_nothing(
         pieces in proptest::collection::vec((piece(), blank()), 1..12)
     ) {
-        let facts = Facts::new(Family::Mariadb);
+        let facts = Facts::new(Flavor::Mariadb);
         let plain: String = pieces.iter().map(|(piece, _)| format!("{piece} ")).collect();
         let spaced: String = pieces.iter().map(|(piece, blank)| format!("{piece}{blank}")).collect();
         prop_assert_eq!(verdict(&plain, &facts), verdict(&spaced, &facts), "{}", spaced);
@@ -293,6 +293,6 @@ proptest! {
         why in proptest::sample::select(vec!["FOR UPDATE", "INTO @a", "charge(1)", "@a", "LOCK IN SHARE MODE"]),
     ) {
         let sql = format!("SELECT {} {why} {}", before.join(" "), after.join(" "));
-        prop_assert_ne!(verdict(&sql, &Facts::new(Family::Mysql)), "read", "{}", sql);
+        prop_assert_ne!(verdict(&sql, &Facts::new(Flavor::Mysql)), "read", "{}", sql);
     }
 }

@@ -43,7 +43,7 @@ impl Facts {
         let two_bytes = QueryCharset { client: GBK, connection: GBK, server: GBK };
         let charset = (self.charset == Charset::Shifting).then_some(two_bytes);
         let session = StatusVars { sql_mode: Some(mode), charset, ..StatusVars::default() };
-        Cursor::with(Lexer::in_session(sql, &session, self.family), WithoutNeverRun)
+        Cursor::with(Lexer::in_session(sql, &session, self.flavor), WithoutNeverRun)
     }
 }
 

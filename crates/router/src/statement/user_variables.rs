@@ -58,7 +58,7 @@ fn variables(tokens: &mut Tokens<'_>, is_set: bool) -> (BTreeSet<String>, BTreeS
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_mysql::server::Family;
+    use plimsoll_mysql::server::Flavor;
 
     use super::*;
 
@@ -76,7 +76,7 @@ mod tests {
             ("SELECT @x := @x + 1 FROM t, (SELECT @x := 0) d", false),
             ("LOAD DATA INFILE 'f' INTO TABLE t (@x) SET c = @x", false),
         ] {
-            let facts = Facts::new(Family::Mysql);
+            let facts = Facts::new(Flavor::Mysql);
             let reads = reads_unknown_variable(sql.as_bytes(), &facts, |name| name == "known");
             assert_eq!(reads, expected, "{sql}");
         }

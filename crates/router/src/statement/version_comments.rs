@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use plimsoll_mysql::lexer::{Doubt, Token};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::facts::Facts;
 
@@ -41,17 +41,17 @@ fn first_comment<'a>(sql: &'a [u8], facts: &Facts) -> Option<(&'a [u8], &'a [u8]
     };
     let digits = comment.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let (version, comment) = comment.split_at(digits);
-    let version = match (digits, facts.family) {
+    let version = match (digits, facts.flavor) {
         (0, _) => 0,
-        (5, _) | (6, Family::Mariadb) => std::str::from_utf8(version).ok()?.parse().ok()?,
-        (6, Family::Mysql) if mariadb_only => 0,
+        (5, _) | (6, Flavor::Mariadb) => std::str::from_utf8(version).ok()?.parse().ok()?,
+        (6, Flavor::Mysql) if mariadb_only => 0,
         _ => return None,
     };
-    let runs = match facts.family {
-        Family::Mysql if mariadb_only => false,
-        Family::Mysql if version <= OLDEST_MYSQL => true,
-        Family::Mariadb if !mariadb_only && (MYSQL_ONLY..100_000).contains(&version) => false,
-        Family::Mariadb if version <= OLDEST_MARIADB => true,
+    let runs = match facts.flavor {
+        Flavor::Mysql if mariadb_only => false,
+        Flavor::Mysql if version <= OLDEST_MYSQL => true,
+        Flavor::Mariadb if !mariadb_only && (MYSQL_ONLY..100_000).contains(&version) => false,
+        Flavor::Mariadb if version <= OLDEST_MARIADB => true,
         _ => return None,
     };
     let end = comment.windows(2).position(|pair| pair == b"*/")?;
@@ -79,11 +79,11 @@ mod tests {
             ("/*! DO /* 1 */ 2 */", None, None),
             ("/*!40101 DO 1", None, None),
         ] {
-            for (family, expected) in [(Family::Mysql, mysql), (Family::Mariadb, mariadb)] {
-                let plain = unwrap(sql.as_bytes(), &Facts::new(family));
+            for (flavor, expected) in [(Flavor::Mysql, mysql), (Flavor::Mariadb, mariadb)] {
+                let plain = unwrap(sql.as_bytes(), &Facts::new(flavor));
                 let plain = String::from_utf8_lossy(&plain);
                 let words: Vec<&str> = plain.split_whitespace().collect();
-                assert_eq!(words.join(" "), expected.unwrap_or(sql), "{family}");
+                assert_eq!(words.join(" "), expected.unwrap_or(sql), "{flavor}");
             }
         }
     }

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use plimsoll_mysql::lexer::Token;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::read_only::{Usage, usage};
 use super::{Facts, Place, Trace, Why, classify};
@@ -76,8 +76,8 @@ fn key(name: &[u8]) -> Vec<u8> {
 
 impl Views {
     /// From the name and the definition of each view, as a replica's agent lists them.
-    pub fn of(all: &[(String, String)], family: Family) -> Views {
-        let (facts, mut views) = (Facts::new(family), Views::default());
+    pub fn of(all: &[(String, String)], flavor: Flavor) -> Views {
+        let (facts, mut views) = (Facts::new(flavor), Views::default());
         loop {
             let mut changed = false;
             for (name, definition) in all {
@@ -132,7 +132,7 @@ mod tests {
             ("computed", "select `a` DIV 2,decode_histogram(`a`,@`x`)"),
         ];
         let all = all.map(|(name, definition)| (name.to_owned(), definition.to_owned()));
-        let (views, facts) = (Views::of(&all, Family::Mysql), Facts::new(Family::Mysql));
+        let (views, facts) = (Views::of(&all, Flavor::Mysql), Facts::new(Flavor::Mysql));
         let usage = |sql: &str| views.named_in(sql.as_bytes(), &facts).map(Hidden::usage);
         for sql in [
             "SELECT * FROM d.`Outer`",

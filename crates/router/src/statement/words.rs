@@ -1,13 +1,13 @@
 //! Which words before a bracket are harmless. Sorted, in capitals.
 //!
-//! A test asks a server of each family whether it has them built in: a name that it has not could be a
+//! A test asks a server of each flavor whether it has them built in: a name that it has not could be a
 //! stored function's.
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::Trace;
 
-/// Built into both families; they neither write nor tell of the server or of the connection.
+/// Built into both flavors; they neither write nor tell of the server or of the connection.
 #[rustfmt::skip]
 const BOTH: &[&str] = &[
     "ABS", "ACOS", "ADDDATE", "ADDTIME", "AES_DECRYPT", "AES_ENCRYPT", "ASCII", "ASIN", "ATAN",
@@ -132,10 +132,10 @@ pub enum Call {
 }
 
 /// Judges a word that a bracket follows.
-pub fn call(word: &[u8], family: Family) -> Call {
-    let own = match family {
-        Family::Mysql => MYSQL,
-        Family::Mariadb => MARIADB,
+pub fn call(word: &[u8], flavor: Flavor) -> Call {
+    let own = match flavor {
+        Flavor::Mysql => MYSQL,
+        Flavor::Mariadb => MARIADB,
     };
     let is_in = |list: &[&str]| position(list, word, |name| name).is_some();
     if is_in(GRAMMAR) {
@@ -156,11 +156,11 @@ fn position<T>(list: &[T], word: &[u8], name: impl Fn(&T) -> &str) -> Option<usi
     list.binary_search_by(|entry| name(entry).bytes().cmp(capitals())).ok()
 }
 
-/// Every function that is taken for harmless in a family.
-pub fn harmless(family: Family) -> impl Iterator<Item = &'static str> {
-    let own = match family {
-        Family::Mysql => MYSQL,
-        Family::Mariadb => MARIADB,
+/// Every function that is taken for harmless in a flavor.
+pub fn harmless(flavor: Flavor) -> impl Iterator<Item = &'static str> {
+    let own = match flavor {
+        Flavor::Mysql => MYSQL,
+        Flavor::Mariadb => MARIADB,
     };
     BOTH.iter().chain(own).copied()
 }
@@ -179,12 +179,12 @@ mod tests {
 
     #[test]
     fn a_call_is_found_however_it_is_written() {
-        assert_eq!(call(b"Coalesce", Family::Mysql), Call::Harmless);
-        assert_eq!(call(b"md5", Family::Mariadb), Call::Harmless);
-        assert_eq!(call(b"md5", Family::Mysql), Call::Unknown);
-        assert_eq!(call(b"found_rows", Family::Mysql), Call::OfLast);
-        assert_eq!(call(b"get_lock", Family::Mysql), Call::AtSource(Trace::Connection));
-        assert_eq!(call(b"charge_customer", Family::Mysql), Call::Unknown);
-        assert_eq!(call(b"", Family::Mysql), Call::Unknown);
+        assert_eq!(call(b"Coalesce", Flavor::Mysql), Call::Harmless);
+        assert_eq!(call(b"md5", Flavor::Mariadb), Call::Harmless);
+        assert_eq!(call(b"md5", Flavor::Mysql), Call::Unknown);
+        assert_eq!(call(b"found_rows", Flavor::Mysql), Call::OfLast);
+        assert_eq!(call(b"get_lock", Flavor::Mysql), Call::AtSource(Trace::Connection));
+        assert_eq!(call(b"charge_customer", Flavor::Mysql), Call::Unknown);
+        assert_eq!(call(b"", Flavor::Mysql), Call::Unknown);
     }
 }

@@ -9,7 +9,7 @@ use plimsoll_node::config::{AgentConfig, ConfigFile, ServerConfig};
 use crate::apply::Role;
 use crate::cli::source::release;
 use crate::server::startup::Startup;
-use crate::server::{self, Family, Session, Variables, binlog_readers};
+use crate::server::{self, Flavor, Session, Variables, binlog_readers};
 use crate::setup::mysql::login::TIMEOUT;
 use crate::setup::mysql::{accounts, late_address, left_settings, option_file, startup};
 use crate::terminal::escape::clean;
@@ -168,7 +168,7 @@ impl Cleanup {
         }
         // MySQL's persisted values override its option files. It does not start with gtid_mode=ON alone.
         names.sort_by_key(|name| name != "gtid_mode");
-        for name in names.iter().filter(|_| session.family() == Family::Mysql).collect::<Vec<_>>() {
+        for name in names.iter().filter(|_| session.flavor() == Flavor::Mysql).collect::<Vec<_>>() {
             session.execute(format!("RESET PERSIST IF EXISTS {name}")).await?;
         }
         match (&self.option_file, &self.settings) {

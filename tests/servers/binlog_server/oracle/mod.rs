@@ -18,10 +18,10 @@ use crate::support::operator::{self, SOON};
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, ensure, http, on_both_families, programs, sql, wait,
+    Context, Flavor, Playground, Result, ensure, http, on_both_flavors, programs, sql, wait,
 };
 
-on_both_families!(every_event; mariadb: some_events);
+on_both_flavors!(every_event; mariadb: some_events);
 
 /// Of the older positions, this many are presented after each event.
 const SAMPLE: usize = 12;
@@ -31,18 +31,18 @@ const BULK: [&str; 2] = [
     "CREATE TABLE test.bulk (id INT AUTO_INCREMENT PRIMARY KEY, v BLOB)",
 ];
 
-async fn some_events(family: Family) -> Result<()> {
+async fn some_events(flavor: Flavor) -> Result<()> {
     let events = [Event::Rotation, Event::Retention, Event::Switchover, Event::SourceAgentRestart];
-    World::run(family, &events, false).await
+    World::run(flavor, &events, false).await
 }
 
-async fn every_event(family: Family) -> Result<()> {
-    World::run(family, &events::ALL, true).await
+async fn every_event(flavor: Flavor) -> Result<()> {
+    World::run(flavor, &events::ALL, true).await
 }
 
 struct World {
     play: Playground,
-    family: Family,
+    flavor: Flavor,
     choices: Choices,
     router: Server,
     /// For `plimsoll restore`.
@@ -56,8 +56,8 @@ struct World {
 }
 
 impl World {
-    async fn run(family: Family, events: &[Event], ends_by_force: bool) -> Result<()> {
-        let mut world = World::start(family).await?;
+    async fn run(flavor: Flavor, events: &[Event], ends_by_force: bool) -> Result<()> {
+        let mut world = World::start(flavor).await?;
         let mut events = events.to_vec();
         while !events.is_empty() {
             let event = events.swap_remove(world.pick(events.len()));
@@ -71,13 +71,13 @@ impl World {
         world.play.end().await
     }
 
-    async fn start(family: Family) -> Result<World> {
+    async fn start(flavor: Flavor) -> Result<World> {
         let mut choices = Choices::new("reader oracle");
         let mut options = vec!["--routers", "1", "--promote", "auto"];
         for option in ["segment = \"64KiB\"", "keep_bytes = \"512KiB\""] {
             options.extend(["--agent-option", option]);
         }
-        let play = Playground::start_with(family, &options).await?;
+        let play = Playground::start_with(flavor, &options).await?;
         // Then a replica's binlog has positions that look like the source's.
         if choices.pick(0..2) == 1 {
             for agent in ["s2-agent", "s3-agent"] {
@@ -91,7 +91,7 @@ impl World {
             }
         }
         let (source, replicas, spare) =
-            (play.source()?, play.replicas()?, NativeReplica::start(family).await?);
+            (play.source()?, play.replicas()?, NativeReplica::start(flavor).await?);
         for server in [&source, &spare.server] {
             create_shop(server).await?;
             sql::run(server, &BULK).await?;
@@ -100,7 +100,7 @@ impl World {
         let taken = Vec::new();
         Ok(World {
             play,
-            family,
+            flavor,
             choices,
             router,
             spare,
@@ -148,8 +148,8 @@ impl World {
         events::isolate(&self.play, &self.replicas).await?;
         let mut presented = self.taken[self.taken.len() - SAMPLE..].to_vec();
         self.write().await?;
-        presented.extend(take(&self.source, self.family, Kind::Source, &[]).await?);
-        presented.extend(take(&self.source.binlog_port(), self.family, Kind::Port, &[]).await?);
+        presented.extend(take(&self.source, self.flavor, Kind::Source, &[]).await?);
+        presented.extend(take(&self.source.binlog_port(), self.flavor, Kind::Port, &[]).await?);
         events::force_promotion(&self.play, &self.source, &self.replicas).await?;
         self.source = self.replicas.remove(0);
         self.write().await?;
@@ -195,7 +195,7 @@ impl World {
         ];
         ways.extend(self.replicas.iter().map(|replica| (replica.clone(), Kind::Replica, &[][..])));
         for (at, kind, setup) in ways {
-            self.taken.extend(take(&at, self.family, kind, setup).await.context(at.name)?);
+            self.taken.extend(take(&at, self.flavor, kind, setup).await.context(at.name)?);
         }
         Ok(())
     }
@@ -219,7 +219,7 @@ impl World {
             ));
         }
         let checks = checks.into_iter().map(async |(taken, at, reader)| {
-            let checked = reader.check(at, self.family, taken, &orders).await;
+            let checked = reader.check(at, self.flavor, taken, &orders).await;
             checked.with_context(|| format!("{taken:?} at {}", at.name))
         });
         stream::iter(checks).buffer_unordered(AT_ONCE).try_collect::<()>().await?;

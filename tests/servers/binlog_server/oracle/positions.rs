@@ -5,7 +5,7 @@ use mysql_async::prelude::Queryable;
 
 use super::super::ORDERS;
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Result, sql};
+use crate::support::{Context, Flavor, Result, sql};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -26,16 +26,16 @@ pub struct Taken {
 }
 
 /// What a dump would record at `at`, in a session that has run `setup`: a file and position of this `kind`, and GTIDs.
-pub async fn take(at: &Server, family: Family, kind: Kind, setup: &[&str]) -> Result<Vec<Taken>> {
+pub async fn take(at: &Server, flavor: Flavor, kind: Kind, setup: &[&str]) -> Result<Vec<Taken>> {
     let mut session = sql::connect(at).await?;
     for statement in setup {
         session.query_drop(*statement).await?;
     }
-    let (status, gtids) = match (family, kind) {
-        (Family::Mariadb, Kind::Replica) => ("SHOW MASTER STATUS", None),
-        (Family::Mariadb, _) => ("SHOW MASTER STATUS", Some("SELECT @@GLOBAL.gtid_binlog_pos")),
-        (Family::Mysql, Kind::Replica) => ("SHOW BINARY LOG STATUS", None),
-        (Family::Mysql, _) => ("SHOW BINARY LOG STATUS", Some("SELECT @@GLOBAL.gtid_executed")),
+    let (status, gtids) = match (flavor, kind) {
+        (Flavor::Mariadb, Kind::Replica) => ("SHOW MASTER STATUS", None),
+        (Flavor::Mariadb, _) => ("SHOW MASTER STATUS", Some("SELECT @@GLOBAL.gtid_binlog_pos")),
+        (Flavor::Mysql, Kind::Replica) => ("SHOW BINARY LOG STATUS", None),
+        (Flavor::Mysql, _) => ("SHOW BINARY LOG STATUS", Some("SELECT @@GLOBAL.gtid_executed")),
     };
     let row: Row = session.query_first(status).await?.context("no binlog")?;
     let column = |index: usize| row.get::<String, _>(index).context("no column");

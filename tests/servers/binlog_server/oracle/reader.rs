@@ -6,7 +6,7 @@ use super::super::dump::{self, Dump, HEARTBEAT, XID};
 use super::positions::{Kind, Taken};
 use crate::support::operator::SOON;
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Result, ensure, wait};
+use crate::support::{Context, Flavor, Result, ensure, wait};
 
 pub struct Reader {
     pub server_id: u32,
@@ -26,12 +26,12 @@ impl Reader {
     pub async fn check(
         &self,
         at: &Server,
-        family: Family,
+        flavor: Flavor,
         taken: &Taken,
         orders: &[u64],
     ) -> Result<()> {
         let mut now = taken.clone();
-        let attempt = async || match self.follow(at, family, &mut now, orders).await {
+        let attempt = async || match self.follow(at, flavor, &mut now, orders).await {
             Err(error) if error.to_string().starts_with("1236") => {
                 Ok(End::Refused(error.to_string()))
             }
@@ -58,18 +58,18 @@ impl Reader {
     async fn follow(
         &self,
         at: &Server,
-        family: Family,
+        flavor: Flavor,
         now: &mut Taken,
         orders: &[u64],
     ) -> Result<End> {
         let mut client = dump::log_in(at).await?;
         client.query("SET @master_heartbeat_period = 200000000").await?;
         let mut dump = match now.kind {
-            Kind::Gtids => Dump::after_gtids(client, family, &now.text, self.server_id).await?,
+            Kind::Gtids => Dump::after_gtids(client, flavor, &now.text, self.server_id).await?,
             _ => Dump::request(client, &now.text, self.server_id).await?,
         };
         // As at a server, a heartbeat also moves such a reader over what it has.
-        let skips = now.kind == Kind::Gtids && family == Family::Mysql;
+        let skips = now.kind == Kind::Gtids && flavor == Flavor::Mysql;
         let (mut pending, had) = (Vec::new(), now.orders.len());
         while now.orders.last() != orders.last() {
             let event = timeout(SOON, dump.next()).await??.context("the dump has ended")?;

@@ -15,7 +15,7 @@ use wal::Gtid;
 
 use super::writers::MARK;
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, bail, ensure, sql};
+use crate::support::{Context, Flavor, Playground, Result, bail, ensure, sql};
 
 const MAGIC: &[u8] = b"\xfebin";
 const HEADER: usize = 19;
@@ -73,7 +73,7 @@ impl Binlog {
 }
 
 pub struct Binlogs {
-    family: Family,
+    flavor: Flavor,
     directories: Vec<PathBuf>,
     /// By inode.
     open: HashMap<u64, Binlog>,
@@ -82,14 +82,14 @@ pub struct Binlogs {
 }
 
 impl Binlogs {
-    pub async fn of(play: &Playground, family: Family) -> Result<Binlogs> {
+    pub async fn of(play: &Playground, flavor: Flavor) -> Result<Binlogs> {
         let mut directories = Vec::new();
         for server in play.ready()?.servers {
             directories
                 .push(sql::rows::<String>(&server, "SELECT @@datadir").await?.concat().into());
         }
         let (open, entries, gtids) = Default::default();
-        let mut binlogs = Binlogs { family, directories, open, entries, gtids };
+        let mut binlogs = Binlogs { flavor, directories, open, entries, gtids };
         binlogs.read()?;
         Ok(binlogs)
     }
@@ -137,11 +137,11 @@ impl Binlogs {
             self.gtids.get(entry).cloned().with_context(|| format!("entry {entry} is in no binlog"))
         };
         let wanted: GtidState = acknowledged.iter().map(gtid).collect::<Result<_>>()?;
-        let executed = match self.family {
-            Family::Mariadb => {
+        let executed = match self.flavor {
+            Flavor::Mariadb => {
                 sql::rows::<String>(source, "SELECT @@gtid_binlog_state").await?.concat()
             }
-            Family::Mysql => sql::gtids(source, self.family).await?,
+            Flavor::Mysql => sql::gtids(source, self.flavor).await?,
         };
         if let Some(missing) = wanted.not_in(&executed.parse()?) {
             bail!(

@@ -8,10 +8,10 @@ use wal::LogReader;
 use crate::servers::chaos::SOON;
 use crate::servers::router::changes::as_an_application;
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, ensure, http, operator, wait};
+use crate::support::{Context, Flavor, Playground, Result, ensure, http, operator, wait};
 
 /// Three servers, or two and a witness. Each log keeps a few dozen transactions.
-pub async fn start(family: Family, three_servers: bool) -> Result<Playground> {
+pub async fn start(flavor: Flavor, three_servers: bool) -> Result<Playground> {
     let mut arguments = vec!["--promote", "auto", "--routers", "1"];
     for option in ["segment = \"64KiB\"", "keep_bytes = \"128KiB\""] {
         arguments.extend(["--agent-option", option]);
@@ -19,8 +19,8 @@ pub async fn start(family: Family, three_servers: bool) -> Result<Playground> {
     if !three_servers {
         arguments.extend(["--replicas", "1", "--witnesses", "1"]);
     }
-    let play = Playground::start_with(family, &arguments).await?;
-    as_an_application(&play.source()?, family).await?;
+    let play = Playground::start_with(flavor, &arguments).await?;
+    as_an_application(&play.source()?, flavor).await?;
     for server in play.ready()?.servers {
         let agent = format!("{}-agent", server.name);
         operator::edit(&play, &agent, "[agent.server]", "[agent.server]\nreplica_binlog = false")?;

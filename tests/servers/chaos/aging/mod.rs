@@ -17,18 +17,18 @@ use self::neighbor::{Neighbor, Outcome};
 use self::writers::Writers;
 use super::WITHIN;
 use crate::support::random::Choices;
-use crate::support::{Context, Family, Playground, Result, compare, ensure, run_within};
+use crate::support::{Context, Flavor, Playground, Result, compare, ensure, run_within};
 
 const WANTED: &str = "PLIMSOLL_TEST_AGING";
 
 #[test]
 fn gtids_stay_exact_on_mariadb() {
-    run_within(WITHIN, Family::Mariadb, gtids_stay_exact);
+    run_within(WITHIN, Flavor::Mariadb, gtids_stay_exact);
 }
 
 #[test]
 fn gtids_stay_exact_on_mysql() {
-    run_within(WITHIN, Family::Mysql, gtids_stay_exact);
+    run_within(WITHIN, Flavor::Mysql, gtids_stay_exact);
 }
 
 struct Run {
@@ -40,13 +40,13 @@ struct Run {
     replica_binlog: bool,
 }
 
-async fn gtids_stay_exact(family: Family) -> Result<()> {
+async fn gtids_stay_exact(flavor: Flavor) -> Result<()> {
     let wanted = std::env::var(WANTED).ok().map(|text| text.parse::<usize>()).transpose()?;
-    let mut random = Choices::new(&format!("aging on {family}"));
+    let mut random = Choices::new(&format!("aging on {flavor}"));
     let plan = actions::plan(wanted, &mut random);
     let (play, mut neighbor) =
-        tokio::try_join!(cluster::start(family, wanted.is_some()), Neighbor::start(family))?;
-    let (binlogs, writers) = (Binlogs::of(&play, family).await?, Writers::start(&play).await?);
+        tokio::try_join!(cluster::start(flavor, wanted.is_some()), Neighbor::start(flavor))?;
+    let (binlogs, writers) = (Binlogs::of(&play, flavor).await?, Writers::start(&play).await?);
     neighbor.seed(&play.source()?).await?;
     let mut run = Run { play, neighbor, writers, binlogs, random, replica_binlog: false };
 
@@ -59,7 +59,7 @@ async fn gtids_stay_exact(family: Family) -> Result<()> {
         let outcome = step.context(name.clone())?;
         let source = run.play.source()?.name;
         println!(
-            "{family}: {name}: source {source}, neighbor {outcome:?}, {:.1?}",
+            "{flavor}: {name}: source {source}, neighbor {outcome:?}, {:.1?}",
             began.elapsed()
         );
         *outcomes.entry(outcome).or_default() += 1;
@@ -67,7 +67,7 @@ async fn gtids_stay_exact(family: Family) -> Result<()> {
     compare::all_equal(&run.play).await?;
     let (actions, gtids, reads) = (plan.len(), run.binlogs.count(), run.writers.reads());
     println!(
-        "{family}: {actions} actions, {gtids} GTIDs, {reads} fresh reads, neighbor {outcomes:?}"
+        "{flavor}: {actions} actions, {gtids} GTIDs, {reads} fresh reads, neighbor {outcomes:?}"
     );
     ensure!(
         outcomes.contains_key(&Outcome::EqualAtNewSource),

@@ -4,7 +4,7 @@ use super::{cluster, writers};
 use crate::support::native_replica::NativeReplica;
 use crate::support::operator::SOON;
 use crate::support::playground::Server;
-use crate::support::{Family, Playground, Result, bail, ensure, programs, sql, wait};
+use crate::support::{Flavor, Playground, Result, bail, ensure, programs, sql, wait};
 
 /// The acceptable states after an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +19,7 @@ pub enum Outcome {
 
 pub struct Neighbor {
     pub native: NativeReplica,
-    family: Family,
+    flavor: Flavor,
     /// A new one after each seeding, so that an old alarm excuses nothing.
     server_id: u32,
     source: String,
@@ -28,10 +28,10 @@ pub struct Neighbor {
 }
 
 impl Neighbor {
-    pub async fn start(family: Family) -> Result<Neighbor> {
+    pub async fn start(flavor: Flavor) -> Result<Neighbor> {
         Ok(Neighbor {
-            native: NativeReplica::start(family).await?,
-            family,
+            native: NativeReplica::start(flavor).await?,
+            flavor,
             server_id: 90_000,
             source: String::new(),
             moved: false,
@@ -44,9 +44,9 @@ impl Neighbor {
 
     /// Loads a dump of the source, whose writers must be paused, and replicates from there.
     pub async fn seed(&mut self, source: &Server) -> Result<()> {
-        let dump = programs::dump(&self.native.play, self.family, source, &["aging", "--hex-blob"])
+        let dump = programs::dump(&self.native.play, self.flavor, source, &["aging", "--hex-blob"])
             .await?;
-        self.native.set_position(&sql::gtids(source, self.family).await?).await?;
+        self.native.set_position(&sql::gtids(source, self.flavor).await?).await?;
         self.server_id += 1;
         sql::run(&self.native.server, &[&format!("SET GLOBAL server_id = {}", self.server_id)])
             .await?;

@@ -10,7 +10,7 @@ use super::{as_dba, shuffled};
 use crate::support::operator::{self, order, start, stop};
 use crate::support::playground::Server;
 use crate::support::random::Choices;
-use crate::support::{Context, Family, Playground, Result, Signal, compare, ensure, sql};
+use crate::support::{Context, Flavor, Playground, Result, Signal, compare, ensure, sql};
 
 /// How long a lock, a mode or a setting stays.
 const A_WHILE: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ pub const ACTIONS: [Action; 11] = [
 pub async fn run(
     action: Action,
     play: &Playground,
-    family: Family,
+    flavor: Flavor,
     watch: &Watch,
     random: &mut Choices,
 ) -> Result<()> {
@@ -67,7 +67,7 @@ pub async fn run(
             Ok(())
         }
         Action::RotateAndPurge => purge(play, &source).await,
-        Action::BackupLock => back_up(either, family, watch, random).await,
+        Action::BackupLock => back_up(either, flavor, watch, random).await,
         Action::CancelQueries => cancel(&source).await,
         Action::ChangeGlobals => change_global(play, either, random).await,
         Action::ReleaseAndReturn => {
@@ -117,14 +117,14 @@ async fn purge(play: &Playground, source: &Server) -> Result<()> {
 
 async fn back_up(
     server: &Server,
-    family: Family,
+    flavor: Flavor,
     watch: &Watch,
     random: &mut Choices,
 ) -> Result<()> {
-    let lock = match (random.pick(0..2), family) {
+    let lock = match (random.pick(0..2), flavor) {
         (0, _) => "FLUSH TABLES WITH READ LOCK",
-        (_, Family::Mariadb) => "BACKUP STAGE START; BACKUP STAGE BLOCK_COMMIT",
-        (_, Family::Mysql) => "LOCK INSTANCE FOR BACKUP",
+        (_, Flavor::Mariadb) => "BACKUP STAGE START; BACKUP STAGE BLOCK_COMMIT",
+        (_, Flavor::Mysql) => "LOCK INSTANCE FOR BACKUP",
     };
     let mut conn = sql::connect(server).await?;
     conn.query_drop(lock).await?;

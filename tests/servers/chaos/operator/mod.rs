@@ -14,7 +14,7 @@ use super::{Clients, RACE, SOON, WITHIN, whole};
 use crate::servers::router::changes::as_an_application;
 use crate::support::playground::Server;
 use crate::support::random::Choices;
-use crate::support::{Context, Family, Playground, Result, ensure, operator, run_within, sql};
+use crate::support::{Context, Flavor, Playground, Result, ensure, operator, run_within, sql};
 
 const WANTED: &str = "PLIMSOLL_TEST_ACTIONS";
 /// The longest write stall that the full run allows.
@@ -22,25 +22,25 @@ const STALL: Duration = Duration::from_secs(5);
 
 #[test]
 fn no_action_harms_mariadb() {
-    run_within(WITHIN, Family::Mariadb, no_action_harms);
+    run_within(WITHIN, Flavor::Mariadb, no_action_harms);
 }
 
 #[test]
 fn no_action_harms_mysql() {
-    run_within(WITHIN, Family::Mysql, no_action_harms);
+    run_within(WITHIN, Flavor::Mysql, no_action_harms);
 }
 
-async fn no_action_harms(family: Family) -> Result<()> {
+async fn no_action_harms(flavor: Flavor) -> Result<()> {
     let wanted = std::env::var(WANTED).ok().map(|text| text.parse::<usize>()).transpose()?;
     let count = wanted.map_or(ACTIONS.len(), |wanted| wanted.div_ceil(2));
     // Beside other tests, a stall of seconds says nothing; one that does not end still fails.
     let allowed = if wanted.is_some() { STALL } else { SOON };
-    let mut random = Choices::new(&format!("operator on {family}"));
-    let play = Playground::start_with(family, &["--promote", "auto", "--routers", "1"]).await?;
+    let mut random = Choices::new(&format!("operator on {flavor}"));
+    let play = Playground::start_with(flavor, &["--promote", "auto", "--routers", "1"]).await?;
     let source = play.source()?;
     let account = format!("CREATE USER dba IDENTIFIED BY '{}'", source.password);
     sql::run(&source, &[&account, "GRANT ALL ON *.* TO dba"]).await?;
-    as_an_application(&source, family).await?;
+    as_an_application(&source, flavor).await?;
     let clients = Clients::start(&play, &mut random).await?;
     let _long_run = wanted.map(|_| clients.ledger.full_speed());
     let watch = Watch::start(&play).await?;
@@ -59,7 +59,7 @@ async fn no_action_harms(family: Family) -> Result<()> {
                 let _load = clients.ledger.full_speed();
                 tokio::time::sleep(RACE).await;
             };
-            let acted = Box::pin(actions::run(action, &play, family, &watch, &mut random));
+            let acted = Box::pin(actions::run(action, &play, flavor, &watch, &mut random));
             tokio::join!(race, acted).1?;
             drop(all_along);
             operator::protected(&play, "").await?;
@@ -69,12 +69,12 @@ async fn no_action_harms(family: Family) -> Result<()> {
         };
         step.await.with_context(|| format!("action {number}, {action:?}"))?;
         let stall = watch.stall();
-        println!("{family}: action {number}: {action:?}, longest stall {stall:.1?}");
+        println!("{flavor}: action {number}: {action:?}, longest stall {stall:.1?}");
         longest = longest.max(stall);
     }
     watch.check(&play).await?;
     clients.check(&play).await?;
-    println!("{family}: {count} actions, longest stall {longest:.1?}");
+    println!("{flavor}: {count} actions, longest stall {longest:.1?}");
     ensure!(longest <= allowed, "writes stalled for {longest:?}");
     play.end().await
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
 use crate::servers::router::clients::cache;
-use crate::support::{Context, Family, Result, ensure};
+use crate::support::{Context, Flavor, Result, ensure};
 
 /// Names the jar of MySQL's Connector/J, which no distribution packages.
 const MYSQL_CONNECTOR_J: &str = "PLIMSOLL_TEST_MYSQL_CONNECTOR_J";
@@ -37,14 +37,14 @@ fn source(file: &str) -> String {
 }
 
 /// Node's `mariadb`.
-pub fn node(family: Family) -> Result<Driver> {
+pub fn node(flavor: Flavor) -> Result<Driver> {
     Ok(Driver {
         name: "Node mariadb".to_owned(),
         program: "node".into(),
         arguments: vec![source("driver.js")],
         variable: Some(("NODE_PATH", cache()?.join("node/node_modules"))),
         cancel: Cancel::ClosesConnection,
-        has_query_timeout: family == Family::Mariadb,
+        has_query_timeout: flavor == Flavor::Mariadb,
     })
 }
 

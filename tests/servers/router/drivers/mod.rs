@@ -11,28 +11,28 @@ use super::changes::as_an_application;
 use crate::servers::failover::follows;
 use crate::support::operator::{SOON, order, promotable, protected};
 use crate::support::{
-    Context, Family, Playground, Result, compare, ensure, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_families!(node_mariadb_works_across_a_switchover, all_drivers_work_across_a_switchover);
+on_both_flavors!(node_mariadb_works_across_a_switchover, all_drivers_work_across_a_switchover);
 
-async fn node_mariadb_works_across_a_switchover(family: Family) -> Result<()> {
-    test_drivers(family, &[catalog::node(family)?]).await
+async fn node_mariadb_works_across_a_switchover(flavor: Flavor) -> Result<()> {
+    test_drivers(flavor, &[catalog::node(flavor)?]).await
 }
 
 /// Run by `cargo xtask test --drivers`, which installs them.
-async fn all_drivers_work_across_a_switchover(family: Family) -> Result<()> {
+async fn all_drivers_work_across_a_switchover(flavor: Flavor) -> Result<()> {
     let build = tempfile::tempdir()?;
-    let mut drivers = vec![catalog::node(family)?, catalog::go(build.path()).await?];
+    let mut drivers = vec![catalog::node(flavor)?, catalog::go(build.path()).await?];
     drivers.extend(catalog::php());
     drivers.extend(catalog::java(build.path()).await?);
-    test_drivers(family, &drivers).await
+    test_drivers(flavor, &drivers).await
 }
 
 /// Reports every check that fails, not only the first.
-async fn test_drivers(family: Family, drivers: &[Driver]) -> Result<()> {
-    let play = Playground::start_with_witness(family, &["--routers", "1"]).await?;
-    as_an_application(&play.source()?, family).await?;
+async fn test_drivers(flavor: Flavor, drivers: &[Driver]) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &["--routers", "1"]).await?;
+    as_an_application(&play.source()?, flavor).await?;
     let (mut idle, mut failures) = (Vec::new(), Vec::new());
     let mut report = |driver: &Driver, check: &str, outcome: Result<()>| {
         if let Err(error) = outcome {

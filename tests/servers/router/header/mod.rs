@@ -24,9 +24,9 @@ pub use self::cases::forged;
 use self::recorder::Recorder;
 use super::clients::{cache, run};
 use crate::support::playground::Router;
-use crate::support::{Context, Family, Playground, Result, ensure, http, on_both_families, sql};
+use crate::support::{Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql};
 
-on_both_families!(middleware_carries_tokens_between_routers);
+on_both_flavors!(middleware_carries_tokens_between_routers);
 
 const SCHEMA: [&str; 5] = [
     "CREATE DATABASE h",
@@ -49,9 +49,9 @@ pub const OPTIONS: [&str; 8] = [
     "max_connections=1000",
 ];
 
-async fn middleware_carries_tokens_between_routers(family: Family) -> Result<()> {
+async fn middleware_carries_tokens_between_routers(flavor: Flavor) -> Result<()> {
     let options = [&OPTIONS[..], &["--postgres-agent-option", "include = ['shop.*']"]];
-    let play = Playground::start_with_postgres(family, &options.concat()).await?;
+    let play = Playground::start_with_postgres(flavor, &options.concat()).await?;
     the_example_shows_stale_reads_only_without_the_header(&play).await?;
     postgres::a_read_waits_for_its_token(&play).await?;
     Box::pin(check_services(&play, env!("CARGO_MANIFEST_DIR").as_ref(), service::start)).await?;

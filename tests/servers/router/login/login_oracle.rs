@@ -10,10 +10,10 @@ use super::tls::restart_with;
 use crate::support::operator::{self, SOON};
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, ensure, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_families!(by_address, by_host_name, an_older_routers_accounts_keep_working);
+on_both_flavors!(by_address, by_host_name, an_older_routers_accounts_keep_working);
 
 const NAMES: usize = 40;
 /// The router and the agent log in from the first.
@@ -98,7 +98,7 @@ impl Entrance {
     }
 }
 
-async fn start(family: Family, resolves_names: bool, keys: &str) -> Result<Playground> {
+async fn start(flavor: Flavor, resolves_names: bool, keys: &str) -> Result<Playground> {
     let folder = tempfile::tempdir()?;
     let (cert, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
@@ -109,9 +109,9 @@ async fn start(family: Family, resolves_names: bool, keys: &str) -> Result<Playg
     let options = files
         .iter()
         .map(String::as_str)
-        .chain((family == Family::Mariadb).then_some("plugin-load-add=auth_ed25519"));
+        .chain((flavor == Flavor::Mariadb).then_some("plugin-load-add=auth_ed25519"));
     arguments.extend(options.flat_map(|option| ["--server-option", option]));
-    let play = Playground::start_with(family, &arguments).await?;
+    let play = Playground::start_with(flavor, &arguments).await?;
     if resolves_names {
         // On MySQL, a later `skip-name-resolve=OFF` would change only the variable.
         let file = play.dir().join("conf/s1.cnf");
@@ -148,15 +148,15 @@ async fn start(family: Family, resolves_names: bool, keys: &str) -> Result<Playg
 /// Creates up to four accounts, which mostly agree. Returns their statements, and whether all are equal.
 async fn create(
     admin: &mut Conn,
-    family: Family,
+    flavor: Flavor,
     name: &str,
     choices: &mut Choices,
 ) -> Result<(Vec<String>, bool)> {
-    let plugins = match family {
-        Family::Mariadb => {
+    let plugins = match flavor {
+        Flavor::Mariadb => {
             ["VIA mysql_native_password USING PASSWORD('?')", "VIA ed25519 USING PASSWORD('?')"]
         }
-        Family::Mysql => ["WITH caching_sha2_password BY '?'"; 2],
+        Flavor::Mysql => ["WITH caching_sha2_password BY '?'"; 2],
     };
     let mut pick = |count: usize| choices.pick(0..count as u64) as usize;
     let usual = [plugins[pick(3) / 2], PASSWORDS[pick(2)], GRANTS[pick(GRANTS.len())], ""];
@@ -183,16 +183,16 @@ async fn create(
     Ok((statements, accounts.values().all(|account| *account == usual)))
 }
 
-async fn by_address(family: Family) -> Result<()> {
-    answers_agree(family, false).await
+async fn by_address(flavor: Flavor) -> Result<()> {
+    answers_agree(flavor, false).await
 }
 
-async fn by_host_name(family: Family) -> Result<()> {
-    answers_agree(family, true).await
+async fn by_host_name(flavor: Flavor) -> Result<()> {
+    answers_agree(flavor, true).await
 }
 
-async fn answers_agree(family: Family, resolves_names: bool) -> Result<()> {
-    let play = start(family, resolves_names, "").await?;
+async fn answers_agree(flavor: Flavor, resolves_names: bool) -> Result<()> {
+    let play = start(flavor, resolves_names, "").await?;
     let source = play.source()?;
     let server = Entrance::to(source.port).await?;
     let ours = [
@@ -204,7 +204,7 @@ async fn answers_agree(family: Family, resolves_names: bool) -> Result<()> {
     let (mut admitted, mut substituted) = (0, 0);
     for number in 0..NAMES {
         let name = format!("u{number}");
-        let (statements, are_equal) = create(&mut admin, family, &name, &mut choices).await?;
+        let (statements, are_equal) = create(&mut admin, flavor, &name, &mut choices).await?;
         for password in PASSWORDS {
             let login = (name.as_str(), password, choices.pick(0..2) == 0);
             let from_us = server.verdict(ADDRESSES[0], login).await?;
@@ -243,8 +243,8 @@ async fn answers_agree(family: Family, resolves_names: bool) -> Result<()> {
     play.end().await
 }
 
-async fn an_older_routers_accounts_keep_working(family: Family) -> Result<()> {
-    let play = start(family, false, "match_client_address = false\n").await?;
+async fn an_older_routers_accounts_keep_working(flavor: Flavor) -> Result<()> {
+    let play = start(flavor, false, "match_client_address = false\n").await?;
     let accounts = [
         "CREATE USER app@'127.0.0.1' IDENTIFIED BY 'p'",
         "CREATE USER app@'127.0.1.2' IDENTIFIED BY 'p' ACCOUNT LOCK",

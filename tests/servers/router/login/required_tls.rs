@@ -10,27 +10,27 @@ use super::tls::restart_with;
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, ensure, http, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     requirements_apply_to_the_clients_own_connection,
     optional_tls_changes_no_requirement
 );
 
-async fn requirements_apply_to_the_clients_own_connection(family: Family) -> Result<()> {
-    Box::pin(requirements_apply(family, true)).await
+async fn requirements_apply_to_the_clients_own_connection(flavor: Flavor) -> Result<()> {
+    Box::pin(requirements_apply(flavor, true)).await
 }
 
 /// As by default, when the server is on another host.
-async fn optional_tls_changes_no_requirement(family: Family) -> Result<()> {
-    Box::pin(requirements_apply(family, false)).await
+async fn optional_tls_changes_no_requirement(flavor: Flavor) -> Result<()> {
+    Box::pin(requirements_apply(flavor, false)).await
 }
 
-async fn requirements_apply(family: Family, verifies: bool) -> Result<()> {
+async fn requirements_apply(flavor: Flavor, verifies: bool) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (cert, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
-    let play = start(family, verifies, &cert, &key).await?;
+    let play = start(flavor, verifies, &cert, &key).await?;
     let (listed, router) = (play.source()?, play.router()?);
     let unlisted = Server { user: "ann".to_owned(), ..listed.clone() };
     let mut admin = sql::connect(&listed).await?;
@@ -76,14 +76,14 @@ async fn requirements_apply(family: Family, verifies: bool) -> Result<()> {
 }
 
 /// One server, to which its agent and the router connect with TLS.
-async fn start(family: Family, verifies: bool, cert: &Path, key: &Path) -> Result<Playground> {
+async fn start(flavor: Flavor, verifies: bool, cert: &Path, key: &Path) -> Result<Playground> {
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
     std::fs::write(cert, own.cert.pem())?;
     std::fs::write(key, own.signing_key.serialize_pem())?;
     let files = [format!("ssl-cert={}", cert.display()), format!("ssl-key={}", key.display())];
     let mut arguments = vec!["--replicas", "0", "--witnesses", "1", "--routers", "1"];
     arguments.extend(files.iter().flat_map(|file| ["--server-option", file]));
-    let play = Playground::start_with(family, &arguments).await?;
+    let play = Playground::start_with(flavor, &arguments).await?;
     let mode = |key| match verifies {
         true => format!("{key} = \"verify-ca\"\n{key}_ca = {cert:?}\n"),
         false => format!("{key} = \"preferred\"\n"),

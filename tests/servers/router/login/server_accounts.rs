@@ -8,13 +8,13 @@ use crate::servers::router::clients::{mysql, run};
 use crate::support::operator::{self, SOON};
 use crate::support::playground::Server;
 use crate::support::{
-    Family, Playground, Result, compare, ensure, on_both_families, programs, sql, wait,
+    Flavor, Playground, Result, compare, ensure, on_both_flavors, programs, sql, wait,
 };
 
-on_both_families!(the_servers_decide_who_logs_in, a_changed_password_locks_no_account);
+on_both_flavors!(the_servers_decide_who_logs_in, a_changed_password_locks_no_account);
 
-async fn the_servers_decide_who_logs_in(family: Family) -> Result<()> {
-    let play = crate::servers::router::start(family).await?;
+async fn the_servers_decide_who_logs_in(flavor: Flavor) -> Result<()> {
+    let play = crate::servers::router::start(flavor).await?;
     let accounts = [
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY AUTO_INCREMENT)",
@@ -32,8 +32,8 @@ async fn the_servers_decide_who_logs_in(family: Family) -> Result<()> {
         refused(log_in(&play, user, password).await, &[1045, 1698])?;
     }
     ensure!(current_user(&mut log_in(&play, "nobody", "").await?).await? == "nobody@%");
-    the_command_line_client_logs_in(&play, family).await?;
-    if family == Family::Mariadb {
+    the_command_line_client_logs_in(&play, flavor).await?;
+    if flavor == Flavor::Mariadb {
         Box::pin(each_of_several_methods_admits(&play)).await?;
     }
 
@@ -65,8 +65,8 @@ async fn the_servers_decide_who_logs_in(family: Family) -> Result<()> {
 }
 
 /// Open sessions have the old password, and a replica that lags does not know the new one.
-async fn a_changed_password_locks_no_account(family: Family) -> Result<()> {
-    let play = crate::servers::router::start(family).await?;
+async fn a_changed_password_locks_no_account(flavor: Flavor) -> Result<()> {
+    let play = crate::servers::router::start(flavor).await?;
     let (source, replica) = (play.source()?, play.server("s2")?);
     let accounts = [
         "CREATE DATABASE d",
@@ -75,7 +75,7 @@ async fn a_changed_password_locks_no_account(family: Family) -> Result<()> {
         "GRANT ALL ON d.* TO ann",
     ];
     sql::run(&source, &accounts).await?;
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         sql::run(&source, &["ALTER USER ann FAILED_LOGIN_ATTEMPTS 4 PASSWORD_LOCK_TIME 1"]).await?;
     } else {
         for server in [&source, &replica] {
@@ -169,17 +169,17 @@ async fn each_of_several_methods_admits(play: &Playground) -> Result<()> {
     Ok(())
 }
 
-async fn the_command_line_client_logs_in(play: &Playground, family: Family) -> Result<()> {
+async fn the_command_line_client_logs_in(play: &Playground, flavor: Flavor) -> Result<()> {
     let router = play.router()?;
     for (user, tls) in [("with_tls", true), ("without_tls", false)] {
         sql::run(&play.source()?, &[&format!("CREATE USER {user} IDENTIFIED BY 'secret'")]).await?;
         for (password, expected) in [("-pwrong", "ERROR 1045"), ("-psecret", &format!("{user}@%"))]
         {
-            let (mut client, transport) = match (family, tls) {
-                (Family::Mysql, true) => (mysql()?, "--ssl-mode=REQUIRED"),
-                (Family::Mysql, false) => (mysql()?, "--ssl-mode=DISABLED --get-server-public-key"),
-                (Family::Mariadb, true) => (mariadb_11()?, "--ssl"),
-                (Family::Mariadb, false) => (mariadb_11()?, "--skip-ssl"),
+            let (mut client, transport) = match (flavor, tls) {
+                (Flavor::Mysql, true) => (mysql()?, "--ssl-mode=REQUIRED"),
+                (Flavor::Mysql, false) => (mysql()?, "--ssl-mode=DISABLED --get-server-public-key"),
+                (Flavor::Mariadb, true) => (mariadb_11()?, "--ssl"),
+                (Flavor::Mariadb, false) => (mariadb_11()?, "--skip-ssl"),
             };
             client.arg("--no-defaults").args(transport.split(' ')).args([
                 "--protocol=tcp",

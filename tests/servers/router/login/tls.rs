@@ -3,11 +3,11 @@
 use tokio::process::Command;
 
 use crate::servers::router::clients::{cache, mysql, run};
-use crate::support::{Context, Family, Playground, Result, Signal, ensure};
+use crate::support::{Context, Flavor, Playground, Result, Signal, ensure};
 
 /// The cluster has a router without `tls`. On MariaDB, version 11.8 is installed.
-pub async fn clients_connect_with_their_defaults(play: &Playground, family: Family) -> Result<()> {
-    all_connect(play, family).await.context("without router.tls")?;
+pub async fn clients_connect_with_their_defaults(play: &Playground, flavor: Flavor) -> Result<()> {
+    all_connect(play, flavor).await.context("without router.tls")?;
     let own = rcgen::generate_simple_self_signed(["router.invalid".to_owned()])?;
     let conf = play.dir().join("conf");
     std::fs::write(conf.join("router.pem"), own.cert.pem())?;
@@ -21,7 +21,7 @@ pub async fn clients_connect_with_their_defaults(play: &Playground, family: Fami
     ensure!(output.contains("SSL is required"), "with self_signed_tls = false: {output}");
 
     restart_with(play, "tls = { cert = \"router.pem\", key = \"router.key\" }\n").await?;
-    all_connect(play, family).await.context("with a self-signed certificate")
+    all_connect(play, flavor).await.context("with a self-signed certificate")
 }
 
 /// Adds a key to `[router]`, the file's last table.
@@ -32,10 +32,10 @@ pub async fn restart_with(play: &Playground, line: &str) -> Result<()> {
     play.restart("router-1").await
 }
 
-async fn all_connect(play: &Playground, family: Family) -> Result<()> {
+async fn all_connect(play: &Playground, flavor: Flavor) -> Result<()> {
     let router = play.router()?;
     let mut clients = vec![mysql()?];
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         clients.push(mariadb_11()?);
     }
     for mut client in clients {

@@ -17,11 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, bail, compare, ensure, http, on_both_families,
-    sql, wait,
+    Context, Flavor, Playground, Result, Signal, bail, compare, ensure, http, on_both_flavors, sql,
+    wait,
 };
 
-on_both_families!(
+on_both_flavors!(
     a_write_is_read_by_its_name,
     sessions_never_step_back_and_strong_reads_see_all,
     without_a_quorum_or_its_agent_nobody_answers_a_strong_read,
@@ -46,16 +46,16 @@ fn soon() -> Instant {
 }
 
 /// What the server's OK names, or everything that it has executed: the last of it is the last write.
-async fn last_write(conn: &mut Conn, family: Family) -> Result<String> {
-    let query = match family {
-        Family::Mariadb => "SELECT @@last_gtid",
-        Family::Mysql => "SELECT @@global.gtid_executed",
+async fn last_write(conn: &mut Conn, flavor: Flavor) -> Result<String> {
+    let query = match flavor {
+        Flavor::Mariadb => "SELECT @@last_gtid",
+        Flavor::Mysql => "SELECT @@global.gtid_executed",
     };
     conn.query_first(query).await?.context("no GTID")
 }
 
-async fn a_write_is_read_by_its_name(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn a_write_is_read_by_its_name(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let fleet = follow(&play)?;
     let target = fleet.source_by(soon()).await?;
     let source = play.source()?;
@@ -67,7 +67,7 @@ async fn a_write_is_read_by_its_name(family: Family) -> Result<()> {
     let mut conn = sql::connect(&source).await?;
     for id in 0..40_u64 {
         conn.query_drop(format!("INSERT INTO r.t VALUES ({id})")).await?;
-        let name = last_write(&mut conn, family).await?;
+        let name = last_write(&mut conn, flavor).await?;
         let token = fleet.written(name.as_bytes(), &target, soon()).await?;
         let need = Need::After(token.timestamp);
         // The source is chosen while both replicas lag.
@@ -93,11 +93,11 @@ async fn a_write_is_read_by_its_name(family: Family) -> Result<()> {
     ensure!(read_at.len() == 2 && !read_at.contains_key("s1"), "{read_at:?}");
 
     // A router that was not there when it was written asks the log, as others do over HTTP.
-    let name = last_write(&mut conn, family).await?;
+    let name = last_write(&mut conn, flavor).await?;
     let late = follow(&play)?;
     late.source_by(soon()).await?;
     let token = late.written(name.as_bytes(), &target, soon()).await?;
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         let answer = http::json(&source.agent.http, &format!("/v1/token?gtid={name}")).await?;
         ensure!(answer["token"] == token.to_string(), "{answer} for {name}");
     }
@@ -193,8 +193,8 @@ impl Reader<'_> {
     }
 }
 
-async fn sessions_never_step_back_and_strong_reads_see_all(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn sessions_never_step_back_and_strong_reads_see_all(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let fleet = follow(&play)?;
     fleet.source_by(soon()).await?;
     let counter = Counter::start(&play.source()?).await?;
@@ -238,8 +238,8 @@ async fn sessions_never_step_back_and_strong_reads_see_all(family: Family) -> Re
     play.end().await
 }
 
-async fn without_a_quorum_or_its_agent_nobody_answers_a_strong_read(family: Family) -> Result<()> {
-    let play = Playground::start(family).await?;
+async fn without_a_quorum_or_its_agent_nobody_answers_a_strong_read(flavor: Flavor) -> Result<()> {
+    let play = Playground::start(flavor).await?;
     let fleet = follow(&play)?;
     fleet.source_by(soon()).await?;
     sql::run(&play.source()?, TABLE).await?;

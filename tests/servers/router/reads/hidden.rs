@@ -10,10 +10,10 @@ use crate::servers::router::query::query;
 use crate::servers::router::{connect, start};
 use crate::servers::source::resume::waiting;
 use crate::support::{
-    Context, Family, Playground, Result, Signal, bail, compare, ensure, on_both_families, sql, wait,
+    Context, Flavor, Playground, Result, Signal, bail, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_families!(a_read_that_writes_is_never_repeated, what_a_call_leaves_is_known,);
+on_both_flavors!(a_read_that_writes_is_never_repeated, what_a_call_leaves_is_known,);
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -27,8 +27,8 @@ const VIEW: [&str; 4] = [
 const READ: &str = "SELECT one FROM h.w";
 
 /// The playground's user may write at replicas, whatever `read_only` says there.
-async fn a_read_that_writes_is_never_repeated(family: Family) -> Result<()> {
-    let play = Playground::start_with_witness(family, &["--routers", "1"]).await?;
+async fn a_read_that_writes_is_never_repeated(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with_witness(flavor, &["--routers", "1"]).await?;
     let (source, router) = (play.source()?, play.router()?);
     let mut conn = connect(&router).await?;
     for statement in VIEW {
@@ -88,8 +88,8 @@ const PROCEDURES: [&str; 8] = [
     "CREATE PROCEDURE h.begins() BEGIN START TRANSACTION; INSERT INTO h.t VALUES (1); CALL h.nothing(); END",
 ];
 
-async fn what_a_call_leaves_is_known(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn what_a_call_leaves_is_known(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let router = play.router()?;
     // MySQL counts every table that a session makes.
     sql::run(&play.source()?, &PROCEDURES).await?;

@@ -9,14 +9,14 @@ use super::tokens::status;
 use crate::servers::router::clients::{python, run, script};
 use crate::servers::router::connect;
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, compare, ensure, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, compare, ensure, sql, wait};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const START: &str = "START TRANSACTION READ ONLY";
 const COUNT: &str = "SELECT COUNT(*) FROM r.t";
 const ADD_ROW: &str = "INSERT INTO r.t VALUES ()";
 
-pub async fn transactions_run_on_the_replica(play: &Playground, family: Family) -> Result<()> {
+pub async fn transactions_run_on_the_replica(play: &Playground, flavor: Flavor) -> Result<()> {
     let setup = [
         "CREATE DATABASE r",
         "CREATE TABLE r.t (id INT AUTO_INCREMENT PRIMARY KEY)",
@@ -27,9 +27,9 @@ pub async fn transactions_run_on_the_replica(play: &Playground, family: Family) 
     compare::caught_up(play).await?;
     a_cursor_outlives_its_transaction(play).await.context("cursor")?;
     let replica = play.server("s2")?;
-    let logged = sql::binlog_end(&replica, family).await?;
+    let logged = sql::binlog_end(&replica, flavor).await?;
     every_form_keeps_one_snapshot(play).await.context("forms")?;
-    ensure!(sql::binlog_end(&replica, family).await? == logged, "the replica has logged something");
+    ensure!(sql::binlog_end(&replica, flavor).await? == logged, "the replica has logged something");
     boundaries_are_those_of_a_server(play).await.context("boundaries")?;
     a_statement_for_the_source_moves_the_transaction_or_fails(play).await.context("moves")?;
     a_lost_snapshot_is_reported(play).await.context("lost replica")

@@ -8,7 +8,7 @@ use super::tokens::status;
 use crate::servers::router::connect;
 use crate::servers::router::header::forged;
 use crate::support::operator::SOON;
-use crate::support::{Context, Family, Playground, Result, Signal, ensure, run, sql, wait};
+use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, run, sql, wait};
 
 async fn count(conn: &mut Conn, token: &str, own_hint: &str) -> Result<Option<usize>> {
     let own = format!("/* plimsoll: {own_hint} */");
@@ -22,9 +22,9 @@ async fn global_token(conn: &mut Conn) -> Result<String> {
 
 #[test]
 fn an_unusable_token_makes_a_read_strong_and_a_usable_one_needs_no_source() {
-    run(Family::Mariadb, async |family| {
+    run(Flavor::Mariadb, async |flavor| {
         let options = ["--replicas", "1", "--witnesses", "1", "--routers", "1"];
-        let play = Playground::start_with(family, &options).await?;
+        let play = Playground::start_with(flavor, &options).await?;
         let (source, router) = (play.source()?, play.router()?);
         sql::run(&source, &["CREATE DATABASE d", pools::TABLE]).await?;
         let old = global_token(&mut connect(&router).await?).await?;

@@ -5,9 +5,9 @@ use mysql_async::{Conn, Error};
 use plimsoll::router::statement::{Facts, Place, classify, harmless};
 
 use crate::support::playground::Server;
-use crate::support::{Context, Family, Playground, Result, ensure, on_both_families, sql};
+use crate::support::{Context, Flavor, Playground, Result, ensure, on_both_flavors, sql};
 
-on_both_families!(reads_run_where_nothing_is_written);
+on_both_flavors!(reads_run_where_nothing_is_written);
 
 /// What the cases read.
 const TABLES: [&str; 9] = [
@@ -27,8 +27,8 @@ const TABLES: [&str; 9] = [
 const NO_FUNCTION: [u16; 2] = [1305, 1630];
 
 /// An account that could write, but for `read_only`, runs every read; and what counts as harmless is built in.
-async fn reads_run_where_nothing_is_written(family: Family) -> Result<()> {
-    let play = Playground::start_with(family, &["--bare", "--replicas", "0"]).await?;
+async fn reads_run_where_nothing_is_written(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_with(flavor, &["--bare", "--replicas", "0"]).await?;
     let server = play.source()?;
     sql::run(&server, &TABLES).await?;
     sql::run(&server, &["SET GLOBAL read_only = 1"]).await?;
@@ -39,14 +39,14 @@ async fn reads_run_where_nothing_is_written(family: Family) -> Result<()> {
     ensure!(refused.is_err(), "the server writes");
 
     let mut wrong = Vec::new();
-    let reads = reads(family)?;
+    let reads = reads(flavor)?;
     ensure!(reads.len() > 90, "{} reads", reads.len());
     for read in reads {
         if let Err(error) = conn.query_drop(&read).await {
             wrong.push(format!("{read:?}: {error}"));
         }
     }
-    for name in harmless(own(family)) {
+    for name in harmless(own(flavor)) {
         if is_unknown(&mut conn, name).await? {
             wrong.push(format!("{name}() is not built in"));
         }
@@ -56,22 +56,22 @@ async fn reads_run_where_nothing_is_written(family: Family) -> Result<()> {
     play.end().await
 }
 
-fn own(family: Family) -> plimsoll::server::Family {
-    match family {
-        Family::Mariadb => plimsoll::server::Family::Mariadb,
-        Family::Mysql => plimsoll::server::Family::Mysql,
+fn own(flavor: Flavor) -> plimsoll::server::Flavor {
+    match flavor {
+        Flavor::Mariadb => plimsoll::server::Flavor::Mariadb,
+        Flavor::Mysql => plimsoll::server::Flavor::Mysql,
     }
 }
 
-/// The cases of this family that are reads, by their heading and by the router's own word.
-fn reads(family: Family) -> Result<Vec<String>> {
+/// The cases of this flavor that are reads, by their heading and by the router's own word.
+fn reads(flavor: Flavor) -> Result<Vec<String>> {
     let (mut reads, mut heading) = (Vec::new(), "");
     for line in include_str!("../../../../crates/router/src/statement/cases.txt").lines() {
         if let Some(verdict) = line.strip_prefix("== ") {
             heading = verdict;
-        } else if !line.is_empty() && (heading == "read" || heading == format!("read {family}")) {
+        } else if !line.is_empty() && (heading == "read" || heading == format!("read {flavor}")) {
             let read = line.replace("\\n", "\n").replace("\\t", "\t");
-            let verdict = classify(read.as_bytes(), &Facts::new(own(family))).context("a wish")?;
+            let verdict = classify(read.as_bytes(), &Facts::new(own(flavor))).context("a wish")?;
             ensure!(verdict.place == Place::Read, "{read:?} is no read");
             reads.push(read);
         }

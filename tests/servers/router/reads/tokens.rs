@@ -7,15 +7,15 @@ use super::{pools, read_only};
 use crate::servers::router::clients::{python, run, script};
 use crate::servers::router::{connect, idle, start_at_session_level};
 use crate::support::operator::SOON;
-use crate::support::{Context, Family, Playground, Result, ensure, on_both_families, wait};
+use crate::support::{Context, Flavor, Playground, Result, ensure, on_both_flavors, wait};
 
-on_both_families!(reads_see_writes_wherever_they_run, sessions_share_one_replica);
+on_both_flavors!(reads_see_writes_wherever_they_run, sessions_share_one_replica);
 
 const WRITES: u64 = 150;
 
-async fn reads_see_writes_wherever_they_run(family: Family) -> Result<()> {
+async fn reads_see_writes_wherever_they_run(flavor: Flavor) -> Result<()> {
     let play =
-        Playground::start_with(family, &["--routers", "1", "--consistency", "session"]).await?;
+        Playground::start_with(flavor, &["--routers", "1", "--consistency", "session"]).await?;
     let router = play.router()?;
     let mut writer = connect(&router).await?;
     let mut reader = connect(&router).await?;
@@ -91,10 +91,10 @@ pub async fn status(conn: &mut Conn, name: &str) -> Result<String> {
 }
 
 /// One cluster for all cases, which is most of their cost.
-async fn sessions_share_one_replica(family: Family) -> Result<()> {
-    let play = start_at_session_level(family).await?;
-    a_client_is_told_what_it_asked_for(&play, family).await?;
-    read_only::transactions_run_on_the_replica(&play, family).await?;
+async fn sessions_share_one_replica(flavor: Flavor) -> Result<()> {
+    let play = start_at_session_level(flavor).await?;
+    a_client_is_told_what_it_asked_for(&play, flavor).await?;
+    read_only::transactions_run_on_the_replica(&play, flavor).await?;
     idle::sessions_give_their_connections_back(&play).await?;
     idle::a_session_outlives_its_database(&play).await?;
     read_only::transactions_can_be_kept_on_the_source(&play).await?;
@@ -103,12 +103,12 @@ async fn sessions_share_one_replica(family: Family) -> Result<()> {
 }
 
 /// `told.py` prints what each OK packet says.
-async fn a_client_is_told_what_it_asked_for(play: &Playground, family: Family) -> Result<()> {
+async fn a_client_is_told_what_it_asked_for(play: &Playground, flavor: Flavor) -> Result<()> {
     let router = play.router()?;
     let by_name = "SET SESSION session_track_system_variables = 'autocommit,last_gtid'";
-    let ask = match family {
-        Family::Mysql => "SET SESSION session_track_gtids = OWN_GTID",
-        Family::Mariadb => by_name,
+    let ask = match flavor {
+        Flavor::Mysql => "SET SESSION session_track_gtids = OWN_GTID",
+        Flavor::Mariadb => by_name,
     };
     let statements = [
         "CREATE DATABASE k",
@@ -126,14 +126,14 @@ async fn a_client_is_told_what_it_asked_for(play: &Playground, family: Family) -
     let said = run(command, b"").await?;
     let lines: Vec<&str> = said.lines().collect();
     ensure!(lines.len() > statements.len(), "{said}");
-    let gtid: fn(&str) -> bool = match family {
+    let gtid: fn(&str) -> bool = match flavor {
         // That of a server: 36 letters and a number.
-        Family::Mysql => |line: &str| line.matches('-').count() >= 4,
-        Family::Mariadb => |line: &str| line.contains("last_gtid"),
+        Flavor::Mysql => |line: &str| line.matches('-').count() >= 4,
+        Flavor::Mariadb => |line: &str| line.contains("last_gtid"),
     };
     for (index, token, named) in [(2, false, false), (4, true, false), (6, false, true)] {
         let line = lines[index];
-        let token = token || index == 6 && family == Family::Mysql;
+        let token = token || index == 6 && flavor == Flavor::Mysql;
         ensure!(line.contains("plimsoll_timestamp") == token, "{}: {line}", statements[index]);
         ensure!(gtid(line) == named, "{}: {line}", statements[index]);
     }

@@ -7,9 +7,9 @@ use super::tokens::status;
 use crate::servers::router::{connect, start};
 use crate::support::operator::SOON;
 use crate::support::playground::Server;
-use crate::support::{Family, Result, compare, ensure, on_both_families, sql, wait};
+use crate::support::{Flavor, Result, compare, ensure, on_both_flavors, sql, wait};
 
-on_both_families!(a_view_answers_as_at_the_source);
+on_both_flavors!(a_view_answers_as_at_the_source);
 
 const SCHEMA: [&str; 8] = [
     "CREATE DATABASE d",
@@ -38,8 +38,8 @@ async fn at_replica(conn: &mut Conn, prefix: &str) -> Result<()> {
     .await
 }
 
-async fn a_view_answers_as_at_the_source(family: Family) -> Result<()> {
-    let play = start(family).await?;
+async fn a_view_answers_as_at_the_source(flavor: Flavor) -> Result<()> {
+    let play = start(flavor).await?;
     let source = play.source()?;
     sql::run(&source, &SCHEMA).await?;
     compare::caught_up(&play).await?;
@@ -79,7 +79,7 @@ async fn a_view_answers_as_at_the_source(family: Family) -> Result<()> {
         sql::run(&source, &[change]).await?;
         ensure!(read(&mut conn, view).await? == id, "{change}");
     }
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         virtual_columns_count_too(&mut conn, &source).await?;
     }
     play.end().await

@@ -14,7 +14,7 @@ use crate::servers::router::raw_client::Account;
 use crate::servers::router::{account, start_reference};
 use crate::support::operator::{SOON, promotable};
 use crate::support::playground::{PLIMSOLL, Server};
-use crate::support::{Family, Playground, Result, compare, ensure, sql, wait};
+use crate::support::{Flavor, Playground, Result, compare, ensure, sql, wait};
 
 /// Enough to share flushes and wake-ups.
 const LANES: usize = 4;
@@ -47,22 +47,22 @@ pub struct Cluster {
 
 impl Cluster {
     /// So many sessions can wait for one switchover.
-    pub async fn start(family: Family, sessions: usize) -> Result<Cluster> {
+    pub async fn start(flavor: Flavor, sessions: usize) -> Result<Cluster> {
         let program = std::env::var_os("PLIMSOLL_BIN").unwrap_or_else(|| PLIMSOLL.into());
         let arguments = [&["--replicas", "1", "--routers", "1"], &SERVER_OPTIONS[..]].concat();
         let (play, reference) = tokio::try_join!(
-            Playground::start_by(Command::new(program), family, &arguments),
-            start_reference(family, &SERVER_OPTIONS)
+            Playground::start_by(Command::new(program), flavor, &arguments),
+            start_reference(flavor, &SERVER_OPTIONS)
         )?;
         let tables: Vec<String> = (0..sessions).map(|number| format!("t{number}")).collect();
         let (source, server) = (play.source()?, reference.server("s1")?);
-        tokio::try_join!(create(&source, family, &tables), create(&server, family, &tables))?;
+        tokio::try_join!(create(&source, flavor, &tables), create(&server, flavor, &tables))?;
         compare::caught_up(&play).await?;
         let Server { host, port, user, password, .. } = server;
         let accounts = [account(&play.router()?), Account { host, port, user, password }];
         let mut lanes = Vec::new();
         for tables in tables.chunks(sessions.div_ceil(LANES)) {
-            lanes.push(Lane::open(family, &accounts, tables).await?);
+            lanes.push(Lane::open(flavor, &accounts, tables).await?);
         }
         Ok(Cluster { play, reference, lanes, roles: ["s1", "s2"], switchovers: 0 })
     }
@@ -124,7 +124,7 @@ impl Cluster {
     }
 }
 
-async fn create(server: &Server, family: Family, tables: &[String]) -> Result<()> {
+async fn create(server: &Server, flavor: Flavor, tables: &[String]) -> Result<()> {
     let columns =
         "(id BIGINT AUTO_INCREMENT PRIMARY KEY, v VARCHAR(8), n INT) STATS_PERSISTENT = 0";
     let tables = tables
@@ -134,7 +134,7 @@ async fn create(server: &Server, family: Family, tables: &[String]) -> Result<()
     let statements: Vec<&str> =
         OBJECTS.into_iter().chain(tables.iter().map(String::as_str)).collect();
     sql::run(server, &statements).await?;
-    as_an_application(server, family).await?;
+    as_an_application(server, flavor).await?;
     // A change of privileges empties MySQL's authentication cache, which the raw client needs.
     sql::run(server, &[]).await
 }

@@ -6,7 +6,7 @@ use mysql_common::constants::MariadbCapabilities;
 use super::sizes::CLASSIFIED_MAX;
 use super::step::{HANDLES, Sql, Step};
 use crate::servers::router::raw_client::{IN_TRANSACTION, Login, Packet, STATE_CHANGED, Text};
-use crate::support::Family;
+use crate::support::Flavor;
 
 /// Errors whose message contains a statement id.
 const WITH_STATEMENT_ID: [u16; 2] = [1243, 1421];
@@ -69,8 +69,8 @@ pub struct History {
 }
 
 impl History {
-    pub fn new(family: Family, login: Login) -> History {
-        let mariadb = family == Family::Mariadb;
+    pub fn new(flavor: Flavor, login: Login) -> History {
+        let mariadb = flavor == Flavor::Mariadb;
         let caches = login.mariadb.contains(MariadbCapabilities::MARIADB_CLIENT_CACHE_METADATA);
         History {
             mariadb,

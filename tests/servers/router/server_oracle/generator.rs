@@ -5,7 +5,7 @@ use mysql_common::constants::{CapabilityFlags as Flags, MariadbCapabilities as M
 use super::sizes;
 use super::step::{Execution, HANDLES, Sequence, Sql, Step};
 use crate::servers::router::raw_client::Login;
-use crate::support::Family;
+use crate::support::Flavor;
 use crate::support::random::Choices;
 
 const STATEMENTS: &str = include_str!("statements.txt");
@@ -37,14 +37,14 @@ const STATE_PROBE: &str = "SELECT @x, @y, IS_FREE_LOCK('{lock}'), @@sql_mode, \
     @@character_set_results, @@sql_select_limit, @@foreign_key_checks";
 
 pub struct Generator {
-    family: Family,
+    flavor: Flavor,
     /// The first is `[common]`.
     topics: Vec<Vec<Sql>>,
 }
 
 impl Generator {
-    pub fn new(family: Family) -> Generator {
-        let other = if family == Family::Mysql { "mariadb" } else { "mysql" };
+    pub fn new(flavor: Flavor) -> Generator {
+        let other = if flavor == Flavor::Mysql { "mariadb" } else { "mysql" };
         let mut topics: Vec<Vec<Sql>> = Vec::new();
         for line in STATEMENTS.lines().filter(|line| !line.starts_with('#')) {
             if line.starts_with('[') {
@@ -56,13 +56,13 @@ impl Generator {
                 topic.extend((!sql.is(other)).then_some(sql));
             }
         }
-        Generator { family, topics }
+        Generator { flavor, topics }
     }
 
     pub fn sequence(&self, seed: u64) -> Sequence {
         let mut draft = Draft {
             choices: Choices::from_seed(seed),
-            family: self.family,
+            flavor: self.flavor,
             topics: vec![&self.topics[0]],
             steps: Vec::new(),
             prepared: 0,
@@ -75,7 +75,7 @@ impl Generator {
             draft.topics.push(&self.topics[topic as usize]);
         }
         let login = draft.login();
-        draft.bulk = self.family == Family::Mariadb
+        draft.bulk = self.flavor == Flavor::Mariadb
             && login.mariadb.contains(MariadbFlags::MARIADB_CLIENT_STMT_BULK_OPERATIONS);
         let actions = draft.choices.pick(3..11);
         let switchover = draft.chance(25).then(|| draft.choices.pick(1..actions));
@@ -91,9 +91,9 @@ impl Generator {
         if draft.steps.iter().any(has_with) {
             draft.steps.retain(|step| !matches!(step, Step::FieldList));
         }
-        let isolation = match self.family {
-            Family::Mariadb => "@@tx_isolation, @@tx_read_only",
-            Family::Mysql => "@@transaction_isolation, @@transaction_read_only",
+        let isolation = match self.flavor {
+            Flavor::Mariadb => "@@tx_isolation, @@tx_read_only",
+            Flavor::Mysql => "@@transaction_isolation, @@transaction_read_only",
         };
         let probes = [READ_PROBE.to_owned(), format!("{STATE_PROBE}, {isolation}")];
         draft.steps.extend(probes.map(|probe| Step::Query(Sql::new(&probe))));
@@ -114,7 +114,7 @@ struct Handle {
 
 struct Draft<'a> {
     choices: Choices,
-    family: Family,
+    flavor: Flavor,
     topics: Vec<&'a [Sql]>,
     steps: Vec<Step>,
     /// How many prepares there were.
@@ -212,7 +212,7 @@ impl Draft<'_> {
         let (handle, sql) = (self.prepared % HANDLES, self.statement(true));
         self.prepared += 1;
         self.handles[handle] = Handle { fragile: sql.is("fragile"), ..Handle::default() };
-        if self.family == Family::Mariadb && self.chance(25) {
+        if self.flavor == Flavor::Mariadb && self.chance(25) {
             let execution = Execution { as_latest: true, ..self.execution(handle) };
             self.steps.extend([Step::Pipeline(2), Step::Prepare(handle, sql)]);
             return self.steps.push(Step::Execute(execution));
@@ -236,7 +236,7 @@ impl Draft<'_> {
 
     fn use_handle(&mut self, handle: usize) {
         let execution = self.execution(handle);
-        let (given, mariadb) = (self.handles[handle], self.family == Family::Mariadb);
+        let (given, mariadb) = (self.handles[handle], self.flavor == Flavor::Mariadb);
         let (long_data, fetch) = (Step::LongData(handle, 1), Step::Fetch(handle, 2));
         let steps = match self.choices.pick(0..20) {
             0..10 => vec![Step::Execute(execution)],

@@ -9,7 +9,7 @@ use super::lockstep::{Lockstep, Tally, first_difference};
 use super::session::Names;
 use super::step::Sequence;
 use crate::servers::router::raw_client::{Account, Login, Packet, RawClient};
-use crate::support::{Family, Result, ensure};
+use crate::support::{Flavor, Result, ensure};
 
 /// More ids than a sequence generates.
 const IDS_PER_SEQUENCE: u64 = 1000;
@@ -29,7 +29,7 @@ pub struct Running<'a> {
 }
 
 pub struct Lane {
-    family: Family,
+    flavor: Flavor,
     /// At the router, and at the reference server.
     accounts: [Account; 2],
     admins: [RawClient; 2],
@@ -43,14 +43,14 @@ pub struct Lane {
 }
 
 impl Lane {
-    pub async fn open(family: Family, accounts: &[Account; 2], tables: &[String]) -> Result<Lane> {
+    pub async fn open(flavor: Flavor, accounts: &[Account; 2], tables: &[String]) -> Result<Lane> {
         let flags =
             CapabilityFlags::CLIENT_MULTI_STATEMENTS | CapabilityFlags::CLIENT_MULTI_RESULTS;
         let (router, _) = RawClient::connect(&accounts[0], Login::with(flags)).await?;
         let (server, _) = RawClient::connect(&accounts[1], Login::with(flags)).await?;
         let free = tables.iter().map(|name| Table { name: name.clone(), pristine: None }).collect();
         Ok(Lane {
-            family,
+            flavor,
             accounts: accounts.clone(),
             admins: [router, server],
             free,
@@ -81,7 +81,7 @@ impl Lane {
             }
             let lock = format!("{}_{}", table.name, self.started);
             let names = Names { table: table.name.clone(), lock };
-            match Lockstep::open(self.family, &self.accounts, sequence, names).await {
+            match Lockstep::open(self.flavor, &self.accounts, sequence, names).await {
                 Ok(lockstep) => {
                     waiting.extend(self.advance(Running { index, table, lockstep }).await?)
                 }

@@ -9,7 +9,7 @@ use super::differences::{Difference, History};
 use super::session::{Names, Session};
 use super::step::{Sequence, Sql, Step};
 use crate::servers::router::raw_client::{Account, Packet, Reply, Sent, Text};
-use crate::support::{Context, Family, Result, bail, ensure};
+use crate::support::{Context, Flavor, Result, bail, ensure};
 
 /// A sequence that takes longer hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -51,7 +51,7 @@ pub struct Lockstep<'a> {
 
 impl<'a> Lockstep<'a> {
     pub async fn open(
-        family: Family,
+        flavor: Flavor,
         [router, server]: &[Account; 2],
         sequence: &'a Sequence,
         names: Names,
@@ -65,7 +65,7 @@ impl<'a> Lockstep<'a> {
             pending: VecDeque::new(),
             router,
             server,
-            history: History::new(family, sequence.login),
+            history: History::new(flavor, sequence.login),
             ended: false,
             tally: Tally::default(),
         })

@@ -22,7 +22,7 @@ use self::cluster::Cluster;
 use self::generator::Generator;
 use self::shrink::{Failure, shrink};
 use self::step::Sequence;
-use crate::support::{Context, Family, Result, ensure, run_within};
+use crate::support::{Context, Flavor, Result, ensure, run_within};
 
 const SHORT_RUN: u64 = 200;
 /// Sequences between two progress lines. About 200 of them wait for one switchover.
@@ -37,28 +37,28 @@ const ACCEPTED: [&str; 8] =
 
 #[test]
 fn replies_agree_on_mariadb() {
-    run_within(WITHIN, Family::Mariadb, replies_agree);
+    run_within(WITHIN, Flavor::Mariadb, replies_agree);
 }
 
 #[test]
 fn replies_agree_on_mysql() {
-    run_within(WITHIN, Family::Mysql, replies_agree);
+    run_within(WITHIN, Flavor::Mysql, replies_agree);
 }
 
 fn variable(name: &str) -> Result<Option<u64>> {
     std::env::var(name).ok().map(|text| text.parse().context(name.to_owned())).transpose()
 }
 
-async fn replies_agree(family: Family) -> Result<()> {
+async fn replies_agree(flavor: Flavor) -> Result<()> {
     let seed = variable("PLIMSOLL_TEST_SEED")?;
     let count = variable("PLIMSOLL_TEST_SEQUENCES")?.unwrap_or(seed.map_or(SHORT_RUN, |_| 1));
-    let (first, generator) = (seed.unwrap_or(0), Generator::new(family));
+    let (first, generator) = (seed.unwrap_or(0), Generator::new(flavor));
     let sessions = if count > BATCH { 240 } else { 32 };
-    let mut cluster = Cluster::start(family, sessions).await?;
+    let mut cluster = Cluster::start(flavor, sessions).await?;
     let mut failures = Vec::new();
     if first == 0 && count > 1 {
         failures = failed(&mut cluster, &sizes::fixed(count > SHORT_RUN)).await?;
-        println!("{family}: boundary sizes, {} failed", failures.len());
+        println!("{flavor}: boundary sizes, {} failed", failures.len());
     }
     let began = Instant::now();
     for from in (0..count).step_by(BATCH as usize) {
@@ -67,7 +67,7 @@ async fn replies_agree(family: Family) -> Result<()> {
         let sequences: Vec<Sequence> = seeds.map(|seed| generator.sequence(seed)).collect();
         failures.extend(failed(&mut cluster, &sequences).await?);
         println!(
-            "{family}: {done} sequences from seed {first}, {} failed, {} commands, {} switchovers, {:.0?}",
+            "{flavor}: {done} sequences from seed {first}, {} failed, {} commands, {} switchovers, {:.0?}",
             failures.len(),
             cluster.tally().commands,
             cluster.switchovers,
@@ -78,14 +78,14 @@ async fn replies_agree(family: Family) -> Result<()> {
         }
     }
     let (tally, used_replica, total) = (cluster.tally(), cluster.used_replica(), failures.len());
-    println!("{family}: {tally:?}");
+    println!("{flavor}: {tally:?}");
     let mut kinds = BTreeSet::new();
     let kind = |how: &str| how.replace(char::is_numeric, "").chars().take(150).collect::<String>();
     failures.retain(|(_, how)| kinds.insert(kind(how)));
     // Shrinking takes many switchovers, so the default run leaves it to the run that repeats a seed.
     failures.truncate(if seed.is_some() { FAILURES_MAX } else { 0 });
     for (sequence, how) in shrink(&mut cluster, failures).await? {
-        println!("{family}, {}, shrunk:\n{sequence}{how}\n", sequence.name);
+        println!("{flavor}, {}, shrunk:\n{sequence}{how}\n", sequence.name);
     }
     cluster.end().await?;
     ensure!(total == 0, "{total} sequences failed; their seeds and steps are printed above");

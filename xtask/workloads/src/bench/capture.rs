@@ -13,7 +13,7 @@ use super::report::{Aim, Report};
 use super::{Bench, ours};
 use crate::bench::load::data;
 use crate::bench::peers::native;
-use crate::cluster::{Cluster, Family, Server};
+use crate::cluster::{Cluster, Flavor, Server};
 use xtask::servers;
 
 const OURS: &str = "ours";
@@ -29,20 +29,20 @@ const SMALL_BYTES: &str = "log bytes / binlog bytes, one small commit at a time"
 pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     let mut arguments = bench.server_options();
     arguments.extend(["--bare", "--replicas", "0"]);
-    let cluster = Cluster::start(bench.family, &arguments).await?;
+    let cluster = Cluster::start(bench.flavor, &arguments).await?;
     let source = cluster.source()?;
     report.server_version(Cluster::text(&source, "SELECT VERSION()").await?);
     ours::start_at_earliest(&cluster)?;
     ours::tolerate_nothing(&cluster)?;
     println!("making the binlog");
     let transactions =
-        data::fill(bench.family, &source, bench.size(500_000_000, 20_000_000)).await?;
-    let (_, bytes) = native::binlog_end(bench.family, &source).await?;
+        data::fill(bench.flavor, &source, bench.size(500_000_000, 20_000_000)).await?;
+    let (_, bytes) = native::binlog_end(bench.flavor, &source).await?;
     report.add("every side", "binlog", "MB", bytes as f64 / 1e6);
     report.add("every side", "transactions", "", transactions.iter().sum::<u64>() as f64);
-    let peer = match bench.family {
-        Family::Mariadb => "mariadb-binlog",
-        Family::Mysql => "mysqlbinlog",
+    let peer = match bench.flavor {
+        Flavor::Mariadb => "mariadb-binlog",
+        Flavor::Mysql => "mysqlbinlog",
     };
     for run in 1..=bench.runs {
         println!("run {run} of {}", bench.runs);
@@ -51,7 +51,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
             small_commits(bench, &cluster, report).await?;
         }
         ours::forget(&cluster).await?;
-        let seconds = copy(bench.family, &source, &cluster.home().join("copy"), bytes).await?;
+        let seconds = copy(bench.flavor, &source, &cluster.home().join("copy"), bytes).await?;
         report.add(peer, RATE, "MB/s", bytes as f64 / 1e6 / seconds.as_secs_f64());
     }
     cluster.end().await?;
@@ -67,7 +67,7 @@ async fn our_run(bench: Bench, cluster: &Cluster, bytes: u64, report: &mut Repor
     settle();
     let source = cluster.source()?;
     let began = Instant::now();
-    let captured = ours::captured(bench.family, &source);
+    let captured = ours::captured(bench.flavor, &source);
     let (started, captured) = tokio::join!(cluster.restart("s1-agent"), captured);
     let seconds = began.elapsed().as_secs_f64();
     started?;
@@ -86,7 +86,7 @@ async fn small_commits(bench: Bench, cluster: &Cluster, report: &mut Report) -> 
     let create = format!("CREATE TABLE {}.one (id INT PRIMARY KEY, v BIGINT)", data::SCHEMA);
     Cluster::run(&source, &create).await?;
     Cluster::run(&source, &format!("INSERT INTO {}.one VALUES (1, 0)", data::SCHEMA)).await?;
-    let (_, before) = native::binlog_end(bench.family, &source).await?;
+    let (_, before) = native::binlog_end(bench.flavor, &source).await?;
     let log_before = ours::log_bytes(&source)?;
     let mut conn = Cluster::connect(&source).await?;
     let update = conn.prep(format!("UPDATE {}.one SET v = v + 1", data::SCHEMA)).await?;
@@ -94,25 +94,25 @@ async fn small_commits(bench: Bench, cluster: &Cluster, report: &mut Report) -> 
         conn.exec_drop(&update, ()).await?;
     }
     conn.disconnect().await?;
-    let (_, after) = native::binlog_end(bench.family, &source).await?;
+    let (_, after) = native::binlog_end(bench.flavor, &source).await?;
     let grown = ours::log_bytes(&source)? - log_before;
     report.add(OURS, SMALL_BYTES, "x", grown as f64 / (after - before) as f64);
     Ok(())
 }
 
 /// The peer: the binlog's files as they are, into `folder`.
-async fn copy(family: Family, source: &Server, folder: &Path, bytes: u64) -> Result<Duration> {
+async fn copy(flavor: Flavor, source: &Server, folder: &Path, bytes: u64) -> Result<Duration> {
     let Server { host, port, user, password, .. } = source;
-    let mut command: tokio::process::Command = match family {
-        Family::Mariadb => std::process::Command::new("mariadb-binlog"),
-        Family::Mysql => servers::mysql_client("mysqlbinlog")?,
+    let mut command: tokio::process::Command = match flavor {
+        Flavor::Mariadb => std::process::Command::new("mariadb-binlog"),
+        Flavor::Mysql => servers::mysql_client("mysqlbinlog")?,
     }
     .into();
     command.args(["--no-defaults", "--read-from-remote-server", "--raw", "--to-last-log"]);
-    match family {
-        Family::Mariadb => command.arg("--skip-ssl"),
+    match flavor {
+        Flavor::Mariadb => command.arg("--skip-ssl"),
         // No side pays for encryption.
-        Family::Mysql => command.args(["--ssl-mode=DISABLED", "--get-server-public-key"]),
+        Flavor::Mysql => command.args(["--ssl-mode=DISABLED", "--get-server-public-key"]),
     };
     command.arg(format!("--host={host}")).arg(format!("--port={port}"));
     command.arg(format!("--user={user}")).arg(format!("--password={password}"));

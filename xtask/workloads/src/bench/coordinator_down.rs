@@ -23,7 +23,7 @@ const SOON: Duration = Duration::from_secs(60);
 /// # Errors
 /// Commits stop, or the coordinator does not come back.
 pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
-    let cluster = Cluster::start(bench.family, &[]).await?;
+    let cluster = Cluster::start(bench.flavor, &[]).await?;
     let source = cluster.source()?;
     report.server_version(Cluster::text(&source, "SELECT VERSION()").await?);
     writers::create(&source).await?;

@@ -17,7 +17,7 @@ use super::report::{Aim, Report};
 use super::side::all_caught_up;
 use crate::bench::load::writers::{self, Book, Writers};
 use crate::bench::peers::group::Group;
-use crate::cluster::{Cluster, Family};
+use crate::cluster::{Cluster, Flavor};
 use plimsoll_driver::{Signal, send};
 
 const OURS: &str = "ours";
@@ -36,7 +36,7 @@ pub(super) const PAUSE: Duration = Duration::from_secs(5);
 /// Nobody took over, or an old source did not come back.
 pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     ours(bench, report).await?;
-    if bench.family == Family::Mysql {
+    if bench.flavor == Flavor::Mysql {
         group(bench, report).await?;
         report.compare(WRITABLE, OURS, GROUP, Aim::None)?;
     }
@@ -49,7 +49,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
 }
 
 async fn ours(bench: Bench, report: &mut Report) -> Result<()> {
-    let cluster = Cluster::start(bench.family, &["--routers", "1"]).await?;
+    let cluster = Cluster::start(bench.flavor, &["--routers", "1"]).await?;
     let writers = Writers::at_router(&cluster, report).await?;
     for run in 1..=bench.runs {
         let old = cluster.source()?;

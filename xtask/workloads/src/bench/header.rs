@@ -25,7 +25,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     let mut delays = Delays::build()?;
     let mut arguments = bench.server_options();
     arguments.extend(["--routers", "1", "--promote", "manual"]);
-    let cluster = Cluster::start_with(bench.family, &arguments, &delays.environment()).await?;
+    let cluster = Cluster::start_with(bench.flavor, &arguments, &delays.environment()).await?;
     fill(&cluster.source()?).await?;
     let token = Cluster::token(&cluster.source()?).await?;
     measure(bench, &cluster, &token, "one read, loopback", report).await?;

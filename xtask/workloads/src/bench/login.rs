@@ -80,7 +80,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
 
 async fn start(bench: Bench, program: &Path, setting: &str) -> Result<Cluster> {
     let arguments = ["--replicas", "0", "--witnesses", "1", "--routers", "1"];
-    let cluster = Cluster::start_of(program, bench.family, &arguments, &[]).await?;
+    let cluster = Cluster::start_of(program, bench.flavor, &arguments, &[]).await?;
     Cluster::run(&cluster.source()?, "CREATE USER app IDENTIFIED BY 'a-password'").await?;
     let settings = format!("\n{setting}users =");
     edit(&cluster, "router-1.toml", |text| text.replace("\nusers =", &settings))?;

@@ -1,6 +1,6 @@
 //! `cargo xtask bench`: figures of ours and of the server's own replication, in one run.
 //!
-//! In: which bench, a server family, how many runs. Out: a table, and JSON with every single figure.
+//! In: which bench, a server flavor, how many runs. Out: a table, and JSON with every single figure.
 //! The sides take turns (A B A B …), each on fresh servers with the same options, and each must prove
 //! that it did the work: the replicas equal the source at the end.
 //!
@@ -46,7 +46,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail, ensure};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cluster::Family;
+use crate::cluster::Flavor;
 use machine::Machine;
 use report::Report;
 use xtask::servers;
@@ -105,9 +105,9 @@ enum What {
 pub struct Args {
     #[arg(value_enum)]
     what: What,
-    /// Server family; if not given, MariaDB, and for `log` MySQL, whose own compression it is beside.
+    /// Server flavor; if not given, MariaDB, and for `log` MySQL, whose own compression it is beside.
     #[arg(long, value_enum)]
-    server: Option<Family>,
+    server: Option<Flavor>,
     /// How often each side is measured; what is shown is the median. Default: 5, or 3 for `postgres-source`.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
     runs: Option<u32>,
@@ -145,7 +145,7 @@ pub struct Args {
 /// What every bench needs to know.
 #[derive(Debug, Clone, Copy)]
 struct Bench {
-    family: Family,
+    flavor: Flavor,
     runs: u32,
     quick: bool,
     /// The whole host is lost, not the server alone.
@@ -161,13 +161,13 @@ impl Bench {
     /// The options of every server on every side: room enough that neither the buffer pool nor the
     /// redo log decides, and no binlog of the replica's own on either side.
     fn server_options(self) -> Vec<&'static str> {
-        let redo = match self.family {
-            Family::Mariadb => "innodb_log_file_size=512M",
-            Family::Mysql => "innodb_redo_log_capacity=512M",
+        let redo = match self.flavor {
+            Flavor::Mariadb => "innodb_log_file_size=512M",
+            Flavor::Mysql => "innodb_redo_log_capacity=512M",
         };
-        let no_own_binlog = match self.family {
-            Family::Mariadb => "log_slave_updates=OFF",
-            Family::Mysql => "log_replica_updates=OFF",
+        let no_own_binlog = match self.flavor {
+            Flavor::Mariadb => "log_slave_updates=OFF",
+            Flavor::Mysql => "log_replica_updates=OFF",
         };
         let mut options = Vec::new();
         for line in ["innodb_buffer_pool_size=512M", redo, no_own_binlog] {
@@ -211,28 +211,28 @@ pub fn run(args: &Args) -> Result<()> {
         !args.scale_options.are_given() || args.what == What::Scale,
         "--dimension, --size and --postgresql are for `bench scale`"
     );
-    let family = match (args.what, args.server) {
-        (What::Router, Some(Family::Mariadb)) if args.targets => {
+    let flavor = match (args.what, args.server) {
+        (What::Router, Some(Flavor::Mariadb)) if args.targets => {
             bail!("MySQL Router needs MySQL: leave --server away")
         }
-        (What::Router, None) if args.targets => Family::Mysql,
+        (What::Router, None) if args.targets => Flavor::Mysql,
         (What::PostgresSource, Some(_)) => {
             bail!("`bench postgres-source` takes no --server; use --postgres-version")
         }
-        (What::Log, Some(Family::Mariadb)) => bail!("`bench log` needs MySQL: leave --server away"),
-        (What::Log, _) => Family::Mysql,
-        (_, family) => family.unwrap_or(Family::Mariadb),
+        (What::Log, Some(Flavor::Mariadb)) => bail!("`bench log` needs MySQL: leave --server away"),
+        (What::Log, _) => Flavor::Mysql,
+        (_, flavor) => flavor.unwrap_or(Flavor::Mariadb),
     };
     // Without the tests' browser and client libraries. Each benchmark installs its own peers.
     servers::install(servers::Mysql::NotNow)?;
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         servers::installer(servers::Source::Mysql)?()?;
     }
     let runs = match args.what {
         What::PostgresSource => args.runs.unwrap_or(3),
         _ => args.runs.or(args.kills).unwrap_or(5),
     };
-    let bench = Bench { family, runs, quick: args.quick, host: args.host };
+    let bench = Bench { flavor, runs, quick: args.quick, host: args.host };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.context("start the runtime")?;
     // On this thread: the clusters end with the thread that starts them.

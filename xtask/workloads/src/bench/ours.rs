@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::bench::peers::native;
-use crate::cluster::{Cluster, Family, Server, get, program};
+use crate::cluster::{Cluster, Flavor, Server, get, program};
 
 /// The applier holds this lock. While a benchmark does, the agent receives the log and applies nothing.
 pub const APPLIER_LOCK: &str = "'plimsoll.applier'";
@@ -75,8 +75,8 @@ pub async fn forget(cluster: &Cluster) -> Result<()> {
 ///
 /// # Errors
 /// It has not in time; says what the agent says.
-pub async fn captured(family: Family, source: &Server) -> Result<()> {
-    let (file, offset) = native::binlog_end(family, source).await?;
+pub async fn captured(flavor: Flavor, source: &Server) -> Result<()> {
+    let (file, offset) = native::binlog_end(flavor, source).await?;
     let until = Instant::now() + CAPTURE_MAX;
     loop {
         // Refused until it is up.

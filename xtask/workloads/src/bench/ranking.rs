@@ -37,7 +37,7 @@ struct Trial {
 /// # Errors
 /// Nobody took over, or an old source did not come back.
 pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
-    let cluster = Cluster::start(bench.family, &["--routers", "1", "--promote", "manual"]).await?;
+    let cluster = Cluster::start(bench.flavor, &["--routers", "1", "--promote", "manual"]).await?;
     let writers = Writers::at_router(&cluster, report).await?;
     for run in 1..=bench.runs {
         println!("run {run} of {}", bench.runs);

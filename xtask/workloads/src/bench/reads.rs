@@ -15,7 +15,7 @@ use super::Bench;
 use super::report::{Aim, Report};
 use super::side::{Running, Side};
 use crate::bench::load::clients::{ROW_BYTES, ROWS, Way, fill, point_time, points};
-use crate::cluster::{Cluster, Family, Server};
+use crate::cluster::{Cluster, Flavor, Server};
 
 const OURS: &str = "ours";
 const NATIVE: &str = "native, waiting for the GTID";
@@ -90,7 +90,7 @@ pub async fn targets(bench: Bench, report: &mut Report) -> Result<()> {
 async fn start_ours(bench: Bench, report: &mut Report) -> Result<Cluster> {
     let mut arguments = bench.server_options();
     arguments.extend(["--routers", "1", "--durability", "quorum"]);
-    let cluster = Cluster::start(bench.family, &arguments).await?;
+    let cluster = Cluster::start(bench.flavor, &arguments).await?;
     let source = cluster.source()?;
     report.server_version(Cluster::text(&source, "SELECT VERSION()").await?);
     fill(&source).await?;
@@ -159,7 +159,7 @@ async fn native_writes(
     let mut conn = Cluster::connect(&source).await?;
     let mut there = Cluster::connect(&replica).await?;
     let (mut names, mut times) =
-        (Names::after_last(bench.family, &source).await?, Times::default());
+        (Names::after_last(bench.flavor, &source).await?, Times::default());
     let until = Instant::now() + during;
     while Instant::now() < until {
         let began = Instant::now();
@@ -172,7 +172,7 @@ async fn native_writes(
     }
     conn.disconnect().await?;
     there.disconnect().await?;
-    let next = Names::after_last(bench.family, &source).await?;
+    let next = Names::after_last(bench.flavor, &source).await?;
     ensure!(next.number == names.number, "somebody else has written");
     times.report(report, NATIVE)
 }
@@ -225,7 +225,7 @@ impl Times {
 /// What the source will call its next transactions. The only writer knows it without asking, as a client does
 /// whose library tells it (the protocol's session tracking).
 struct Names {
-    family: Family,
+    flavor: Flavor,
     /// All but the number.
     origin: String,
     /// Of the last transaction.
@@ -233,10 +233,10 @@ struct Names {
 }
 
 impl Names {
-    async fn after_last(family: Family, source: &Server) -> Result<Names> {
-        let (ask, sign) = match family {
-            Family::Mariadb => ("SELECT @@GLOBAL.gtid_binlog_pos", '-'),
-            Family::Mysql => ("SELECT @@GLOBAL.gtid_executed", ':'),
+    async fn after_last(flavor: Flavor, source: &Server) -> Result<Names> {
+        let (ask, sign) = match flavor {
+            Flavor::Mariadb => ("SELECT @@GLOBAL.gtid_binlog_pos", '-'),
+            Flavor::Mysql => ("SELECT @@GLOBAL.gtid_executed", ':'),
         };
         let last = Cluster::text(source, ask).await?;
         let Some((origin, numbers)) = last.rsplit_once(sign).filter(|_| !last.contains(',')) else {
@@ -244,16 +244,16 @@ impl Names {
         };
         let number = numbers.rsplit('-').next().unwrap_or_default().parse();
         let number = number.with_context(|| format!("no number in {last:?}"))?;
-        Ok(Names { family, origin: origin.to_owned(), number })
+        Ok(Names { flavor, origin: origin.to_owned(), number })
     }
 
     /// Has a replica wait for the next transaction.
     fn wait(&mut self) -> String {
         self.number += 1;
         let (origin, number) = (&self.origin, self.number);
-        match self.family {
-            Family::Mariadb => format!("SELECT MASTER_GTID_WAIT('{origin}-{number}', 10)"),
-            Family::Mysql => format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{origin}:{number}', 10)"),
+        match self.flavor {
+            Flavor::Mariadb => format!("SELECT MASTER_GTID_WAIT('{origin}-{number}', 10)"),
+            Flavor::Mysql => format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{origin}:{number}', 10)"),
         }
     }
 }

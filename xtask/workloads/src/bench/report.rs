@@ -23,7 +23,8 @@ pub enum Aim {
 #[derive(Debug, Serialize)]
 pub struct Report {
     bench: &'static str,
-    family: &'static str,
+    #[serde(rename = "family")]
+    flavor: &'static str,
     server_version: String,
     runs: u32,
     /// Small sizes, whose figures mean nothing.
@@ -55,7 +56,7 @@ impl Report {
     pub fn new(bench: &'static str, of: Bench, machine: Machine) -> Report {
         Report {
             bench,
-            family: of.family.name(),
+            flavor: of.flavor.name(),
             server_version: String::new(),
             runs: of.runs,
             quick: of.quick,
@@ -67,7 +68,7 @@ impl Report {
 
     /// For a benchmark whose source is neither MySQL nor MariaDB.
     pub fn engine(&mut self, name: &'static str) {
-        self.family = name;
+        self.flavor = name;
     }
 
     /// As the server names itself.
@@ -181,8 +182,8 @@ impl Report {
 
 impl Display for Report {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        let Report { bench, family, server_version, runs, .. } = self;
-        writeln!(out, "{bench}, {family} {server_version}, {runs} runs")?;
+        let Report { bench, flavor, server_version, runs, .. } = self;
+        writeln!(out, "{bench}, {flavor} {server_version}, {runs} runs")?;
         writeln!(out, "{}", self.machine)?;
         if self.quick {
             writeln!(out, "small sizes (--quick): these figures mean nothing")?;
@@ -252,7 +253,7 @@ mod tests {
     fn ratios_are_of_medians() {
         let machine = Machine::describe().expect("a machine");
         let bench =
-            Bench { family: crate::cluster::Family::Mysql, runs: 3, quick: false, host: false };
+            Bench { flavor: crate::cluster::Flavor::Mysql, runs: 3, quick: false, host: false };
         let mut report = Report::new("commit", bench, machine);
         for (ours, peer) in [(10.0, 9.0), (90.0, 4.0), (12.0, 4.0)] {
             report.add("ours", "tps", "tps", ours);

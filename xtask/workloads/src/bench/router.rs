@@ -15,7 +15,7 @@ use crate::bench::load::clients::{
     ROW_BYTES, ROWS, Way, fill, load, point_rate, point_time, points,
 };
 use crate::bench::peers::mysql_router::MysqlRouter;
-use crate::cluster::{Cluster, Family};
+use crate::cluster::{Cluster, Flavor};
 use xtask::shell::Root;
 
 const CLIENTS: [usize; 3] = [1, 16, 64];
@@ -34,13 +34,13 @@ pub async fn run(bench: Bench, targets: bool, report: &mut Report) -> Result<()>
     // Its own connections, and those that come through both routers.
     arguments.extend(["--server-option", "max_connections=500"]);
     arguments.extend(["--replicas", "0", "--witnesses", "1", "--routers", "1"]);
-    let cluster = Cluster::start(bench.family, &arguments).await?;
+    let cluster = Cluster::start(bench.flavor, &arguments).await?;
     let source = cluster.source()?;
     report.server_version(Cluster::text(&source, "SELECT VERSION()").await?);
     fill(&source).await?;
-    let peer = match bench.family {
-        Family::Mysql => Some(MysqlRouter::start(Root::find(), cluster.home(), source.port)?),
-        Family::Mariadb => None,
+    let peer = match bench.flavor {
+        Flavor::Mysql => Some(MysqlRouter::start(Root::find(), cluster.home(), source.port)?),
+        Flavor::Mariadb => None,
     };
     let ours = Way::new(OURS, &source, cluster.router()?.port, None);
     // From now on every read has an acknowledged write to see.

@@ -13,7 +13,7 @@ use super::Bench;
 use super::ours::peak_memory;
 use super::report::{Aim, Report};
 use super::side::{ours_caught_up, same_rows};
-use crate::cluster::{Cluster, Family, Server};
+use crate::cluster::{Cluster, Flavor, Server};
 
 const OURS: &str = "ours";
 const DUMP: &str = "mariadb-dump | mariadb";
@@ -40,9 +40,9 @@ const THREADS: &str = "4";
 /// # Errors
 /// A side fails, or its copy is incomplete.
 pub async fn run(bench: Bench, megabytes: u64, report: &mut Report) -> Result<()> {
-    let peers: &[&str] = match bench.family {
-        Family::Mariadb => &[DUMP, MYDUMPER],
-        Family::Mysql => &[],
+    let peers: &[&str] = match bench.flavor {
+        Flavor::Mariadb => &[DUMP, MYDUMPER],
+        Flavor::Mysql => &[],
     };
     if !peers.is_empty() {
         servers::install_packages(&["mydumper"])?;
@@ -53,7 +53,7 @@ pub async fn run(bench: Bench, megabytes: u64, report: &mut Report) -> Result<()
     {
         let arguments =
             [&bench.server_options()[..], &["--replicas", "1", "--witnesses", "1"]].concat();
-        let cluster = Cluster::start(bench.family, &arguments).await?;
+        let cluster = Cluster::start(bench.flavor, &arguments).await?;
         report.server_version(Cluster::text(&cluster.source()?, "SELECT VERSION()").await?);
         println!("generating {TABLES} tables of {rows} rows");
         generate(&cluster.source()?, rows).await?;

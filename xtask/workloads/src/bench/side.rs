@@ -100,10 +100,10 @@ impl Side {
             Side::Released => xtask::released::build_optimized(self.name())?,
             _ => program(),
         };
-        let cluster = Cluster::start_of(&program, bench.family, &arguments, environment).await?;
+        let cluster = Cluster::start_of(&program, bench.flavor, &arguments, environment).await?;
         let running = Running { side: self, bench, cluster };
         if let Some(how) = self.follow(workers) {
-            native::follow(bench.family, &running.source()?, &running.replicas()?, how).await?;
+            native::follow(bench.flavor, &running.source()?, &running.replicas()?, how).await?;
         }
         Ok(running)
     }
@@ -151,7 +151,7 @@ impl Running {
                 Side::Ours | Side::Unencrypted | Side::Released | Side::QuorumDurability => {
                     ours_caught_up(&source, &replica).await?
                 }
-                _ => native::caught_up(self.bench.family, &source, &replica, CATCH_UP_MAX).await?,
+                _ => native::caught_up(self.bench.flavor, &source, &replica, CATCH_UP_MAX).await?,
             }
         }
         Ok(began.elapsed())
@@ -178,7 +178,7 @@ impl Running {
         if matches!(self.side, Side::Alone | Side::Asynchronous) {
             return Ok(());
         }
-        let (yes, no) = native::acknowledged(self.bench.family, &self.source()?).await?;
+        let (yes, no) = native::acknowledged(self.bench.flavor, &self.source()?).await?;
         let name = self.side.name();
         ensure!(yes > 0, "{name}: no COMMIT waited for an acknowledgement");
         ensure!(no == 0, "{name}: {no} COMMITs went without an acknowledgement");

@@ -33,7 +33,7 @@ const SLOW: &str = "s3";
 /// # Errors
 /// A rule is refused, or commits stop.
 pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
-    let cluster = Cluster::start(bench.family, &["--witnesses", "2"]).await?;
+    let cluster = Cluster::start(bench.flavor, &["--witnesses", "2"]).await?;
     let source = cluster.source()?;
     report.server_version(Cluster::text(&source, "SELECT VERSION()").await?);
     writers::create(&source).await?;

@@ -23,7 +23,7 @@ const SOON: Duration = Duration::from_secs(60);
 /// # Errors
 /// The source does not hand over.
 pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
-    let cluster = Cluster::start(bench.family, &["--routers", "1"]).await?;
+    let cluster = Cluster::start(bench.flavor, &["--routers", "1"]).await?;
     let writers = Writers::at_router(&cluster, report).await?;
     let began = Instant::now();
     for run in 1..=bench.runs {

@@ -71,7 +71,7 @@ async fn one(bench: Bench, report: &mut Report, side: &'static str, servers: usi
     let (witnesses, servers) = (servers.max(2) - 1, servers.to_string());
     let witnesses = witnesses.to_string();
     let arguments = ["--replicas", "0", "--witnesses", &witnesses, "--timestamps", &servers];
-    let cluster = Cluster::start(bench.family, &arguments).await?;
+    let cluster = Cluster::start(bench.flavor, &arguments).await?;
     let seconds = bench.size(3, 1);
     for clients in CLIENTS {
         let found = measure(&cluster, clients, 1, seconds).await?;

@@ -1,6 +1,6 @@
 //! `cargo xtask demo`: a story of about a minute on real servers, with real figures and checks.
 //!
-//! In: a server family. Out: text on the screen, and failure if a single check does not hold.
+//! In: a server flavor. Out: text on the screen, and failure if a single check does not hold.
 
 mod header;
 mod load;
@@ -29,8 +29,8 @@ pub fn run(args: &Args) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let mut screen = screen::Screen::new();
     let runtime = runtime.context("start the runtime")?;
-    match args.server.family() {
-        Some(family) => runtime.block_on(story::tell(&mut screen, family))?,
+    match args.server.flavor() {
+        Some(flavor) => runtime.block_on(story::tell(&mut screen, flavor))?,
         None => runtime.block_on(postgres_source::tell(&mut screen))?,
     }
     match screen.failures() {

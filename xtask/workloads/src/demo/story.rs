@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use super::load::{self, Work};
 use super::screen::{Screen, count, time};
 use super::{header, postgres};
-use crate::cluster::{Cluster, Family, Server};
+use crate::cluster::{Cluster, Flavor, Server};
 use crate::session::Address;
 use plimsoll_driver::Signal;
 
@@ -28,11 +28,11 @@ pub struct Story<'s> {
 }
 
 /// Tells it.
-pub async fn tell(screen: &mut Screen, family: Family) -> Result<()> {
+pub async fn tell(screen: &mut Screen, flavor: Flavor) -> Result<()> {
     screen.chapter("A cluster: a source, two replicas, a PostgreSQL replica, an agent beside each");
     let began = Instant::now();
-    let cluster = Cluster::start(family, &["--routers", "2", "--postgres-replicas", "1"]).await?;
-    let mut story = Story::begin(screen, cluster, family.name(), began).await?;
+    let cluster = Cluster::start(flavor, &["--routers", "2", "--postgres-replicas", "1"]).await?;
+    let mut story = Story::begin(screen, cluster, flavor.name(), began).await?;
     story.quorum_and_tokens().await?;
     header::show(story.screen, &story.cluster).await?;
     story

@@ -1,7 +1,7 @@
 //! Keeps the server starting as its role and the mode require, whichever host a command has run on.
 
 use plimsoll_mysql::server::startup::{self, Startup};
-use plimsoll_mysql::server::{Error, Family, Session};
+use plimsoll_mysql::server::{Error, Flavor, Session};
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 
@@ -20,8 +20,8 @@ pub(crate) async fn store(server: &ServerConfig, wanted: Startup) -> Result<(), 
 }
 
 /// The alarm for a protected source that is known to ignore what is stored.
-pub(crate) async fn check(server: &ServerConfig, family: Family) -> Option<Coded> {
-    let path = server.option_file.as_ref().filter(|_| family == Family::Mariadb)?;
+pub(crate) async fn check(server: &ServerConfig, flavor: Flavor) -> Option<Coded> {
+    let path = server.option_file.as_ref().filter(|_| flavor == Flavor::Mariadb)?;
     let text = tokio::fs::read_to_string(path).await.ok()?;
     let why = format!(
         "the server would restart writable, because {} lacks Plimsoll's init_file: run `plimsoll protect on` as root on its host",

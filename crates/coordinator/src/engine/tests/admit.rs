@@ -10,9 +10,9 @@ const MYSQL: Option<&str> = None;
 
 impl Rig {
     /// The reply.
-    fn register_server(&mut self, index: usize, family: Option<&str>) -> String {
-        let family = family.map(str::to_owned);
-        let server = Some(ServerAddress { host: "db".to_owned(), port: 1, family, uuid: None });
+    fn register_server(&mut self, index: usize, flavor: Option<&str>) -> String {
+        let flavor = flavor.map(str::to_owned);
+        let server = Some(ServerAddress { host: "db".to_owned(), port: 1, flavor, uuid: None });
         let commands = self.register_with(Registration { server, ..registration(index, 1, None) });
         commands.into_iter().find(|command| command != "save").unwrap()
     }
@@ -67,6 +67,6 @@ fn a_mysql_cluster_keeps_its_format_and_refuses_a_postgres_server() {
 #[test]
 fn before_the_first_epoch_a_source_may_be_reconfigured_for_postgres() {
     let mut rig = Rig::new(1, 1);
-    assert_eq!([MYSQL, POSTGRES].map(|family| rig.register_server(0, family)), ["registered"; 2]);
+    assert_eq!([MYSQL, POSTGRES].map(|flavor| rig.register_server(0, flavor)), ["registered"; 2]);
     assert_eq!(rig.engine.state().log_format, LogFormat::WAL);
 }

@@ -69,7 +69,7 @@ fn a_server_on_loopback_is_registered_under_its_agents_host() {
         let server = plimsoll_replication::report::ServerAddress {
             host: host.to_owned(),
             port: 3306,
-            family: None,
+            flavor: None,
             uuid: None,
         };
         rig.register_with(Registration { server: Some(server), ..registration(1, 1, None) });

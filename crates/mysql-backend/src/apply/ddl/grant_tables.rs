@@ -7,7 +7,7 @@
 //! - MariaDB does not write a changed grant option to `mysql.proxies_priv`.
 //! - MariaDB's roles: see [`role_mappings`].
 
-use plimsoll_mysql::server::{Error, Family, Row, Session, quote, text};
+use plimsoll_mysql::server::{Error, Flavor, Row, Session, quote, text};
 use plimsoll_mysql::sql::quoted;
 
 use super::role_mappings;
@@ -144,7 +144,7 @@ async fn proxy_corrections(session: &mut Session) -> Result<Vec<Correction>, Err
 /// Has the server read its grant tables again. The session must not write to the binlog.
 pub async fn flush(session: &mut Session) -> Result<(), Error> {
     let mut corrections = routine_corrections(session).await?;
-    let is_mariadb = session.family() == Family::Mariadb;
+    let is_mariadb = session.flavor() == Flavor::Mariadb;
     if is_mariadb {
         corrections.extend(proxy_corrections(session).await?);
         corrections.extend(role_mappings::corrections(session).await?);

@@ -1,7 +1,7 @@
 //! What a statement leaves in the grant tables because of who ran it: the grantor, and the privileges of a
 //! routine's creator. Both steps can be repeated after a crash, and neither reaches the binlog.
 
-use plimsoll_mysql::server::{Error, Family, Row, Session, quote, text};
+use plimsoll_mysql::server::{Error, Flavor, Row, Session, quote, text};
 use plimsoll_mysql::sql::quoted;
 
 use super::charset::Charset;
@@ -86,7 +86,7 @@ impl Routine {
     ) -> Result<Option<Routine>, Error> {
         let kind = ROUTINES.into_iter().find(|kind| statement.does(&["CREATE"], &[kind]));
         let (Some(kind), Some(definer)) = (kind, &statement.definer) else { return Ok(None) };
-        let creator = match invoker.filter(|_| statement.family == Family::Mysql) {
+        let creator = match invoker.filter(|_| statement.flavor == Flavor::Mysql) {
             Some(invoker) => invoker.clone(),
             // A role gets no privileges.
             None if definer.len() != 3 => return Ok(None),
@@ -153,13 +153,13 @@ impl Routine {
              ORDER BY Host={host} DESC,Db={database} DESC,LENGTH(Db) DESC,User DESC LIMIT 1"
         );
         held.extend(session.rows(own).await?);
-        let roles = match session.family() {
-            Family::Mariadb => {
+        let roles = match session.flavor() {
+            Flavor::Mariadb => {
                 "SELECT User,Host FROM mysql.global_priv WHERE User='PUBLIC' AND Host='' \
                  UNION SELECT Role,h FROM mysql.roles_mapping JOIN roles ON User=u AND Host=h"
                     .to_owned()
             }
-            Family::Mysql => format!(
+            Flavor::Mysql => format!(
                 "SELECT DEFAULT_ROLE_USER,DEFAULT_ROLE_HOST FROM mysql.default_roles \
                  WHERE USER={user} AND HOST={host} \
                  UNION SELECT FROM_USER,FROM_HOST FROM mysql.role_edges \

@@ -1,6 +1,6 @@
 //! Compares a statement's error number here with the one logged at the source, as native appliers do. Pure.
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use crate::apply::sql::statement::Statement;
 
@@ -22,19 +22,19 @@ pub fn was_interrupted(expected: u16) -> bool {
 }
 
 /// Whether the statement ended as at the source. Success is 0.
-pub fn agrees(expected: u16, found: u16, family: Family) -> bool {
+pub fn agrees(expected: u16, found: u16, flavor: Flavor) -> bool {
     if CONCURRENCY.contains(&expected) {
         return found == 0;
     }
     let duplicate = DUPLICATE.contains(&found) || found == AUTO_INCREMENT_RANGE;
     let equivalent = DUPLICATE.contains(&expected) && duplicate
         || (expected, found) == (UNKNOWN_TABLE, IS_A_VIEW);
-    expected == found || family == Family::Mariadb && equivalent
+    expected == found || flavor == Flavor::Mariadb && equivalent
 }
 
 /// Whether a missing table is no error. MariaDB logs a DROP that met one as if it had not.
 pub fn ignores_missing_tables(statement: &Statement<'_>, expected: u16) -> bool {
-    let lenient = statement.family == Family::Mariadb || statement.has_modifier("TEMPORARY");
+    let lenient = statement.flavor == Flavor::Mariadb || statement.has_modifier("TEMPORARY");
     expected == 0 && lenient && statement.does(&["DROP"], &["TABLE", "TABLES", "SEQUENCE"])
 }
 
@@ -42,7 +42,7 @@ pub fn ignores_missing_tables(statement: &Statement<'_>, expected: u16) -> bool 
 /// the source has accepted the rows. ALTER IGNORE needs the checks, because it deletes the rows that fail them.
 pub fn skips_check_constraints(statement: &Statement<'_>, expected: u16) -> bool {
     let alters = statement.does(&["ALTER"], &["TABLE"]) && !statement.has_modifier("IGNORE");
-    expected == 0 && statement.family == Family::Mariadb && alters
+    expected == 0 && statement.flavor == Flavor::Mariadb && alters
 }
 
 /// Whether a repeated account statement failed only because its first run had done that part.
@@ -66,7 +66,7 @@ mod tests {
             (1205, 1205, false, false),
         ] {
             let agree =
-                [Family::Mariadb, Family::Mysql].map(|family| agrees(expected, found, family));
+                [Flavor::Mariadb, Flavor::Mysql].map(|flavor| agrees(expected, found, flavor));
             assert_eq!(agree, [on_mariadb, on_mysql], "{expected} and {found}");
         }
     }

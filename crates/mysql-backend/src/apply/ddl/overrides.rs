@@ -5,7 +5,7 @@
 
 pub mod objects;
 
-use plimsoll_mysql::server::{Error, Family, Session, quote, text};
+use plimsoll_mysql::server::{Error, Flavor, Session, quote, text};
 
 use super::role_mappings::{ADMIN_ROLE, EMPTY_ROLE};
 use super::{default_database, grant_tables};
@@ -48,8 +48,8 @@ impl Override {
 
     /// The override for an error that the server raises before the statement has any effect.
     pub fn for_error(statement: &Statement<'_>, number: u16) -> Option<Override> {
-        match (number, statement.granted(), statement.family) {
-            (ACCESS_DENIED, Some(Granted::Role(_)), Family::Mariadb) => Some(Override::RoleAdmin),
+        match (number, statement.granted(), statement.flavor) {
+            (ACCESS_DENIED, Some(Granted::Role(_)), Flavor::Mariadb) => Some(Override::RoleAdmin),
             (ACCESS_DENIED, Some(Granted::Proxy), _) => Some(Override::Proxy),
             (UNSAFE_ROUTINE, ..) => Some(Override::FunctionCreators),
             _ => None,
@@ -136,7 +136,7 @@ pub async fn refuses_hashes(
 ) -> Result<bool, Error> {
     let sets_password = statement.does(&["SET"], &["PASSWORD"])
         || (statement.verb..statement.len()).any(|at| statement.is(at, &["IDENTIFIED"]));
-    if statement.family != Family::Mariadb || !statement.is_about_accounts() || !sets_password {
+    if statement.flavor != Flavor::Mariadb || !statement.is_about_accounts() || !sets_password {
         return Ok(false);
     }
     let sql = "SELECT 1 FROM information_schema.PLUGINS \

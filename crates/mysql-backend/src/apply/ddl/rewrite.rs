@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use plimsoll_mysql::server::{Family, quote_name};
+use plimsoll_mysql::server::{Flavor, quote_name};
 
 use crate::apply::sql::statement::{Granted, Statement};
 
@@ -39,8 +39,8 @@ pub(crate) struct Rewrite {
 type Edit = (Range<usize>, Vec<u8>);
 
 /// An event's invoker as SQL. On MariaDB one without a host is a role.
-pub(crate) fn account((user, host): (&[u8], &[u8]), family: Family) -> Vec<u8> {
-    match host.is_empty() && family == Family::Mariadb {
+pub(crate) fn account((user, host): (&[u8], &[u8]), flavor: Flavor) -> Vec<u8> {
+    match host.is_empty() && flavor == Flavor::Mariadb {
         true => quote_name(user),
         false => [quote_name(user), quote_name(host)].join(&b'@'),
     }
@@ -60,7 +60,7 @@ pub(crate) fn comment(statement: &Statement<'_>) -> &'static str {
     let recovered = statement.does(&["ALTER"], &["TABLE"])
         || statement.does(&["CREATE", "DROP"], &["INDEX"])
         || statement.does(&["DROP"], &["TRIGGER"]);
-    if recovered && statement.family == Family::Mariadb { APPLIER_COMMENT } else { "" }
+    if recovered && statement.flavor == Flavor::Mariadb { APPLIER_COMMENT } else { "" }
 }
 
 impl Rewrite {
@@ -106,7 +106,7 @@ fn after(statement: &Statement<'_>, token: usize, text: Vec<u8>) -> Edit {
 /// MariaDB accepts and ignores IDENTIFIED in ALTER USER CURRENT_USER, but not for a named account. Returns the end of
 /// such a clause at `start`, or `start`.
 fn ignored_authentication_end(statement: &Statement<'_>, start: usize) -> usize {
-    let alters = statement.family == Family::Mariadb && statement.does(&["ALTER"], &["USER"]);
+    let alters = statement.flavor == Flavor::Mariadb && statement.does(&["ALTER"], &["USER"]);
     if !alters || !statement.is(start, &["IDENTIFIED"]) {
         return start;
     }
@@ -136,7 +136,7 @@ fn name_invoker(statement: &Statement<'_>, invoker: &[u8]) -> Vec<Edit> {
     if statement.does(&["ALTER"], &["EVENT"]) && statement.definer.is_none() {
         edits.push(after(statement, statement.verb, [b" DEFINER=", invoker].concat()));
     }
-    if statement.family == Family::Mariadb
+    if statement.flavor == Flavor::Mariadb
         && statement.does(&["CREATE"], &["ROLE"])
         && statement.find(statement.object, &["WITH"]).is_none()
     {
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn the_invoker_is_named() {
-        let invoker = Some(account((b"u", b"h"), Family::Mariadb));
+        let invoker = Some(account((b"u", b"h"), Flavor::Mariadb));
         check(
             &Rewrite { invoker, ..Rewrite::default() },
             &[
@@ -183,7 +183,7 @@ mod tests {
                 "drop user 'current_user', `current_user`, a@current_user",
             ],
         );
-        assert_eq!(account((b"r", b""), Family::Mariadb), b"`r`");
+        assert_eq!(account((b"r", b""), Flavor::Mariadb), b"`r`");
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::lexer::{Lexer, Token};
-use plimsoll_mysql::server::{Family, Session, quote_bytes};
+use plimsoll_mysql::server::{Flavor, Session, quote_bytes};
 
 use crate::apply::Error;
 use crate::apply::sql::statement::Statement;
@@ -14,8 +14,8 @@ const STORED_PROGRAMS: [&str; 5] = ["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT",
 const SYNTAX_ERROR: u16 = 1064;
 
 /// For a statement that cannot contain others.
-pub fn check_dml(text: &[u8], vars: &StatusVars<'_>, family: Family) -> Result<(), Error> {
-    let mut tokens = Lexer::in_session(text, vars, family);
+pub fn check_dml(text: &[u8], vars: &StatusVars<'_>, flavor: Flavor) -> Result<(), Error> {
+    let mut tokens = Lexer::in_session(text, vars, flavor);
     let several = text.contains(&b';')
         && tokens.any(|token| token == Token::Symbol(b';'))
         && tokens.any(|token| !matches!(token, Token::Comment(_)));
@@ -30,7 +30,7 @@ pub async fn check(
     vars: &StatusVars<'_>,
     text: &[u8],
 ) -> Result<(), Error> {
-    let Err(several) = check_dml(text, vars, statement.family) else { return Ok(()) };
+    let Err(several) = check_dml(text, vars, statement.flavor) else { return Ok(()) };
     // Only the server's parser knows where a program's body ends, and PREPARE accepts a single statement.
     if statement.does(&["CREATE", "ALTER"], &STORED_PROGRAMS) {
         session.execute(format!("SET @plimsoll_text={}", quote_bytes(text))).await?;
@@ -52,8 +52,8 @@ mod tests {
     fn a_string_can_end_early_under_another_sql_mode() {
         let sql = br"INSERT INTO t VALUES ('x\'); DROP TABLE u; -- ')";
         let mode = |bits| StatusVars { sql_mode: Some(bits), ..StatusVars::default() };
-        assert!(check_dml(sql, &mode(0), Family::Mariadb).is_ok());
-        assert!(check_dml(sql, &mode(1 << 20), Family::Mariadb).is_err());
-        assert!(check_dml(b"DO f(); -- done", &mode(0), Family::Mysql).is_ok());
+        assert!(check_dml(sql, &mode(0), Flavor::Mariadb).is_ok());
+        assert!(check_dml(sql, &mode(1 << 20), Flavor::Mariadb).is_err());
+        assert!(check_dml(b"DO f(); -- done", &mode(0), Flavor::Mysql).is_ok());
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use plimsoll_mysql::binlog::{Event, GtidState, MariadbGtidList, QueryEvent, StatusVars};
 use plimsoll_mysql::server::data_directory::DataDirectory;
-use plimsoll_mysql::server::{self, Family, quote_name, scheduled_events};
+use plimsoll_mysql::server::{self, Flavor, quote_name, scheduled_events};
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_replication::report::LongTransaction;
 use wal::{Gtid, TransactionClass};
@@ -68,8 +68,8 @@ impl Worker<'_> {
         let done = Box::pin(done).await;
         if let Some(ddl) = changes.statement.as_ref().and_then(|event| self.read(event).ok()) {
             let summary = ddl.statement.ddl(&String::from_utf8_lossy(ddl.query.database));
-            let family = self.session.family();
-            if self.parts.views.note(family, ddl.query.text, summary, ddl.charset.is_utf8()) {
+            let flavor = self.session.flavor();
+            if self.parts.views.note(flavor, ddl.query.text, summary, ddl.charset.is_utf8()) {
                 self.parts.shown.views_changed();
             }
         }
@@ -102,7 +102,7 @@ impl Worker<'_> {
                 self.intent.take_if(|intent| intent.lsn == mark.lsn);
                 return self.rows_after_intent(mark, apply).await;
             };
-            let statement = Statement::new(remainder, &ddl.vars, self.session.family());
+            let statement = Statement::new(remainder, &ddl.vars, self.session.flavor());
             let query = QueryEvent { error_code: 0, ..ddl.query };
             return self.apply_ddl(mark, apply, Ddl { statement, query, ..ddl }).await;
         }
@@ -115,7 +115,7 @@ impl Worker<'_> {
     fn read<'a>(&self, event: &'a Event) -> Result<Ddl<'a>, Error> {
         let query = QueryEvent::decode(event.body(self.format.checksum)?)?;
         let vars = query.session()?;
-        let statement = Statement::new(query.text, &vars, self.session.family());
+        let statement = Statement::new(query.text, &vars, self.session.flavor());
         let uses_database = statement.uses_database(event.header.flags.0);
         let (seconds, charset) = (event.header.timestamp, Charset::of(&vars));
         Ok(Ddl { query, vars, seconds, uses_database, charset, statement, repeated: false })
@@ -161,7 +161,7 @@ impl Worker<'_> {
         // MySQL logs a CREATE ... IF NOT EXISTS that has created nothing.
         if let Some(new) = &routine
             && !ddl.repeated
-            && self.session.family() == Family::Mysql
+            && self.session.flavor() == Flavor::Mysql
             && new.exists(&mut self.session).await?
         {
             routine = None;
@@ -281,7 +281,7 @@ impl Worker<'_> {
     /// Whether a statement that has changed the catalog may have been cut short, and can be repeated.
     async fn may_be_partial(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<bool, Error> {
         let statement = &ddl.statement;
-        if self.session.family() == Family::Mysql {
+        if self.session.flavor() == Flavor::Mysql {
             return Ok(rewrite::is_drop(statement) && !statement.is_about_accounts());
         }
         // A statement that has reached the binlog is complete.
@@ -331,7 +331,7 @@ impl Worker<'_> {
         let found = failed.as_ref().and_then(server::Error::number).unwrap_or(0);
         let repeats = ddl.repeated && (found == 0 || outcome::is_already_done(statement, found));
         match failed {
-            _ if repeats || outcome::agrees(expected, found, statement.family) => Ok(()),
+            _ if repeats || outcome::agrees(expected, found, statement.flavor) => Ok(()),
             Some(error) => Err(error.into()),
             None => Err(Error::ExpectedError { expected, found: "none".to_owned() }),
         }
@@ -369,19 +369,19 @@ impl Worker<'_> {
 
     /// Makes the session what the statement's was, and returns what the text must make up for.
     async fn enter_context(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<Rewrite, Error> {
-        let (session, family) = (&mut self.session, ddl.statement.family);
+        let (session, flavor) = (&mut self.session, ddl.statement.flavor);
         let lenient = outcome::ignores_missing_tables(&ddl.statement, ddl.query.error_code);
         let mut rewrite = Rewrite { if_exists: ddl.repeated || lenient, ..Rewrite::default() };
         if let Some(invoker) = ddl.vars.invoker {
-            let invoker = rewrite::account(invoker, family);
+            let invoker = rewrite::account(invoker, flavor);
             rewrite.invoker = Some(ddl.charset.encode(session, invoker).await?);
         }
         if ddl.uses_database && !default_database::select(session, ddl.query.database).await? {
             let database = quote_name(ddl.query.database);
             rewrite.missing_database = Some(ddl.charset.encode(session, database).await?);
         }
-        let set = context::statement(&ddl.vars, ddl.seconds, family);
-        let mut all = vec![format!("{set},{}", context::on_replica(&ddl.vars, family))];
+        let set = context::statement(&ddl.vars, ddl.seconds, flavor);
+        let mut all = vec![format!("{set},{}", context::on_replica(&ddl.vars, flavor))];
         if outcome::skips_check_constraints(&ddl.statement, ddl.query.error_code) {
             all.push("SET check_constraint_checks=0".to_owned());
         }
@@ -391,7 +391,7 @@ impl Worker<'_> {
             .await?;
         if self.parts.options.replica_binlog {
             session.execute(log_as(apply.origin.gtid.as_ref()).join(";")).await?;
-        } else if family == Family::Mysql {
+        } else if flavor == Flavor::Mysql {
             session.execute("SET gtid_next='AUTOMATIC'").await?;
         }
         Ok(rewrite)
@@ -399,13 +399,13 @@ impl Worker<'_> {
 
     /// Back to the session for rows, whose work has no GTID and no binlog.
     async fn leave_context(&mut self, ddl: &Ddl<'_>, rewrite: &Rewrite) -> Result<(), Error> {
-        let family = self.session.family();
-        let unlogged = match (self.parts.options.replica_binlog, family) {
-            (true, Family::Mysql) => "SET gtid_next='AUTOMATIC';SET sql_log_bin=0;",
-            (true, Family::Mariadb) => "SET sql_log_bin=0;",
+        let flavor = self.session.flavor();
+        let unlogged = match (self.parts.options.replica_binlog, flavor) {
+            (true, Flavor::Mysql) => "SET gtid_next='AUTOMATIC';SET sql_log_bin=0;",
+            (true, Flavor::Mariadb) => "SET sql_log_bin=0;",
             (false, _) => "",
         };
-        self.session.execute(format!("{unlogged}{}", context::reset(&ddl.vars, family))).await?;
+        self.session.execute(format!("{unlogged}{}", context::reset(&ddl.vars, flavor))).await?;
         if rewrite.missing_database.is_some() {
             default_database::drop_placeholder(&mut self.session).await?;
         }
@@ -416,7 +416,7 @@ impl Worker<'_> {
     pub async fn finish(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
         // DDL that crash recovery has completed is logged under the server's own GTID.
         if let Some(gtid) =
-            self.logged_as(apply).filter(|_| self.session.family() == Family::Mariadb)
+            self.logged_as(apply).filter(|_| self.session.flavor() == Flavor::Mariadb)
         {
             log_empty(&mut self.session, gtid).await?;
         }
@@ -441,7 +441,7 @@ impl Worker<'_> {
         ddl: &Ddl<'_>,
     ) -> Result<(), Error> {
         let fresh = self.enter_ddl(mark, Step::CreateSelect, apply, ddl).await?;
-        if self.session.family() == Family::Mysql {
+        if self.session.flavor() == Flavor::Mysql {
             if fresh {
                 self.create_in_group(apply, ddl).await?;
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_node::cluster::ErrorClass;
 use wal::TransactionClass;
 
@@ -251,9 +251,9 @@ impl Worker<'_> {
         }
         let mut all = log_as(applies.first().and_then(|apply| apply.origin.gtid.as_ref()));
         all.extend(begin);
-        let end = match self.session.family() {
-            Family::Mysql => "COMMIT;SET gtid_next='AUTOMATIC';SET sql_log_bin=0",
-            Family::Mariadb => "COMMIT;SET sql_log_bin=0",
+        let end = match self.session.flavor() {
+            Flavor::Mysql => "COMMIT;SET gtid_next='AUTOMATIC';SET sql_log_bin=0",
+            Flavor::Mariadb => "COMMIT;SET sql_log_bin=0",
         };
         (all, end)
     }

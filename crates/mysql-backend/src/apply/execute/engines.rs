@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::server::{Family, Session, quote};
+use plimsoll_mysql::server::{Flavor, Session, quote};
 
 use crate::apply::Error;
 use crate::apply::table_name::TableName;
@@ -59,7 +59,7 @@ impl Engines {
         unknown.sort();
         unknown.dedup();
         // MariaDB looks one name up directly, but lists every database's directory for several.
-        let at_once = if session.family() == Family::Mariadb { 1 } else { ASKED_MAX };
+        let at_once = if session.flavor() == Flavor::Mariadb { 1 } else { ASKED_MAX };
         for some in unknown.chunks(at_once) {
             let mut others = ask(session, some).await?;
             for &table in some {

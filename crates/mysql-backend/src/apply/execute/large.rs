@@ -87,7 +87,7 @@ impl Worker<'_> {
     /// The source never committed what was begun.
     pub async fn abandon(&mut self) -> Result<(), Error> {
         let sql = match self.parts.options.replica_binlog {
-            true => &format!("ROLLBACK;{}", stop_logging(self.session.family())),
+            true => &format!("ROLLBACK;{}", stop_logging(self.session.flavor())),
             false => "ROLLBACK",
         };
         self.session.execute_unbounded(sql).await?;

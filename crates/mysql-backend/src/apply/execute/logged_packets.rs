@@ -3,7 +3,7 @@
 //! A BINLOG statement must be the last of its packet, so a transaction takes at least one. It commits by autocommit, or
 //! with a COMMIT at the head of the next packet.
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::engines::Engines;
 use crate::apply::plan::changes::Changes;
@@ -14,7 +14,7 @@ use crate::gtids::server::log_as;
 const COMMIT: &str = "COMMIT;";
 
 pub struct Encoder {
-    family: Family,
+    flavor: Flavor,
     /// A failure is retried in this session, which must know what has committed. So COMMIT is a packet of its own.
     retries: bool,
     checksum: bool,
@@ -26,8 +26,8 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    pub fn new(family: Family, retries: bool, checksum: bool, limit: PacketLimit) -> Encoder {
-        Encoder { family, retries, checksum, limit, named: Vec::new(), open: false }
+    pub fn new(flavor: Flavor, retries: bool, checksum: bool, limit: PacketLimit) -> Encoder {
+        Encoder { flavor, retries, checksum, limit, named: Vec::new(), open: false }
     }
 
     /// When their first statement has succeeded, the transaction before this one is committed.
@@ -39,7 +39,7 @@ impl Encoder {
         self.named = named;
         let Changes { parts, tables, .. } = &apply.changes;
         // Under autocommit, MySQL neither logs nor releases the GTID of a BINLOG statement that changes no row.
-        if self.family == Family::Mariadb
+        if self.flavor == Flavor::Mariadb
             && !self.retries
             && tables.iter().all(|table| engines.rolls_back(table))
             && let Some(packet) = packet::one_statement(&head, parts, self.checksum, self.limit)
@@ -54,7 +54,7 @@ impl Encoder {
 
     /// The packet after the last transaction's.
     pub fn end(mut self) -> String {
-        [self.commit(), stop_logging(self.family)].concat()
+        [self.commit(), stop_logging(self.flavor)].concat()
     }
 
     fn commit(&mut self) -> &'static str {
@@ -62,9 +62,9 @@ impl Encoder {
     }
 }
 
-pub fn stop_logging(family: Family) -> &'static str {
-    match family {
-        Family::Mysql => "SET gtid_next='AUTOMATIC';SET sql_log_bin=0",
-        Family::Mariadb => "SET sql_log_bin=0",
+pub fn stop_logging(flavor: Flavor) -> &'static str {
+    match flavor {
+        Flavor::Mysql => "SET gtid_next='AUTOMATIC';SET sql_log_bin=0",
+        Flavor::Mariadb => "SET sql_log_bin=0",
     }
 }

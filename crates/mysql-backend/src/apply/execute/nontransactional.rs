@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family};
+use plimsoll_mysql::server::{self, Flavor};
 use plimsoll_node::cluster::ErrorClass;
 use tokio_util::sync::CancellationToken;
 
@@ -147,7 +147,7 @@ impl Worker<'_> {
         let changes = &apply.changes;
         let logged = self.parts.options.replica_binlog && self.is_in_binlog(apply).await?;
         // MariaDB logs the non-transactional part of a transaction before the rest commits.
-        if logged && self.session.family() == Family::Mysql {
+        if logged && self.session.flavor() == Flavor::Mysql {
             return Ok(Progress::Complete);
         }
         if let Some(statements) = &changes.statements {

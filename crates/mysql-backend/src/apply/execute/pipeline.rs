@@ -7,7 +7,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_node::cluster::ErrorClass;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -50,8 +50,8 @@ impl Worker<'_> {
         if is_latin1 {
             self.session.execute(single_byte::ENTER).await?;
         }
-        let (family, retries) = (self.session.family(), self.temporary.any_open());
-        let mut encoder = Encoder::new(family, retries, self.checksum(), self.limit);
+        let (flavor, retries) = (self.session.flavor(), self.temporary.any_open());
+        let mut encoder = Encoder::new(flavor, retries, self.checksum(), self.limit);
         let (committed, watched) = watch::channel(None);
         let reporting = report(watched, self.reached);
         tokio::select! {
@@ -114,7 +114,7 @@ impl Worker<'_> {
         apply: &Apply,
         has_intent: bool,
     ) -> Result<(), Error> {
-        if self.session.family() == Family::Mysql
+        if self.session.flavor() == Flavor::Mysql
             && let Some(xid) = &apply.changes.xid
             && let Some(lsn) = parked::find(&mut self.session, xid).await?
             && let Some(prepare) = parked::gtid_at(&self.parts.reader, lsn).await?
@@ -138,11 +138,11 @@ impl Worker<'_> {
 
     /// Makes sure that the binlog has the transaction's GTID, then deletes the intent and moves the checkpoint.
     async fn end_logged(&mut self, mark: Mark, apply: &Apply, delete: &str) -> Result<(), Error> {
-        let may_lack_gtid = match self.session.family() {
+        let may_lack_gtid = match self.session.flavor() {
             // It logs nothing for a transaction that has changed no row.
-            Family::Mariadb => true,
+            Flavor::Mariadb => true,
             // The GTID of an XA PREPARE stays free until the transaction ends, for a promotion (`parked`).
-            Family::Mysql => !apply.executes() && apply.class != TransactionClass::XaPrepare,
+            Flavor::Mysql => !apply.executes() && apply.class != TransactionClass::XaPrepare,
         };
         if let Some(gtid) = apply.origin.gtid.as_ref().filter(|_| may_lack_gtid) {
             log_empty(&mut self.session, gtid).await?;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_mysql::server::{Family, Session};
+use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_node::cluster::ErrorClass;
 
 use super::worker::Worker;
@@ -45,7 +45,7 @@ impl Preparation {
 
     /// The session has no open transaction and no binlog. [`overrides::revert`] must follow, also after an error.
     pub async fn enable(&self, session: &mut Session) -> Result<(), Error> {
-        if session.family() == Family::Mysql {
+        if session.flavor() == Flavor::Mysql {
             session.execute("SET gtid_next='AUTOMATIC'").await?;
         }
         Override::Objects.enable(session, "").await?;

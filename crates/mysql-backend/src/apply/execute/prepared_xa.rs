@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Family, Row, Session};
+use plimsoll_mysql::server::{Flavor, Row, Session};
 use plimsoll_node::config::ServerConfig;
 use wal::{LogReader, Lsn};
 
@@ -41,9 +41,9 @@ pub async fn prepare_for_promotion(
 ) -> Result<(), Error> {
     let done = prepared_and_parked(session).await?;
     for (xid, lsn) in parked(session).await?.into_iter().filter(|(xid, _)| !done.contains(xid)) {
-        let logging = match session.family() {
-            Family::Mariadb => "SET sql_log_bin=0".to_owned(),
-            Family::Mysql => {
+        let logging = match session.flavor() {
+            Flavor::Mariadb => "SET sql_log_bin=0".to_owned(),
+            Flavor::Mysql => {
                 let executed = ServerGtids::read(session).await?.executed;
                 let free = gtid_at(reader, lsn).await?.filter(|gtid| !executed.contains(gtid));
                 let Some(gtid) = free else { continue };
@@ -195,7 +195,7 @@ async fn prepare_with_overrides(
     }
     session.execute(context::ROWS).await?;
     session.execute(packet::binlog_statement(&format.event)).await?;
-    if session.family() == Family::Mysql {
+    if session.flavor() == Flavor::Mysql {
         session.execute("SET gtid_next='AUTOMATIC'").await?;
         // Compression would hide the mark below. The variable exists since 8.0.20.
         session.execute("/*!80020 SET binlog_transaction_compression=0 */").await?;

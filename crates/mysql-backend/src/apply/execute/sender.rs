@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use plimsoll_mysql::binlog::StatusVars;
-use plimsoll_mysql::server::{self, Family, Session, quote_name};
+use plimsoll_mysql::server::{self, Flavor, Session, quote_name};
 use plimsoll_node::config::ServerConfig;
 
 use crate::apply::Error;
@@ -99,7 +99,7 @@ impl<'a> Sender<'a> {
             let load =
                 load_data::execute(self.session, self.target.server, query, duplicates, file);
             let done = Box::pin(load).await?;
-            return outcome(query, done, self.session.family());
+            return outcome(query, done, self.session.flavor());
         }
         let mut packet = [set.as_bytes(), b";", &query.text].concat();
         if self.target.limit.check(packet.len()).is_err() {
@@ -108,15 +108,15 @@ impl<'a> Sender<'a> {
             packet = query.text.to_vec();
         }
         let done = self.session.execute_unbounded(packet).await;
-        outcome(query, done.map(drop), self.session.family())
+        outcome(query, done.map(drop), self.session.flavor())
     }
 
     /// Consecutive statements of one connection mostly share their context, which is then set once.
     async fn enter(&mut self, query: &Query, mut vars: StatusVars<'_>) -> Result<(), Error> {
-        let family = self.session.family();
+        let flavor = self.session.flavor();
         vars.microseconds = None;
         let (logged, own) =
-            (context::statement(&vars, 1, family), context::on_replica(&vars, family));
+            (context::statement(&vars, 1, flavor), context::on_replica(&vars, flavor));
         let mut set = format!("SET pseudo_thread_id={};{logged},{own}", query.thread_id);
         if let Some(after) = context::after_use(&vars) {
             set = format!("{set};{after}");
@@ -131,7 +131,7 @@ impl<'a> Sender<'a> {
         }
         self.leave().await?;
         let own =
-            format!("{};SET pseudo_thread_id={}", context::reset(&vars, family), self.session.id());
+            format!("{};SET pseudo_thread_id={}", context::reset(&vars, flavor), self.session.id());
         let reset = [own.into_bytes(), variables::release(&query.variables)].concat();
         let set = key.1.clone();
         self.entered = Some(Entered { key, reset });
@@ -160,7 +160,7 @@ impl<'a> Sender<'a> {
 }
 
 /// A statement must fail here exactly if it failed at the source, and with the same error.
-fn outcome(query: &Query, done: Result<(), server::Error>, family: Family) -> Result<(), Error> {
+fn outcome(query: &Query, done: Result<(), server::Error>, flavor: Flavor) -> Result<(), Error> {
     let expected = query.error_code;
     let error = match done {
         Ok(()) if expected == 0 => return Ok(()),
@@ -172,9 +172,9 @@ fn outcome(query: &Query, done: Result<(), server::Error>, family: Family) -> Re
         Some(found) if [found, expected].iter().all(|code| DUPLICATE_KEY.contains(code)) => Ok(()),
         // `definers` does not grant the privilege to a role.
         Some(OPTION_PREVENTS_STATEMENT) if error.to_string().contains("--read-only") => {
-            let privilege = match family {
-                Family::Mariadb => "READ_ONLY ADMIN",
-                Family::Mysql => "CONNECTION_ADMIN",
+            let privilege = match flavor {
+                Flavor::Mariadb => "READ_ONLY ADMIN",
+                Flavor::Mysql => "CONNECTION_ADMIN",
             };
             let what = format!(
                 "{:?} runs a trigger or function whose definer may not write on a read-only \

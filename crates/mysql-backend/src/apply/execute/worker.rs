@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use plimsoll_mysql::server::{Family, Session};
+use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::freshness::Shown;
@@ -128,7 +128,7 @@ impl Worker<'_> {
                 "SUPER (MySQL: BINLOG_ADMIN and REPLICATION_APPLIER; MariaDB: BINLOG REPLAY)",
             )
         })?;
-        if self.session.family() == Family::Mysql {
+        if self.session.flavor() == Flavor::Mysql {
             // It leaves gtid_next undetermined, and then the next BEGIN or write fails (1782).
             self.session.execute("SET gtid_next='AUTOMATIC'").await?;
         }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_mysql::server::{self, Family, Row, Session, quote, quote_name, text};
+use plimsoll_mysql::server::{self, Flavor, Row, Session, quote, quote_name, text};
 use ring::digest::{Context, SHA256};
 
 use crate::apply::Error;
@@ -21,7 +21,7 @@ const NO_SUCH_TABLE: u16 = 1146;
 /// No such database, table, routine, trigger or event.
 const MISSING: [u16; 5] = [1049, NO_SUCH_TABLE, 1305, 1360, 1539];
 
-/// The tables of accounts and privileges of both families; one that a server has not gives NULL.
+/// The tables of accounts and privileges of both flavors; one that a server has not gives NULL.
 const ACCOUNTS: &str = "CHECKSUM TABLE mysql.user,mysql.global_priv,mysql.db,mysql.tables_priv,\
     mysql.columns_priv,mysql.procs_priv,mysql.proxies_priv,mysql.roles_mapping,mysql.role_edges,\
     mysql.default_roles,mysql.global_grants,mysql.servers,mysql.func";
@@ -134,9 +134,9 @@ async fn add_accounts(
         hosts.extend([quote(&host.to_ascii_lowercase()), quote(&host)]);
     }
     let (users, hosts) = (users.join(","), Vec::from_iter(hosts).join(","));
-    let (accounts, of_flavor) = match session.family() {
-        Family::Mariadb => (("global_priv", ""), MARIADB_PRIVILEGES),
-        Family::Mysql => (("user", ""), MYSQL_PRIVILEGES),
+    let (accounts, of_flavor) = match session.flavor() {
+        Flavor::Mariadb => (("global_priv", ""), MARIADB_PRIVILEGES),
+        Flavor::Mysql => (("user", ""), MYSQL_PRIVILEGES),
     };
     let others = PRIVILEGES.iter().chain(of_flavor).filter(|_| privileges);
     let tables: Vec<(&str, &str)> = std::iter::once(accounts).chain(others.copied()).collect();
@@ -203,9 +203,9 @@ pub async fn of_catalog(
     let list = if list.is_empty() { "''".to_owned() } else { list };
     let mut sum = Sum::new();
     // Tables of an ALTER that a crash interrupted are cleaned up at some time after the restart.
-    let ids = match session.family() {
-        Family::Mariadb => "INNODB_SYS_TABLES",
-        Family::Mysql => "INNODB_TABLES",
+    let ids = match session.flavor() {
+        Flavor::Mariadb => "INNODB_SYS_TABLES",
+        Flavor::Mysql => "INNODB_TABLES",
     };
     let own = if scans { FIRST_TABLES } else { "''" };
     let ids = format!(
@@ -235,7 +235,7 @@ pub async fn of_catalog(
         sizes(session, &others, swaps, &mut sum).await?;
     }
     for (word, sql) in MYSQL_OBJECTS {
-        if !scans && session.family() == Family::Mysql && is_named(word) {
+        if !scans && session.flavor() == Flavor::Mysql && is_named(word) {
             sum.add(session.rows(sql).await?);
         }
     }

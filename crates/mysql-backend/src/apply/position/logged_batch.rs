@@ -8,7 +8,7 @@ use std::collections::HashSet;
 
 use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::changes;
-use plimsoll_mysql::server::{Family, Session, flushes, text};
+use plimsoll_mysql::server::{Flavor, Session, flushes, text};
 use wal::{Gtid, LogReader, Lsn, Timestamp, Transaction, TransactionClass};
 
 use super::checkpoint;
@@ -31,11 +31,11 @@ pub async fn begin(session: &mut Session, last: &Mark, gtids: &[&Gtid]) -> Resul
     let executed = ServerGtids::read(session).await?.executed;
     let distinct: HashSet<_> = gtids.iter().filter(|gtid| !shows(&executed, gtid)).collect();
     let all_new = distinct.len() == gtids.len();
-    let has_gtid = match session.family() {
-        Family::Mariadb => "FIND_IN_SET(gtid,@@GLOBAL.gtid_binlog_state)>0",
-        Family::Mysql if all_new => "GTID_SUBSET(gtid,@@GLOBAL.gtid_executed)",
+    let has_gtid = match session.flavor() {
+        Flavor::Mariadb => "FIND_IN_SET(gtid,@@GLOBAL.gtid_binlog_state)>0",
+        Flavor::Mysql if all_new => "GTID_SUBSET(gtid,@@GLOBAL.gtid_executed)",
         // It would skip such a transaction without an error.
-        Family::Mysql => return Err(Error::CheckpointLost),
+        Flavor::Mysql => return Err(Error::CheckpointLost),
     };
     let trust = match all_new {
         // No applier starts after a power loss with relaxed flushes (I25).

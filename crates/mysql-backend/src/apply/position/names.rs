@@ -1,7 +1,7 @@
 //! Gives a replica's server the GTIDs of what it has applied without a binlog (I24).
 
 use plimsoll_mysql::binlog::GtidState;
-use plimsoll_mysql::server::{Family, Session, binlog_readers, reset_binlog};
+use plimsoll_mysql::server::{Flavor, Session, binlog_readers, reset_binlog};
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
 use wal::{LogReader, Lsn};
@@ -65,7 +65,7 @@ pub async fn missed_by_readers(
     reader: &LogReader,
     lsn: Lsn,
 ) -> Result<Option<GtidState>, Error> {
-    if session.family() == Family::Mysql
+    if session.flavor() == Flavor::Mysql
         && session.value("SELECT @@GLOBAL.gtid_mode LIKE 'OFF%'").await?.as_deref() == Some("1")
     {
         return Ok(Some(GtidState::default()));
@@ -122,19 +122,19 @@ async fn gtids_through(
     lsn: Lsn,
 ) -> Result<Option<GtidState>, Error> {
     let parked = parked::parked(session).await?.into_iter().map(|(_, lsn)| lsn);
-    let family = session.family();
-    read_log(reader, move |log| applied_gtids(log, family, lsn, parked)).await
+    let flavor = session.flavor();
+    read_log(reader, move |log| applied_gtids(log, flavor, lsn, parked)).await
 }
 
 /// The GTIDs of a replica at `lsn`, whose open XA transactions begin at the records `parked`. On MySQL their GTIDs
 /// stay free, because a promotion prepares them under those. Blocks.
 pub fn applied_gtids(
     log: &LogReader,
-    family: Family,
+    flavor: Flavor,
     lsn: Lsn,
     parked: impl Iterator<Item = Lsn>,
 ) -> Result<Option<GtidState>, wal::Error> {
     let Some(set) = lookup::executed_at(log, lsn)? else { return Ok(None) };
-    let open = lookup::gtids_of(log, parked.filter(|_| family == Family::Mysql))?;
+    let open = lookup::gtids_of(log, parked.filter(|_| flavor == Flavor::Mysql))?;
     Ok(Some(set.gtids.without(&open)))
 }

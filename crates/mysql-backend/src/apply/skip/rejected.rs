@@ -5,7 +5,7 @@
 //! So the intent of DDL is deleted. That of non-transactional rows is marked, and stops every applier
 //! until an operator retries or skips.
 
-use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_mysql::server::{self, Flavor, Session};
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::task::spawn_blocking;
@@ -78,7 +78,7 @@ pub(super) async fn prepare_retry(
     };
     if let Some(gtid) = stop.place.as_ref().and_then(|place| place.gtid.as_ref())
         && replica_binlog
-        && session.family() == Family::Mysql
+        && session.flavor() == Flavor::Mysql
         && is_logged(&mut session, gtid).await.map_err(coded)?
     {
         let text = format!(

@@ -5,9 +5,9 @@ use std::fmt::Write;
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
 use plimsoll_mysql::changes::charset_of_collation;
 use plimsoll_mysql::mysql_5_7::{REMOVED_MODE_BITS, UTF8MB4_COLLATION};
-use plimsoll_mysql::server::{Family, quote, quote_bytes};
+use plimsoll_mysql::server::{Flavor, quote, quote_bytes};
 
-/// `OPTION_…` bits of a QUERY event's flags2, as both families write them.
+/// `OPTION_…` bits of a QUERY event's flags2, as both flavors write them.
 const AUTO_IS_NULL: u32 = 1 << 14;
 const NO_FOREIGN_KEY_CHECKS: u32 = 1 << 26;
 const RELAXED_UNIQUE_CHECKS: u32 = 1 << 27;
@@ -32,7 +32,7 @@ pub const ROWS: &str = "SET sql_mode='NO_AUTO_VALUE_ON_ZERO',foreign_key_checks=
 ///
 /// `seconds` is the event's own time. Every variable is set, where the server did not write it to
 /// what it is then known to have been.
-pub fn statement(vars: &StatusVars<'_>, seconds: u32, family: Family) -> String {
+pub fn statement(vars: &StatusVars<'_>, seconds: u32, flavor: Flavor) -> String {
     let flags = vars.flags2.unwrap_or(0);
     let off = |bit: u32| u8::from(flags & bit == 0);
     let on = |bit: u32| u8::from(flags & bit != 0);
@@ -42,7 +42,7 @@ pub fn statement(vars: &StatusVars<'_>, seconds: u32, family: Family) -> String 
          sql_auto_is_null={},auto_increment_increment={increment},auto_increment_offset={offset},\
          lc_time_names={}",
         vars.microseconds.unwrap_or(0),
-        sql_mode(vars, family),
+        sql_mode(vars, flavor),
         off(NO_FOREIGN_KEY_CHECKS),
         off(RELAXED_UNIQUE_CHECKS),
         on(AUTO_IS_NULL),
@@ -51,12 +51,12 @@ pub fn statement(vars: &StatusVars<'_>, seconds: u32, family: Family) -> String 
     // Writing to a String cannot fail.
     let _ = write!(sql, ",time_zone={}", vars.time_zone.map_or("'SYSTEM'".into(), text));
     if let Some(QueryCharset { client, connection, server }) = vars.charset {
-        let client = match (family, charset_of_collation(client.into())) {
-            (Family::Mysql, _) => client.to_string(),
+        let client = match (flavor, charset_of_collation(client.into())) {
+            (Flavor::Mysql, _) => client.to_string(),
             // MariaDB takes the number of a character set's default collation only, and clients log in with others.
-            (Family::Mariadb, Some(name)) => quote(name),
+            (Flavor::Mariadb, Some(name)) => quote(name),
             // The view costs half as much as an instant ALTER TABLE.
-            (Family::Mariadb, None) => format!(
+            (Flavor::Mariadb, None) => format!(
                 "(SELECT CHARACTER_SET_NAME FROM \
                  information_schema.COLLATION_CHARACTER_SET_APPLICABILITY WHERE ID={client})"
             ),
@@ -67,9 +67,9 @@ pub fn statement(vars: &StatusVars<'_>, seconds: u32, family: Family) -> String 
              collation_server={server}"
         );
     }
-    match family {
-        Family::Mysql => mysql(vars, &mut sql),
-        Family::Mariadb => {
+    match flavor {
+        Flavor::Mysql => mysql(vars, &mut sql),
+        Flavor::Mariadb => {
             // ALTER of a table with history is refused without KEEP, which the binlog does not say:
             // the source has accepted it.
             let _ = write!(
@@ -85,8 +85,8 @@ pub fn statement(vars: &StatusVars<'_>, seconds: u32, family: Family) -> String 
     sql
 }
 
-fn sql_mode(vars: &StatusVars<'_>, family: Family) -> u64 {
-    let refused = if family == Family::Mysql { REMOVED_MODE_BITS } else { 0 };
+fn sql_mode(vars: &StatusVars<'_>, flavor: Flavor) -> u64 {
+    let refused = if flavor == Flavor::Mysql { REMOVED_MODE_BITS } else { 0 };
     vars.sql_mode.unwrap_or(0) & !refused
 }
 
@@ -94,8 +94,8 @@ fn sql_mode(vars: &StatusVars<'_>, family: Family) -> u64 {
 ///
 /// NO_DIR_IN_CREATE is the replica's own choice, as in native replication. `innodb_strict_mode` is not logged: it
 /// only refuses statements, and the source has accepted this one.
-pub fn on_replica(vars: &StatusVars<'_>, family: Family) -> String {
-    let mode = sql_mode(vars, family) & !NO_DIR_IN_CREATE;
+pub fn on_replica(vars: &StatusVars<'_>, flavor: Flavor) -> String {
+    let mode = sql_mode(vars, flavor) & !NO_DIR_IN_CREATE;
     format!(
         "innodb_strict_mode=0,sql_mode=IF(FIND_IN_SET('NO_DIR_IN_CREATE',@@GLOBAL.sql_mode),{},{mode})",
         mode | NO_DIR_IN_CREATE
@@ -154,10 +154,10 @@ fn mariadb(vars: &StatusVars<'_>, flags: u32, sql: &mut String) {
 }
 
 /// What a statement's context may leave behind, besides what [`ROWS`] sets anyway.
-pub fn reset(vars: &StatusVars<'_>, family: Family) -> String {
+pub fn reset(vars: &StatusVars<'_>, flavor: Flavor) -> String {
     let mut sql = ROWS.to_owned();
     let flags = vars.flags2.unwrap_or(0);
-    if family == Family::Mariadb {
+    if flavor == Flavor::Mariadb {
         sql.push_str(",check_constraint_checks=1");
         if flags & IF_EXISTS != 0 {
             sql.push_str(",sql_if_exists=0");
@@ -195,7 +195,7 @@ mod tests {
             collation_database: Some(45),
             ..StatusVars::default()
         };
-        let sql = statement(&vars, 1_700_000_000, Family::Mysql);
+        let sql = statement(&vars, 1_700_000_000, Flavor::Mysql);
         for part in [
             "timestamp=1700000000.000042",
             // Without NO_AUTO_CREATE_USER.
@@ -220,17 +220,17 @@ mod tests {
         let flags = NO_CHECK_CONSTRAINT_CHECKS | EXPLICIT_DEFAULTS_FOR_TIMESTAMP | IF_EXISTS;
         let charset = Some(QueryCharset { client: 224, connection: 224, server: 45 });
         let vars = StatusVars { flags2: Some(flags), charset, ..StatusVars::default() };
-        let sql = statement(&vars, 1, Family::Mariadb);
+        let sql = statement(&vars, 1, Flavor::Mariadb);
         assert!(
             sql.contains("client='utf8mb4',collation_connection=224,collation_server=45"),
             "{sql}"
         );
         let unknown = Some(QueryCharset { client: 900, connection: 224, server: 45 });
         let unknown = StatusVars { charset: unknown, ..StatusVars::default() };
-        assert!(statement(&unknown, 1, Family::Mariadb).contains("WHERE ID=900),"));
+        assert!(statement(&unknown, 1, Flavor::Mariadb).contains("WHERE ID=900),"));
         assert!(sql.contains("check_constraint_checks=0,explicit_defaults_for_timestamp=1"));
         assert!(sql.contains("sql_if_exists=1"));
-        assert!(reset(&vars, Family::Mariadb).contains("sql_if_exists=0"));
-        assert!(!statement(&vars, 1, Family::Mysql).contains("sql_if_exists"));
+        assert!(reset(&vars, Flavor::Mariadb).contains("sql_if_exists=0"));
+        assert!(!statement(&vars, 1, Flavor::Mysql).contains("sql_if_exists"));
     }
 }

@@ -104,8 +104,8 @@ pub(crate) struct Ddl {
 impl Ddl {
     /// From the parts of a [`plimsoll_mysql::changes::Change::Statement`].
     pub fn of(default_database: &str, text: &str, event: &Event) -> Ddl {
-        let (session, family) = unicode_session(event);
-        Statement::new(text.as_bytes(), &session, family).ddl(default_database)
+        let (session, flavor) = unicode_session(event);
+        Statement::new(text.as_bytes(), &session, flavor).ddl(default_database)
     }
 
     /// Whether rows may move from one of its tables to another.

@@ -7,7 +7,7 @@ use std::ops::Range;
 use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::changes::statement::changes_rows;
 use plimsoll_mysql::lexer::{Lexer, Token};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_mysql::sql::{Cursor, Spanned};
 
 /// Flag of a QUERY event: its database is the statement's object, which may not exist, and not a default.
@@ -46,7 +46,7 @@ pub(crate) enum Granted {
 #[derive(Debug)]
 pub struct Statement<'a> {
     pub(crate) sql: &'a [u8],
-    pub(crate) family: Family,
+    pub(crate) flavor: Flavor,
     /// At the start of the text.
     lexer: Lexer<'a>,
     tokens: Vec<Spanned<'a>>,
@@ -60,8 +60,8 @@ pub struct Statement<'a> {
 
 impl<'a> Statement<'a> {
     /// Reads `sql` as the server did in that session.
-    pub fn new(sql: &'a [u8], session: &StatusVars<'_>, family: Family) -> Statement<'a> {
-        let lexer = Lexer::in_session(sql, session, family);
+    pub fn new(sql: &'a [u8], session: &StatusVars<'_>, flavor: Flavor) -> Statement<'a> {
+        let lexer = Lexer::in_session(sql, session, flavor);
         let mut rest = Cursor::new(lexer.clone());
         let (mut tokens, mut head) = (Vec::new(), rest.clone());
         head.skip_prefix();
@@ -70,7 +70,7 @@ impl<'a> Statement<'a> {
         }
         let verb = tokens.partition_point(|(_, span)| span.start < head.offset());
         let mut statement =
-            Statement { sql, family, lexer, tokens, verb, definer: None, object: 0 };
+            Statement { sql, flavor, lexer, tokens, verb, definer: None, object: 0 };
         statement.find_object();
         statement
     }
@@ -261,13 +261,13 @@ pub(crate) mod tests {
     use super::*;
 
     pub fn read(sql: &str) -> Statement<'_> {
-        Statement::new(sql.as_bytes(), &StatusVars::default(), Family::Mariadb)
+        Statement::new(sql.as_bytes(), &StatusVars::default(), Flavor::Mariadb)
     }
 
-    fn names(sql: &[u8], sql_mode: u64, client: u16, family: Family) -> Vec<Vec<u8>> {
+    fn names(sql: &[u8], sql_mode: u64, client: u16, flavor: Flavor) -> Vec<Vec<u8>> {
         let charset = Some(QueryCharset { client, connection: client, server: 45 });
         let session = StatusVars { sql_mode: Some(sql_mode), charset, ..StatusVars::default() };
-        Statement::new(sql, &session, family).names().collect()
+        Statement::new(sql, &session, flavor).names().collect()
     }
 
     #[test]
@@ -288,7 +288,7 @@ pub(crate) mod tests {
         ];
         for (sql, mode, client, expected) in cases {
             assert_eq!(
-                names(sql, mode, client, Family::Mariadb),
+                names(sql, mode, client, Flavor::Mariadb),
                 expected,
                 "{}",
                 sql.escape_ascii()
@@ -299,8 +299,8 @@ pub(crate) mod tests {
     #[test]
     fn executable_comments_depend_on_the_flavor() {
         let sql = b"/*!50001a*/ /*+ 'h' */ /*M!100100 b */ /*!80016 c */ /*!3d*/ /* 99999 e */";
-        assert_eq!(names(sql, 0, 45, Family::Mariadb), [&b"a"[..], b"b", b"3d"]);
-        assert_eq!(names(sql, 0, 45, Family::Mysql), [&b"a"[..], b"c", b"3d"]);
+        assert_eq!(names(sql, 0, 45, Flavor::Mariadb), [&b"a"[..], b"b", b"3d"]);
+        assert_eq!(names(sql, 0, 45, Flavor::Mysql), [&b"a"[..], b"c", b"3d"]);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Error, Family, Session, quote, text};
+use plimsoll_mysql::server::{Error, Flavor, Session, quote, text};
 
 use crate::apply::ddl::overrides::objects::{Change, account};
 
@@ -31,13 +31,13 @@ impl Definer {
             return Ok(None);
         };
         // After an upgrade of MariaDB, the `mysql.user` view may have a collation that conflicts with the session's.
-        let excluded = match session.family() {
-            Family::Mariadb => {
+        let excluded = match session.flavor() {
+            Flavor::Mariadb => {
                 "BINARY is_role='Y' OR BINARY CONCAT('''',User,'''@''',Host,'''') IN \
                  (SELECT GRANTEE FROM information_schema.USER_PRIVILEGES WHERE \
                  PRIVILEGE_TYPE='READ_ONLY ADMIN' OR PRIVILEGE_TYPE='SUPER' /*M!101100 AND FALSE */)"
             }
-            Family::Mysql => {
+            Flavor::Mysql => {
                 "Super_priv='Y' OR EXISTS (SELECT 1 FROM mysql.global_grants g \
                  WHERE g.USER=u.User AND g.HOST=u.Host AND PRIV='CONNECTION_ADMIN') \
                  OR EXISTS (SELECT 1 FROM mysql.role_edges WHERE FROM_USER=u.User AND FROM_HOST=u.Host)"
@@ -63,19 +63,19 @@ impl Definer {
 
     /// What granting it the privilege will change about it.
     async fn changes(&self, session: &mut Session) -> Result<Vec<Change>, Error> {
-        let (family, this) = (session.family(), self.condition());
-        let locked = match family {
-            Family::Mariadb => format!(
+        let (flavor, this) = (session.flavor(), self.condition());
+        let locked = match flavor {
+            Flavor::Mariadb => format!(
                 "SELECT JSON_EXTRACT(Priv,'$.account_locked') FROM mysql.global_priv WHERE {this}"
             ),
-            Family::Mysql => format!("SELECT account_locked FROM mysql.user WHERE {this}"),
+            Flavor::Mysql => format!("SELECT account_locked FROM mysql.user WHERE {this}"),
         };
         let mut changes = match session.value(locked).await?.as_deref() {
             Some("true" | "Y") => Vec::new(),
             Some(_) => vec![Change::Lock],
             None => vec![Change::Lock, Change::LockAttribute],
         };
-        changes.extend((family == Family::Mariadb).then_some(Change::Privilege));
+        changes.extend((flavor == Flavor::Mariadb).then_some(Change::Privilege));
         Ok(changes)
     }
 
@@ -95,28 +95,28 @@ impl Definer {
 
 /// Records the changes, locks the accounts and grants the privilege.
 pub async fn bypass_read_only(session: &mut Session, definers: &[Definer]) -> Result<(), Error> {
-    let (family, mut sql) = (session.family(), vec!["BEGIN".to_owned()]);
+    let (flavor, mut sql) = (session.flavor(), vec!["BEGIN".to_owned()]);
     for definer in definers {
         let changes = definer.changes(session).await?;
         sql.extend(changes.iter().map(|change| change.record(&definer.user, &definer.host)));
     }
-    sql.extend((family == Family::Mysql).then(|| Change::Role.record(ROLE, "%")));
+    sql.extend((flavor == Flavor::Mysql).then(|| Change::Role.record(ROLE, "%")));
     sql.push("COMMIT".to_owned());
     session.execute_unbounded(std::mem::take(&mut sql).join(";")).await?;
     // MariaDB's accounts are not in InnoDB, so they could survive a crash that loses an unflushed record.
     plimsoll_mysql::server::flushes::flush_redo(session).await?;
-    sql.push(if family == Family::Mariadb { "FLUSH LOCAL ENGINE LOGS" } else { "DO 0" }.to_owned());
+    sql.push(if flavor == Flavor::Mariadb { "FLUSH LOCAL ENGINE LOGS" } else { "DO 0" }.to_owned());
     sql.extend(definers.iter().map(|it| format!("ALTER USER {} ACCOUNT LOCK", it.name())));
     session.execute_unbounded(sql.join(";")).await?;
     wait_for_logins(session).await?;
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         let sql = format!("CREATE ROLE {ROLE};GRANT CONNECTION_ADMIN ON *.* TO {ROLE}");
         session.execute_unbounded(sql).await?;
     }
     for definer in definers {
-        match family {
-            Family::Mysql => definer.add_default_role(session).await?,
-            Family::Mariadb => {
+        match flavor {
+            Flavor::Mysql => definer.add_default_role(session).await?,
+            Flavor::Mariadb => {
                 let sql = format!("GRANT READ_ONLY ADMIN ON *.* TO {}", definer.name());
                 session.execute_unbounded(sql).await?;
             }

@@ -93,7 +93,7 @@ pub fn definers(catalog: &Catalog, statements: &Summary) -> Result<BTreeSet<Stri
 #[cfg(test)]
 mod tests {
     use plimsoll_mysql::binlog::StatusVars;
-    use plimsoll_mysql::server::Family;
+    use plimsoll_mysql::server::Flavor;
 
     use super::super::text::Text;
     use super::*;
@@ -123,7 +123,7 @@ mod tests {
             (b"SELECT pack.f()", Ok("p")),
             (b"DELETE FROM unread.t", Err("unread")),
         ] {
-            let text = Text::new(sql, b"d", &StatusVars::default(), Family::Mariadb);
+            let text = Text::new(sql, b"d", &StatusVars::default(), Flavor::Mariadb);
             let mut summary = Summary::default();
             text.clone().add_names(&mut summary.names);
             text.add_changed(&mut summary.changed);

@@ -7,7 +7,7 @@ use plimsoll_mysql::binlog::context_events::{ContextEvent, Duplicates, ExecuteLo
 use plimsoll_mysql::binlog::{Checksum, Event, EventKind, QueryEvent};
 use plimsoll_mysql::changes::THREAD_SPECIFIC;
 use plimsoll_mysql::provider;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::failed_load::FailedLoad;
 use super::text::Text;
@@ -81,7 +81,7 @@ impl StatementReader {
         let sql = match text.clone().temporary_changes().first() {
             Some(TemporaryChange::Drop(_)) => text.drop_if_exists().into(),
             _ if text.has_prefix() => {
-                let statement = Statement::new(query.text, &query.session()?, self.family());
+                let statement = Statement::new(query.text, &query.session()?, self.flavor());
                 Rewrite::default().apply(&statement).into()
             }
             _ => event.raw.slice_ref(query.text),
@@ -144,7 +144,7 @@ impl StatementReader {
         load: Option<Duplicates>,
     ) -> Result<Logged, Error> {
         self.note(event, query)?;
-        single_statement::check_dml(&text, &query.session()?, self.family())?;
+        single_statement::check_dml(&text, &query.session()?, self.flavor())?;
         let code = query.error_code;
         let query = Query {
             thread_id: query.thread_id,
@@ -169,11 +169,11 @@ impl StatementReader {
     }
 
     fn text<'a>(&self, query: &QueryEvent<'a>) -> Result<Text<'a>, Error> {
-        Ok(Text::new(query.text, query.database, &query.session()?, self.family()))
+        Ok(Text::new(query.text, query.database, &query.session()?, self.flavor()))
     }
 
-    fn family(&self) -> Family {
-        if self.mariadb { Family::Mariadb } else { Family::Mysql }
+    fn flavor(&self) -> Flavor {
+        if self.mariadb { Flavor::Mariadb } else { Flavor::Mysql }
     }
 
     fn note(&mut self, event: &Event, query: &QueryEvent<'_>) -> Result<&mut Summary, Error> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use plimsoll_mysql::binlog::StatusVars;
 use plimsoll_mysql::lexer::Lexer;
-use plimsoll_mysql::server::{Family, quote_name};
+use plimsoll_mysql::server::{Flavor, quote_name};
 use plimsoll_mysql::sql::Cursor;
 
 use super::TemporaryChange;
@@ -35,9 +35,9 @@ impl<'a> Text<'a> {
         sql: &'a [u8],
         database: &'a [u8],
         vars: &StatusVars<'_>,
-        family: Family,
+        flavor: Flavor,
     ) -> Text<'a> {
-        let mut cursor = Cursor::new(Lexer::in_session(sql, vars, family));
+        let mut cursor = Cursor::new(Lexer::in_session(sql, vars, flavor));
         cursor.skip_prefix();
         // Another SET names no table before its FOR.
         while cursor.eat("SET") {
@@ -172,8 +172,8 @@ pub fn savepoint(text: &[u8]) -> Vec<u8> {
 }
 
 /// For the fuzzer: reads any text as a logged statement.
-pub fn fuzz_text(sql: &[u8], vars: &StatusVars<'_>, family: Family) {
-    let text = Text::new(sql, b"d", vars, family);
+pub fn fuzz_text(sql: &[u8], vars: &StatusVars<'_>, flavor: Flavor) {
+    let text = Text::new(sql, b"d", vars, flavor);
     text.clone().add_names(&mut BTreeSet::new());
     text.clone().add_changed(&mut BTreeSet::new());
     let _ = (Program::new(Kind::Routine, None, &String::from_utf8_lossy(sql)), key(sql));
@@ -187,7 +187,7 @@ mod tests {
 
     fn text(sql: &str) -> Text<'_> {
         let ansi_quotes = StatusVars { sql_mode: Some(4), ..StatusVars::default() };
-        Text::new(sql.as_bytes(), b"d", &ansi_quotes, Family::Mariadb)
+        Text::new(sql.as_bytes(), b"d", &ansi_quotes, Flavor::Mariadb)
     }
 
     #[test]

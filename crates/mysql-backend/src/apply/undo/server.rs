@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Session, quote, text};
+use plimsoll_mysql::server::{self, Flavor, Session, quote, text};
 use plimsoll_node::config::ServerConfig;
 use wal::BinlogPosition;
 
@@ -126,10 +126,10 @@ impl Undo {
             server::make_replica(&mut session).await?;
             session.execute(context::ROWS).await?;
             session.execute(packet::binlog_statement(&self.format.event)).await?;
-            let calm = match session.family() {
-                Family::Mariadb => "SET max_statement_time=0",
+            let calm = match session.flavor() {
+                Flavor::Mariadb => "SET max_statement_time=0",
                 // Left undetermined, the next BEGIN fails (1782).
-                Family::Mysql => "SET gtid_next='AUTOMATIC'",
+                Flavor::Mysql => "SET gtid_next='AUTOMATIC'",
             };
             session.execute(calm).await?;
             let limit = session.value("SELECT @@max_allowed_packet").await?.unwrap_or_default();

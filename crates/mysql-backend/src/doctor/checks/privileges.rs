@@ -1,21 +1,21 @@
 //! What our account may, and what it must.
 
-use plimsoll_mysql::server::{Family, version};
+use plimsoll_mysql::server::{Flavor, version};
 
 use super::super::facts::{Account, Facts, Role};
 use super::super::finding::{Finding, Verdict};
 
 /// Something the agent does, and the privileges each of which is enough for it.
 struct Need {
-    family: Option<Family>,
+    flavor: Option<Flavor>,
     what: &'static str,
     any_of: &'static [&'static str],
     /// A promotion fails without it.
     promotes: bool,
 }
 
-const MYSQL: Option<Family> = Some(Family::Mysql);
-const MARIADB: Option<Family> = Some(Family::Mariadb);
+const MYSQL: Option<Flavor> = Some(Flavor::Mysql);
+const MARIADB: Option<Flavor> = Some(Flavor::Mariadb);
 
 /// What a source's agent does, on `*.*`. The first of each is granted: the least.
 const SOURCE: [Need; 12] = [
@@ -73,29 +73,29 @@ const APPLY: [Need; 5] = [
 /// More than any part of us uses. (FILE lets MariaDB name its option files to us.)
 const NEVER_USED: [&str; 1] = ["SHUTDOWN"];
 
-const fn need(family: Option<Family>, what: &'static str, any_of: &'static [&'static str]) -> Need {
-    Need { family, what, any_of, promotes: false }
+const fn need(flavor: Option<Flavor>, what: &'static str, any_of: &'static [&'static str]) -> Need {
+    Need { flavor, what, any_of, promotes: false }
 }
 
 const fn vital(
-    family: Option<Family>,
+    flavor: Option<Flavor>,
     what: &'static str,
     any_of: &'static [&'static str],
 ) -> Need {
-    Need { promotes: true, ..need(family, what, any_of) }
+    Need { promotes: true, ..need(flavor, what, any_of) }
 }
 
 /// What keeps this account from making its server the source.
 pub(in crate::doctor) fn lacking_for_promotion(
-    family: Family,
+    flavor: Flavor,
     account: &Account,
 ) -> Option<String> {
     // Older MariaDB versions accept SUPER for all but reading the binlog.
     let has = |need: &Need| {
         need.any_of.iter().any(|name| account.may(name))
-            || need.family.is_some() && account.may("SUPER")
+            || need.flavor.is_some() && account.may("SUPER")
     };
-    let applies = |need: &&Need| need.promotes && need.family.is_none_or(|own| own == family);
+    let applies = |need: &&Need| need.promotes && need.flavor.is_none_or(|own| own == flavor);
     let lacking = SOURCE.iter().filter(applies).filter(|need| !has(need));
     let names: Vec<String> =
         lacking.map(|need| format!("{} (to {})", need.any_of[0], need.what)).collect();
@@ -143,7 +143,7 @@ pub(super) fn privileges(facts: &Facts, account: &Account) -> Vec<Finding> {
 fn missing(facts: &Facts, account: &Account) -> Vec<(&'static str, &'static str)> {
     let apply: &[Need] = if facts.role == Role::Replica { &APPLY } else { &[] };
     let needs = SOURCE.iter().chain(apply);
-    let here = needs.filter(|need| need.family.is_none_or(|family| family == facts.family));
+    let here = needs.filter(|need| need.flavor.is_none_or(|flavor| flavor == facts.flavor));
     // It replaced SET_USER_ID in MySQL 8.2.
     let known = |name: &&&str| {
         **name != "SET_ANY_DEFINER" || version::numbers(&facts.version) >= Some((8, 2, 0))

@@ -1,6 +1,6 @@
 //! Who else reads the source's binlog, and whose ACK can let COMMITs go (I3).
 
-use plimsoll_mysql::server::{Family, SemiSync, Variables};
+use plimsoll_mysql::server::{Flavor, SemiSync, Variables};
 use plimsoll_node::explain::Code;
 
 use super::super::facts::{Facts, Reader, Role};
@@ -100,7 +100,7 @@ fn outside_readers(facts: &Facts) -> Vec<String> {
 pub fn replica_binlog(facts: &Facts, on: bool) -> Vec<Finding> {
     let warning = |what: &str| Finding::new("replica_binlog", Verdict::Warning, what);
     let (mut found, readers) = (Vec::new(), outside_readers(facts).join(", "));
-    if on && facts.family == Family::Mysql && !facts.variables.is_on("gtid_mode") {
+    if on && facts.flavor == Flavor::Mysql && !facts.variables.is_on("gtid_mode") {
         let what = "without GTIDs, a replica's binlog includes its updates of plimsoll.checkpoint";
         found.push(
             warning(what)
@@ -120,7 +120,7 @@ pub fn replica_binlog(facts: &Facts, on: bool) -> Vec<Finding> {
         let fix = "include the schema plimsoll and run `plimsoll backup-position`, or set replica_binlog = true";
         found.push(warning(what).code(Code::REPLICA_BACKUP_GTIDS).by_hand(fix));
     }
-    if on && facts.role == Role::Replica && facts.family == Family::Mariadb {
+    if on && facts.role == Role::Replica && facts.flavor == Flavor::Mariadb {
         let what = "mariadb-backup records an empty or old GTID on this replica, though its binlog file and position are right";
         let fix = "after each backup, save the result of SELECT BINLOG_GTID_POS('FILE', POS)";
         found.push(warning(what).code(Code::REPLICA_BACKUP_GTIDS).by_hand(fix));

@@ -1,6 +1,6 @@
 //! What only a replica must not be or do.
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::super::facts::{Facts, Inventory, Role};
 use super::super::finding::{Finding, Verdict};
@@ -94,11 +94,11 @@ fn native(facts: &Facts, inventory: &Inventory) -> Finding {
          transactions",
         sources.text()
     );
-    let way_out = match facts.family {
-        Family::Mysql => {
+    let way_out = match facts.flavor {
+        Flavor::Mysql => {
             "STOP REPLICA; RESET REPLICA ALL, once the agent knows the position (plimsoll adopt)"
         }
-        Family::Mariadb => {
+        Flavor::Mariadb => {
             "STOP ALL SLAVES; RESET SLAVE ALL, once the agent knows the position (plimsoll adopt)"
         }
     };

@@ -1,7 +1,7 @@
 //! The server itself: what it is, its binlog, its way in.
 
 use plimsoll_mysql::server::version::{SUPPORTED, Support, numbers, support};
-use plimsoll_mysql::server::{Family, SemiSync};
+use plimsoll_mysql::server::{Flavor, SemiSync};
 
 use super::super::facts::{Facts, Inventory};
 use super::super::finding::{Finding, Verdict};
@@ -10,8 +10,8 @@ use super::super::finding::{Finding, Verdict};
 const KEPT_SECONDS: f64 = 86_400.0;
 
 pub(super) fn version(facts: &Facts) -> Finding {
-    let what = format!("{} {}", facts.family, facts.version);
-    let (verdict, word) = match support(facts.family, &facts.version) {
+    let what = format!("{} {}", facts.flavor, facts.version);
+    let (verdict, word) = match support(facts.flavor, &facts.version) {
         Support::Supported => return Finding::good("version", what),
         Support::Untested => (Verdict::Warning, "untested"),
         Support::Refused => (Verdict::Impossible, "unsupported"),
@@ -75,14 +75,14 @@ pub(super) fn plugin(facts: &Facts) -> Option<Finding> {
         return Some(Finding::good(topic, "semi-synchronous replication is available"));
     }
     let what = "the server has no semi-synchronous replication: COMMIT cannot wait for the quorum";
-    Some(match facts.family {
-        Family::Mysql if numbers(&facts.version).is_some_and(|found| found < (8, 0, 26)) => {
+    Some(match facts.flavor {
+        Flavor::Mysql if numbers(&facts.version).is_some_and(|found| found < (8, 0, 26)) => {
             Finding::new(topic, Verdict::Wrong, what)
                 .run(["INSTALL PLUGIN rpl_semi_sync_master SONAME 'semisync_master.so'"])
         }
-        Family::Mysql => Finding::new(topic, Verdict::Wrong, what)
+        Flavor::Mysql => Finding::new(topic, Verdict::Wrong, what)
             .run(["INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'"]),
-        Family::Mariadb => Finding::new(topic, Verdict::Impossible, what)
+        Flavor::Mariadb => Finding::new(topic, Verdict::Impossible, what)
             .by_hand("use MariaDB 10.3 or later, which has it built in"),
     })
 }
@@ -106,9 +106,9 @@ pub(super) fn expiry(facts: &Facts) -> Finding {
         "binlogs are kept for only {seconds} s: an agent that is down for longer loses its binlog \
          position, and the server is refused as source"
     );
-    let (how, option) = match facts.family {
-        Family::Mysql => ("PERSIST", None),
-        Family::Mariadb => ("GLOBAL", Some("binlog_expire_logs_seconds=604800".to_owned())),
+    let (how, option) = match facts.flavor {
+        Flavor::Mysql => ("PERSIST", None),
+        Flavor::Mariadb => ("GLOBAL", Some("binlog_expire_logs_seconds=604800".to_owned())),
     };
     let set = format!("SET {how} binlog_expire_logs_seconds=604800");
     let mut finding = Finding::new(topic, Verdict::Warning, what).run([set]);
@@ -119,11 +119,11 @@ pub(super) fn expiry(facts: &Facts) -> Finding {
 /// A port on which the agent comes in when COMMITs that wait have used up every connection.
 pub(super) fn spare_port(facts: &Facts, inventory: &Inventory) -> Finding {
     let topic = "spare_port";
-    let name = match facts.family {
-        Family::Mysql => "admin_port",
-        Family::Mariadb => "extra_port",
+    let name = match facts.flavor {
+        Flavor::Mysql => "admin_port",
+        Flavor::Mariadb => "extra_port",
     };
-    let open = facts.family == Family::Mariadb
+    let open = facts.flavor == Flavor::Mariadb
         || facts.variables.get("admin_address").is_some_and(|address| !address.is_empty());
     let port = facts.variables.get(name).and_then(|text| text.parse::<u16>().ok());
     let port = port.filter(|port| *port != 0 && open);
@@ -138,14 +138,14 @@ pub(super) fn spare_port(facts: &Facts, inventory: &Inventory) -> Finding {
         "{what}: an agent that lost its session cannot log in while waiting COMMITs hold \
                         every connection"
     );
-    let way_out = match (facts.family, port) {
+    let way_out = match (facts.flavor, port) {
         (_, Some(port)) => format!("set fallback_port = {port} under [agent.server]"),
-        (Family::Mysql, None) => {
+        (Flavor::Mysql, None) => {
             "set admin_address and admin_port in the option file, restart the server, and set \
              fallback_port to that port"
                 .to_owned()
         }
-        (Family::Mariadb, None) => {
+        (Flavor::Mariadb, None) => {
             "set extra_port and extra_max_connections=5 in the option file, restart the server, \
              and set fallback_port to that port"
                 .to_owned()

@@ -1,6 +1,6 @@
 //! The table of settings, held against running values and those after a restart.
 
-use plimsoll_mysql::server::{Family, Variables, flushes};
+use plimsoll_mysql::server::{Flavor, Variables, flushes};
 
 use super::super::facts::{AfterRestart, Facts, Role};
 use super::super::finding::{Finding, Verdict};
@@ -12,7 +12,7 @@ pub(in super::super) fn settings(facts: &Facts) -> Vec<Finding> {
 }
 
 /// What an epoch rests on and is not so, as the server runs now: looked at each second.
-pub(in super::super) fn demanded(family: Family, variables: &Variables) -> Vec<Finding> {
+pub(in super::super) fn demanded(flavor: Flavor, variables: &Variables) -> Vec<Finding> {
     let of_source = |setting: &&Setting| setting.at_source != AtSource::Told;
     SETTINGS
         .iter()
@@ -20,7 +20,7 @@ pub(in super::super) fn demanded(family: Family, variables: &Variables) -> Vec<F
         .filter_map(|setting| {
             let (name, value) = variables.first(setting.names)?;
             let is_right = setting.right.holds(value) || flushes::is_relaxed(variables, name);
-            (!is_right).then(|| running(setting, name, value, family))
+            (!is_right).then(|| running(setting, name, value, flavor))
         })
         .collect()
 }
@@ -30,7 +30,7 @@ fn one(setting: &Setting, facts: &Facts) -> Option<Finding> {
     let counts = setting.running.is_none_or(|role| role == facts.role);
     let is_relaxed = flushes::is_relaxed(&facts.variables, name);
     if counts && !is_relaxed && !setting.right.holds(value) {
-        let wrong = running(setting, name, value, facts.family);
+        let wrong = running(setting, name, value, facts.flavor);
         let guarded = setting.at_source == AtSource::Guarded;
         return Some(if guarded { semi_sync_setting(setting, value, facts, wrong) } else { wrong });
     }
@@ -45,7 +45,7 @@ fn one(setting: &Setting, facts: &Facts) -> Option<Finding> {
     Some(match after {
         Some(AfterRestart::Value(after)) if !setting.right.holds(after) => {
             let what = format!("{name} will be {} after a restart: {}", shown(after), setting.why);
-            keep(setting, name, facts.family, Finding::new(name, setting.verdict, what))
+            keep(setting, name, facts.flavor, Finding::new(name, setting.verdict, what))
         }
         _ if is_relaxed => Finding::good(name, format!("{name} is relaxed by quorum durability")),
         Some(AfterRestart::Unknown) => {
@@ -54,7 +54,7 @@ fn one(setting: &Setting, facts: &Facts) -> Option<Finding> {
                  sets it to {}: {}",
                 setting.wanted, setting.why
             );
-            keep(setting, name, facts.family, Finding::new(name, Verdict::Warning, what))
+            keep(setting, name, facts.flavor, Finding::new(name, Verdict::Warning, what))
         }
         _ if counts => Finding::good(name, format!("{name} is {}", shown(value))),
         _ => Finding::good(name, format!("{name} will be {} after a restart", setting.wanted)),
@@ -80,19 +80,19 @@ fn semi_sync_setting(setting: &Setting, value: &str, facts: &Facts, wrong: Findi
 }
 
 /// The running value is wrong.
-fn running(setting: &Setting, name: &'static str, value: &str, family: Family) -> Finding {
+fn running(setting: &Setting, name: &'static str, value: &str, flavor: Flavor) -> Finding {
     let what = format!("{name} is {}: {}", shown(value), setting.why);
     let mut finding = Finding::new(name, setting.verdict, what);
     finding.refuses = setting.at_source == AtSource::Demanded;
-    finding.option = (setting.kept && family == Family::Mariadb).then(|| line(setting, name));
+    finding.option = (setting.kept && flavor == Flavor::Mariadb).then(|| line(setting, name));
     match setting.mend {
         How::ByHand(text) => {
             finding.option = Some(line(setting, name));
             finding.by_hand(text)
         }
         How::Set => {
-            let how = match family {
-                Family::Mysql if setting.kept => "PERSIST",
+            let how = match flavor {
+                Flavor::Mysql if setting.kept => "PERSIST",
                 _ => "GLOBAL",
             };
             finding.run([format!("SET {how} {name}={}", setting.wanted)])
@@ -101,10 +101,10 @@ fn running(setting: &Setting, name: &'static str, value: &str, family: Family) -
 }
 
 /// The running value is right, or does not count here; the one after a restart is not.
-fn keep(setting: &Setting, name: &str, family: Family, mut finding: Finding) -> Finding {
+fn keep(setting: &Setting, name: &str, flavor: Flavor, mut finding: Finding) -> Finding {
     let line = line(setting, name);
-    match (family, &setting.mend) {
-        (Family::Mysql, How::Set) => {
+    match (flavor, &setting.mend) {
+        (Flavor::Mysql, How::Set) => {
             finding.run([format!("SET PERSIST_ONLY {name}={}", setting.wanted)])
         }
         _ => {

@@ -1,12 +1,12 @@
 //! Our account's privileges, and who else may write under `read_only`.
 
 use plimsoll_mysql::server::version::numbers;
-use plimsoll_mysql::server::{Error, Family, Session, quote, quote_name, text};
+use plimsoll_mysql::server::{Error, Flavor, Session, quote, quote_name, text};
 
 use super::super::facts::Account;
 
 /// Who we are, and what we may: by ourselves, and through the roles that are active in a session of
-/// ours (and theirs). Both families show these with a plain SHOW GRANTS.
+/// ours (and theirs). Both flavors show these with a plain SHOW GRANTS.
 pub(in crate::doctor) async fn account(session: &mut Session) -> Result<Account, Error> {
     let current = session.value("SELECT CURRENT_USER()").await?.unwrap_or_default();
     let (user, host) = current.rsplit_once('@').unwrap_or((&current, "%"));
@@ -40,12 +40,12 @@ fn add(account: &mut Account, line: &str) {
 /// # Errors
 /// As [`Session::rows`].
 pub async fn writers(session: &mut Session, own: &str) -> Result<Vec<String>, Error> {
-    let privileges = match session.family() {
-        Family::Mysql => "'SUPER', 'CONNECTION_ADMIN'",
-        Family::Mariadb if numbers(session.version()) < Some((10, 11, 0)) => {
+    let privileges = match session.flavor() {
+        Flavor::Mysql => "'SUPER', 'CONNECTION_ADMIN'",
+        Flavor::Mariadb if numbers(session.version()) < Some((10, 11, 0)) => {
             "'SUPER', 'READ_ONLY ADMIN'"
         }
-        Family::Mariadb => "'READ_ONLY ADMIN'",
+        Flavor::Mariadb => "'READ_ONLY ADMIN'",
     };
     let sql = format!(
         "SELECT DISTINCT GRANTEE FROM information_schema.USER_PRIVILEGES \
@@ -53,9 +53,9 @@ pub async fn writers(session: &mut Session, own: &str) -> Result<Vec<String>, Er
     );
     let rows = session.rows(sql).await?;
     let mut names: Vec<String> = rows.iter().map(|row| text(row, 0)).collect();
-    let holders = match session.family() {
-        Family::Mysql => mysql_holders(session, &names).await,
-        Family::Mariadb => mariadb_holders(session).await,
+    let holders = match session.flavor() {
+        Flavor::Mysql => mysql_holders(session, &names).await,
+        Flavor::Mariadb => mariadb_holders(session).await,
     };
     match holders.map_err(|error| error.or_privilege("read role assignments", "SELECT")) {
         Ok(holders) => names.extend(holders),
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grants_are_read_as_both_families_show_them() {
+    fn grants_are_read_as_both_flavors_show_them() {
         let mut account = Account::default();
         for line in [
             "GRANT `r1` TO `u1`@`%`",

@@ -34,7 +34,7 @@ pub async fn facts(
     let own_clients = u32::from(attached && readers.iter().any(|reader| reader.ours));
     Ok(Facts {
         role,
-        family: session.family(),
+        flavor: session.flavor(),
         version: session.version().to_owned(),
         variables,
         status,
@@ -50,7 +50,7 @@ pub async fn facts(
 /// As [`Session::rows`].
 pub async fn lacking_privileges(session: &mut Session) -> Result<Option<String>, Error> {
     let account = account::account(session).await?;
-    Ok(super::checks::lacking_for_promotion(session.family(), &account))
+    Ok(super::checks::lacking_for_promotion(session.flavor(), &account))
 }
 
 /// What takes time: every table is looked at.

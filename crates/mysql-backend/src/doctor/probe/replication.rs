@@ -1,6 +1,6 @@
 //! Native replication at the server itself.
 
-use plimsoll_mysql::server::{Error, Family, Session, text};
+use plimsoll_mysql::server::{Error, Flavor, Session, text};
 
 use super::super::facts::Listing;
 
@@ -9,8 +9,8 @@ const ACCESS_DENIED: u16 = 1227;
 
 /// The hosts from which it runs now. Columns are found by name: their places differ.
 pub(super) async fn native_sources(session: &mut Session) -> Result<Option<Listing>, Error> {
-    let (sql, column) = match session.family() {
-        Family::Mysql => (
+    let (sql, column) = match session.flavor() {
+        Flavor::Mysql => (
             "SELECT c.HOST FROM performance_schema.replication_connection_configuration c \
              JOIN performance_schema.replication_applier_status a \
              ON a.CHANNEL_NAME = c.CHANNEL_NAME WHERE a.SERVICE_STATE = 'ON' \
@@ -18,7 +18,7 @@ pub(super) async fn native_sources(session: &mut Session) -> Result<Option<Listi
             0,
         ),
         // Connection_name, Slave_SQL_State, Slave_IO_State, Master_Host
-        Family::Mariadb => ("SHOW ALL SLAVES STATUS", 3),
+        Flavor::Mariadb => ("SHOW ALL SLAVES STATUS", 3),
     };
     let rows = match session.rows(sql).await {
         Ok(rows) => rows,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::server::{Error, Family, Session, Variables, startup, text};
+use plimsoll_mysql::server::{Error, Flavor, Session, Variables, startup, text};
 use plimsoll_node::config::ServerConfig;
 
 use super::super::facts::AfterRestart;
@@ -20,9 +20,9 @@ pub(super) async fn after_restart(
     variables: &Variables,
 ) -> Result<BTreeMap<String, AfterRestart>, Error> {
     let origins = origins(session).await?;
-    let persisted = match session.family() {
-        Family::Mysql => persisted(session).await?,
-        Family::Mariadb => set_by_init_file(session, server).await?,
+    let persisted = match session.flavor() {
+        Flavor::Mysql => persisted(session).await?,
+        Flavor::Mariadb => set_by_init_file(session, server).await?,
     };
     let files = files_of(&origins, server);
     let known =
@@ -76,13 +76,13 @@ struct Origin {
 
 /// By lower-case name. Older servers that do not tell give none.
 async fn origins(session: &mut Session) -> Result<BTreeMap<String, Origin>, Error> {
-    let (sql, run_time) = match session.family() {
-        Family::Mysql => (
+    let (sql, run_time) = match session.flavor() {
+        Flavor::Mysql => (
             "SELECT VARIABLE_NAME, VARIABLE_SOURCE, VARIABLE_PATH, NULL \
              FROM performance_schema.variables_info",
             "DYNAMIC",
         ),
-        Family::Mariadb => (
+        Flavor::Mariadb => (
             "SELECT VARIABLE_NAME, GLOBAL_VALUE_ORIGIN, GLOBAL_VALUE_PATH, DEFAULT_VALUE \
              FROM information_schema.SYSTEM_VARIABLES",
             "SQL",

@@ -79,7 +79,7 @@ impl Question {
                 }
                 rows => Ok(rows?
                     .iter()
-                    .map(|row| vec![session.family().to_string(), text(row, 1)])
+                    .map(|row| vec![session.flavor().to_string(), text(row, 1)])
                     .collect()),
             };
         }

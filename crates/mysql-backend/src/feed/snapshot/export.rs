@@ -1,7 +1,7 @@
 //! A snapshot for a replica of another engine, whose rows must have the values that the binlog would give.
 
 use plimsoll_mysql::changes::selected::{Declared, Forms, Selected};
-use plimsoll_mysql::server::{self, Family, Session, text, version};
+use plimsoll_mysql::server::{self, Flavor, Session, text, version};
 use serde::{Deserialize, Serialize};
 use wal::{Lsn, Timestamp};
 
@@ -137,7 +137,7 @@ impl Export {
         Ok(Export {
             lsn,
             timestamp,
-            mariadb: session.family() == Family::Mariadb,
+            mariadb: session.flavor() == Flavor::Mariadb,
             lower_case_names: text(&settings, 0) != "0",
             version: major * 10_000 + minor * 100 + patch,
             default_engine: text(&settings, 1),

@@ -16,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use plimsoll_mysql::binlog::{Checksum, RowsEvent};
 use plimsoll_mysql::changes::selected::{Forms, Selected};
 use plimsoll_mysql::changes::{Change, Dialect, Numbered, Operation, Row, RowChange};
-use plimsoll_mysql::server::{Family, Session};
+use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_node::token::Token;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -146,7 +146,7 @@ impl Lines {
             // Without the routers' table in `plimsoll`.
             tables.retain(|table| databases.iter().any(|database| database.name == table.database));
         }
-        let mariadb = session.family() == Family::Mariadb;
+        let mariadb = session.flavor() == Flavor::Mariadb;
         let forms =
             Forms { mariadb, convert_charsets: options.convert_charsets, verbatim: options.sql };
         let (selected, special) = columns::select(session, &mut tables, forms).await?;

@@ -36,7 +36,7 @@ pub fn literal(column: &Column, special: Option<Special>, value: &Value) -> Opti
                 None => format!("_{charset} {}", binary(bytes)),
             }
         }
-        // As it is stored; both families take that.
+        // As it is stored; both flavors take that.
         Value::Geometry { srid, wkb } => binary(&[&srid.to_le_bytes()[..], wkb].concat()),
         Value::Vector(numbers) => {
             let bytes: Vec<u8> = numbers.iter().flat_map(|number| number.to_le_bytes()).collect();

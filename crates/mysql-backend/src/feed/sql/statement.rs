@@ -2,7 +2,7 @@
 
 use plimsoll_mysql::binlog::{self, Event, QueryEvent, QueryRole, StatusVars};
 use plimsoll_mysql::changes::{Dialect, charset_of_collation, credentials};
-use plimsoll_mysql::server::{Family, quote_name};
+use plimsoll_mysql::server::{Flavor, quote_name};
 
 use super::{SESSION, Said, Unsaid};
 use crate::apply::ddl::rewrite::{self, Rewrite};
@@ -12,8 +12,8 @@ use crate::apply::sql::statement::Statement;
 /// What MySQL puts behind a CREATE TABLE whose rows follow.
 const GROUP: &[u8] = b" START TRANSACTION";
 
-fn family(dialect: Dialect) -> Family {
-    if dialect.mariadb { Family::Mariadb } else { Family::Mysql }
+fn flavor(dialect: Dialect) -> Flavor {
+    if dialect.mariadb { Flavor::Mariadb } else { Flavor::Mysql }
 }
 
 fn unreadable(error: binlog::Error) -> Unsaid {
@@ -22,7 +22,7 @@ fn unreadable(error: binlog::Error) -> Unsaid {
 
 /// Says it as the source ran it.
 pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Said, Unsaid> {
-    let family = family(dialect);
+    let flavor = flavor(dialect);
     let query = event.body(dialect.checksum).and_then(QueryEvent::decode).map_err(unreadable)?;
     if matches!(query.role(), QueryRole::Savepoint | QueryRole::RollbackTo) {
         return Ok(Said { sql: [query.text, b";\n"].concat(), joins: true });
@@ -33,7 +33,7 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
         let head: String = credentials::hide(&text, event).chars().take(80).collect();
         head.replace(['\n', '\r'], " ")
     };
-    let statement = Statement::new(query.text, &vars, family);
+    let statement = Statement::new(query.text, &vars, flavor);
     if statement.is_about_triggers() {
         if without_triggers {
             let sql = format!("-- skipped: {}\n", head()).into_bytes();
@@ -47,27 +47,27 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
         let error = query.error_code;
         return Err(Unsaid(format!("a statement that failed partway ({:?}: {error})", head())));
     }
-    let invoker = vars.invoker.map(|invoker| rewrite::account(invoker, family));
+    let invoker = vars.invoker.map(|invoker| rewrite::account(invoker, flavor));
     // Objects that are not there were not there at the source either.
     let text = Rewrite { invoker, missing_database: None, if_exists: true }.apply(&statement);
     let text = text.strip_suffix(GROUP).unwrap_or(&text);
     let uses_database = statement.uses_database(event.header.flags.0);
     let database = if uses_database { query.database } else { Default::default() };
     Ok(Said {
-        sql: in_session(text, database, &vars, event.header.timestamp, family),
+        sql: in_session(text, database, &vars, event.header.timestamp, flavor),
         joins: false,
     })
 }
 
 /// Creates an empty table in the place of a `CREATE TEMPORARY TABLE … SELECT`, unless that failed.
 pub fn placeholder(event: &Event, dialect: Dialect) -> Result<Option<Vec<u8>>, Unsaid> {
-    let family = family(dialect);
+    let flavor = flavor(dialect);
     let query = event.body(dialect.checksum).and_then(QueryEvent::decode).map_err(unreadable)?;
     let vars = query.session().map_err(unreadable)?;
-    let statement = Statement::new(query.text, &vars, family);
+    let statement = Statement::new(query.text, &vars, flavor);
     let create: &[u8] = b"CREATE TEMPORARY TABLE IF NOT EXISTS ";
     let text = [create, statement.object_text(), b" (placeholder INT)"].concat();
-    let sql = in_session(&text, query.database, &vars, event.header.timestamp, family);
+    let sql = in_session(&text, query.database, &vars, event.header.timestamp, flavor);
     Ok((query.error_code == 0).then_some(sql))
 }
 
@@ -77,7 +77,7 @@ fn in_session(
     database: &[u8],
     vars: &StatusVars<'_>,
     seconds: u32,
-    family: Family,
+    flavor: Flavor,
 ) -> Vec<u8> {
     let end = delimiter(text);
     let mut sql = format!("DELIMITER {end}\n").into_bytes();
@@ -89,7 +89,7 @@ fn in_session(
     if uses_database {
         add(&[b"USE ", &quote_name(database)]);
     }
-    add(&[context::statement(vars, seconds, family).as_bytes()]);
+    add(&[context::statement(vars, seconds, flavor).as_bytes()]);
     if let Some(after) = context::after_use(vars).filter(|_| uses_database) {
         add(&[after.as_bytes()]);
     }
@@ -104,7 +104,7 @@ fn in_session(
     if client.is_some() {
         add(&[b"/*!\\C utf8mb4 */"]);
     }
-    add(&[context::reset(vars, family).as_bytes()]);
+    add(&[context::reset(vars, flavor).as_bytes()]);
     add(&[SESSION.as_bytes()]);
     sql.extend_from_slice(b"DELIMITER ;\n");
     sql

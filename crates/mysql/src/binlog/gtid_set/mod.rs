@@ -1,4 +1,4 @@
-//! Sets of transactions, as each family counts them.
+//! Sets of transactions, as each flavor counts them.
 //!
 //! MySQL: intervals per server uuid and tag. MariaDB: the last GTID of each domain. Both are read and
 //! written as the servers' own text. What cannot be said here: a MariaDB domain with holes.
@@ -17,7 +17,7 @@ pub use mysql::{Interval, MysqlGtidSet};
 pub use state::GtidState;
 use wal::Gtid;
 
-/// A set of either family.
+/// A set of either flavor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GtidSet {
     /// `uuid[:tag]:1-5:7,…`
@@ -35,7 +35,7 @@ impl GtidSet {
         }
     }
 
-    /// `true` if `gtid` is in it; never for a GTID of the other family.
+    /// `true` if `gtid` is in it; never for a GTID of the other flavor.
     pub fn contains(&self, gtid: &Gtid) -> bool {
         match self {
             GtidSet::Mysql(set) => set.contains(gtid),
@@ -43,7 +43,7 @@ impl GtidSet {
         }
     }
 
-    /// Whether `other` has everything that this one has; never across the families, unless this one is
+    /// Whether `other` has everything that this one has; never across the flavors, unless this one is
     /// empty.
     pub fn is_within(&self, other: &GtidSet) -> bool {
         match (self, other) {
@@ -54,7 +54,7 @@ impl GtidSet {
     }
 
     /// Adds `gtid`; on MariaDB everything before it in its domain too. `false` if it is of the other
-    /// family, and nothing was added.
+    /// flavor, and nothing was added.
     pub fn add(&mut self, gtid: &Gtid) -> bool {
         match self {
             GtidSet::Mysql(set) => set.add(gtid),
@@ -75,7 +75,7 @@ impl fmt::Display for GtidSet {
 impl FromStr for GtidSet {
     type Err = BadGtidSet;
 
-    /// The empty text is MySQL's empty set, which stands for "nothing" on either family.
+    /// The empty text is MySQL's empty set, which stands for "nothing" on either flavor.
     fn from_str(text: &str) -> Result<GtidSet, BadGtidSet> {
         if text.contains(':') || text.trim().is_empty() {
             text.parse().map(GtidSet::Mysql)
@@ -85,7 +85,7 @@ impl FromStr for GtidSet {
     }
 }
 
-/// A text that is no set of either family.
+/// A text that is no set of either flavor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is neither uuid[:tag]:1-5,… nor domain-server-sequence,…")]
 pub struct BadGtidSet(String);

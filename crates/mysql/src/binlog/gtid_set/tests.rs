@@ -40,7 +40,7 @@ fn mariadb_lists_compare_by_domain() {
 }
 
 #[test]
-fn a_set_of_the_other_family_takes_nothing() {
+fn a_set_of_the_other_flavor_takes_nothing() {
     let mut set: GtidSet = "0-1-1".parse().unwrap();
     assert!(!set.add(&format!("{U1}:1").parse().unwrap()));
     assert_eq!(set.to_string(), "0-1-1");

@@ -1,4 +1,4 @@
-//! Captured binlogs of both families, read, assembled, compared with other readers, and damaged.
+//! Captured binlogs of both flavors, read, assembled, compared with other readers, and damaged.
 
 mod assembling;
 mod corpus;

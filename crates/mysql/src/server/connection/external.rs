@@ -1,7 +1,7 @@
 //! Keeps a session at an external source from changing it (I31), and reads who that server is.
 
 use crate::lexer::{Lexer, Token};
-use crate::server::{Error, Family, Session, Variables, native, text};
+use crate::server::{Error, Flavor, Session, Variables, native, text};
 use crate::sql::Cursor;
 
 /// Marks the [`Error::Answer`] that refuses a statement.
@@ -87,11 +87,11 @@ impl Writes {
                    ('read_only','innodb_read_only','event_scheduler','log_slave_updates','log_replica_updates')";
         let variables: Variables =
             session.rows(sql).await?.iter().map(|row| (text(row, 0), text(row, 1))).collect();
-        let is_replica = match session.family() {
-            Family::Mariadb => {
+        let is_replica = match session.flavor() {
+            Flavor::Mariadb => {
                 text(&session.row("SHOW GLOBAL STATUS LIKE 'Slaves_running'").await?, 1) != "0"
             }
-            Family::Mysql => native(session).await?.iter().any(|channel| channel.applies),
+            Flavor::Mysql => native(session).await?.iter().any(|channel| channel.applies),
         };
         Ok(Writes {
             read_only: ["read_only", "innodb_read_only"].into_iter().find(|it| variables.is_on(it)),

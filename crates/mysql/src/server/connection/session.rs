@@ -14,7 +14,7 @@ use super::session_state;
 use super::tunnel::Tunnel;
 use crate::protocol::login::refusal_notes;
 use crate::server::error::address;
-use crate::server::{Error, Family, Variables};
+use crate::server::{Error, Flavor, Variables};
 
 /// A row as the server's text protocol gives it: bytes, or NULL.
 pub type Row = Vec<Option<Vec<u8>>>;
@@ -42,7 +42,7 @@ const CATALOG_DEADLINE: Duration = Duration::from_secs(600);
 pub struct Session {
     conn: Conn,
     tunnel: Option<Tunnel>,
-    family: Family,
+    flavor: Flavor,
     version: String,
     id: u32,
     deadline: Duration,
@@ -103,7 +103,7 @@ impl Session {
         let mut session = Session {
             conn,
             tunnel,
-            family: Family::Mysql,
+            flavor: Flavor::Mysql,
             version: String::new(),
             id,
             deadline,
@@ -113,8 +113,8 @@ impl Session {
         session.execute(session_state::internal()).await?;
         let row = session.row("SELECT @@version, @@version_comment").await?;
         session.version = text(&row, 0);
-        session.family = Family::detect(&session.version, &text(&row, 1));
-        crate::server::version::admit(session.family, &session.version, config.external)?;
+        session.flavor = Flavor::detect(&session.version, &text(&row, 1));
+        crate::server::version::admit(session.flavor, &session.version, config.external)?;
         if config.external {
             session.execute("SET SESSION TRANSACTION READ ONLY").await?;
             session.external = true;
@@ -136,9 +136,9 @@ impl Session {
         self.deadline = deadline;
     }
 
-    /// The server's family.
-    pub fn family(&self) -> Family {
-        self.family
+    /// The server's flavor.
+    pub fn flavor(&self) -> Flavor {
+        self.flavor
     }
 
     /// The server's `@@version`.

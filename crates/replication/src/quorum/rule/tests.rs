@@ -313,11 +313,11 @@ fn domains_in_words() {
 #[test]
 fn a_fence_under_both_meets_every_step_of_a_joint_change() {
     let universe: Vec<Voter> = (0..4).map(|member| voter(member, 0)).collect();
-    let family = |config: &QuorumConfig| {
+    let flavor = |config: &QuorumConfig| {
         let commit = sets(4, |set| commits(config, set, &universe));
         (commit, sets(4, |set| fences(config, set, &universe)))
     };
-    let mut families = BTreeSet::new();
+    let mut flavors = BTreeSet::new();
     for set in 1u32..16 {
         let members: Vec<usize> = (0..4).filter(|bit| set >> bit & 1 == 1).collect();
         for places in 0..256usize {
@@ -330,7 +330,7 @@ fn a_fence_under_both_meets_every_step_of_a_joint_change() {
             for (k, least) in (1..=members.len()).flat_map(|k| (1..=k).map(move |least| (k, least)))
             {
                 let config = domains(k, least, &members, &places[..members.len()]);
-                families.insert(family(&config));
+                flavors.insert(flavor(&config));
             }
         }
         for (k, weights) in (1..=members.len())
@@ -338,12 +338,12 @@ fn a_fence_under_both_meets_every_step_of_a_joint_change() {
         {
             let config = weighing(&any(k, &members), &weights);
             if check(&config).is_ok() {
-                families.insert(family(&config));
+                flavors.insert(flavor(&config));
             }
         }
     }
-    for &(old_commit, old_fence) in &families {
-        for &(new_commit, new_fence) in &families {
+    for &(old_commit, old_fence) in &flavors {
+        for &(new_commit, new_fence) in &flavors {
             assert_eq!(apart(4, old_commit | new_commit, old_fence & new_fence), None);
         }
     }

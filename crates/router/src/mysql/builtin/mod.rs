@@ -215,7 +215,7 @@ impl Session {
         (self.home, self.last) = (None, None);
         self.held.clear();
         self.last_insert_id = None;
-        let facts = Facts::new(self.facts.family);
+        let facts = Facts::new(self.facts.flavor);
         let (sql_mode, charset) = (self.facts.sql_mode, self.facts.charset);
         let (local_database, autocommit) = (self.facts.local_database, status.autocommit());
         self.facts = Facts { sql_mode, charset, local_database, autocommit, ..facts };

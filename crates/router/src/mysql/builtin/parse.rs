@@ -3,7 +3,7 @@
 //! What is not recognized here goes to `statement::classify`, which refuses the forms that are invalid.
 
 use plimsoll_mysql::lexer::{Lexer, Token};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_mysql::sql::{Cursor, Spanned};
 
 use crate::level::{BadWish, Wish};
@@ -56,7 +56,7 @@ pub fn parse(sql: &[u8], facts: &Facts) -> Option<Request> {
     let mut tokens = Cursor::new(Lexer::new(sql, facts.syntax(true)));
     if tokens.is("KILL") {
         // Old clients send `KILL /*!50000 QUERY */ 7`, and this lexer reads into such comments.
-        return kill(sql, &statement(Cursor::new(Lexer::logged(sql)))?, facts.family);
+        return kill(sql, &statement(Cursor::new(Lexer::logged(sql)))?, facts.flavor);
     }
     if tokens.eat("SHOW PLIMSOLL") {
         let request = match () {
@@ -87,7 +87,7 @@ fn text<'a>(sql: &'a [u8], tokens: &[Spanned<'_>]) -> Option<&'a [u8]> {
     sql.get(tokens.first()?.1.start..tokens.last()?.1.end)
 }
 
-fn kill(sql: &[u8], all: &[Spanned<'_>], family: Family) -> Option<Request> {
+fn kill(sql: &[u8], all: &[Spanned<'_>], flavor: Flavor) -> Option<Request> {
     let mut tokens = all.get(1..)?;
     let mut take = |keyword: &str| match tokens.split_first() {
         Some(((token, _), rest)) if token.is(keyword) && !rest.is_empty() => {
@@ -98,10 +98,10 @@ fn kill(sql: &[u8], all: &[Spanned<'_>], family: Family) -> Option<Request> {
     };
     let soft = !take("HARD") && take("SOFT");
     let query = !take("CONNECTION") && take("QUERY");
-    if family == Family::Mariadb && (take("USER") || query && take("ID")) {
+    if flavor == Flavor::Mariadb && (take("USER") || query && take("ID")) {
         return expression(sql, all).map(Request::KillAtSource);
     }
-    let soft = soft && family == Family::Mariadb;
+    let soft = soft && flavor == Flavor::Mariadb;
     Some(Request::Kill(KillMode { query, soft }, expression(sql, tokens)?))
 }
 
@@ -243,7 +243,7 @@ mod tests {
     use crate::level::Level;
 
     fn parsed(sql: &str) -> Option<Request> {
-        parse(sql.as_bytes(), &Facts::new(Family::Mariadb))
+        parse(sql.as_bytes(), &Facts::new(Flavor::Mariadb))
     }
 
     fn assignments(sql: &str) -> Assignments {

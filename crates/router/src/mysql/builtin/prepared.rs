@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use plimsoll_mysql::protocol::server::command::{Command, QUERY, STMT_EXECUTE, STMT_PREPARE};
 use plimsoll_mysql::protocol::server::table::{self, Protocol};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::parse::{Request, parse};
 use crate::mysql::error::Error;
@@ -54,7 +54,7 @@ impl Session {
             parameters.map_err(|_| Error::Malformed { what: "too many parameters" })?;
         let id = self.statements.next_id();
         self.statements.add(sql, parameters, AT_ROUTER);
-        if self.facts.family == Family::Mysql {
+        if self.facts.flavor == Flavor::Mysql {
             // Only MariaDB knows the id -1.
             self.statements.forget_latest();
         }

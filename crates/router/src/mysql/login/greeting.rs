@@ -8,7 +8,7 @@ use mysql_common::constants::StatusFlags;
 use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::login::{Connection, Greeting, Manner};
 use plimsoll_mysql::protocol::server::ok::Status;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use tokio::time::{Instant, timeout};
@@ -107,7 +107,7 @@ impl Face {
 
     /// What the reading of a new session's SQL depends on.
     pub fn facts(&self, manner: &Manner) -> Facts {
-        let mut facts = Facts::new(if self.is_mariadb() { Family::Mariadb } else { Family::Mysql });
+        let mut facts = Facts::new(if self.is_mariadb() { Flavor::Mariadb } else { Flavor::Mysql });
         facts.told("sql_mode", &self.sql_mode);
         facts.autocommit = self.status.autocommit();
         let collation = Collation::resolve(CollationId::from(u16::from(manner.collation)));
@@ -116,7 +116,7 @@ impl Face {
         facts
     }
 
-    /// The cluster's family.
+    /// The cluster's flavor.
     pub fn is_mariadb(&self) -> bool {
         self.greeting.is_mariadb()
     }

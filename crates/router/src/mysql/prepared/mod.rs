@@ -10,7 +10,7 @@ use plimsoll_mysql::protocol::server::answer::Expected;
 use plimsoll_mysql::protocol::server::command::{
     Command, STMT_BULK_EXECUTE, STMT_EXECUTE, STMT_PREPARE, STMT_RESET, Side,
 };
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use self::statements::{ConnectionNumber, STATEMENTS_MAX, Statement, Statements, id_of, rename};
 use super::backend::Backend;
@@ -51,7 +51,7 @@ impl Session {
         if let (Some((id, parameters)), Some(number)) = (outcome.prepared, self.last_number()) {
             self.statements.add_in(self.state.parse_context(), sql, parameters, (number, id));
         }
-        if self.facts.family == Family::Mysql {
+        if self.facts.flavor == Flavor::Mysql {
             // Only MariaDB knows the id -1.
             self.statements.forget_latest();
         }

@@ -37,7 +37,7 @@ impl Effect {
 mod tests {
     use super::*;
     use crate::statement::{Facts, classify};
-    use plimsoll_mysql::server::Family;
+    use plimsoll_mysql::server::Flavor;
 
     #[test]
     fn reads_and_open_transactions_need_no_confirmation() {
@@ -51,7 +51,7 @@ mod tests {
             ("BEGIN", false, true, false),
             ("SELECT @@version, LAST_INSERT_ID()", false, false, false),
         ] {
-            let place = classify(sql.as_bytes(), &Facts::new(Family::Mariadb)).unwrap().place;
+            let place = classify(sql.as_bytes(), &Facts::new(Flavor::Mariadb)).unwrap().place;
             assert_eq!(Effect::of(&place).may_have_committed(before, after), commits, "{sql}");
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::server::answer::Expected;
 use plimsoll_mysql::protocol::server::command::{Command, INIT_DB};
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_node::cluster::ErrorClass;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -199,7 +199,7 @@ impl Session {
         if outcome.failed.is_some() && open {
             self.ask_what_changed(target, &mut outcome).await;
             self.client.guard.unreported |=
-                errand.trace >= Trace::Unknown && self.facts.family == Family::Mariadb;
+                errand.trace >= Trace::Unknown && self.facts.flavor == Flavor::Mariadb;
         }
         self.reads.saw_at_source(self.shared.fleet.saw(target));
         self.client.guard.bypassed |= self.client.guard.is_bypassed(&outcome.variables);

@@ -39,7 +39,7 @@ impl Session {
         if errand.expected != Expected::Results {
             return None;
         }
-        let views = self.shared.fleet.views(replica, self.facts.family).await;
+        let views = self.shared.fleet.views(replica, self.facts.flavor).await;
         if views.as_ref().is_some_and(|views| views.is_empty())
             || self.sql(command, errand, cannot_write) != Some(false)
         {

@@ -141,9 +141,9 @@ impl Catalog {
             let began = Instant::now();
             let mut connection =
                 Connection::current(slot.take(), shared, source, user).await.ok()?;
-            let family = connection.backend.dialect().family;
+            let flavor = connection.backend.dialect().flavor;
             let checked = match connection.backend.select(&procedure.query(), false).await {
-                Ok(found) => found.rows.first().and_then(|row| procedure.check(row, family)),
+                Ok(found) => found.rows.first().and_then(|row| procedure.check(row, flavor)),
                 Err(Error::Server { .. }) => None,
                 Err(_) => return None,
             };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mysql_common::constants::CapabilityFlags;
 use plimsoll_mysql::protocol::Error;
 use plimsoll_mysql::protocol::server::ok::Status;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::Session;
 use super::state::query;
@@ -43,7 +43,7 @@ impl Session {
     fn wanted_defaults(&self) -> Option<Variables> {
         let (defaults, mut wanted) = (self.state.defaults.as_ref()?, self.state.initial()?.clone());
         if self.state.was_reset() {
-            return Some(wanted.without(if self.facts.family == Family::Mariadb {
+            return Some(wanted.without(if self.facts.flavor == Flavor::Mariadb {
                 &CHARSETS
             } else {
                 &[]

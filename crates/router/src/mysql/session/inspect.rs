@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::protocol;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use tokio::time::sleep;
 
 use super::Session;
@@ -146,9 +146,9 @@ impl Session {
     }
 
     async fn read_setting(&mut self, name: &str) -> Result<bool, Lost> {
-        let variable = match (self.facts.family, name) {
-            (Family::Mariadb, "transaction_isolation") => "tx_isolation",
-            (Family::Mariadb, "transaction_read_only") => "tx_read_only",
+        let variable = match (self.facts.flavor, name) {
+            (Flavor::Mariadb, "transaction_isolation") => "tx_isolation",
+            (Flavor::Mariadb, "transaction_read_only") => "tx_read_only",
             _ => name,
         };
         let columns = columns_for(&format!("@@SESSION.{variable}"));
@@ -235,16 +235,16 @@ impl Session {
 
     /// Finds user variables that stored code has assigned. MySQL needs the Performance Schema for that.
     async fn list_variables(&mut self) -> bool {
-        let table = match self.facts.family {
-            Family::Mariadb => "information_schema.user_variables",
-            Family::Mysql => {
+        let table = match self.facts.flavor {
+            Flavor::Mariadb => "information_schema.user_variables",
+            Flavor::Mysql => {
                 "performance_schema.user_variables_by_thread WHERE thread_id = PS_CURRENT_THREAD_ID()"
             }
         };
         let limit = VARIABLES_MAX + 1;
         let sql = format!("SELECT CAST(variable_name AS BINARY) FROM {table} LIMIT {limit}");
         // Without the Performance Schema the table is empty.
-        if self.facts.family == Family::Mysql
+        if self.facts.flavor == Flavor::Mysql
             && !matches!(self.select_number("@@performance_schema").await, Ok(Ok(Some(1))))
         {
             return false;
@@ -262,9 +262,9 @@ impl Session {
     /// Compares the server's statement counters with the router's. The server also counts what procedures and
     /// functions run. After FLUSH STATUS they differ too.
     async fn check_counters(&mut self) -> Result<bool, Lost> {
-        let tables = match self.facts.family {
-            Family::Mariadb => "Com_create_temporary_table",
-            Family::Mysql => "Com_create_table",
+        let tables = match self.facts.flavor {
+            Flavor::Mariadb => "Com_create_temporary_table",
+            Flavor::Mysql => "Com_create_table",
         };
         let known = self.source_backend().ok_or(Lost)?.counts;
         let counters = [

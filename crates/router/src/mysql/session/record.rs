@@ -2,7 +2,7 @@
 
 use plimsoll_mysql::protocol::server::answer::Expected;
 use plimsoll_mysql::protocol::server::command::Command;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::held::{Ended, Question};
 use super::state::{compute, query};
@@ -75,7 +75,7 @@ impl Session {
         let anywhere = changes.list.iter().all(constant) && self.state.has_room_for(settings);
         // The server does not know the router's names in session_track_system_variables.
         let (mut settings, mut wants) = (settings.clone(), self.client.wants);
-        let mariadb = self.facts.family == Family::Mariadb;
+        let mariadb = self.facts.flavor == Flavor::Mariadb;
         let mut own = tracking::adjust(&mut settings, &mut wants, mariadb).then(|| {
             let all: Vec<&[u8]> = settings.iter().map(|setting| setting.sql.as_slice()).collect();
             let sql = [b"SET ", all.join(&b", "[..]).as_slice()].concat();
@@ -162,7 +162,7 @@ impl Session {
 
     /// Keeps settings for the session's other connections. `false` if there are none, or no room.
     pub(in crate::mysql) fn replay_later(&mut self, mut settings: Vec<Setting>) -> bool {
-        let mariadb = self.facts.family == Family::Mariadb;
+        let mariadb = self.facts.flavor == Flavor::Mariadb;
         if let Some(hidden) = tracking::hidden(&settings) {
             self.client.hidden = hidden;
         }

@@ -14,7 +14,7 @@ pub const EXTRA: [&str; 2] = ["sql_log_bin", "wait_timeout"];
 /// The token of what the session has written.
 pub const TIMESTAMP: &str = "plimsoll_timestamp";
 
-/// The names that a family's servers know.
+/// The names that a flavor's servers know.
 fn needed(mariadb: bool) -> impl Iterator<Item = &'static str> {
     NEEDED.into_iter().chain(EXTRA).filter(move |name| mariadb || *name != "last_gtid")
 }

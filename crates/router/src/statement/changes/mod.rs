@@ -10,7 +10,7 @@ mod tables;
 mod tests;
 
 use plimsoll_mysql::lexer::Token;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::expressions::{Also, scan};
 use super::judge::{READS, judge};
@@ -368,7 +368,7 @@ impl Reader<'_> {
     }
 
     fn is_mariadb(&self) -> bool {
-        self.context.facts.family == Family::Mariadb
+        self.context.facts.flavor == Flavor::Mariadb
     }
 }
 

@@ -19,8 +19,8 @@ fn describe(change: &Change) -> String {
     }
 }
 
-fn read(sql: &str, family: Family) -> Changes {
-    let (facts, parameters) = (Facts::new(family), [None, Some(&b"p"[..])]);
+fn read(sql: &str, flavor: Flavor) -> Changes {
+    let (facts, parameters) = (Facts::new(flavor), [None, Some(&b"p"[..])]);
     changes(
         sql.as_bytes(),
         &Context { facts: &facts, database: Some(b"d"), parameters: &parameters },
@@ -30,10 +30,10 @@ fn read(sql: &str, family: Family) -> Changes {
 fn check(cases: &[(&str, &str)]) {
     let mut wrong = Vec::new();
     for (sql, expected) in cases {
-        for family in [Family::Mysql, Family::Mariadb] {
-            let found: Vec<String> = read(sql, family).list.iter().map(describe).collect();
+        for flavor in [Flavor::Mysql, Flavor::Mariadb] {
+            let found: Vec<String> = read(sql, flavor).list.iter().map(describe).collect();
             if found.join(" | ") != *expected {
-                wrong.push(format!("{family}: {sql}\n    {}", found.join(" | ")));
+                wrong.push(format!("{flavor}: {sql}\n    {}", found.join(" | ")));
             }
         }
     }
@@ -129,6 +129,6 @@ fn statements_create_and_end_state() {
 fn only_what_the_server_counts_is_counted() {
     let sql = "SET a=1, b=2; SET ROLE r; CREATE TABLE t (a INT); CREATE TEMPORARY TABLE t (a INT)";
     let counts = |sets, tables| Counts { sets, tables, ..Counts::default() };
-    assert_eq!(read(sql, Family::Mysql).counts, counts(1, 2));
-    assert_eq!(read(sql, Family::Mariadb).counts, counts(2, 1));
+    assert_eq!(read(sql, Flavor::Mysql).counts, counts(1, 2));
+    assert_eq!(read(sql, Flavor::Mariadb).counts, counts(2, 1));
 }

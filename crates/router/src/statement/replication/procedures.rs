@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_mysql::sql::quoted;
 
 use super::{Checker, Edits, LOOKUPS_MAX, Refusal, skip_to_verb};
@@ -37,9 +37,9 @@ impl Procedure {
     }
 
     /// Checks the row of [`Procedure::query`]. `None` if the account may not see the body.
-    pub fn check(&self, row: &[Option<Vec<u8>>], family: Family) -> Option<Checked> {
+    pub fn check(&self, row: &[Option<Vec<u8>>], flavor: Flavor) -> Option<Checked> {
         let [_, Some(sql_mode), Some(definition), ..] = row else { return None };
-        let mut facts = Facts::new(family);
+        let mut facts = Facts::new(flavor);
         facts.told("sql_mode", &String::from_utf8_lossy(sql_mode));
         let mut tokens = facts.scanner(definition);
         tokens.statement().find(|token| token.is("PROCEDURE"))?;

@@ -1,10 +1,10 @@
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::*;
 
 /// The SQL that runs, or what is refused.
 fn outcome(sql: &str) -> Result<String, String> {
-    let found = check(sql.as_bytes(), &Facts::new(Family::Mariadb), None, Edits::Allowed);
+    let found = check(sql.as_bytes(), &Facts::new(Flavor::Mariadb), None, Edits::Allowed);
     let mut sql = sql.as_bytes().to_vec();
     found.map_err(|refusal| refusal.what)?.edit(&mut sql);
     Ok(String::from_utf8(sql).unwrap().split_whitespace().collect::<Vec<_>>().join(" "))

@@ -18,7 +18,7 @@ use super::projection::Proxy;
 use super::workload::Workload;
 use crate::bench::load::sysbench::SCHEMA;
 use crate::bench::peers::native::{self, Follow};
-use crate::cluster::{Cluster, Family, Server, get, processor_of, program};
+use crate::cluster::{Cluster, Flavor, Server, get, processor_of, program};
 
 const REPLICA: &str = "s2";
 const REPLICA_AGENT: &str = "s2-agent";
@@ -53,7 +53,7 @@ pub struct Cost {
 
 pub struct Backlog {
     cluster: Cluster,
-    family: Family,
+    flavor: Flavor,
     /// The cluster has quorum durability.
     relaxed: bool,
     slow_reads: Option<Delays>,
@@ -67,7 +67,7 @@ pub struct Backlog {
 impl Backlog {
     /// Starts a cluster, loads the tables, saves the replica's data directory, and writes the backlog.
     pub async fn write(bench: Bench, workload: Workload, transactions: u32) -> Result<Backlog> {
-        let family = bench.family;
+        let flavor = bench.flavor;
         let slow_reads = (workload == Workload::DiskBound).then(Delays::build).transpose()?;
         let environment = slow_reads.as_ref().map(Delays::environment).unwrap_or_default();
         let mut arguments = bench.server_options();
@@ -78,7 +78,7 @@ impl Backlog {
         if !relaxed {
             arguments.extend(["--replicas", "1", "--witnesses", "1"]);
         }
-        let cluster = Cluster::start_with(family, &arguments, &environment).await?;
+        let cluster = Cluster::start_with(flavor, &arguments, &environment).await?;
         if workload.has_binlog() {
             // The last table is [agent.server].
             ours::edit(&cluster, "s2-agent.toml", |text| text + "replica_binlog = true\n")?;
@@ -87,13 +87,13 @@ impl Backlog {
         let source = cluster.source()?;
         workload.prepare(bench, &source).await?;
         side::all_caught_up(&cluster).await?;
-        let start = native::position(family, &source).await?;
+        let start = native::position(flavor, &source).await?;
         for agent in [REPLICA_AGENT, SOURCE_AGENT] {
             cluster.signal(agent, Signal::Kill).await?;
         }
         save_replica(&cluster).await?;
         ours::edit(&cluster, "s2.cnf", |text| {
-            text + "innodb_buffer_pool_load_at_startup=OFF\n" + workload.replica_options(family)
+            text + "innodb_buffer_pool_load_at_startup=OFF\n" + workload.replica_options(flavor)
         })?;
         native::flush_commits(&source, false).await?;
         let transactions = workload.write(bench, &source, transactions).await?;
@@ -108,7 +108,7 @@ impl Backlog {
             cluster.verb(&["durability", "quorum"]).await?;
         }
         let checksums = side::checksums(&source, SCHEMA).await?;
-        Ok(Backlog { cluster, family, relaxed, slow_reads, transactions, start, checksums })
+        Ok(Backlog { cluster, flavor, relaxed, slow_reads, transactions, start, checksums })
     }
 
     pub async fn server_version(&self) -> Result<String> {
@@ -218,13 +218,13 @@ impl Backlog {
     /// Timed from the start of the SQL thread.
     async fn native(&self, source: &Server, replica: &Server, workers: u32) -> Result<Cost> {
         let how = Follow { semi_sync: false, flush_relay_log: false, workers: Some(workers) };
-        native::set_position(self.family, replica, &self.start).await?;
-        native::configure(self.family, source, replica, how).await?;
-        native::fill_relay_log(self.family, source, replica, CATCH_UP_MAX).await?;
+        native::set_position(self.flavor, replica, &self.start).await?;
+        native::configure(self.flavor, source, replica, how).await?;
+        native::fill_relay_log(self.flavor, source, replica, CATCH_UP_MAX).await?;
         sync()?;
         self.measure(replica, async {
-            native::start(self.family, replica).await?;
-            native::caught_up(self.family, source, replica, CATCH_UP_MAX).await
+            native::start(self.flavor, replica).await?;
+            native::caught_up(self.flavor, source, replica, CATCH_UP_MAX).await
         })
         .await
     }

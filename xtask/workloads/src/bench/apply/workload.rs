@@ -5,7 +5,7 @@ use anyhow::Result;
 use super::super::Bench;
 use super::order_entry;
 use crate::bench::load::sysbench::{Load, SCHEMA, Tables, Until};
-use crate::cluster::{Cluster, Family, Server};
+use crate::cluster::{Cluster, Flavor, Server};
 
 /// Sessions that write the backlog.
 const SESSIONS: u32 = 8;
@@ -69,16 +69,16 @@ impl Workload {
     }
 
     /// Lines for the replica's option file while it is measured.
-    pub fn replica_options(self, family: Family) -> &'static str {
-        match (self, family) {
+    pub fn replica_options(self, flavor: Flavor) -> &'static str {
+        match (self, flavor) {
             // Native asynchronous I/O would bypass the delay. With buffered reads, the delay is all that a read takes,
             // whatever the local disk. The default scan depth would keep half of so small a pool free.
             (Workload::DiskBound, _) => {
                 "innodb_buffer_pool_size=32M\ninnodb_lru_scan_depth=100\ninnodb_use_native_aio=0\n\
                  innodb_flush_method=fsync\n"
             }
-            (_, Family::Mariadb) if self.has_binlog() => "log_slave_updates=ON\n",
-            (_, Family::Mysql) if self.has_binlog() => "log_replica_updates=ON\n",
+            (_, Flavor::Mariadb) if self.has_binlog() => "log_slave_updates=ON\n",
+            (_, Flavor::Mysql) if self.has_binlog() => "log_replica_updates=ON\n",
             _ => "",
         }
     }

@@ -41,7 +41,7 @@ type Position = (String, u64);
 pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     let mut arguments = bench.server_options();
     arguments.extend(["--replicas", "1", "--witnesses", "1"]);
-    let cluster = Cluster::start(bench.family, &arguments).await?;
+    let cluster = Cluster::start(bench.flavor, &arguments).await?;
     let (source, replica) = (cluster.source()?, cluster.server("s2")?);
     report.server_version(Cluster::text(&source, "SELECT VERSION()").await?);
     let setup = format!(
@@ -55,7 +55,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
 
     let starts = run.ends().await?;
     println!("making the binlog");
-    data::fill(bench.family, &run.source, bench.size(500_000_000, 20_000_000)).await?;
+    data::fill(bench.flavor, &run.source, bench.size(500_000_000, 20_000_000)).await?;
     run.caught_up().await?;
     for _ in 0..bench.runs {
         let commits = run.backlog(&starts, report)?;
@@ -110,7 +110,7 @@ impl Run {
         self.caught_up().await?;
         let mut ends = Vec::new();
         for (_, at) in &self.sides {
-            ends.push(native::binlog_end(self.bench.family, at).await?);
+            ends.push(native::binlog_end(self.bench.flavor, at).await?);
         }
         Ok(ends)
     }

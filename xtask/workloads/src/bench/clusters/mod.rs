@@ -33,7 +33,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     let mut delays = Delays::build()?;
     let mut arguments = bench.server_options();
     arguments.extend(["--replicas", "1", "--witnesses", "1", "--promote", "manual"]);
-    let x = Cluster::start_with(bench.family, &arguments, &delays.environment()).await?;
+    let x = Cluster::start_with(bench.flavor, &arguments, &delays.environment()).await?;
     report.server_version(Cluster::text(&x.source()?, "SELECT VERSION()").await?);
     writers::create(&x.source()?).await?;
     commit_wait(bench, &x, "commit, loopback", report).await?;
@@ -48,7 +48,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     arguments.extend(["--max-clock-skew", "500us"]);
     let mut all = Vec::new();
     for _ in 0..3 {
-        let cluster = Cluster::start(bench.family, &arguments).await?;
+        let cluster = Cluster::start(bench.flavor, &arguments).await?;
         writers::create(&cluster.source()?).await?;
         all.push(cluster);
     }

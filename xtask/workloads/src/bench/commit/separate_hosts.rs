@@ -103,12 +103,12 @@ impl Hosts {
         }
         let mut locks = Vec::new();
         match side {
-            NATIVE => native::receive_only(bench.family, &source, &replicas).await?,
+            NATIVE => native::receive_only(bench.flavor, &source, &replicas).await?,
             Side::Floor => {
                 // The source flushes as on the side that has the aims.
                 native::flush_commits(&source, self.flush.is_zero()).await?;
                 floor::mysql::attach(
-                    bench.family,
+                    bench.flavor,
                     &source,
                     &mut delays,
                     (self.round_trip, self.flush),
@@ -128,7 +128,7 @@ impl Hosts {
         }
         for replica in replicas.iter().filter(|_| side == NATIVE) {
             native::flush_commits(replica, false).await?;
-            native::start(bench.family, replica).await?;
+            native::start(bench.flavor, replica).await?;
         }
         running.caught_up().await?;
         running.waited().await?;

@@ -14,7 +14,7 @@ use super::postgres::stream::{self, Backlog};
 use super::postgres::{self, Expected, copy};
 use super::report::{Aim, Report};
 use super::seed::{self, ROW_BYTES, TABLES};
-use crate::cluster::{Cluster, Family, Server};
+use crate::cluster::{Cluster, Flavor, Server};
 
 const MIRROR: &str = "mirror";
 const REPLICA: &str = "a cluster's replica";
@@ -29,7 +29,7 @@ const PRIVILEGES: &str = "SELECT, REPLICATION SLAVE, REPLICATION CLIENT";
 pub async fn run(bench: Bench, megabytes: u64, report: &mut Report) -> Result<()> {
     // The jars have no connector for MariaDB.
     let jars =
-        (bench.family == Family::Mysql).then(xtask::servers::drivers::debezium).transpose()?;
+        (bench.flavor == Flavor::Mysql).then(xtask::servers::drivers::debezium).transpose()?;
     let rows = (megabytes * 1_000_000 / ROW_BYTES / TABLES).max(10);
     for run in 1..=bench.runs {
         println!("run {run} of {}", bench.runs);

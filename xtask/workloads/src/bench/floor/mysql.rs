@@ -10,13 +10,13 @@ use anyhow::{Result, ensure};
 use super::{BUFFER_BYTES, Logs, connect, read_array};
 use crate::bench::delays::Delays;
 use crate::bench::peers::native;
-use crate::cluster::{Cluster, Family, Server};
+use crate::cluster::{Cluster, Flavor, Server};
 
 const SEMI_SYNC: u8 = 0xef;
 
 /// Makes the commits of `source` wait for the shipper. Its threads end with the server.
 pub async fn attach(
-    family: Family,
+    flavor: Flavor,
     source: &Server,
     delays: &mut Delays,
     (round_trip, flush): (Duration, Duration),
@@ -25,15 +25,15 @@ pub async fn attach(
     let prepare = "SET GLOBAL max_binlog_size = 1073741824; CREATE USER minimal@'127.0.0.1'; \
                    GRANT REPLICATION SLAVE ON *.* TO minimal@'127.0.0.1'";
     Cluster::run(source, prepare).await?;
-    native::wait_for_acknowledgements(family, source).await?;
-    let (file, offset) = native::binlog_end(family, source).await?;
+    native::wait_for_acknowledgements(flavor, source).await?;
+    let (file, offset) = native::binlog_end(flavor, source).await?;
     let binlog = request_binlog(source.port, &file, offset.try_into()?)?;
     let server = binlog.get_ref().try_clone()?;
     let logs = Logs::start(delays, (round_trip, flush), move |flushed| {
         write_packet(&server, 0, &[&[SEMI_SYNC], &flushed.to_le_bytes(), file.as_bytes()])
     })?;
     spawn(move || ship(binlog, logs));
-    native::attached(family, source, 1).await
+    native::attached(flavor, source, 1).await
 }
 
 /// Sends the logs whatever has arrived whenever a commit waits.

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::random::Random;
 use crate::bench::peers::native;
-use crate::cluster::{Cluster, Family, Server};
+use crate::cluster::{Cluster, Flavor, Server};
 
 /// The schema it fills.
 pub const SCHEMA: &str = "varied";
@@ -38,10 +38,10 @@ const TABLES: [&str; 3] = [
 ///
 /// # Errors
 /// The server refuses something.
-pub async fn fill(family: Family, server: &Server, bytes: u64) -> Result<Vec<u64>> {
+pub async fn fill(flavor: Flavor, server: &Server, bytes: u64) -> Result<Vec<u64>> {
     let enough = Arc::new(AtomicBool::new(false));
     let mut sessions = start(server, &[u64::MAX; SESSIONS], &enough).await?;
-    while native::binlog_end(family, server).await?.1 < bytes {
+    while native::binlog_end(flavor, server).await?.1 < bytes {
         tokio::time::sleep(Duration::from_millis(50)).await;
         if let Some(ended) = sessions.try_join_next() {
             ended.context("a session panicked")??;

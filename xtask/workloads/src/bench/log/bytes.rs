@@ -28,12 +28,12 @@ const SERVER: &str = "the server's own compression";
 pub async fn run(program: &Program, bench: Bench, report: &mut Report) -> Result<()> {
     let mut arguments = bench.server_options();
     arguments.extend(["--bare", "--replicas", "0"]);
-    let cluster = Cluster::start(bench.family, &arguments).await?;
+    let cluster = Cluster::start(bench.flavor, &arguments).await?;
     let source = cluster.source()?;
     report.server_version(Cluster::text(&source, "SELECT VERSION()").await?);
     println!("making the binlog");
-    let made = data::fill(bench.family, &source, bench.size(300_000_000, 20_000_000)).await?;
-    let (file, plain) = native::binlog_end(bench.family, &source).await?;
+    let made = data::fill(bench.flavor, &source, bench.size(300_000_000, 20_000_000)).await?;
+    let (file, plain) = native::binlog_end(bench.flavor, &source).await?;
     let base = Cluster::text(&source, "SELECT @@GLOBAL.log_bin_basename").await?;
     let path = Path::new(&base).with_file_name(&file);
 
@@ -42,7 +42,7 @@ pub async fn run(program: &Program, bench: Bench, report: &mut Report) -> Result
     Cluster::run(&source, "SET GLOBAL binlog_transaction_compression = ON").await?;
     Cluster::run(&source, "FLUSH BINARY LOGS").await?;
     data::repeat(&source, &made).await?;
-    let (next, compressed) = native::binlog_end(bench.family, &source).await?;
+    let (next, compressed) = native::binlog_end(bench.flavor, &source).await?;
     ensure!(next != file, "the binlog was not rotated");
     report.add(SERVER, BYTES, "x", compressed as f64 / plain as f64);
 

@@ -9,7 +9,7 @@ use mysql_async::OptsBuilder;
 
 use super::native;
 use crate::bench::load::writers::{self, APP};
-use crate::cluster::{Cluster, Family, Server};
+use crate::cluster::{Cluster, Flavor, Server};
 
 /// Any.
 const NAME: &str = "5a1c1b9e-4f0e-4c0b-9d43-0c8a6f1f7a11";
@@ -42,7 +42,7 @@ impl Group {
         ] {
             arguments.extend(["--server-option", line]);
         }
-        let cluster = Cluster::start(Family::Mysql, &arguments).await?;
+        let cluster = Cluster::start(Flavor::Mysql, &arguments).await?;
         // Held together, so that they differ.
         let listeners = cluster.servers()?.into_iter().map(|_| TcpListener::bind("127.0.0.1:0"));
         let listeners = listeners.collect::<std::io::Result<Vec<_>>>()?;
@@ -141,7 +141,7 @@ impl Group {
     pub async fn caught_up(&self) -> Result<()> {
         let primary = self.primary().await?;
         for server in self.servers()? {
-            native::caught_up(Family::Mysql, &primary, &server, JOIN_MAX).await?;
+            native::caught_up(Flavor::Mysql, &primary, &server, JOIN_MAX).await?;
         }
         Ok(())
     }

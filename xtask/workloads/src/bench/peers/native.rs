@@ -7,7 +7,7 @@ use mysql_async::Row;
 use mysql_async::prelude::Queryable;
 use plimsoll_driver::wait;
 
-use crate::cluster::{Cluster, Family, Server};
+use crate::cluster::{Cluster, Flavor, Server};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// The schema of our agents at a server.
@@ -30,20 +30,20 @@ pub struct Follow {
 /// # Errors
 /// A server refuses, or a setting was not taken.
 pub async fn follow(
-    family: Family,
+    flavor: Flavor,
     source: &Server,
     replicas: &[Server],
     how: Follow,
 ) -> Result<()> {
     if how.semi_sync {
-        wait_for_acknowledgements(family, source).await?;
+        wait_for_acknowledgements(flavor, source).await?;
     }
     for replica in replicas {
-        configure(family, source, replica, how).await?;
-        start(family, replica).await?;
+        configure(flavor, source, replica, how).await?;
+        start(flavor, replica).await?;
     }
     if how.semi_sync {
-        attached(family, source, replicas.len()).await?;
+        attached(flavor, source, replicas.len()).await?;
     }
     Ok(())
 }
@@ -53,13 +53,13 @@ pub async fn follow(
 /// # Errors
 /// The server refuses, or a setting was not taken.
 pub async fn configure(
-    family: Family,
+    flavor: Flavor,
     source: &Server,
     replica: &Server,
     how: Follow,
 ) -> Result<()> {
-    statements(replica, &settings(family, how)).await?;
-    statements(replica, &[change_source(family, source)]).await?;
+    statements(replica, &settings(flavor, how)).await?;
+    statements(replica, &[change_source(flavor, source)]).await?;
     let flushes = Cluster::number(replica, "SELECT @@GLOBAL.sync_relay_log").await?;
     let name = &replica.name;
     ensure!((flushes == 1) == how.flush_relay_log, "{name} has sync_relay_log = {flushes}");
@@ -70,24 +70,24 @@ pub async fn configure(
 ///
 /// # Errors
 /// The server refuses.
-pub async fn start(family: Family, replica: &Server) -> Result<()> {
-    let start = match family {
-        Family::Mariadb => "START SLAVE",
-        Family::Mysql => "START REPLICA",
+pub async fn start(flavor: Flavor, replica: &Server) -> Result<()> {
+    let start = match flavor {
+        Flavor::Mariadb => "START SLAVE",
+        Flavor::Mysql => "START REPLICA",
     };
     Cluster::run(replica, start).await
 }
 
 /// Reconnects the replicas without their appliers, and returns when they acknowledge again.
-pub async fn receive_only(family: Family, source: &Server, replicas: &[Server]) -> Result<()> {
-    let word = match family {
-        Family::Mariadb => "SLAVE",
-        Family::Mysql => "REPLICA",
+pub async fn receive_only(flavor: Flavor, source: &Server, replicas: &[Server]) -> Result<()> {
+    let word = match flavor {
+        Flavor::Mariadb => "SLAVE",
+        Flavor::Mysql => "REPLICA",
     };
     for replica in replicas {
         statements(replica, &[format!("STOP {word}"), format!("START {word} IO_THREAD")]).await?;
     }
-    attached(family, source, replicas.len()).await
+    attached(flavor, source, replicas.len()).await
 }
 
 /// Returns when the replica has applied what the source has in its binlog now.
@@ -95,24 +95,24 @@ pub async fn receive_only(family: Family, source: &Server, replicas: &[Server]) 
 /// # Errors
 /// It has not within that time.
 pub async fn caught_up(
-    family: Family,
+    flavor: Flavor,
     source: &Server,
     replica: &Server,
     within: Duration,
 ) -> Result<()> {
-    let wait = match family {
-        Family::Mariadb => "MASTER_GTID_WAIT",
-        Family::Mysql => "WAIT_FOR_EXECUTED_GTID_SET",
+    let wait = match flavor {
+        Flavor::Mariadb => "MASTER_GTID_WAIT",
+        Flavor::Mysql => "WAIT_FOR_EXECUTED_GTID_SET",
     };
-    let end = position(family, source).await?;
+    let end = position(flavor, source).await?;
     let seconds = within.as_secs();
     let mut conn = Cluster::connect(replica).await?;
     let waited: Option<Option<i64>> =
         conn.query_first(format!("SELECT {wait}('{end}', {seconds})")).await?;
     if waited != Some(Some(0)) {
-        let status = match family {
-            Family::Mariadb => "SHOW SLAVE STATUS",
-            Family::Mysql => "SHOW REPLICA STATUS",
+        let status = match flavor {
+            Flavor::Mariadb => "SHOW SLAVE STATUS",
+            Flavor::Mysql => "SHOW REPLICA STATUS",
         };
         let status: Option<Row> = conn.query_first(status).await?;
         let errors = status.map(|row| errors(&row)).unwrap_or_default();
@@ -125,10 +125,10 @@ pub async fn caught_up(
 ///
 /// # Errors
 /// The server refuses.
-pub async fn position(family: Family, source: &Server) -> Result<String> {
-    let ask = match family {
-        Family::Mariadb => "SELECT @@GLOBAL.gtid_binlog_pos",
-        Family::Mysql => "SELECT @@GLOBAL.gtid_executed",
+pub async fn position(flavor: Flavor, source: &Server) -> Result<String> {
+    let ask = match flavor {
+        Flavor::Mariadb => "SELECT @@GLOBAL.gtid_binlog_pos",
+        Flavor::Mysql => "SELECT @@GLOBAL.gtid_executed",
     };
     Ok(Cluster::text(source, ask).await?.replace('\n', ""))
 }
@@ -137,10 +137,10 @@ pub async fn position(family: Family, source: &Server) -> Result<String> {
 ///
 /// # Errors
 /// The server refuses.
-pub async fn set_position(family: Family, replica: &Server, position: &str) -> Result<()> {
-    let (reset, variable) = match family {
-        Family::Mariadb => ("RESET MASTER", "gtid_slave_pos"),
-        Family::Mysql => ("RESET BINARY LOGS AND GTIDS", "gtid_purged"),
+pub async fn set_position(flavor: Flavor, replica: &Server, position: &str) -> Result<()> {
+    let (reset, variable) = match flavor {
+        Flavor::Mariadb => ("RESET MASTER", "gtid_slave_pos"),
+        Flavor::Mysql => ("RESET BINARY LOGS AND GTIDS", "gtid_purged"),
     };
     statements(replica, &[reset.to_owned(), format!("SET GLOBAL {variable}='{position}'")]).await
 }
@@ -150,16 +150,16 @@ pub async fn set_position(family: Family, replica: &Server, position: &str) -> R
 /// # Errors
 /// It has not within that time.
 pub async fn fill_relay_log(
-    family: Family,
+    flavor: Flavor,
     source: &Server,
     replica: &Server,
     within: Duration,
 ) -> Result<()> {
-    let (word, file, offset) = match family {
-        Family::Mariadb => ("SLAVE", "Master_Log_File", "Read_Master_Log_Pos"),
-        Family::Mysql => ("REPLICA", "Source_Log_File", "Read_Source_Log_Pos"),
+    let (word, file, offset) = match flavor {
+        Flavor::Mariadb => ("SLAVE", "Master_Log_File", "Read_Master_Log_Pos"),
+        Flavor::Mysql => ("REPLICA", "Source_Log_File", "Read_Source_Log_Pos"),
     };
-    let end = binlog_end(family, source).await?;
+    let end = binlog_end(flavor, source).await?;
     let mut conn = Cluster::connect(replica).await?;
     conn.query_drop(format!("START {word} IO_THREAD")).await?;
     wait::until("the relay log has the backlog", within, async || {
@@ -197,10 +197,10 @@ pub async fn flush_commits(server: &Server, flush: bool) -> Result<()> {
 ///
 /// # Errors
 /// The server has no binlog.
-pub async fn binlog_end(family: Family, source: &Server) -> Result<(String, u64)> {
-    let ask = match family {
-        Family::Mariadb => "SHOW MASTER STATUS",
-        Family::Mysql => "SHOW BINARY LOG STATUS",
+pub async fn binlog_end(flavor: Flavor, source: &Server) -> Result<(String, u64)> {
+    let ask = match flavor {
+        Flavor::Mariadb => "SHOW MASTER STATUS",
+        Flavor::Mysql => "SHOW BINARY LOG STATUS",
     };
     let mut conn = Cluster::connect(source).await?;
     let row: Option<Row> = conn.query_first(ask).await?;
@@ -214,24 +214,24 @@ pub async fn binlog_end(family: Family, source: &Server) -> Result<(String, u64)
 ///
 /// # Errors
 /// The server has no semi-sync.
-pub async fn acknowledged(family: Family, source: &Server) -> Result<(u64, u64)> {
-    let status = |what: &str| format!("SHOW GLOBAL STATUS LIKE '{}_{what}'", status_prefix(family));
+pub async fn acknowledged(flavor: Flavor, source: &Server) -> Result<(u64, u64)> {
+    let status = |what: &str| format!("SHOW GLOBAL STATUS LIKE '{}_{what}'", status_prefix(flavor));
     Ok((
         Cluster::number(source, &status("yes_tx")).await?,
         Cluster::number(source, &status("no_tx")).await?,
     ))
 }
 
-fn status_prefix(family: Family) -> &'static str {
-    match family {
-        Family::Mariadb => "Rpl_semi_sync_master",
-        Family::Mysql => "Rpl_semi_sync_source",
+fn status_prefix(flavor: Flavor) -> &'static str {
+    match flavor {
+        Flavor::Mariadb => "Rpl_semi_sync_master",
+        Flavor::Mysql => "Rpl_semi_sync_source",
     }
 }
 
 /// Every acknowledging replica is there: from now on COMMIT waits for one of them.
-pub async fn attached(family: Family, source: &Server, replicas: usize) -> Result<()> {
-    let clients = format!("SHOW GLOBAL STATUS LIKE '{}_clients'", status_prefix(family));
+pub async fn attached(flavor: Flavor, source: &Server, replicas: usize) -> Result<()> {
+    let clients = format!("SHOW GLOBAL STATUS LIKE '{}_clients'", status_prefix(flavor));
     let until = Instant::now() + ATTACH_MAX;
     loop {
         let found = Cluster::number(source, &clients).await?;
@@ -244,13 +244,13 @@ pub async fn attached(family: Family, source: &Server, replicas: usize) -> Resul
 }
 
 /// The same demands as ours: AFTER_SYNC, and never a fall-back to asynchronous.
-pub async fn wait_for_acknowledgements(family: Family, source: &Server) -> Result<()> {
-    let (name, alone) = match family {
-        Family::Mariadb => ("rpl_semi_sync_master", "no_slave"),
-        Family::Mysql => ("rpl_semi_sync_source", "no_replica"),
+pub async fn wait_for_acknowledgements(flavor: Flavor, source: &Server) -> Result<()> {
+    let (name, alone) = match flavor {
+        Flavor::Mariadb => ("rpl_semi_sync_master", "no_slave"),
+        Flavor::Mysql => ("rpl_semi_sync_source", "no_replica"),
     };
     let mut all = Vec::new();
-    if family == Family::Mysql {
+    if flavor == Flavor::Mysql {
         all.push("SET sql_log_bin=0".to_owned());
         all.push("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'".to_owned());
     }
@@ -261,14 +261,14 @@ pub async fn wait_for_acknowledgements(family: Family, source: &Server) -> Resul
     statements(source, &all).await
 }
 
-fn settings(family: Family, how: Follow) -> Vec<String> {
+fn settings(flavor: Flavor, how: Follow) -> Vec<String> {
     let mut all = vec!["SET sql_log_bin=0".to_owned()];
-    let (semi_sync, workers) = match family {
-        Family::Mariadb => ("rpl_semi_sync_slave_enabled", "slave_parallel_threads"),
-        Family::Mysql => ("rpl_semi_sync_replica_enabled", "replica_parallel_workers"),
+    let (semi_sync, workers) = match flavor {
+        Flavor::Mariadb => ("rpl_semi_sync_slave_enabled", "slave_parallel_threads"),
+        Flavor::Mysql => ("rpl_semi_sync_replica_enabled", "replica_parallel_workers"),
     };
     if how.semi_sync {
-        if family == Family::Mysql {
+        if flavor == Flavor::Mysql {
             let plugin = "INSTALL PLUGIN rpl_semi_sync_replica SONAME 'semisync_replica.so'";
             all.push(plugin.to_owned());
         }
@@ -280,23 +280,23 @@ fn settings(family: Family, how: Follow) -> Vec<String> {
     if let Some(number) = how.workers {
         all.push(format!("SET GLOBAL {workers}={number}"));
         // Their own defaults, named because the figures hang on them.
-        all.push(match family {
-            Family::Mariadb => "SET GLOBAL slave_parallel_mode=optimistic".to_owned(),
-            Family::Mysql => "SET GLOBAL replica_preserve_commit_order=1".to_owned(),
+        all.push(match flavor {
+            Flavor::Mariadb => "SET GLOBAL slave_parallel_mode=optimistic".to_owned(),
+            Flavor::Mysql => "SET GLOBAL replica_preserve_commit_order=1".to_owned(),
         });
     }
     all
 }
 
 /// Positions by GTID: the one that survives a crash in the same transaction as the rows, as ours does.
-fn change_source(family: Family, source: &Server) -> String {
+fn change_source(flavor: Flavor, source: &Server) -> String {
     let Server { host, port, user, password, .. } = source;
-    match family {
-        Family::Mariadb => format!(
+    match flavor {
+        Flavor::Mariadb => format!(
             "CHANGE MASTER TO MASTER_HOST='{host}', MASTER_PORT={port}, MASTER_USER='{user}', \
              MASTER_PASSWORD='{password}', MASTER_USE_GTID=slave_pos, MASTER_CONNECT_RETRY=1"
         ),
-        Family::Mysql => format!(
+        Flavor::Mysql => format!(
             "CHANGE REPLICATION SOURCE TO SOURCE_HOST='{host}', SOURCE_PORT={port}, \
              SOURCE_USER='{user}', SOURCE_PASSWORD='{password}', SOURCE_AUTO_POSITION=1, \
              GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1"

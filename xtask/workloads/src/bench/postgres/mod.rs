@@ -14,7 +14,7 @@ use plimsoll_driver::ready::Postgres;
 use super::Bench;
 use super::report::Report;
 use super::side::CATCH_UP_MAX;
-use crate::cluster::{Cluster, Family, get};
+use crate::cluster::{Cluster, Flavor, get};
 use crate::postgres::connect;
 
 const OURS: &str = "ours";
@@ -32,7 +32,7 @@ const SAME_MEMORY: f64 = 1.1;
 /// A side fails, or its rows differ from the source's.
 pub async fn run(bench: Bench, megabytes: u64, report: &mut Report) -> Result<()> {
     // pg_chameleon does not work with MySQL 9.
-    let peers = bench.family == Family::Mariadb;
+    let peers = bench.flavor == Flavor::Mariadb;
     let chameleon = peers.then(xtask::servers::tools::pg_chameleon).transpose()?;
     if peers {
         xtask::servers::install_packages(&["pgloader"])?;
@@ -48,7 +48,7 @@ pub async fn start(bench: Bench, arguments: &[&str], report: &mut Report) -> Res
     for setting in ["shared_buffers=512MB", "max_wal_size=4GB", "maintenance_work_mem=256MB"] {
         all.extend(["--postgres-option", setting]);
     }
-    let cluster = Cluster::start(bench.family, &all).await?;
+    let cluster = Cluster::start(bench.flavor, &all).await?;
     let source = Cluster::text(&cluster.source()?, "SELECT VERSION()").await?;
     let client = connect(&cluster.postgres(REPLICA)?).await?;
     let target: String = client.query_one("SHOW server_version", &[]).await?.try_get(0)?;

@@ -17,7 +17,7 @@ use super::report::{Aim, Report};
 use super::side::all_caught_up;
 use super::{Bench, ours};
 use crate::bench::load::writers::{self, Book, Writers};
-use crate::cluster::{Cluster, Family, Server, program};
+use crate::cluster::{Cluster, Flavor, Server, program};
 use crate::postgres::Login;
 use crate::session::Address;
 
@@ -141,7 +141,7 @@ impl Rig {
                     "innodb_stats_persistent=0",
                 ]);
                 arguments.extend(
-                    [option, "debug-no-sync"].iter().filter(|_| bench.family == Family::Mariadb),
+                    [option, "debug-no-sync"].iter().filter(|_| bench.flavor == Flavor::Mariadb),
                 );
             }
             _ => {}
@@ -158,7 +158,7 @@ impl Rig {
             writers = Writers::start(&[primary]);
         } else {
             arguments.extend(bench.server_options().into_iter().chain(["--routers", "1"]));
-            cluster = Cluster::start(bench.family, &arguments).await?;
+            cluster = Cluster::start(bench.flavor, &arguments).await?;
             writers = Writers::at_router(&cluster, report).await?;
         }
         writers.write(false);

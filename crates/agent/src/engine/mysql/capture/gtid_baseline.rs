@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use plimsoll_mysql::binlog::GtidState;
-use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_mysql::server::{self, Flavor, Session};
 use plimsoll_mysql_backend::gtids;
 use serde::{Deserialize, Serialize};
 use wal::{Disk, Epoch, LogReader, Lsn};
@@ -47,9 +47,9 @@ impl Baseline {
 pub(crate) async fn server_gtids(
     session: &mut Session,
 ) -> Result<Option<GtidState>, server::Error> {
-    let sql = match session.family() {
-        Family::Mysql => "SELECT IF(@@GLOBAL.gtid_mode = 'ON', @@GLOBAL.gtid_executed, NULL)",
-        Family::Mariadb => "SELECT @@GLOBAL.gtid_binlog_state",
+    let sql = match session.flavor() {
+        Flavor::Mysql => "SELECT IF(@@GLOBAL.gtid_mode = 'ON', @@GLOBAL.gtid_executed, NULL)",
+        Flavor::Mariadb => "SELECT @@GLOBAL.gtid_binlog_state",
     };
     session.value(sql).await?.map(gtids::server::parse).transpose()
 }

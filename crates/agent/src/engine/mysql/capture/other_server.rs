@@ -7,7 +7,7 @@ use std::path::Path;
 
 use plimsoll_mysql::binlog::{GtidSet, GtidState, first_gtid};
 use plimsoll_mysql::server::external::Writes;
-use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_mysql::server::{self, Flavor, Session};
 use plimsoll_mysql::tail::Tailed;
 use plimsoll_mysql_backend::gtids::{self, record::ExecutedSet};
 use plimsoll_node::explain::{Code, Coded};
@@ -72,7 +72,7 @@ impl Repeats {
 
 /// MariaDB's `gtid_slave_pos`; nothing on MySQL.
 pub(crate) async fn replicated(session: &mut Session) -> Result<GtidState, server::Error> {
-    if session.family() == Family::Mysql {
+    if session.flavor() == Flavor::Mysql {
         return Ok(GtidState::default());
     }
     gtids::server::parse(session.value("SELECT @@GLOBAL.gtid_slave_pos").await?.unwrap_or_default())
@@ -86,12 +86,12 @@ pub(crate) async fn check_nothing_unlogged(
     if Writes::read(session).await?.logs_replicated {
         return Ok(());
     }
-    let missing = match session.family() {
-        Family::Mysql => {
+    let missing = match session.flavor() {
+        Flavor::Mysql => {
             let purged = session.value("SELECT @@GLOBAL.gtid_purged").await?.unwrap_or_default();
             gtids::server::parse(purged)?.without(logged)
         }
-        Family::Mariadb => {
+        Flavor::Mariadb => {
             let (applied, reached) = (replicated(session).await?, logged.domains());
             let later: GtidState = applied.mariadb().filter(|it| !reached.contains(it)).collect();
             later.without(&server_gtids(session).await?.unwrap_or_default())
@@ -130,9 +130,9 @@ pub(crate) async fn find_start(
             "and without GTIDs on both nothing shows where the log continues there".into(),
         ));
     };
-    let (start, needed) = match session.family() {
-        Family::Mysql => (GtidSet::Mysql(ours.mysql().clone()), ours.clone()),
-        Family::Mariadb => {
+    let (start, needed) = match session.flavor() {
+        Flavor::Mysql => (GtidSet::Mysql(ours.mysql().clone()), ours.clone()),
+        Flavor::Mariadb => {
             // A replica may know only each domain's last GTID, and not have it in its binlog.
             theirs.merge(&replicated(session).await?);
             (GtidSet::Mariadb(ours.domains()), ours.domains().iter().collect())

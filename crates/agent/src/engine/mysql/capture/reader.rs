@@ -146,7 +146,7 @@ impl Reader {
 
     /// Looks, as an ordinary replica, whether the binlog goes on where the log ends.
     ///
-    /// Not as a semi-synchronous one: both families take the position that such a replica asks for as
+    /// Not as a semi-synchronous one: both flavors take the position that such a replica asks for as
     /// an ACK of everything before it ("let's assume this replica has already received all binlog
     /// events before"), and nothing of this epoch is committed yet (I3; seen on both).
     ///

@@ -12,7 +12,7 @@ use plimsoll_mysql::reach::LocalProbe;
 use plimsoll_mysql::server::data_directory::DataDirectory;
 use plimsoll_mysql::server::flushes::{self, Flushes};
 use plimsoll_mysql::server::page_cache::flush_page_cache;
-use plimsoll_mysql::server::{CommitGate, Error, Family};
+use plimsoll_mysql::server::{CommitGate, Error, Flavor};
 use plimsoll_mysql_backend::power_loss::{self, Mark};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
@@ -194,9 +194,9 @@ impl Keeper {
     async fn relax(&mut self, level: Level, login: u64) -> Result<bool, Error> {
         let parts = self.parts.clone();
         let mut session = parts.monitor.quick.lock(&self.server.connection).await?;
-        let directory = match session.family() {
-            Family::Mariadb => Some(DataDirectory::of(&mut session).await?),
-            Family::Mysql => None,
+        let directory = match session.flavor() {
+            Flavor::Mariadb => Some(DataDirectory::of(&mut session).await?),
+            Flavor::Mysql => None,
         };
         // Its holder may be waiting for the session.
         let Ok(_switching) = timeout(TICK, parts.attachment.switches()).await else {

@@ -2,7 +2,7 @@
 
 use plimsoll_mysql::server::data_directory::DataDirectory;
 use plimsoll_mysql::server::flushes::Flushes;
-use plimsoll_mysql::server::{Error, Family, Session, version};
+use plimsoll_mysql::server::{Error, Flavor, Session, version};
 use plimsoll_mysql_backend::seed;
 use plimsoll_node::config::ServerConfig;
 
@@ -17,7 +17,7 @@ pub(super) async fn find(
     server: &ServerConfig,
     (level, now): (Level, &Flushes),
 ) -> Result<Option<&'static str>, Error> {
-    let is_mariadb = session.family() == Family::Mariadb;
+    let is_mariadb = session.flavor() == Flavor::Mariadb;
     let is_old = is_mariadb
         && version::numbers(session.version()).is_none_or(|found| found < MARIADB_ATOMIC_DDL);
     Ok(if is_old {

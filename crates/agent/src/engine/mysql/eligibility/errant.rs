@@ -1,6 +1,6 @@
 //! Finds errant transactions: writes in a replica's own binlog that did not come from the cluster's log.
 
-use plimsoll_mysql::server::{Error, Family, Row, Session, quote, text};
+use plimsoll_mysql::server::{Error, Flavor, Row, Session, quote, text};
 use plimsoll_mysql::sql::words;
 use plimsoll_mysql_backend::apply::{self, APPLIER_COMMENT, Role};
 use serde::{Deserialize, Serialize};
@@ -30,9 +30,9 @@ pub(super) async fn is_replica(session: &mut Session) -> Result<bool, apply::Err
 /// The GTIDs that the server has generated itself, including those that are still committing.
 pub(super) async fn own_gtids(session: &mut Session) -> Result<String, Error> {
     let origin = origin(session).await?;
-    let variables: &[&str] = match session.family() {
-        Family::Mariadb => &["gtid_binlog_state"],
-        Family::Mysql => &["gtid_owned", "gtid_executed"],
+    let variables: &[&str] = match session.flavor() {
+        Flavor::Mariadb => &["gtid_binlog_state"],
+        Flavor::Mysql => &["gtid_owned", "gtid_executed"],
     };
     let mut own = Vec::new();
     for variable in variables {
@@ -46,9 +46,9 @@ pub(super) async fn own_gtids(session: &mut Session) -> Result<String, Error> {
 
 /// The text that only the server's own GTIDs contain.
 async fn origin(session: &mut Session) -> Result<String, Error> {
-    let sql = match session.family() {
-        Family::Mariadb => "SELECT CONCAT('-', @@GLOBAL.server_id, '-')",
-        Family::Mysql => "SELECT @@GLOBAL.server_uuid",
+    let sql = match session.flavor() {
+        Flavor::Mariadb => "SELECT CONCAT('-', @@GLOBAL.server_id, '-')",
+        Flavor::Mysql => "SELECT @@GLOBAL.server_uuid",
     };
     Ok(session.value(sql).await?.unwrap_or_default())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::server::{self, Family, SHARED_SETTINGS, Session, text};
+use plimsoll_mysql::server::{self, Flavor, SHARED_SETTINGS, Session, text};
 use plimsoll_mysql_backend::doctor;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
@@ -105,9 +105,9 @@ async fn lacking(session: &mut Session) -> Result<Option<String>, server::Error>
 
 /// What a promotion does not change.
 async fn keeps_clients_out(session: &mut Session) -> Result<Option<&'static str>, server::Error> {
-    let read_only = match session.family() {
-        Family::Mysql => "transaction_read_only",
-        Family::Mariadb => "tx_read_only",
+    let read_only = match session.flavor() {
+        Flavor::Mysql => "transaction_read_only",
+        Flavor::Mariadb => "tx_read_only",
     };
     let settings = session.row(format!("SELECT @@GLOBAL.{read_only}, @@max_connections")).await?;
     let connected = session.row("SHOW GLOBAL STATUS LIKE 'Threads_connected'").await?;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use plimsoll_mysql_backend::feed::Feed;
 use plimsoll_mysql_backend::feed::snapshot::{CatchUp, Cursor, Lines};
 use plimsoll_mysql_backend::snapshot::{Contents, Error};
@@ -111,7 +111,7 @@ async fn prepare(
     }
     let (log, definitions) = (parts.log.reader().clone(), definitions::for_feed(parts));
     let (own, resumed) = (options.clone(), after.zip(cursor.clone()));
-    let mariadb = copy.outside().family() == Family::Mariadb;
+    let mariadb = copy.outside().flavor() == Flavor::Mariadb;
     let reading = spawn_blocking(move || match resumed {
         Some((after, cursor)) => (Some(CatchUp::new(&log, (after, lsn), cursor, &own)), Vec::new()),
         None => {

@@ -6,7 +6,7 @@ use mysql_common::packets::ComRegisterSlave;
 use mysql_common::proto::MySerialize;
 use plimsoll_mysql::protocol::login::{Connection, Manner};
 use plimsoll_mysql::protocol::server::command::QUIT;
-use plimsoll_mysql::server::{self, Family, Session, Upstream};
+use plimsoll_mysql::server::{self, Flavor, Session, Upstream};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
 use plimsoll_node::server_tls::mode_at;
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn can_replicate(own: &ServerConfig, upstream: &Upstream) -> Result<(), Error> {
     let mut session = Session::open(own, TIMEOUT).await?;
-    let (family, channels) = (session.family(), server::native(&mut session).await?);
+    let (flavor, channels) = (session.flavor(), server::native(&mut session).await?);
     session.close().await;
     let (user, address) = (&upstream.user, upstream.address());
     if channels.iter().any(|channel| channel.source == address) {
@@ -25,13 +25,13 @@ pub(crate) async fn can_replicate(own: &ServerConfig, upstream: &Upstream) -> Re
         return Ok(());
     }
     // Longer passwords log in, but CHANGE MASTER refuses them.
-    let longest = match family {
-        Family::Mysql => 32,
-        Family::Mariadb => 96,
+    let longest = match flavor {
+        Flavor::Mysql => 32,
+        Flavor::Mariadb => 96,
     };
     let problem = match tokio::time::timeout(TIMEOUT, register(own, upstream)).await {
         Ok(Ok(())) if upstream.password.len() <= longest => return Ok(()),
-        Ok(Ok(())) => format!("{family} takes replication passwords of at most {longest} bytes"),
+        Ok(Ok(())) => format!("{flavor} takes replication passwords of at most {longest} bytes"),
         Ok(Err(problem)) => problem,
         Err(_) => format!("no answer within {} s", TIMEOUT.as_secs()),
     };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::binlog::GtidSet;
-use plimsoll_mysql::server::{self, Family, Native, Session, Upstream};
+use plimsoll_mysql::server::{self, Flavor, Native, Session, Upstream};
 use plimsoll_mysql_backend::apply::{self, At, Rest};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::AgentServer;
@@ -255,9 +255,9 @@ async fn is_placed(session: &mut Session) -> Result<bool, Error> {
 
 /// Where native replication has stopped.
 async fn stands(session: &mut Session) -> Result<At, Error> {
-    let gtids = match session.family() {
-        Family::Mysql => server::gtids_in_use(session).await?,
-        Family::Mariadb => {
+    let gtids = match session.flavor() {
+        Flavor::Mysql => server::gtids_in_use(session).await?,
+        Flavor::Mariadb => {
             session.value("SELECT @@GLOBAL.gtid_slave_pos").await?.unwrap_or_default()
         }
     };

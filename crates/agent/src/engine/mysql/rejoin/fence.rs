@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::committed::Committed;
 use plimsoll_mysql::server::read_lock::ReadLock;
-use plimsoll_mysql::server::{self, Family, Session, text};
+use plimsoll_mysql::server::{self, Flavor, Session, text};
 use plimsoll_mysql::{protocol, tail};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{AgentServer, ServerConfig};
@@ -135,7 +135,7 @@ impl Fence {
     /// A MariaDB session that is killed while it waits for space leaves its write half done. That corrupts the binlog
     /// or an Aria table, such as a grant table.
     async fn lacks_space(&mut self, server: &ServerConfig) -> bool {
-        self.control.family() == Family::Mariadb
+        self.control.flavor() == Flavor::Mariadb
             && matches!(full_disk(server, &mut self.control).await, Ok(Some(_)))
     }
 
@@ -207,7 +207,7 @@ impl Fence {
     /// Lets the COMMITs of the disconnected clients finish.
     async fn drain(&mut self) -> Result<ReadLock, Error> {
         let semi_sync = server::semi_sync(&mut self.control).await?;
-        let mysql = self.control.family() == Family::Mysql;
+        let mysql = self.control.flavor() == Flavor::Mysql;
         let Some(semi_sync) =
             semi_sync.filter(|now| mysql && (now.enabled || self.semi_sync_is_off))
         else {

@@ -79,7 +79,7 @@ impl Guard {
         }
         let ack_state = shared.ack_state().clone();
         let mut told = self.memory.look(&Look {
-            family: session.family(),
+            flavor: session.flavor(),
             variables: &variables,
             status: &variables,
             now: Instant::now(),
@@ -98,10 +98,10 @@ impl Guard {
             false => told.reasons.extend(self.rollover.check(&file, sample)),
         }
         metrics::counter!(plimsoll_node::metrics::UNACKNOWLEDGED_COMMITS).increment(told.passed);
-        let family = session.family();
+        let flavor = session.flavor();
         drop(session);
         // No COMMIT has passed the quorum for that, so it does not prevent a failover.
-        let at_restart = if observing { None } else { startup::check(server, family).await };
+        let at_restart = if observing { None } else { startup::check(server, flavor).await };
         let reasons: Vec<Coded> = told.reasons.iter().cloned().chain(at_restart).collect();
         shared.alarm(Topic::Protection, alarm(&reasons));
         let bypassed = told.reasons.iter().any(|reason| BYPASSES.contains(&reason.code));

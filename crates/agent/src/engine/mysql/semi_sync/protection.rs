@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use plimsoll_mysql::binlog::GtidSet;
-use plimsoll_mysql::server::{Family, SemiSync, Variables};
+use plimsoll_mysql::server::{Flavor, SemiSync, Variables};
 use plimsoll_mysql_backend::doctor;
 use plimsoll_node::explain::{Code, Coded};
 
@@ -12,7 +12,7 @@ const TOLD: Duration = Duration::from_secs(30);
 
 /// One look.
 pub(crate) struct Look<'a> {
-    pub family: Family,
+    pub flavor: Flavor,
     pub variables: &'a Variables,
     pub status: &'a Variables,
     pub now: Instant,
@@ -43,7 +43,7 @@ pub(crate) struct Memory {
 impl Memory {
     pub fn look(&mut self, look: &Look) -> Told {
         let mut told = Told {
-            reasons: doctor::unprotected(look.family, look.variables, look.status),
+            reasons: doctor::unprotected(look.flavor, look.variables, look.status),
             ..Told::default()
         };
         let semi_sync = SemiSync::of(look.variables, look.status);
@@ -58,7 +58,7 @@ impl Memory {
             );
             told.reasons.push(Coded::new(Code::UNPROTECTED_PASSED, text));
         }
-        if self.was_reset(look.family, look.variables) {
+        if self.was_reset(look.flavor, look.variables) {
             let text = "the server's binlog was RESET while the agent was reading it: new \
                         transactions are not replicated, and protected COMMITs wait until a replica is \
                         promoted; then rebuild this member";
@@ -88,11 +88,11 @@ impl Memory {
         more
     }
 
-    /// A binlog only grows. After a RESET both families keep our connection open and send nothing.
-    fn was_reset(&mut self, family: Family, variables: &Variables) -> bool {
-        let name = match family {
-            Family::Mysql => "gtid_executed",
-            Family::Mariadb => "gtid_binlog_pos",
+    /// A binlog only grows. After a RESET both flavors keep our connection open and send nothing.
+    fn was_reset(&mut self, flavor: Flavor, variables: &Variables) -> bool {
+        let name = match flavor {
+            Flavor::Mysql => "gtid_executed",
+            Flavor::Mariadb => "gtid_binlog_pos",
         };
         let text: String = variables.get(name).unwrap_or_default().split_whitespace().collect();
         let now: Option<GtidSet> = if text.is_empty() { None } else { text.parse().ok() };
@@ -162,7 +162,7 @@ mod tests {
             let variables = self.variables.iter().cloned().collect();
             let status = self.status.iter().cloned().collect();
             self.memory.look(&Look {
-                family: Family::Mariadb,
+                flavor: Flavor::Mariadb,
                 variables: &variables,
                 status: &status,
                 now: self.start + Duration::from_secs(seconds),

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use plimsoll_mysql::server::startup::Startup;
-use plimsoll_mysql::server::{self, CommitGate, Family, Session, Variables};
+use plimsoll_mysql::server::{self, CommitGate, Flavor, Session, Variables};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Coded;
@@ -184,7 +184,7 @@ pub(crate) async fn watch(parts: SemiSyncParts, server: ServerConfig, control: C
         let Err(error) = watcher.poll(&server).await;
         tracing::debug!(error = causes(&error), "cannot follow the protection mode");
         // MariaDB ends dump connections at once.
-        if watcher.answered.take() == Some(Family::Mysql)
+        if watcher.answered.take() == Some(Flavor::Mysql)
             && server_has_quiesced(&control, &server).await
         {
             tracing::info!("the server is shutting down and commits nothing more");
@@ -201,7 +201,7 @@ struct Watcher {
     /// When it was seen, until it is carried out.
     requested: Option<Instant>,
     /// The flavor, if the server has answered since the last error.
-    answered: Option<Family>,
+    answered: Option<Flavor>,
     /// What was stored in the server since the last error, and whether the source was open then.
     startup: Option<(Startup, bool)>,
     /// That could not be stored.
@@ -258,7 +258,7 @@ impl Watcher {
         let session = &mut *parts.monitor.quick.lock(server).await?;
         let serving = shared.now().serving;
         let sample = CommitGate::sample(session).await?;
-        self.answered = Some(session.family());
+        self.answered = Some(session.flavor());
         if let Some(on) = event_scheduler::wanted(&sample).filter(|_| serving) {
             shared.change(|state| state.event_scheduler = Some(on));
         }

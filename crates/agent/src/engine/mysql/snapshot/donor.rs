@@ -148,11 +148,11 @@ async fn seed(
     };
     let lower_case_table_names =
         copy.outside().value("SELECT @@lower_case_table_names").await?.unwrap_or_default();
-    let (family, tables) = (copy.outside().family(), catalog.tables.clone());
+    let (flavor, tables) = (copy.outside().flavor(), catalog.tables.clone());
     let start = Start {
         lsn,
         timestamp,
-        family,
+        flavor,
         lower_case_table_names,
         gtids,
         prepared,

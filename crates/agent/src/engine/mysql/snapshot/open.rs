@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_mysql::binlog::MysqlGtidSet;
-use plimsoll_mysql::server::{self, Family};
+use plimsoll_mysql::server::{self, Flavor};
 use plimsoll_mysql_backend::apply::applied_gtids;
 use plimsoll_mysql_backend::snapshot::held::Lock;
 use plimsoll_mysql_backend::snapshot::{Catalog, Contents, Error, Later, Snapshot, prepared_at};
@@ -57,7 +57,7 @@ async fn attempt(parts: &VerifyParts, contents: Contents) -> Result<Opened, Erro
     let server = &parts.config.server().ok_or_else(witness)?.connection;
     let role = position::healthy_role(parts)?;
     let mut session = reading_session(server).await?;
-    let family = session.family();
+    let flavor = session.flavor();
     // At a replica, the lock could stop the applier in the middle of a transaction.
     let may_lock = contents != Contents::Tables && role == MemberRole::Source && !server.external;
     let busy = parts.busy_tables.get().clone();
@@ -77,17 +77,17 @@ async fn attempt(parts: &VerifyParts, contents: Contents) -> Result<Opened, Erro
     position::catch_up(parts, role).await?;
     let (later, gtids, prepared) = in_log(parts, move |log| {
         let prepared = prepared(log, lsn, &listed, contents)?;
-        if let Some(gtids) = applied_gtids(log, family, lsn, prepared.values().copied())? {
+        if let Some(gtids) = applied_gtids(log, flavor, lsn, prepared.values().copied())? {
             return Ok((Later::read(log, lsn, true)?, gtids.to_string(), prepared));
         }
         // The names first: `later` must cover all of them that follow the snapshot.
         let (names, later) = (log.names()?, Later::read(log, lsn, true)?);
-        let gtids = gtid_state(family, &executed, &names, &later);
+        let gtids = gtid_state(flavor, &executed, &names, &later);
         Ok((later, gtids, prepared))
     })
     .await?;
     if contents != Contents::ChangingTables {
-        later.check_catalog(family)?;
+        later.check_catalog(flavor)?;
     }
     if contents == Contents::Everything {
         if later.changes_time_zones() {
@@ -135,8 +135,8 @@ fn prepared(
 ///
 /// What the server has `executed`, which for a replica lacks what it has applied, plus the `names` in the log, minus
 /// what came `later`. A MariaDB domain with later transactions is left out: a promotion takes it from the log. [pure]
-fn gtid_state(family: Family, executed: &str, names: &[(Gtid, Gtid)], later: &Later) -> String {
-    if family == Family::Mysql {
+fn gtid_state(flavor: Flavor, executed: &str, names: &[(Gtid, Gtid)], later: &Later) -> String {
+    if flavor == Flavor::Mysql {
         let mut all: MysqlGtidSet = executed.parse().unwrap_or_default();
         names.iter().for_each(|(first, last)| all.add_span(first, last));
         return all.subtract(&later.gtids).to_string();
@@ -171,12 +171,12 @@ mod tests {
         let mut later = Later::default();
         later.domains.insert(2);
         let names = [span("0-2-8", "0-2-9"), span("0-1-5", "0-1-7"), span("2-1-1", "2-1-4")];
-        assert_eq!(gtid_state(Family::Mariadb, "0-1-4,1-1-3,2-1-4", &names, &later), "0-2-9,1-1-3");
+        assert_eq!(gtid_state(Flavor::Mariadb, "0-1-4,1-1-3,2-1-4", &names, &later), "0-2-9,1-1-3");
 
         let id = |numbers: &str| format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{numbers}");
         later.gtids = id("8-9").parse().unwrap();
         assert_eq!(
-            gtid_state(Family::Mysql, &id("1-4"), &[span(&id("5"), &id("9"))], &later),
+            gtid_state(Flavor::Mysql, &id("1-4"), &[span(&id("5"), &id("9"))], &later),
             id("1-7")
         );
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Family, Session};
+use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_mysql_backend::apply::{self, Role};
 use plimsoll_mysql_backend::snapshot::{Error, locked};
 use plimsoll_mysql_backend::verify::{self, UpTo};
@@ -75,7 +75,7 @@ pub(super) async fn open(
     }
     let (mut may_lock, mut lock_due) = (!session.is_external(), started);
     for attempt in (0..).take_while(|_| started.elapsed() < SEARCH_MAX) {
-        let is_mysql = session.family() == Family::Mysql;
+        let is_mysql = session.flavor() == Flavor::Mysql;
         // An account that may not lock goes on without.
         let locks =
             is_mysql && may_lock && started.elapsed() > LOCK_AFTER && Instant::now() >= lock_due;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Session, Variables, text};
+use plimsoll_mysql::server::{self, Flavor, Session, Variables, text};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_replication::report::{Commits, Handle};
@@ -204,11 +204,11 @@ fn returned_while_waiting(status: &Variables) -> Option<u64> {
 }
 
 async fn settings(session: &mut Session) -> Result<Variables, server::Error> {
-    let of_flavor = match session.family() {
-        Family::Mysql => {
+    let of_flavor = match session.flavor() {
+        Flavor::Mysql => {
             "@@super_read_only AS super_read_only, @@offline_mode AS offline_mode, @@GLOBAL.transaction_read_only"
         }
-        Family::Mariadb => "@@GLOBAL.tx_read_only",
+        Flavor::Mariadb => "@@GLOBAL.tx_read_only",
     };
     let sql = format!(
         "SELECT @@read_only AS `read_only`, @@max_connections AS max_connections, {DIRECTORIES}, \

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_mysql::binlog::GtidSet;
-use plimsoll_mysql::server::{self, Family, Session, own_gtid, text};
+use plimsoll_mysql::server::{self, Flavor, Session, own_gtid, text};
 use plimsoll_mysql_backend::verify::{self, snapshot};
 use plimsoll_node::freshness::Named;
 use tokio::sync::Mutex;
@@ -76,7 +76,7 @@ fn acknowledged(parts: &MysqlParts) -> Option<Named> {
 /// Whether the binlog has lost the last acknowledged transaction. New commits then have old positions and GTIDs.
 async fn was_reset(parts: &MysqlParts, session: &mut Session) -> Result<bool, verify::Error> {
     let Some(last) = acknowledged(parts) else { return Ok(false) };
-    if session.family() == Family::Mysql {
+    if session.flavor() == Flavor::Mysql {
         return Ok(server::binlog_end(session).await? < last.end);
     }
     // MariaDB's binlog status can wait for a COMMIT.
@@ -88,7 +88,7 @@ async fn was_reset(parts: &MysqlParts, session: &mut Session) -> Result<bool, ve
 /// The usual case: the server has made nothing visible after the last acknowledged transaction. Other sessions'
 /// waiting COMMITs neither count nor delay the answer.
 async fn is_covered(parts: &MysqlParts, session: &mut Session) -> Result<bool, verify::Error> {
-    if session.family() == Family::Mariadb {
+    if session.flavor() == Flavor::Mariadb {
         let visible = snapshot::open_mariadb(session).await?;
         session.execute("ROLLBACK").await?;
         return Ok(acknowledged(parts).is_some_and(|last| visible <= last.end));

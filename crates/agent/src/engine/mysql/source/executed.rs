@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Family, Session};
+use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_mysql_backend::apply::read_log;
 use plimsoll_mysql_backend::gtids::lookup;
 use plimsoll_mysql_backend::gtids::record::{ExecutedSet, Tracker};
@@ -56,7 +56,7 @@ impl Executed {
 
     /// Adds what an operator has put into MySQL's `gtid_purged`, which the binlog does not show.
     pub async fn learn_purged(&self, session: &mut Session) -> Result<(), Error> {
-        if session.family() == Family::Mysql {
+        if session.flavor() == Flavor::Mysql {
             let purged = session.value("SELECT @@GLOBAL.gtid_purged").await?.unwrap_or_default();
             let purged = server::parse(purged)?;
             self.lock().change(|set| set.gtids.merge(&purged));

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Session, quote, text};
+use plimsoll_mysql::server::{self, Flavor, Session, quote, text};
 use plimsoll_mysql_backend::apply::{self, Role};
 use plimsoll_mysql_backend::power_loss::{self, Mark};
 use plimsoll_node::cluster::causes;
@@ -86,7 +86,7 @@ pub(crate) async fn repair(
         apply::mark_source(session, cluster, me, epoch, start).await?;
         tracing::info!("the source's row in plimsoll.checkpoint was changed, and is written again");
     }
-    let has_identity = session.family() == Family::Mariadb;
+    let has_identity = session.flavor() == Flavor::Mariadb;
     if has_identity && uuid != server_uuid && (create || !uuid.is_empty()) {
         let uuid = quote(&server_uuid);
         let sql = format!("REPLACE INTO plimsoll.identity VALUES (1,{uuid},@@GLOBAL.server_id)");

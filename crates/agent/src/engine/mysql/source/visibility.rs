@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Family, Session, quote, text};
+use plimsoll_mysql::server::{Flavor, Session, quote, text};
 use plimsoll_mysql_backend::verify;
 use plimsoll_mysql_backend::verify::xa_commit::Unfinished;
 use plimsoll_node::cluster::causes;
@@ -98,7 +98,7 @@ async fn shows(
     parts: &MysqlParts,
     last: &Named,
 ) -> Result<bool, verify::Error> {
-    if session.family() == Family::Mariadb {
+    if session.flavor() == Flavor::Mariadb {
         let unfinished = Unfinished::read(session).await?;
         let reached = unfinished.position >= last.end;
         return Ok(reached && unfinished.all_visible(parts.log.reader(), last.end.clone()).await?);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use plimsoll_mysql::server::{Family, Session};
+use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_mysql_backend::snapshot::Later;
 use plimsoll_mysql_backend::verify::xa_commit::Unfinished;
 use plimsoll_mysql_backend::verify::{
@@ -83,15 +83,15 @@ pub(crate) async fn try_source_snapshot(
     session: &mut Session,
     attempt: u32,
 ) -> Result<Option<Place>, Error> {
-    match session.family() {
-        Family::Mariadb => mariadb(parts, session).await,
-        Family::Mysql if session.is_external() || !has_ordered_gtids(session).await? => {
+    match session.flavor() {
+        Flavor::Mariadb => mariadb(parts, session).await,
+        Flavor::Mysql if session.is_external() || !has_ordered_gtids(session).await? => {
             mysql_by_rows(parts, session).await
         }
-        Family::Mysql if attempt < HELD_TRIES && holds_commits(parts) => {
+        Flavor::Mysql if attempt < HELD_TRIES && holds_commits(parts) => {
             mysql(parts, session).await
         }
-        Family::Mysql => mysql_unheld(parts, session).await,
+        Flavor::Mysql => mysql_unheld(parts, session).await,
     }
 }
 

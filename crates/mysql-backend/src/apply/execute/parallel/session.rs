@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_mysql::server::{self, Flavor, Session};
 use plimsoll_node::config::ServerConfig;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -74,7 +74,7 @@ impl FurtherSession {
         session
             .execute([format!("{};{SETTINGS};", context::ROWS).as_bytes(), &binlog].concat())
             .await?;
-        if session.family() == Family::Mysql {
+        if session.flavor() == Flavor::Mysql {
             session.execute(server::session_state::MYSQL_APPLIER).await?;
         }
         session.execute(single_byte::ENTER).await?;

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Family, Session};
+use plimsoll_mysql::server::{self, Flavor, Session};
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::config::ServerConfig;
 use tokio::task::JoinSet;
@@ -94,9 +94,9 @@ impl Sessions {
 
 async fn connect_for_lookups(server: &ServerConfig) -> Result<Session, server::Error> {
     let mut session = connect(server).await?;
-    let limits = match session.family() {
-        Family::Mysql => MYSQL_LIMITS,
-        Family::Mariadb => MARIADB_LIMITS,
+    let limits = match session.flavor() {
+        Flavor::Mysql => MYSQL_LIMITS,
+        Flavor::Mariadb => MARIADB_LIMITS,
     };
     session.execute(limits).await?;
     Ok(session)
@@ -108,7 +108,7 @@ async fn look_up(session: &mut Session, lookup: &Lookup) -> Result<(), server::E
     if index.failed.load(Ordering::Relaxed) {
         return Ok(());
     }
-    let suffix = if session.family() == Family::Mariadb { MARIADB_SUFFIX } else { "" };
+    let suffix = if session.flavor() == Flavor::Mariadb { MARIADB_SUFFIX } else { "" };
     let (source, conditions) = (&index.source, conditions.join(" OR "));
     let sql = format!("SELECT COUNT(*) FROM {source} WHERE {conditions}{suffix}");
     let reason = match session.value(sql).await {

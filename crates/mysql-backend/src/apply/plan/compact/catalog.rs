@@ -61,7 +61,7 @@ impl Catalog {
         let Some((_, Some(foreign_keys))) = &self.foreign_keys else { return Ok(None) };
         for &table in changed {
             if !self.related.contains_key(table) {
-                let relations = foreign_keys.relations(session.family(), table);
+                let relations = foreign_keys.relations(session.flavor(), table);
                 Arc::make_mut(&mut self.related).insert(table.clone(), relations);
             }
         }
@@ -115,7 +115,7 @@ impl Catalog {
             *found = ForeignKeys::read(session).await?;
         }
         let Some((_, Some(foreign_keys))) = &self.foreign_keys else { return Ok(None) };
-        let Some(name) = foreign_keys.name(session.family(), table) else { return Ok(None) };
+        let Some(name) = foreign_keys.name(session.flavor(), table) else { return Ok(None) };
         let [database, table] =
             [&table.database, &table.table].map(|name| quote(&String::from_utf8_lossy(name)));
         let from = |view| {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use plimsoll_mysql::server::{self, Family, Session, text};
+use plimsoll_mysql::server::{self, Flavor, Session, text};
 
 use crate::apply::plan::claims::{Claim, Relations, Role, claim};
 use crate::apply::table_name::TableName;
@@ -37,9 +37,9 @@ impl ForeignKeys {
         if !session.rows(UNUSUAL_SETTINGS).await?.is_empty() {
             return Ok(None);
         }
-        let view = match session.family() {
-            Family::Mysql => "information_schema.INNODB_FOREIGN",
-            Family::Mariadb => "information_schema.INNODB_SYS_FOREIGN",
+        let view = match session.flavor() {
+            Flavor::Mysql => "information_schema.INNODB_FOREIGN",
+            Flavor::Mariadb => "information_schema.INNODB_SYS_FOREIGN",
         };
         let most = FOREIGN_KEY_COLUMNS_MAX + 1;
         let sql = format!("SELECT ID, FOR_COL_NAME, REF_COL_NAME FROM {view}_COLS LIMIT {most}");
@@ -68,10 +68,10 @@ impl ForeignKeys {
     }
 
     /// The table's name for the other methods. `None` if it may be part of a foreign key under a name that we cannot tell.
-    pub fn name(&self, family: Family, table: &TableName) -> Option<String> {
+    pub fn name(&self, flavor: Flavor, table: &TableName) -> Option<String> {
         let is_plain =
             |name: &str| name.is_ascii() && !name.contains('@') && name.len() < NAME_BYTES_MAX / 2;
-        innodb_name(family, table).or_else(|| self.tables().all(is_plain).then(|| table.display()))
+        innodb_name(flavor, table).or_else(|| self.tables().all(is_plain).then(|| table.display()))
     }
 
     fn tables(&self) -> impl Iterator<Item = &str> {
@@ -99,8 +99,8 @@ impl ForeignKeys {
     }
 
     /// A table without a [name](ForeignKeys::name) may be related to any other.
-    pub fn relations(&self, family: Family, table: &TableName) -> Relations {
-        let Some(table) = &self.name(family, table) else {
+    pub fn relations(&self, flavor: Flavor, table: &TableName) -> Relations {
+        let Some(table) = &self.name(flavor, table) else {
             let all: BTreeSet<Claim> = self.tables().map(claim).collect();
             return Relations {
                 table: claim(table.display()),
@@ -124,9 +124,9 @@ impl ForeignKeys {
 }
 
 /// In lowercase. `None` beyond ASCII, where MariaDB's encoding of file names has no simple rule.
-fn innodb_name(family: Family, name: &TableName) -> Option<String> {
+fn innodb_name(flavor: Flavor, name: &TableName) -> Option<String> {
     let encode = |&byte: &u8| {
-        let plain = family == Family::Mysql || byte.is_ascii_alphanumeric() || byte == b'_';
+        let plain = flavor == Flavor::Mysql || byte.is_ascii_alphanumeric() || byte == b'_';
         byte.is_ascii().then(|| match plain {
             true => char::from(byte.to_ascii_lowercase()).to_string(),
             false => format!("@{byte:04x}"),

@@ -12,7 +12,7 @@ mod source;
 
 use plimsoll_mysql::protocol::server::answer::Expected;
 use plimsoll_mysql::protocol::server::command::Command;
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 use wal::Timestamp;
 
 use super::exchange::{Failure, Outcome};
@@ -325,7 +325,7 @@ impl Session {
             if let Some(open) = self.read_only.open.as_mut().filter(|open| !open.has_snapshot) {
                 (open.has_snapshot, open.snapshot_from) = (true, applied);
                 open.logs_savepoints =
-                    matches!(usage, Usage::Begin(_)) && self.facts.family == Family::Mariadb;
+                    matches!(usage, Usage::Begin(_)) && self.facts.flavor == Flavor::Mariadb;
             }
         }
         if errand.trace >= Trace::Unknown && errand.expected != Expected::Prepared {

@@ -1,4 +1,4 @@
-use plimsoll_mysql::server::Family;
+use plimsoll_mysql::server::Flavor;
 
 use super::*;
 use crate::statement::Facts;
@@ -6,7 +6,7 @@ use crate::statement::changes::{Context, changes};
 
 /// Runs packets in order. One that starts with `!` fails.
 fn after(packets: &[&str]) -> Held {
-    let (mut held, facts) = (Held::default(), Facts::new(Family::Mariadb));
+    let (mut held, facts) = (Held::default(), Facts::new(Flavor::Mariadb));
     let context = Context { facts: &facts, database: Some(b"d"), parameters: &[] };
     for packet in packets {
         let failed = packet.starts_with('!').then_some(1146);

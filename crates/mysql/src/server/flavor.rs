@@ -1,0 +1,52 @@
+//! Which of the two flavors a server is of.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A server's flavor: two protocols' worth of differences. Versions inside a flavor are never
+/// compared; a feature is asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Flavor {
+    /// MySQL and what calls itself compatible with it (Percona Server).
+    Mysql,
+    /// MariaDB.
+    Mariadb,
+}
+
+impl Flavor {
+    /// From `@@version` and `@@version_comment`. MariaDB writes its name into both; a server may be
+    /// told to lie in the first (`--version`), so the second is looked at too.
+    pub fn detect(version: &str, comment: &str) -> Flavor {
+        let says = |text: &str| text.to_ascii_lowercase().contains("mariadb");
+        if says(version) || says(comment) { Flavor::Mariadb } else { Flavor::Mysql }
+    }
+}
+
+impl fmt::Display for Flavor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Flavor::Mysql => "MySQL",
+            Flavor::Mariadb => "MariaDB",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flavors_by_their_own_words() {
+        for (version, comment, flavor) in [
+            ("10.11.19-MariaDB-0+deb12u1-log", "Debian 12", Flavor::Mariadb),
+            ("8.0.30", "MariaDB Server", Flavor::Mariadb),
+            ("9.7.4", "(Debian)", Flavor::Mysql),
+            ("26.1.0", "MySQL Community Server - GPL", Flavor::Mysql),
+            ("8.4.6-6", "Percona Server (GPL), Release 6", Flavor::Mysql),
+        ] {
+            assert_eq!(Flavor::detect(version, comment), flavor, "{version} {comment}");
+        }
+    }
+}
