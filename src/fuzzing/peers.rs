@@ -85,7 +85,7 @@ fn read_message(message: &Message) {
     let Message { kind: which, body } = message;
     match *which {
         kind::PROMISE | kind::ATTACH => json::<ship::message::Ask>(message),
-        kind::PROMISED | kind::ATTACHED => json::<ship::message::Standing>(message),
+        kind::PROMISED | kind::ATTACHED => json::<ship::message::MemberLog>(message),
         kind::REFUSED => json::<log::Refusal>(message),
         kind::FETCH => json::<ship::message::Fetch>(message),
         kind::INQUIRY => json::<agent::Inquiry>(message),
@@ -151,7 +151,7 @@ fn router_message(message: &Message) {
         kind::SERVER => json::<router::Announcement>(message),
         kind::VOTE => json::<plimsoll_replication::quorum::read_index::Vote>(message),
         kind::STANDING => {
-            if let Some(standing) = router::Standing::decode(body.clone()) {
+            if let Some(standing) = router::ServerFreshness::decode(body.clone()) {
                 assert_eq!(standing.encode(), body[..]);
             }
         }

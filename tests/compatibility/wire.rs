@@ -43,7 +43,7 @@ fn rewrite_json(message: &Message) -> Result<Value> {
     use member::kind;
     match message.kind {
         kind::PROMISE | kind::ATTACH => rewrite::<member::Ask>(message),
-        kind::PROMISED | kind::ATTACHED => rewrite::<member::Standing>(message),
+        kind::PROMISED | kind::ATTACHED => rewrite::<member::MemberLog>(message),
         kind::REFUSED => rewrite::<plimsoll::log::Refusal>(message),
         kind::FETCH => rewrite::<member::Fetch>(message),
         kind::INQUIRY => rewrite::<plimsoll_agent::Inquiry>(message),
@@ -70,7 +70,7 @@ fn rewrite_binary(number: u8, body: Bytes) -> Option<Vec<u8>> {
         }
         member::kind::APPEND => member::decode_append(body).ok()?.0.encode().to_vec(),
         member::kind::REPORT => member::Report::decode(body).ok()?.encode().to_vec(),
-        kind::STANDING => router::Standing::decode(body)?.encode().to_vec(),
+        kind::STANDING => router::ServerFreshness::decode(body)?.encode().to_vec(),
         kind::NAMED => router::encode_names(&router::decode_names(body)?),
         kind::CLOSED | kind::FOUND => {
             let (request, timestamp) = router::decode_answer(&body)?;

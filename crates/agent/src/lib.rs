@@ -40,7 +40,7 @@ use plimsoll_node::renewal::{Doors, Renewals};
 use plimsoll_node::wire::{Identity, PeerRole};
 use plimsoll_replication::log::{self, LogHandle, LogService};
 use plimsoll_replication::report::{Handle, View};
-use plimsoll_replication::timestamp::{Server, Standing};
+use plimsoll_replication::timestamp::{Server, TimestampState};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -191,7 +191,7 @@ fn start_log(
     config: &AgentConfig,
     log: Log,
     link: &Handle,
-    timestamps: Standing,
+    timestamps: TimestampState,
 ) -> anyhow::Result<(LogHandle, oneshot::Receiver<Result<(), log::Error>>)> {
     let (handle, thread) = LogService::start(&config.log_dir(), log)?;
     link::announce(config, &handle, link, timestamps);

@@ -243,7 +243,7 @@ async fn a_deposed_source_that_does_not_know_it_yet_gives_no_read_index() {
             listen,
             http: None,
             has_server: true,
-            standing: plimsoll_replication::report::Standing::Counts,
+            standing: plimsoll_replication::report::VoterStatus::Counts,
             reached: None,
         }];
         let config =

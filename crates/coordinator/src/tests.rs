@@ -13,7 +13,7 @@ use plimsoll_node::wire::{Identity, Listener, PeerRole};
 use plimsoll_replication::quorum::explain::Explanation;
 use plimsoll_replication::report::{
     ANSWER, Answer, CoordinatorLink, Handle, LinkState, LogIdentity, Mark, MemberRole,
-    Registration, Reply, Report, ServerAddress, Standing, View,
+    Registration, Reply, Report, ServerAddress, View, VoterStatus,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -252,7 +252,7 @@ async fn lose_and_replace_the_log_of(
     s3.make_log(2).await;
     let name = s3.registration.member.clone();
     let view = s3.view(Option::is_some).await;
-    assert!(matches!(view.member(&name).unwrap().standing, Standing::Excluded { .. }));
+    assert!(matches!(view.member(&name).unwrap().standing, VoterStatus::Excluded { .. }));
     let (code, body) = coordinator.http("POST", "/v1/members/s3/replace").await;
     assert_eq!((code, body.as_str()), (202, r#"{"state":"joining","generation":2}"#));
     let view = s1.view(|view| view.as_ref().is_some_and(|view| view.joint().is_some())).await;

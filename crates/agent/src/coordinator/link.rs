@@ -8,7 +8,7 @@ use plimsoll_replication::report::saved_coordinators;
 use plimsoll_replication::report::{
     CoordinatorLink, Handle, Knowledge, LogIdentity, Registration, ServerAddress, View,
 };
-use plimsoll_replication::timestamp::Standing;
+use plimsoll_replication::timestamp::TimestampState;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -21,7 +21,7 @@ use crate::storage::open::is_made;
 fn registration(
     config: &AgentConfig,
     log: Option<(LogIdentity, &Progress)>,
-    timestamps: Option<Standing>,
+    timestamps: Option<TimestampState>,
 ) -> Registration {
     let server = config.server_connection().map(|server| ServerAddress {
         host: server.host.clone(),
@@ -83,7 +83,12 @@ pub(crate) fn link(
 }
 
 /// Registers the log's incarnation, and the timestamp server.
-pub(crate) fn announce(config: &AgentConfig, log: &LogHandle, link: &Handle, timestamps: Standing) {
+pub(crate) fn announce(
+    config: &AgentConfig,
+    log: &LogHandle,
+    link: &Handle,
+    timestamps: TimestampState,
+) {
     let identity = LogIdentity { cluster: log.cluster(), incarnation: log.incarnation() };
     let progress = log.progress().borrow().clone();
     link.register(registration(config, Some((identity, &progress)), Some(timestamps)));

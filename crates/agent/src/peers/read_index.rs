@@ -10,7 +10,7 @@ use plimsoll_node::cluster::{MemberAddress, Shipper, Voter};
 use plimsoll_node::wire::{self, Identity, PeerRole, Receiver, Sender};
 use plimsoll_replication::quorum::read_index::{self, Vote};
 use plimsoll_replication::report::MemberView;
-use plimsoll_replication::ship::message::{Ask, Standing, kind};
+use plimsoll_replication::ship::message::{Ask, MemberLog, kind};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -170,7 +170,7 @@ impl Probe {
         let ask = Ask { shipper: self.shipper, applied_at_once: false };
         to.send_json(kind::PROMISE, &ask).await.ok()?;
         let answer = from.next().await.ok()?.filter(|answer| answer.kind == kind::PROMISED)?;
-        let standing: Standing = answer.json().ok()?;
+        let standing: MemberLog = answer.json().ok()?;
         self.connection = Some((to, from));
         Some(standing.voter)
     }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use plimsoll_node::freshness::message::{
-    self, Announcement, CommitMode, Description, NAMES_MAX, Server, Standing, decode_find,
+    self, Announcement, CommitMode, Description, NAMES_MAX, Server, ServerFreshness, decode_find,
     decode_number, encode_answer, encode_names, kind,
 };
 use plimsoll_node::wire::{Connection, Error, Message, Sender};
@@ -109,7 +109,7 @@ struct Telling {
     peer: String,
     /// How many transactions were named.
     named: u64,
-    said: Option<Standing>,
+    said: Option<ServerFreshness>,
     at: Server,
     announced: Option<Announcement>,
     paused: PausedRouter,
@@ -262,7 +262,7 @@ fn commit_mode(parts: &PeerParts) -> CommitMode {
 }
 
 /// What this member's server is and shows now.
-fn standing(parts: &PeerParts, answers: u64) -> Standing {
+fn standing(parts: &PeerParts, answers: u64) -> ServerFreshness {
     let (source, serving, granted) = {
         let state = parts.shared.watch();
         let state = state.borrow();
@@ -281,7 +281,15 @@ fn standing(parts: &PeerParts, answers: u64) -> Standing {
     } else {
         parts.freshness.shown.ceiling()
     };
-    Standing { answers, source, serving, epoch, life: shows.life, up_to: shows.up_to, ceiling }
+    ServerFreshness {
+        answers,
+        source,
+        serving,
+        epoch,
+        life: shows.life,
+        up_to: shows.up_to,
+        ceiling,
+    }
 }
 
 /// When the transaction was committed, by this member's log; nothing that is not is handed out (I4).

@@ -2,7 +2,7 @@
 
 use plimsoll_mysql::tail::{StartAt, Tail, Tailed};
 use plimsoll_node::cluster::Shipper;
-use plimsoll_replication::log::Standing;
+use plimsoll_replication::log::LogState;
 use plimsoll_replication::report::{Commits, MemberRole};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -40,7 +40,7 @@ impl Source for Simulated {
         Ok(())
     }
 
-    async fn resume(&mut self, log: &Standing, _: &CancellationToken) -> Result<Resumed, Failure> {
+    async fn resume(&mut self, log: &LogState, _: &CancellationToken) -> Result<Resumed, Failure> {
         let (parts, server, context) = (&self.parts, &self.server, log.context.as_ref());
         let was_replica = context.is_some_and(|context| {
             *context.server_uuid != *server.uuid || server.source_epoch().is_none()

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 
 use plimsoll_node::cluster::Shipper;
-use plimsoll_replication::log::Standing;
+use plimsoll_replication::log::LogState;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use wal::{BinlogPosition, Body, EpochStart, Lsn};
@@ -53,7 +53,7 @@ pub(crate) trait Source: Send + Sync + 'static {
     /// Finds where the adopted log ends at the server (I17). `term` ends with the epoch.
     fn resume(
         &mut self,
-        log: &Standing,
+        log: &LogState,
         term: &CancellationToken,
     ) -> impl Future<Output = Result<Resumed, Failure>> + Send;
 

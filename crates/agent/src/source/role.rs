@@ -11,7 +11,7 @@ use std::time::Duration;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{AckWhen, ErrorClass, Grant, Voter, causes};
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::log::Standing;
+use plimsoll_replication::log::LogState;
 use plimsoll_replication::report::{Commits, MemberRole};
 use plimsoll_replication::ship::fence::Fencing;
 use plimsoll_replication::ship::{self, fetch, message};
@@ -158,10 +158,10 @@ fn migration_alarm(parts: &SourceParts) -> Option<Coded> {
 }
 
 /// Fences, and makes the local log equal to the most advanced one, flushed (I5 to I7).
-async fn adopt(parts: &SourceParts, grant: &Grant) -> Result<Standing, Error> {
+async fn adopt(parts: &SourceParts, grant: &Grant) -> Result<LogState, Error> {
     let me = Voter { member: parts.config.name.clone(), incarnation: parts.log.incarnation() };
     let own = parts.log.promise(grant.shipper).await?;
-    let own = message::Standing { voter: me.clone(), tail: own.tail, epochs: own.epochs };
+    let own = message::MemberLog { voter: me.clone(), tail: own.tail, epochs: own.epochs };
     let mut fencing = Fencing::start(grant.clone(), own, &parts.identity);
     let archive = parts.archived.as_ref().map(|archived| &archived.archive);
     loop {

@@ -3,7 +3,7 @@
 use plimsoll_node::cluster::{Grant, GrantId, MemberAddress, Shipper, Voter};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::quorum::rule;
-use plimsoll_replication::report::{Reply, Standing};
+use plimsoll_replication::report::{Reply, VoterStatus};
 use wal::{Epoch, LogPoint, Lsn};
 
 use super::view::standing;
@@ -65,7 +65,8 @@ impl Engine {
             let text = format!("{member} has not registered with this log directory");
             return Some(Coded::new(Code::COORDINATOR_ANSWER, text));
         }
-        if let Standing::Excluded { code, reason } = standing(&self.state, &self.registered, member)
+        if let VoterStatus::Excluded { code, reason } =
+            standing(&self.state, &self.registered, member)
         {
             return Some(Coded::new(code, format!("{member} is not a voter: {reason}")));
         }

@@ -20,7 +20,7 @@ use plimsoll_replication::quorum::weights::Weighing;
 use plimsoll_replication::quorum::{Reported, Tracker, rule};
 use plimsoll_replication::report::{Knowledge, LogIdentity};
 use plimsoll_replication::ship::adopt::{self, Fence};
-use plimsoll_replication::ship::message::Standing;
+use plimsoll_replication::ship::message::MemberLog;
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn};
 
 use super::*;
@@ -279,7 +279,7 @@ impl World {
         }
         let seen = log.entries[..log.flushed].to_vec();
         let ship = &mut self.ships[ship];
-        let standing = Standing { voter: voter.clone(), tail: tail(&seen), epochs: epochs(&seen) };
+        let standing = MemberLog { voter: voter.clone(), tail: tail(&seen), epochs: epochs(&seen) };
         if adopt::counts(&ship.grant, &standing).is_err() {
             return;
         }

@@ -6,7 +6,7 @@
 
 use plimsoll_node::cluster::{MemberName, Shipper};
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::report::{Reply, Standing};
+use plimsoll_replication::report::{Reply, VoterStatus};
 use serde::{Deserialize, Serialize};
 
 use super::view::standing;
@@ -79,12 +79,12 @@ impl Engine {
             return Some(format!("{to} is the source"));
         }
         match standing(&self.state, &self.registered, to) {
-            Standing::Counts if self.state.config.is_some() => None,
-            Standing::Counts | Standing::Unknown => {
+            VoterStatus::Counts if self.state.config.is_some() => None,
+            VoterStatus::Counts | VoterStatus::Unknown => {
                 Some("the cluster is still being set up".to_owned())
             }
-            Standing::Joining => Some(format!("{to} is still joining the cluster")),
-            Standing::Excluded { reason, .. } => Some(reason),
+            VoterStatus::Joining => Some(format!("{to} is still joining the cluster")),
+            VoterStatus::Excluded { reason, .. } => Some(reason),
         }
     }
 

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use plimsoll_node::cluster::{AckWhen, Grant, LogFormats, QuorumConfig, Rule};
-use plimsoll_replication::report::{Consumer, LogIdentity, Standing};
+use plimsoll_replication::report::{Consumer, LogIdentity, VoterStatus};
 use proptest::prelude::*;
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn};
 
@@ -164,7 +164,7 @@ impl Rig {
         generations(&self.engine.state().fence)
     }
 
-    fn standing(&self, index: usize) -> Standing {
+    fn standing(&self, index: usize) -> VoterStatus {
         self.engine.view(1).member(&name(index)).unwrap().standing.clone()
     }
 }
@@ -221,7 +221,7 @@ fn bootstrap_waits_for_everybody_once() {
     let waiting =
         "refused: the cluster is being set up: waiting for the first registration of s2, s3";
     assert_eq!(told(&rig.ask_grant(0, 1)), [waiting]);
-    assert_eq!(rig.standing(1), Standing::Unknown);
+    assert_eq!(rig.standing(1), VoterStatus::Unknown);
     let mut without_log = registration(1, 1, None);
     without_log.log = None;
     assert_eq!(rig.register_with(without_log), ["registered", "publish"]);
@@ -305,10 +305,10 @@ fn a_new_log_counts_after_a_joint_change() {
     rig.complete(first);
     assert_eq!(rig.replace(2), ["counts 1"]);
     rig.register(2, 2);
-    assert!(matches!(rig.standing(2), Standing::Excluded { .. }));
+    assert!(matches!(rig.standing(2), VoterStatus::Excluded { .. }));
     assert_eq!(rig.replace(2), ["save", "started 2", "publish"]);
     assert_eq!(rig.replace(2), ["started 2"]);
-    assert_eq!(rig.standing(2), Standing::Joining);
+    assert_eq!(rig.standing(2), VoterStatus::Joining);
     assert_eq!(generations(&rig.engine.view(1).config), [1, 2]);
     assert_eq!(rig.engine.view(1).joint().unwrap().generation, 2);
     assert_eq!(rig.fence(), [1, 2]);
@@ -324,7 +324,7 @@ fn a_new_log_counts_after_a_joint_change() {
     assert_eq!(rig.changed(first, 2), ["noted"]);
     assert_eq!(rig.fence(), [2]);
     rig.register(2, 2);
-    assert_eq!(rig.standing(2), Standing::Counts);
+    assert_eq!(rig.standing(2), VoterStatus::Counts);
     assert_eq!(rig.engine.state().config.as_ref().unwrap().voters[2], voter(2, 2));
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use plimsoll_node::cluster::{DomainName, MemberName, Voter};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::quorum::rule;
-use plimsoll_replication::timestamp::{Configuration, Replaced, Seat, Standing};
+use plimsoll_replication::timestamp::{Configuration, Replaced, Seat, TimestampState};
 use wal::Incarnation;
 
 use super::change;
@@ -75,8 +75,11 @@ impl Engine {
             hosts.filter(|member| is_among(member, here)).find_map(|member| self.host(member));
         let told = self.registered.values().filter_map(|known| known.timestamps);
         if let Some(host) = host {
-            let clock =
-                Standing { instance: host.1, configuration: 0, limit: at.max(0).unsigned_abs() };
+            let clock = TimestampState {
+                instance: host.1,
+                configuration: 0,
+                limit: at.max(0).unsigned_abs(),
+            };
             self.state.timestamps.begin_anew(host, told.chain([clock]));
         }
     }

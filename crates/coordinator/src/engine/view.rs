@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use plimsoll_node::cluster::{MemberName, Voter};
 use plimsoll_node::explain::Code;
-use plimsoll_replication::report::{MemberView, Registration, Standing, View};
+use plimsoll_replication::report::{MemberView, Registration, View, VoterStatus};
 
 use super::{State, Step};
 
@@ -54,47 +54,47 @@ pub(super) fn standing(
     state: &State,
     registered: &BTreeMap<MemberName, Registration>,
     name: &MemberName,
-) -> Standing {
+) -> VoterStatus {
     if state.leaves(name) {
         let reason = "it is being removed".to_owned();
-        return Standing::Excluded { code: Code::CHANGE_UNDER_WAY, reason };
+        return VoterStatus::Excluded { code: Code::CHANGE_UNDER_WAY, reason };
     }
     let log = registered.get(name).and_then(|known| known.log);
     let voter = log.map(|log| Voter { member: name.clone(), incarnation: log.incarnation });
     let Some(config) = &state.config else {
         let seen = state.seen.iter().any(|known| known.member == *name);
-        return if seen { Standing::Counts } else { Standing::Unknown };
+        return if seen { VoterStatus::Counts } else { VoterStatus::Unknown };
     };
     if state.is_left_out(name) {
         let reason = format!(
             "an operator removed it from the quorum; add it again with `plimsoll member add`, or, \
              if no source is left, run `plimsoll promote --force --to {name}`"
         );
-        return Standing::Excluded { code: Code::CHANGE_REFUSED, reason };
+        return VoterStatus::Excluded { code: Code::CHANGE_REFUSED, reason };
     }
     if !state.counts(name) {
         let reason = "it is new, and becomes a voter once its agent runs and its log has caught up; \
              unless it was added with `plimsoll join`, run `plimsoll member add` for that";
         let reason = reason.to_owned();
-        return Standing::Excluded { code: Code::CHANGE_REFUSED, reason };
+        return VoterStatus::Excluded { code: Code::CHANGE_REFUSED, reason };
     }
     let Some(voter) = voter else {
-        return Standing::Counts;
+        return VoterStatus::Counts;
     };
     if state.shortened.contains(&voter) {
         let reason = format!(
             "its log ends before a record that it once reported as committed; stop its agent, \
              remove its log directory, start it, and run `plimsoll member replace {name}`"
         );
-        return Standing::Excluded { code: Code::LOG_SHORTENED, reason };
+        return VoterStatus::Excluded { code: Code::LOG_SHORTENED, reason };
     }
     let joining = state.incoming.as_ref().is_some_and(|incoming| incoming.voters.contains(&voter));
     if config.voters.contains(&voter) {
-        Standing::Counts
+        VoterStatus::Counts
     } else if joining {
-        Standing::Joining
+        VoterStatus::Joining
     } else {
         let reason = format!("its log directory is new; run `plimsoll member replace {name}`");
-        Standing::Excluded { code: Code::LOG_NEW, reason }
+        VoterStatus::Excluded { code: Code::LOG_NEW, reason }
     }
 }

@@ -14,7 +14,7 @@ use std::cmp::Ordering;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::Promotion;
 use plimsoll_node::explain::Code;
-use plimsoll_replication::report::{MemberRole, Standing};
+use plimsoll_replication::report::{MemberRole, VoterStatus};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -217,10 +217,10 @@ pub(super) fn why_not(
         return Some("a witness has no server".to_owned());
     }
     match snapshot.view.member(&member.name).map(|view| &view.standing) {
-        Some(Standing::Counts) => {}
-        Some(Standing::Excluded { reason, .. }) => return Some(reason.clone()),
-        Some(Standing::Joining) => return Some("it is still joining the cluster".to_owned()),
-        Some(Standing::Unknown) | None => return Some("it has never registered".to_owned()),
+        Some(VoterStatus::Counts) => {}
+        Some(VoterStatus::Excluded { reason, .. }) => return Some(reason.clone()),
+        Some(VoterStatus::Joining) => return Some("it is still joining the cluster".to_owned()),
+        Some(VoterStatus::Unknown) | None => return Some("it has never registered".to_owned()),
     }
     not_ready(&member.name, reports, now, former)
         .or_else(|| other_results(&member.name, &snapshot.state.source, reports))

@@ -49,7 +49,7 @@ fn registration(number: u8, life: u8) -> Registration {
         tail: Some(LogPoint { epoch: Epoch::FIRST, lsn: Lsn::FIRST }),
         promised: Some(Epoch::FIRST),
         log_formats: LogFormats::OURS,
-        timestamps: Some(timestamp::Standing {
+        timestamps: Some(timestamp::TimestampState {
             instance: Incarnation::from_bytes([number; 16]),
             configuration: 1,
             limit: 7,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use plimsoll_node::explain::Coded;
 use plimsoll_replication::report::phase::GONE;
-use plimsoll_replication::report::{Durability, Flushing, MemberRole, ServerAddress, Standing};
+use plimsoll_replication::report::{Durability, Flushing, MemberRole, ServerAddress, VoterStatus};
 
 use super::risks::differences;
 use super::{MemberStatus, ServerStatus, Voting};
@@ -95,10 +95,10 @@ fn not_relaxed(member: &Member, observed: Observed<'_>, flushing: Flushing) -> O
 /// Its standing in a word, and why it does not count.
 pub(super) fn standing(member: &Member, snapshot: &Snapshot) -> (Voting, Option<Coded>) {
     match snapshot.view.member(&member.name).map(|view| &view.standing) {
-        Some(Standing::Counts) => (Voting::Counts, None),
-        Some(Standing::Unknown) | None => (Voting::Unknown, None),
-        Some(Standing::Joining) => (Voting::Joining, None),
-        Some(Standing::Excluded { code, reason }) => {
+        Some(VoterStatus::Counts) => (Voting::Counts, None),
+        Some(VoterStatus::Unknown) | None => (Voting::Unknown, None),
+        Some(VoterStatus::Joining) => (Voting::Joining, None),
+        Some(VoterStatus::Excluded { code, reason }) => {
             (Voting::Excluded, Some(Coded::new(*code, reason.clone())))
         }
     }

@@ -16,7 +16,7 @@ use wal::{LogReader, Lsn, Timestamp};
 use super::Error;
 use super::execute::worker::{ApplierOptions, Parts};
 use super::read::feed::Seen;
-use super::session::Standing;
+use super::session::ReadySession;
 use super::skip::{self, Stop};
 use crate::power_loss::PowerWatch;
 use crate::views::Views;
@@ -210,7 +210,7 @@ impl Applier {
         packet_bytes: usize,
         cancel: &CancellationToken,
     ) -> Result<(), Error> {
-        let standing = Standing::of(&self.parts, packet_bytes).await?;
+        let standing = ReadySession::of(&self.parts, packet_bytes).await?;
         let at = standing.applied;
         if self.applied.borrow().state != ApplierState::Running {
             tracing::info!(member = %self.parts.options.member, "the applier has resumed");

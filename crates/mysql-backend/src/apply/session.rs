@@ -40,7 +40,7 @@ const SESSIONS_KEPT: Duration = Duration::from_secs(2);
 const FIXED_SESSIONS: &str = "PLIMSOLL_APPLY_SESSIONS";
 
 /// A session that is set up, and where its server stands.
-pub(crate) struct Standing {
+pub(crate) struct ReadySession {
     session: Session,
     limit: PacketLimit,
     /// Semi-sync is off, so a logged statement returns.
@@ -50,9 +50,9 @@ pub(crate) struct Standing {
     pub applied: Option<(Lsn, Timestamp)>,
 }
 
-impl Standing {
+impl ReadySession {
     /// Logs in, makes the server a replica, and reads where it stands.
-    pub async fn of(parts: &Parts, packet_bytes: usize) -> Result<Standing, Error> {
+    pub async fn of(parts: &Parts, packet_bytes: usize) -> Result<ReadySession, Error> {
         let options = &parts.options;
         let (mut session, limit) =
             super::execute::large_packets::open(&options.server, DEADLINE, packet_bytes).await?;
@@ -97,7 +97,7 @@ impl Standing {
             session.execute(server::session_state::NO_STATEMENT_TEXT).await?;
         }
         let intent = intent::read(&mut session).await?;
-        Ok(Standing { session, limit, may_log, intent, applied })
+        Ok(ReadySession { session, limit, may_log, intent, applied })
     }
 
     /// Applies until cancelled (`Ok`) or something is wrong; up to `singly` in server transactions of

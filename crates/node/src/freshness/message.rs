@@ -21,7 +21,7 @@ const _: () = assert!(NAMES_MAX * (8 + 1 + GTID_BYTES_MAX) < LIMIT);
 pub mod kind {
     /// JSON [`super::Server`]: first on every connection of a router.
     pub const SERVER: u8 = 96;
-    /// [`super::Standing`]: unasked, and to an ask.
+    /// [`super::ServerFreshness`]: unasked, and to an ask.
     pub const STANDING: u8 = 97;
     /// [`super::encode_names`]: transactions that the quorum has.
     pub const NAMED: u8 = 98;
@@ -108,7 +108,7 @@ pub struct Server {
 
 /// What a member's server is, and shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Standing {
+pub struct ServerFreshness {
     /// The number of the [`kind::ASK`] that it answers; 0: unasked.
     pub answers: u64,
     /// The server takes writes, or is about to.
@@ -125,14 +125,14 @@ pub struct Standing {
     pub ceiling: Option<Timestamp>,
 }
 
-impl Standing {
+impl ServerFreshness {
     /// Bytes of a standing.
     pub const LEN: usize = 8 + 1 + 4 + 8 + 8 + 8;
 
     /// As sent: answers u64, flags u8 (1 source, 2 serving), epoch u32, life u64, up to u64, ceiling
     /// u64 (0: none).
-    pub fn encode(&self) -> [u8; Standing::LEN] {
-        let mut bytes = [0; Standing::LEN];
+    pub fn encode(&self) -> [u8; ServerFreshness::LEN] {
+        let mut bytes = [0; ServerFreshness::LEN];
         let mut out = &mut bytes[..];
         out.put_u64_le(self.answers);
         out.put_u8(u8::from(self.source) | u8::from(self.serving) << 1);
@@ -144,12 +144,12 @@ impl Standing {
     }
 
     /// From its bytes; `None` for what is none.
-    pub fn decode(mut body: Bytes) -> Option<Standing> {
-        if body.len() != Standing::LEN {
+    pub fn decode(mut body: Bytes) -> Option<ServerFreshness> {
+        if body.len() != ServerFreshness::LEN {
             return None;
         }
         let (answers, flags) = (body.get_u64_le(), body.get_u8());
-        (flags < 4).then(|| Standing {
+        (flags < 4).then(|| ServerFreshness {
             answers,
             source: flags & 1 != 0,
             serving: flags & 2 != 0,
@@ -261,7 +261,7 @@ mod tests {
             let bytes = encode_names(&names);
             prop_assert_eq!(decode_names(bytes.into()), Some(names.clone()));
             let [answers, life, up_to, ceiling] = numbers;
-            let standing = Standing {
+            let standing = ServerFreshness {
                 answers,
                 source: flags[0],
                 serving: flags[1],
@@ -271,7 +271,7 @@ mod tests {
                 ceiling: Timestamp::from_bits(ceiling),
             };
             let bytes = Bytes::copy_from_slice(&standing.encode());
-            prop_assert_eq!(Standing::decode(bytes), Some(standing));
+            prop_assert_eq!(ServerFreshness::decode(bytes), Some(standing));
             let answer = encode_answer(answers, standing.up_to);
             prop_assert_eq!(decode_answer(&answer), Some((answers, standing.up_to)));
             for (_, gtid) in names {
@@ -284,7 +284,7 @@ mod tests {
         fn no_bytes_panic(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             let _ = (decode_answer(&bytes), decode_find(&bytes), decode_number(&bytes));
             let _ = decode_names(Bytes::from(bytes.clone()));
-            let _ = Standing::decode(Bytes::from(bytes));
+            let _ = ServerFreshness::decode(Bytes::from(bytes));
         }
     }
 }

@@ -32,7 +32,7 @@ pub struct Progress {
 
 /// The log's end and history, as answered to a shipper.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
+pub struct LogState {
     /// The last record, flushed.
     pub tail: Option<LogPoint>,
     /// For each epoch in the log its last record, ascending.
@@ -62,8 +62,8 @@ pub struct Append {
 
 pub(super) enum Request {
     Append(Append),
-    Promise(Shipper, oneshot::Sender<Result<Standing, Refusal>>),
-    Standing(oneshot::Sender<Standing>),
+    Promise(Shipper, oneshot::Sender<Result<LogState, Refusal>>),
+    LogState(oneshot::Sender<LogState>),
     Cut(Shipper, Option<LogPoint>, oneshot::Sender<Result<(), Refusal>>),
     Begin(Shipper, Box<Beginning>, oneshot::Sender<Result<(), Refusal>>),
     Damage(String, oneshot::Sender<Option<Damage>>),
@@ -105,7 +105,7 @@ impl LogHandle {
     ///
     /// # Errors
     /// [`Error::Refused`] by an earlier promise.
-    pub async fn promise(&self, shipper: Shipper) -> Result<Standing, Error> {
+    pub async fn promise(&self, shipper: Shipper) -> Result<LogState, Error> {
         self.ask(|reply| Request::Promise(shipper, reply)).await?.map_err(Error::Refused)
     }
 
@@ -113,8 +113,8 @@ impl LogHandle {
     ///
     /// # Errors
     /// [`Error::Stopped`].
-    pub async fn standing(&self) -> Result<Standing, Error> {
-        self.ask(Request::Standing).await
+    pub async fn standing(&self) -> Result<LogState, Error> {
+        self.ask(Request::LogState).await
     }
 
     /// Cuts the log behind `keep` for the adoption of `shipper`; durable on return (I13).

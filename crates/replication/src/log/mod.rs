@@ -28,6 +28,6 @@ mod tests;
 
 pub use error::Error;
 pub use gate::{Gate, Refusal};
-pub use handle::{Append, LogHandle, Progress, Standing};
+pub use handle::{Append, LogHandle, LogState, Progress};
 pub use promise::PromiseFile;
 pub use service::LogService;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use wal::{Log, LogPoint, Lsn};
 
 use super::gate::Gate;
-use super::handle::{LogHandle, Progress, Request, Standing};
+use super::handle::{LogHandle, LogState, Progress, Request};
 use super::{Error, PromiseFile, Refusal};
 
 /// Requests that wait for the log's thread. Each holds at most one message's frames, whose bytes the
@@ -141,7 +141,7 @@ impl LogService {
                 let answer = self.answer_promise(shipper)?;
                 let _ = reply.send(answer);
             }
-            Request::Standing(reply) => {
+            Request::LogState(reply) => {
                 self.flush()?;
                 self.publish();
                 let _ = reply.send(self.standing());
@@ -164,7 +164,7 @@ impl LogService {
         Ok(())
     }
 
-    fn answer_promise(&mut self, shipper: Shipper) -> Result<Result<Standing, Refusal>, Error> {
+    fn answer_promise(&mut self, shipper: Shipper) -> Result<Result<LogState, Refusal>, Error> {
         if let Err(refusal) = self.gate.may_promise(shipper) {
             return Ok(Err(refusal));
         }
@@ -212,8 +212,8 @@ impl LogService {
         }
     }
 
-    fn standing(&self) -> Standing {
-        Standing {
+    fn standing(&self) -> LogState {
+        LogState {
             tail: self.log.flushed(),
             epochs: self.history.to_vec(),
             chain: self.log.chain(),

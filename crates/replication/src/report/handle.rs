@@ -148,7 +148,7 @@ impl Handle {
     }
 
     /// Where this member's timestamp server stands now.
-    pub fn timestamps(&self, standing: timestamp::Standing) {
+    pub fn timestamps(&self, standing: timestamp::TimestampState) {
         self.registration.send_if_modified(|registration| {
             let known = registration.timestamps.replace(standing);
             known != Some(standing)

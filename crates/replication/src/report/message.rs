@@ -135,7 +135,7 @@ pub struct Registration {
     /// Where its timestamp server stands; `None` before it runs. Told again whenever that changes: this
     /// is how it says that it makes way.
     #[serde(default)]
-    pub timestamps: Option<timestamp::Standing>,
+    pub timestamps: Option<timestamp::TimestampState>,
     /// All that it has heard, promised and been granted. More than the store knows: that is an older copy. Older
     /// builds do not say.
     #[serde(default)]
@@ -270,7 +270,7 @@ pub struct MemberView {
     /// `false` for a witness.
     pub has_server: bool,
     /// Whether it counts.
-    pub standing: Standing,
+    pub standing: VoterStatus,
     /// The last record that both its log and, where it has one, its server have, as it last said to
     /// this coordinator process. `None`: not known. What others keep for it rests on this.
     #[serde(default)]
@@ -288,7 +288,7 @@ impl MemberView {
 /// Whether a member counts for commit and fence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Standing {
+pub enum VoterStatus {
     /// It does, or will once it has registered.
     Counts,
     /// Not yet: it has never registered (bootstrap).

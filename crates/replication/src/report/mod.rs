@@ -38,6 +38,6 @@ pub use link::CoordinatorLink;
 pub use member::Report;
 pub use message::{
     ANSWER, Answer, Ask, KNOWN, LogIdentity, MAX_BODY, Mark, MemberRole, MemberView, Protection,
-    REPORT, REQUEST, Registration, Reply, Request, ServerAddress, Standing, VIEW, View,
+    REPORT, REQUEST, Registration, Reply, Request, ServerAddress, VIEW, View, VoterStatus,
 };
 pub use router::{ROUTER_PORTS, RouterPorts};

@@ -9,7 +9,7 @@ use plimsoll_node::cluster::{Grant, MemberName, Voter};
 use plimsoll_node::explain::Code;
 use wal::LogPoint;
 
-use super::message::Standing;
+use super::message::MemberLog;
 use crate::log::history;
 use crate::quorum::rule;
 
@@ -52,7 +52,7 @@ impl NotCounted {
 ///
 /// # Errors
 /// The reason why not.
-pub fn counts(grant: &Grant, standing: &Standing) -> Result<(), NotCounted> {
+pub fn counts(grant: &Grant, standing: &MemberLog) -> Result<(), NotCounted> {
     let member = &standing.voter.member;
     let configs = grant.fence.iter().chain(&grant.commit);
     if !configs.flat_map(|config| &config.voters).any(|voter| *voter == standing.voter) {
@@ -69,12 +69,12 @@ pub fn counts(grant: &Grant, standing: &Standing) -> Result<(), NotCounted> {
 /// The promises of one grant, of members whose log can be fetched now.
 #[derive(Debug, Default)]
 pub struct Fence {
-    promised: BTreeMap<Voter, Standing>,
+    promised: BTreeMap<Voter, MemberLog>,
 }
 
 impl Fence {
     /// Takes a promise.
-    pub fn promised(&mut self, standing: Standing) {
+    pub fn promised(&mut self, standing: MemberLog) {
         self.promised.insert(standing.voter.clone(), standing);
     }
 
@@ -85,7 +85,7 @@ impl Fence {
     }
 
     /// The log to adopt, once the promises satisfy the fence rule of every config in the grant (I6).
-    pub fn choose(&self, grant: &Grant) -> Option<&Standing> {
+    pub fn choose(&self, grant: &Grant) -> Option<&MemberLog> {
         let voters: BTreeSet<Voter> = self.promised.keys().cloned().collect();
         let complete = grant.fence.is_empty() || rule::fenced_all(&grant.fence, &voters);
         complete.then(|| self.promised.values().max_by_key(|standing| standing.tail)).flatten()
@@ -122,9 +122,9 @@ mod tests {
         LogPoint { epoch: Epoch::new(epoch).unwrap(), lsn: Lsn::new(lsn).unwrap() }
     }
 
-    fn standing(number: u8, epochs: &[(u32, u64)]) -> Standing {
+    fn standing(number: u8, epochs: &[(u32, u64)]) -> MemberLog {
         let epochs: Vec<LogPoint> = epochs.iter().map(|&(e, l)| point(e, l)).collect();
-        Standing { voter: voter(number), tail: epochs.last().copied(), epochs }
+        MemberLog { voter: voter(number), tail: epochs.last().copied(), epochs }
     }
 
     fn any(k: usize, voters: &[u8]) -> QuorumConfig {

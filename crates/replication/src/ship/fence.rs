@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::adopt::{self, Fence};
-use super::message::{Ask, Standing, kind};
+use super::message::{Ask, MemberLog, kind};
 use super::{Error, sender};
 
 /// Reaching a member, and its answer: a promise is two fsyncs at most.
@@ -49,7 +49,7 @@ pub(super) async fn ask(
     question: u8,
     answer: u8,
     asked: Ask,
-) -> Result<Standing, Error> {
+) -> Result<MemberLog, Error> {
     let name = &member.member;
     let wire = |source| Error::Wire { member: name.clone(), source };
     to.send_json(question, &asked).await.map_err(wire)?;
@@ -63,7 +63,7 @@ pub(super) async fn ask(
     if message.kind != answer {
         return Err(bad(format!("expected {answer}")));
     }
-    let standing: Standing =
+    let standing: MemberLog =
         serde_json::from_slice(&message.body).map_err(|error| bad(error.to_string()))?;
     if standing.voter.member != *name {
         return Err(bad(format!("it identifies itself as {}", standing.voter.member)));
@@ -75,7 +75,7 @@ async fn promise(
     member: &MemberAddress,
     identity: &Identity,
     shipper: Shipper,
-) -> Result<Standing, Error> {
+) -> Result<MemberLog, Error> {
     let (mut to, mut from) = connect(member, identity).await?.split();
     let asked = Ask { shipper, applied_at_once: true };
     ask(member, &mut to, &mut from, kind::PROMISE, kind::PROMISED, asked).await
@@ -86,8 +86,8 @@ pub struct Fencing {
     grant: Grant,
     fence: Fence,
     identity: Identity,
-    answers: mpsc::Receiver<(MemberName, Result<Standing, Error>)>,
-    sender: mpsc::Sender<(MemberName, Result<Standing, Error>)>,
+    answers: mpsc::Receiver<(MemberName, Result<MemberLog, Error>)>,
+    sender: mpsc::Sender<(MemberName, Result<MemberLog, Error>)>,
     asking: JoinSet<()>,
     /// Why a member has not promised yet: for status.
     troubles: BTreeMap<MemberName, String>,
@@ -95,7 +95,7 @@ pub struct Fencing {
 
 impl Fencing {
     /// Asks every member of `grant` but this one, whose own promise is `own`.
-    pub fn start(grant: Grant, own: Standing, identity: &Identity) -> Fencing {
+    pub fn start(grant: Grant, own: MemberLog, identity: &Identity) -> Fencing {
         let (sender, answers) = mpsc::channel(grant.members.len().max(1));
         let mut fencing = Fencing {
             fence: Fence::default(),
@@ -136,7 +136,7 @@ impl Fencing {
         });
     }
 
-    fn take(&mut self, standing: Standing) {
+    fn take(&mut self, standing: MemberLog) {
         let member = standing.voter.member.clone();
         match adopt::counts(&self.grant, &standing) {
             Ok(()) => {
@@ -156,7 +156,7 @@ impl Fencing {
     ///
     /// # Errors
     /// [`Error::Fenced`]: somebody has promised a newer epoch.
-    pub async fn chosen(&mut self) -> Result<Standing, Error> {
+    pub async fn chosen(&mut self) -> Result<MemberLog, Error> {
         loop {
             if let Some(chosen) = self.fence.choose(&self.grant) {
                 return Ok(chosen.clone());

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use wal::{Beginning, Epoch, Frame, LogPoint, Lsn};
 
-use super::message::{Fetch, LIMIT, Standing, kind};
+use super::message::{Fetch, LIMIT, MemberLog, kind};
 use super::{Error, fence, sender};
 use crate::archive::{self, Archive};
 use crate::log::{Append, LogHandle, Refusal, history};
@@ -24,7 +24,7 @@ const SILENCE: Duration = Duration::from_secs(30);
 pub async fn adopt(
     log: &LogHandle,
     shipper: Shipper,
-    chosen: &Standing,
+    chosen: &MemberLog,
     from: Option<&MemberAddress>,
     archive: Option<&Archive>,
     identity: &Identity,

@@ -18,7 +18,7 @@ pub const LIMIT: usize = MAX_FRAME_RAW as usize + (2 << 20);
 pub mod kind {
     /// JSON [`super::Ask`]: promise to this shipper.
     pub const PROMISE: u8 = 32;
-    /// JSON [`super::Standing`]: promised; this is my log.
+    /// JSON [`super::MemberLog`]: promised; this is my log.
     pub const PROMISED: u8 = 33;
     /// JSON [`crate::log::Refusal`]: to a promise, an attach, an append or a fetch.
     pub const REFUSED: u8 = 34;
@@ -30,7 +30,7 @@ pub mod kind {
     pub const FETCHED: u8 = 37;
     /// JSON [`super::Ask`]: frames of this shipper will follow.
     pub const ATTACH: u8 = 38;
-    /// JSON [`super::Standing`]: this is my log; begin behind what we share.
+    /// JSON [`super::MemberLog`]: this is my log; begin behind what we share.
     pub const ATTACHED: u8 = 39;
     /// [`super::AppendHead`], then raw frames.
     pub const APPEND: u8 = 40;
@@ -71,7 +71,7 @@ fn yes() -> bool {
 
 /// A member's identity and its log: what is flushed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct MemberLog {
     /// Name and log folder (I16).
     pub voter: Voter,
     /// The last record.

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use wal::{Frame, LogPoint, Lsn};
 
 use super::commit_delay::{self, CommitDelay};
-use super::message::{self, AppendHead, Ask, MESSAGE_BYTES, Report, Standing, kind};
+use super::message::{self, AppendHead, Ask, MESSAGE_BYTES, MemberLog, Report, kind};
 use super::past::{self, Past};
 use super::{Error, Window, adopt};
 use crate::archive::Archive;
@@ -256,7 +256,7 @@ impl Sender<'_> {
     }
 
     /// Where the two logs part; what speaks against counting the member, if anything (I16).
-    async fn start_behind_common(&mut self, standing: &Standing) -> Result<Option<String>, Error> {
+    async fn start_behind_common(&mut self, standing: &MemberLog) -> Result<Option<String>, Error> {
         self.before = history::last_common(&self.context.window.history(), &standing.epochs);
         self.next = Lsn::after(self.before.map(|point| point.lsn));
         self.check_begins(standing).await?;
@@ -278,7 +278,7 @@ impl Sender<'_> {
 
     /// Does this log, or the archive, still have what the member needs next? An empty one can begin
     /// where this one does.
-    async fn check_begins(&mut self, standing: &Standing) -> Result<(), Error> {
+    async fn check_begins(&mut self, standing: &MemberLog) -> Result<(), Error> {
         let Some(beginning) = self.context.log.reader().beginning() else { return Ok(()) };
         let first = beginning.last().lsn.next();
         if self.next >= first {

@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, watch};
 use wal::{Beginning, Lsn, Timestamp};
 
 use super::Error;
-use super::message::{self, Ask, Fetch, Report, Standing, kind};
+use super::message::{self, Ask, Fetch, MemberLog, Report, kind};
 use super::sender::{KEEP_ALIVE, patience};
 use crate::log::{Append, LogHandle, Progress, Refusal};
 
@@ -144,8 +144,8 @@ impl Serving {
         serde_json::from_slice(&message.body).map_err(|error| self.bad(message.kind, error))
     }
 
-    async fn stand(&mut self, kind: u8, log: crate::log::Standing) -> Result<(), Error> {
-        let standing = Standing { voter: self.voter.clone(), tail: log.tail, epochs: log.epochs };
+    async fn stand(&mut self, kind: u8, log: crate::log::LogState) -> Result<(), Error> {
+        let standing = MemberLog { voter: self.voter.clone(), tail: log.tail, epochs: log.epochs };
         self.to.send_json(kind, &standing).await.map_err(|source| self.wire(source))
     }
 

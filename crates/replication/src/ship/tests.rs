@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use wal::{LogPoint, Lsn};
 
 use super::fence::Fencing;
-use super::message::Standing;
+use super::message::MemberLog;
 use super::sender::{self, PeerEvent, SenderContext};
 use super::{Error, Window, fetch, serve};
 use crate::archive::{Archive, LEVEL, PARCEL_RAW};
@@ -248,7 +248,7 @@ async fn a_new_epoch_adopts_the_greatest_log_of_its_fence() {
     let by = shipper(5);
     let grant = grant(by, &[&source, &ahead, &dead]);
     let own = source.log.promise(by).await.unwrap();
-    let own = Standing { voter: voter(&source), tail: own.tail, epochs: own.epochs };
+    let own = MemberLog { voter: voter(&source), tail: own.tail, epochs: own.epochs };
     let mut fencing = Fencing::start(grant.clone(), own, &identity("s1"));
     let chosen = timeout(TIMEOUT, fencing.chosen()).await.expect("two of three").unwrap();
     assert_eq!(chosen.voter, voter(&source), "epoch 2 is greater than any length of epoch 1");
@@ -257,7 +257,7 @@ async fn a_new_epoch_adopts_the_greatest_log_of_its_fence() {
     fill(&ahead.log, shipper(6), &mut longer, 1).await;
     let theirs = ahead.log.standing().await.unwrap();
     let theirs =
-        Standing { voter: voter(&ahead), tail: theirs.tail, epochs: theirs.epochs.clone() };
+        MemberLog { voter: voter(&ahead), tail: theirs.tail, epochs: theirs.epochs.clone() };
     fetch::adopt(&source.log, shipper(7), &theirs, Some(&ahead.address), None, &identity("s1"))
         .await
         .unwrap();
@@ -285,7 +285,7 @@ async fn what_the_chosen_log_has_no_more_comes_from_the_archive() {
     let parcel = reader.parcel(Lsn::FIRST, through, PARCEL_RAW, LEVEL, |_| true).unwrap().unwrap();
     ahead.log.remove_before(through.next()).unwrap().finish().unwrap();
     let theirs = ahead.log.standing().await.unwrap();
-    let theirs = Standing { voter: voter(&ahead), tail: theirs.tail, epochs: theirs.epochs };
+    let theirs = MemberLog { voter: voter(&ahead), tail: theirs.tail, epochs: theirs.epochs };
     let adopt = async |archive| {
         let (log, from, me) = (&source.log, Some(&ahead.address), identity("s1"));
         fetch::adopt(log, shipper(2), &theirs, from, archive, &me).await

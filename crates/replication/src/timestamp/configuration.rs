@@ -77,7 +77,7 @@ impl Roster {
 
 /// What a server says of itself, as it is on its disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct TimestampState {
     /// Made with its state.
     pub instance: Incarnation,
     /// It serves no configuration before this one.
@@ -103,7 +103,7 @@ pub struct Change {
     /// Its servers.
     pub servers: Vec<Seat>,
     /// Servers of the configuration in force that have made way.
-    pub made_way: Vec<Standing>,
+    pub made_way: Vec<TimestampState>,
 }
 
 /// What became of a wish to replace a server.
@@ -163,7 +163,7 @@ impl Succession {
     pub fn begin_anew(
         &mut self,
         (member, instance): (MemberName, Incarnation),
-        told: impl Iterator<Item = Standing>,
+        told: impl Iterator<Item = TimestampState>,
     ) {
         let (mut number, mut above) =
             self.in_force.as_ref().map_or((0, 0), |now| (now.number, now.above));
@@ -219,7 +219,7 @@ impl Succession {
     }
 
     /// A server says where it stands. `true` if that changed something.
-    pub fn hear(&mut self, standing: Standing) -> bool {
+    pub fn hear(&mut self, standing: TimestampState) -> bool {
         let (Some(now), Some(change)) = (&self.in_force, &mut self.change) else { return false };
         let known = change.made_way.iter().any(|known| known.instance == standing.instance);
         let counts = now.id_of(standing.instance).is_some();
@@ -263,8 +263,8 @@ mod tests {
         succession
     }
 
-    fn stands(number: u8, configuration: u64, limit: u64) -> Standing {
-        Standing { instance: life(number), configuration, limit }
+    fn stands(number: u8, configuration: u64, limit: u64) -> TimestampState {
+        TimestampState { instance: life(number), configuration, limit }
     }
 
     #[test]

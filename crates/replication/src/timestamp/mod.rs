@@ -36,7 +36,7 @@ mod tests;
 
 pub use client::TimestampClient;
 pub use configuration::{
-    Change, Configuration, Place, Replaced, Roster, Seat, Standing, Succession,
+    Change, Configuration, Place, Replaced, Roster, Seat, Succession, TimestampState,
 };
 pub use error::{Error, SilentServer};
 pub use message::Refusal;

@@ -18,7 +18,7 @@ use wal::{Disk, Incarnation, Timestamp};
 use super::message::{Answer, BYTES_MAX, Refusal, Tick, WELCOME, Welcome};
 use super::server_core::{NotIssued, ServerCore};
 use super::state::State;
-use super::{Error, Standing, Succession};
+use super::{Error, Succession, TimestampState};
 
 /// Clients at once. A cluster has a few dozen; each costs a task and some kilobytes.
 const CLIENTS_MAX: usize = 512;
@@ -71,7 +71,7 @@ struct Shared {
 /// Outcomes of writes, the newest.
 #[derive(Debug, Clone, Copy)]
 struct Written {
-    standing: Standing,
+    standing: TimestampState,
     /// The last write has failed.
     failing: bool,
 }
@@ -115,7 +115,7 @@ impl Server {
     ) -> Result<(Server, impl Future<Output = Result<(), Error>> + Send + use<>), Error> {
         let (state, kept) = State::open(disk, folder)?;
         let (instance, configuration) = (state.instance(), kept.configuration);
-        let standing = Standing { instance, configuration, limit: kept.limit };
+        let standing = TimestampState { instance, configuration, limit: kept.limit };
         let shared = Arc::new(Shared {
             core: Mutex::new(ServerCore::start(kept)),
             instance,
@@ -141,12 +141,12 @@ impl Server {
     }
 
     /// Where it stands, as it is on its disk.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> TimestampState {
         self.shared.disk.borrow().standing
     }
 
     /// Returns when it knows of another configuration than `known`, durably.
-    pub async fn moved(&self, known: u64) -> Standing {
+    pub async fn moved(&self, known: u64) -> TimestampState {
         let mut disk = self.shared.disk.subscribe();
         let moved = disk.wait_for(|disk| disk.standing.configuration != known).await;
         moved.expect("`shared` holds the sender").standing
@@ -215,7 +215,7 @@ async fn keep(state: State, shared: &Shared, stop: &CancellationToken) -> Result
             Ok(()) => {
                 shared.core().saved(kept);
                 let (configuration, limit) = (kept.configuration, kept.limit);
-                let standing = Standing { instance: shared.instance, configuration, limit };
+                let standing = TimestampState { instance: shared.instance, configuration, limit };
                 shared.disk.send_replace(Written { standing, failing: false });
                 debug!(limit, configuration, id = kept.id, "state is durable");
             }

@@ -15,7 +15,7 @@ use wal::{Incarnation, Timestamp};
 
 use super::client_core::{Ask, ClientCore, Session, Step};
 use super::server_core::{Kept, NotIssued, ServerCore};
-use super::{Configuration, Replaced, RunOfTimestamps, Standing, Succession};
+use super::{Configuration, Replaced, RunOfTimestamps, Succession, TimestampState};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bug {
@@ -81,7 +81,7 @@ struct Sim {
     /// What the coordinator's store has held, the newest last.
     stored: Vec<Succession>,
     /// What servers have said of themselves.
-    said: Vec<Standing>,
+    said: Vec<TimestampState>,
     returned: Vec<Returned>,
 }
 
@@ -212,7 +212,7 @@ impl Sim {
         if self.bug == Bug::NoFence {
             configuration = self.succession().change.as_ref().map_or(0, |change| change.number);
         }
-        self.said.push(Standing { instance, configuration, limit });
+        self.said.push(TimestampState { instance, configuration, limit });
         let at = self.below(self.said.len());
         let mut succession = self.succession().clone();
         if succession.hear(self.said[at]) {

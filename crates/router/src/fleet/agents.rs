@@ -8,7 +8,7 @@ use std::time::Duration;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::freshness::message::{
-    self, Announcement, Standing, decode_answer, decode_names, encode_find, kind,
+    self, Announcement, ServerFreshness, decode_answer, decode_names, encode_find, kind,
 };
 use plimsoll_node::wire::{self, Identity, Message, PeerRole};
 use plimsoll_replication::quorum::read_index::Vote;
@@ -33,7 +33,7 @@ pub(super) const ASKS: usize = 256;
 #[derive(Debug)]
 pub(super) enum Ask {
     /// Where do you stand?
-    Standing(oneshot::Sender<Standing>),
+    ServerFreshness(oneshot::Sender<ServerFreshness>),
     /// Close a timestamp; `None`: no shipper here.
     Close(oneshot::Sender<Option<Timestamp>>),
     /// To whom is your log promised? An older agent is not asked.
@@ -59,7 +59,7 @@ pub(super) struct Link {
 }
 
 enum Waiting {
-    Standing(oneshot::Sender<Standing>),
+    ServerFreshness(oneshot::Sender<ServerFreshness>),
     Timestamp(oneshot::Sender<Option<Timestamp>>),
     Vote(oneshot::Sender<Vote>),
 }
@@ -190,13 +190,13 @@ impl Link {
                 });
             }
             kind::STANDING => {
-                let standing = Standing::decode(body.clone()).ok_or_else(bad)?;
+                let standing = ServerFreshness::decode(body.clone()).ok_or_else(bad)?;
                 self.shared.said(&self.name, standing);
                 // A former source stays closed until it is the source again.
                 if standing.source && standing.serving && !writes.is_on() && writes.gate.open() {
                     self.shared.change(|_, _| ());
                 }
-                if let Some(Waiting::Standing(asker)) = waiting.remove(&standing.answers) {
+                if let Some(Waiting::ServerFreshness(asker)) = waiting.remove(&standing.answers) {
                     // Gone: it gave up waiting. Likewise below.
                     let _ = asker.send(standing);
                 }
@@ -230,14 +230,14 @@ async fn send(
     waiting: &mut BTreeMap<u64, Waiting>,
 ) -> Result<(), wire::Error> {
     waiting.retain(|_, waiting| match waiting {
-        Waiting::Standing(asker) => !asker.is_closed(),
+        Waiting::ServerFreshness(asker) => !asker.is_closed(),
         Waiting::Timestamp(asker) => !asker.is_closed(),
         Waiting::Vote(asker) => !asker.is_closed(),
     });
     let plain = number.to_le_bytes();
     match ask {
-        Ask::Standing(asker) => {
-            waiting.insert(number, Waiting::Standing(asker));
+        Ask::ServerFreshness(asker) => {
+            waiting.insert(number, Waiting::ServerFreshness(asker));
             to.send(kind::ASK, &[&plain]).await
         }
         Ask::Close(asker) => {

@@ -144,12 +144,12 @@ mod tests {
     use crate::fleet::picture::Picture;
     use crate::fleet::{Fleet, Need, Seen, State};
     use plimsoll_node::cluster::{GrantId, MemberName, QuorumConfig, Rule, Shipper, Voter};
-    use plimsoll_node::freshness::message::{self, Standing};
+    use plimsoll_node::freshness::message::{self, ServerFreshness};
     use plimsoll_replication::quorum::read_index::Vote;
 
-    fn standing(source: bool, epoch: u32) -> Standing {
+    fn standing(source: bool, epoch: u32) -> ServerFreshness {
         let (up_to, epoch) = (Timestamp::from_bits(u64::MAX), Epoch::new(epoch));
-        Standing { answers: 0, source, serving: true, epoch, life: 1, up_to, ceiling: up_to }
+        ServerFreshness { answers: 0, source, serving: true, epoch, life: 1, up_to, ceiling: up_to }
     }
 
     /// With agents that are not polled, as older ones are not.

@@ -102,7 +102,7 @@ use coordinators::Following;
 use names::{Names, named};
 use picture::Picture;
 use plimsoll_node::cluster::MemberName;
-use plimsoll_node::freshness::message::Standing;
+use plimsoll_node::freshness::message::ServerFreshness;
 use plimsoll_node::metrics::ROUTER_WAIT;
 use plimsoll_node::token::Token;
 use plimsoll_node::wire::Identity;
@@ -161,7 +161,7 @@ impl Shared {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    fn said(&self, name: &MemberName, standing: Standing) {
+    fn said(&self, name: &MemberName, standing: ServerFreshness) {
         if self.state().picture.said(name, standing, Instant::now()) {
             self.changes.send_modify(|count| *count += 1);
         }
@@ -422,9 +422,9 @@ impl Fleet {
     }
 
     /// Asks the server's agent where it stands; `None` where it is silent.
-    async fn standing(&self, server: &Server, deadline: Instant) -> Option<Standing> {
+    async fn standing(&self, server: &Server, deadline: Instant) -> Option<ServerFreshness> {
         let (answer, answered) = oneshot::channel();
-        server.asks.try_send(Ask::Standing(answer)).ok()?;
+        server.asks.try_send(Ask::ServerFreshness(answer)).ok()?;
         let deadline = deadline.min(Instant::now() + STANDING_WITHIN);
         timeout_at(deadline, answered).await.ok()?.ok()
     }

@@ -4,7 +4,7 @@
 //! source then stays the source when Plimsoll's processes die, and applications must be able to go on.
 
 use plimsoll_node::cluster::MemberName;
-use plimsoll_node::freshness::message::Standing;
+use plimsoll_node::freshness::message::ServerFreshness;
 
 /// What is known of observe mode. It outlives the connections to agents and coordinators.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl Observed {
     }
 
     /// An agent of the newest epoch has sent its standing.
-    pub fn heard(&mut self, name: &MemberName, standing: &Standing, observing: bool) {
+    pub fn heard(&mut self, name: &MemberName, standing: &ServerFreshness, observing: bool) {
         if self.named.as_ref() != Some(name) {
             self.writable &= !standing.source;
         } else if standing.serving {
@@ -49,8 +49,16 @@ impl Observed {
 mod tests {
     use super::*;
 
-    fn standing(source: bool, serving: bool) -> Standing {
-        Standing { answers: 0, source, serving, epoch: None, life: 1, up_to: None, ceiling: None }
+    fn standing(source: bool, serving: bool) -> ServerFreshness {
+        ServerFreshness {
+            answers: 0,
+            source,
+            serving,
+            epoch: None,
+            life: 1,
+            up_to: None,
+            ceiling: None,
+        }
     }
 
     #[test]

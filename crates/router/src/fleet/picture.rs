@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_node::cluster::{MemberName, reachable};
-use plimsoll_node::freshness::message::{self, CommitMode, Description, Standing};
+use plimsoll_node::freshness::message::{self, CommitMode, Description, ServerFreshness};
 use plimsoll_node::lag::History;
 use plimsoll_node::token::GivenUp;
 use plimsoll_replication::report::Controls;
@@ -43,7 +43,7 @@ pub(super) struct Known {
     /// Where the server is, once its agent has said so.
     pub target: Option<Target>,
     /// What the agent said last, and when; `None` once its connection is lost.
-    pub said: Option<(Standing, Instant)>,
+    pub said: Option<(ServerFreshness, Instant)>,
     /// When anything was heard last; the start at first.
     pub heard: Instant,
     /// A COMMIT at the source has returned: its server shows that transaction, whatever the agent has
@@ -78,13 +78,13 @@ impl Known {
     }
 
     /// The agent's word, while it is good.
-    pub fn standing(&self, now: Instant) -> Option<&Standing> {
+    pub fn standing(&self, now: Instant) -> Option<&ServerFreshness> {
         let (standing, at) = self.said.as_ref()?;
         (now.duration_since(*at) <= FRESH_FOR).then_some(standing)
     }
 
     /// Whether anything may go there at all.
-    pub fn usable(&self, now: Instant) -> Option<&Standing> {
+    pub fn usable(&self, now: Instant) -> Option<&ServerFreshness> {
         let standing = self.standing(now).filter(|standing| standing.serving)?;
         (!self.is_avoided(now) && self.target.is_some()).then_some(standing)
     }
@@ -348,11 +348,11 @@ impl Picture {
     }
 
     /// An agent has said where it stands; says whether anything is new.
-    pub fn said(&mut self, name: &MemberName, standing: Standing, now: Instant) -> bool {
+    pub fn said(&mut self, name: &MemberName, standing: ServerFreshness, now: Instant) -> bool {
         self.epoch = self.epoch.max(standing.epoch);
         self.note_commit(standing.up_to.max(standing.ceiling.filter(|_| standing.source)));
         let Some(known) = self.servers.get_mut(name) else { return false };
-        let standing = Standing { answers: 0, ..standing };
+        let standing = ServerFreshness { answers: 0, ..standing };
         if let Some(up_to) =
             standing.up_to.filter(|up_to| self.shown.passed(Some(*up_to)).is_none())
         {

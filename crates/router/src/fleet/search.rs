@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_node::cluster::MemberName;
-use plimsoll_node::freshness::message::Standing;
+use plimsoll_node::freshness::message::ServerFreshness;
 use tokio::time::Instant;
 use wal::Timestamp;
 
@@ -163,7 +163,7 @@ impl Search {
     }
 
     /// The answer to [`Wish::Ceiling`]; `None` where the agent is silent.
-    pub fn was_shown(&mut self, now: Option<&Standing>) {
+    pub fn was_shown(&mut self, now: Option<&ServerFreshness>) {
         if let Behind::Sight(sight) = &self.behind {
             let ceiling = now.and_then(|standing| sight.ceiling(standing));
             self.behind = ceiling.map_or(Behind::Since(sight.at), Behind::UpTo);
@@ -285,8 +285,8 @@ mod tests {
         Timestamp::new(counter, 0)
     }
 
-    fn standing(source: bool, up_to: u64) -> Standing {
-        Standing {
+    fn standing(source: bool, up_to: u64) -> ServerFreshness {
+        ServerFreshness {
             answers: 0,
             source,
             serving: true,
@@ -452,7 +452,7 @@ mod tests {
         moving.was_shown(None);
         assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "close");
         // Another life of the same server may have less.
-        let restored = Standing { life: LIFE + 1, ..standing(false, 5) };
+        let restored = ServerFreshness { life: LIFE + 1, ..standing(false, 5) };
         let mut moving = search();
         moving.was_shown(Some(&restored));
         assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "close");

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use plimsoll_node::cluster::MemberName;
-use plimsoll_node::freshness::message::Standing;
+use plimsoll_node::freshness::message::ServerFreshness;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use wal::Timestamp;
@@ -139,7 +139,7 @@ pub(super) struct Sight {
 
 impl Sight {
     /// What was seen at most, by an answer that was asked for after it.
-    pub fn ceiling(&self, now: &Standing) -> Option<Timestamp> {
+    pub fn ceiling(&self, now: &ServerFreshness) -> Option<Timestamp> {
         now.ceiling.filter(|_| now.life == self.life)
     }
 }

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use plimsoll_node::cluster::MemberName;
-use plimsoll_node::freshness::message::{self, Standing};
+use plimsoll_node::freshness::message::{self, ServerFreshness};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
@@ -66,7 +66,7 @@ enum ToAgent {
 }
 
 enum ToRouter {
-    Standing(Standing, Option<usize>),
+    ServerFreshness(ServerFreshness, Option<usize>),
     Closed(Instant, Timestamp),
     Named(Gtid, Timestamp),
 }
@@ -317,10 +317,10 @@ impl Sim {
         }
     }
 
-    fn standing(&self, at: usize) -> Standing {
+    fn standing(&self, at: usize) -> ServerFreshness {
         let member = &self.members[at];
         let stamp = |records: usize| Some(self.log[records.checked_sub(1)?].stamp);
-        Standing {
+        ServerFreshness {
             answers: 0,
             source: member.source,
             serving: true,
@@ -339,13 +339,15 @@ impl Sim {
         if self.members[at].said_at + 5 < self.step || self.below(3) == 0 {
             let standing = self.standing(at);
             self.members[at].said_at = self.step;
-            self.members[at].to_router.push_back(ToRouter::Standing(standing, None));
+            self.members[at].to_router.push_back(ToRouter::ServerFreshness(standing, None));
         }
         if self.below(2) == 0
             && let Some(asked) = self.members[at].to_agent.pop_front()
         {
             let answer = match asked {
-                ToAgent::Ask(session) => Some(ToRouter::Standing(self.standing(at), Some(session))),
+                ToAgent::Ask(session) => {
+                    Some(ToRouter::ServerFreshness(self.standing(at), Some(session)))
+                }
                 ToAgent::Close(asked) => {
                     // One that is cut off takes a timestamp too; its record is in no other log.
                     let stamp = match at == self.source {
@@ -375,7 +377,7 @@ impl Sim {
     fn hear(&mut self, at: usize, said: ToRouter) {
         let now = self.now();
         match said {
-            ToRouter::Standing(standing, asker) => {
+            ToRouter::ServerFreshness(standing, asker) => {
                 self.picture.said(&self.names[at], standing, now);
                 if let Some(asker) = asker
                     && let Doing::Searching(search, _) = &mut self.sessions[asker].doing

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use plimsoll_node::cluster::{Grant, MemberAddress, Voter};
 use plimsoll_node::poll;
-use plimsoll_replication::log::Standing;
+use plimsoll_replication::log::LogState;
 use plimsoll_replication::quorum::Tracker;
 use plimsoll_replication::ship::sender::{PeerEvent, SenderContext};
 use plimsoll_replication::ship::{OwnLog, Window};
@@ -46,7 +46,7 @@ const POSITION_PERIOD: Duration = Duration::from_millis(5);
 /// What an epoch begins with.
 pub(crate) struct Begun {
     pub grant: Grant,
-    pub adopted_log: Standing,
+    pub adopted_log: LogState,
     pub resumed: Resumed,
 }
 
@@ -132,8 +132,8 @@ fn shared_by_senders(
 }
 
 /// Continues after the adopted log.
-fn stamper(grant: &Grant, adopted_log: &Standing) -> Stamper {
-    let Standing { tail, chain, last_timestamp, .. } = adopted_log;
+fn stamper(grant: &Grant, adopted_log: &LogState) -> Stamper {
+    let LogState { tail, chain, last_timestamp, .. } = adopted_log;
     Stamper::new(grant.shipper.epoch, *tail, *chain, *last_timestamp)
 }
 

@@ -8,7 +8,7 @@ use super::*;
 impl Rig {
     fn register_at(&mut self, index: usize, configuration: u64) {
         let instance = life(100 + u8::try_from(index).unwrap());
-        let timestamps = Some(timestamp::Standing { instance, configuration, limit: 0 });
+        let timestamps = Some(timestamp::TimestampState { instance, configuration, limit: 0 });
         self.register_with(Registration { timestamps, ..registration(index, 1, None) });
     }
 

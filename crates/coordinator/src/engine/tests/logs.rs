@@ -41,7 +41,7 @@ fn a_shortened_log_never_counts_again() {
     let texts = rig.register_with(registration(1, 1, Some(point(1, 8))));
     assert_eq!(texts, ["save", "registered", "publish"]);
     rig.register_with(registration(1, 1, Some(point(2, 20))));
-    assert!(matches!(rig.standing(1), Standing::Excluded { .. }));
+    assert!(matches!(rig.standing(1), VoterStatus::Excluded { .. }));
     rig.register(0, 1);
     let alone = told(&rig.ask_grant(0, 1));
     assert!(alone[0].contains("waiting for 1 of s2, s3 to register"), "{alone:?}");

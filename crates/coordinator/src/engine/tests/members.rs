@@ -69,7 +69,7 @@ fn a_member_is_named_then_caught_up_then_counted() {
     assert_eq!(rig.change(added()), [start]);
     rig.restart();
     (0..4).for_each(|index| drop(rig.register(index, 1)));
-    assert!(matches!(rig.standing(3), Standing::Excluded { .. }));
+    assert!(matches!(rig.standing(3), VoterStatus::Excluded { .. }));
     assert!(rig.engine.why_not_source(&name(3)).is_some());
     rig.refuses(Wanted::Replaced(name(3)), "s4 is a new member");
     let others = || (0..3).map(|index| voter(index, 1)).collect();
@@ -83,7 +83,7 @@ fn a_member_is_named_then_caught_up_then_counted() {
     assert_eq!(rig.changed(shipper, 2), ["save", "noted", "publish"]);
     assert_eq!(rig.change(added()), ["counts 2"]);
     assert_eq!(rig.engine.state().config.as_ref().unwrap().voters.len(), 4);
-    assert_eq!(rig.standing(3), Standing::Counts);
+    assert_eq!(rig.standing(3), VoterStatus::Counts);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Who hosts the timestamp servers.
 
 use plimsoll_node::cluster::Voter;
-use plimsoll_replication::timestamp::Standing;
+use plimsoll_replication::timestamp::TimestampState;
 
 use super::*;
 
@@ -9,7 +9,7 @@ impl Rig {
     /// A member registers, its timestamp server with the state `life`.
     fn tells_time(&mut self, index: usize, number: u8, stands: (u64, u64)) -> Vec<String> {
         let (instance, (configuration, limit)) = (life(number), stands);
-        let timestamps = Some(Standing { instance, configuration, limit });
+        let timestamps = Some(TimestampState { instance, configuration, limit });
         self.register_with(Registration { timestamps, ..registration(index, 1, None) })
     }
 

@@ -122,7 +122,7 @@ impl Sim {
         if self.bug == Bug::PushedCeiling
             && let Some(pushed) = pushed
         {
-            return search.was_shown(Some(&Standing { ceiling: pushed.up_to, ..pushed }));
+            return search.was_shown(Some(&ServerFreshness { ceiling: pushed.up_to, ..pushed }));
         }
         match self.below(20) {
             0 => search.was_shown(None),

@@ -13,7 +13,7 @@ use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{AgentServer, StartAt};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wall_clock::Time;
-use plimsoll_replication::log::Standing;
+use plimsoll_replication::log::LogState;
 use plimsoll_replication::report::MemberRole;
 use wal::{BinlogPosition, EpochStart, LogPoint};
 
@@ -64,7 +64,7 @@ pub(super) async fn resume_at(
     control: &mut Session,
     server: &AgentServer,
     Prepared { end, identity }: Prepared,
-    (standing, logged): (&Standing, Option<ExecutedSet>),
+    (standing, logged): (&LogState, Option<ExecutedSet>),
 ) -> Result<(Resumed, Dump), Failure> {
     let (context, data_dir) = (standing.context.as_ref(), &parts.config.data_dir);
     let last = last_transaction(&parts.source(), context)?;

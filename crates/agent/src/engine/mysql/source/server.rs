@@ -6,7 +6,7 @@ use plimsoll_mysql::server::Session;
 use plimsoll_mysql::tail::{Tail, Tailed};
 use plimsoll_node::cluster::Shipper;
 use plimsoll_node::config::AgentServer;
-use plimsoll_replication::log::Standing;
+use plimsoll_replication::log::LogState;
 use plimsoll_replication::report::View;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinHandle;
@@ -220,7 +220,7 @@ impl Source for Mysql {
 
     async fn resume(
         &mut self,
-        log: &Standing,
+        log: &LogState,
         term: &CancellationToken,
     ) -> Result<Resumed, Failure> {
         let (control, prepared) =

@@ -11,7 +11,7 @@ use plimsoll_postgres::protocol::Feedback;
 use plimsoll_postgres::session::Session;
 use plimsoll_postgres::timeline::Timeline;
 use plimsoll_postgres::{Error, Kind, checks};
-use plimsoll_replication::log::Standing;
+use plimsoll_replication::log::LogState;
 use plimsoll_replication::report::MemberRole;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
@@ -174,7 +174,7 @@ impl Primary {
     /// Where the log ends. A new log, and one whose next WAL the server has removed, go on at the current segment.
     async fn log_end(
         &self,
-        log: &Standing,
+        log: &LogState,
         session: &Session,
         (timeline, state): (&Timeline, &State),
     ) -> Result<LogEnd, Error> {
@@ -253,7 +253,7 @@ impl Source for Primary {
         Ok(())
     }
 
-    async fn resume(&mut self, log: &Standing, _: &CancellationToken) -> Result<Resumed, Failure> {
+    async fn resume(&mut self, log: &LogState, _: &CancellationToken) -> Result<Resumed, Failure> {
         let Some((session, facts)) = self.prepared.take() else {
             let end = Box::pin(without_login::resume(&self.protection, log)).await?;
             let start = self.start(&end, &end.timeline.system.major.to_string());

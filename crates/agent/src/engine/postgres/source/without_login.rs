@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use plimsoll_postgres::capture::LogEnd;
 use plimsoll_postgres::{Error, Kind, NAME};
-use plimsoll_replication::log::Standing;
+use plimsoll_replication::log::LogState;
 use tokio::time::timeout;
 
 use super::protection::Protection;
@@ -26,7 +26,7 @@ pub(super) fn starting() -> Error {
 
 /// Once this member has an epoch and has recovered `log`. Returns the log's end for a standby, which is to be [promoted](promote).
 /// A crashed source is restarted instead, and goes on with its own timeline.
-pub(super) async fn resume(protection: &Protection, log: &Standing) -> Result<LogEnd, Error> {
+pub(super) async fn resume(protection: &Protection, log: &LogState) -> Result<LogEnd, Error> {
     let server = &protection.server;
     if server.connect_unless_closed().await?.is_some() {
         return Err(starting());
