@@ -84,23 +84,23 @@ impl Shelf {
 
 /// What an operator wants, asked of whoever leads until it is done. Clones are the same.
 #[derive(Debug, Clone, Default)]
-pub struct Desk(Arc<Mutex<VecDeque<Wish>>>);
+pub struct Desk(Arc<Mutex<VecDeque<PendingChange>>>);
 
 #[derive(Debug, Clone)]
-struct Wish {
+struct PendingChange {
     wanted: Wanted,
     /// A coordinator has said that it is under way.
     begun: bool,
 }
 
 impl Desk {
-    fn wishes(&self) -> MutexGuard<'_, VecDeque<Wish>> {
+    fn wishes(&self) -> MutexGuard<'_, VecDeque<PendingChange>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// He asks for one thing after the other.
     pub fn want(&self, wanted: Wanted) {
-        self.wishes().push_back(Wish { wanted, begun: false });
+        self.wishes().push_back(PendingChange { wanted, begun: false });
     }
 
     /// Nothing is left to be done.
@@ -112,7 +112,9 @@ impl Desk {
         loop {
             sleep(ASKS_EVERY).await;
             let (wanted, term) = (self.wishes().front().cloned(), seats.borrow().term());
-            let (Some(Wish { wanted, begun }), Ok(term)) = (wanted, term) else { continue };
+            let (Some(PendingChange { wanted, begun }), Ok(term)) = (wanted, term) else {
+                continue;
+            };
             let lost = matches!(wanted, Wanted::Replaced(_));
             let done = match term.core.change(wanted).await {
                 // Of a lost log the old one counts until its agent is back.

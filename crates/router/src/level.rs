@@ -31,12 +31,12 @@ pub enum Level {
 }
 
 impl FromStr for Level {
-    type Err = BadWish;
+    type Err = BadReadOptions;
 
-    fn from_str(text: &str) -> Result<Level, BadWish> {
+    fn from_str(text: &str) -> Result<Level, BadReadOptions> {
         let bounded = |age: &str| match duration(age) {
             Ok(age) => Ok(Level::Bounded(age)),
-            Err(why) => Err(BadWish::Duration { name: "consistency", why }),
+            Err(why) => Err(BadReadOptions::Duration { name: "consistency", why }),
         };
         match text {
             "strong" => Ok(Level::Strong),
@@ -45,7 +45,7 @@ impl FromStr for Level {
             "eventual" => Ok(Level::Eventual),
             _ => match text.strip_prefix("bounded=") {
                 Some(age) => bounded(age),
-                None => Err(BadWish::Level(text.to_owned())),
+                None => Err(BadReadOptions::Level(text.to_owned())),
             },
         }
     }
@@ -78,7 +78,7 @@ impl Level {
 
 /// What one statement, session or request asks for. What it leaves out is as the next wider one says.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Wish {
+pub struct ReadOptions {
     /// How fresh.
     pub level: Option<Level>,
     /// A token's text, as the client gave it: `Fleet::check` says whether it is one.
@@ -87,10 +87,10 @@ pub struct Wish {
     pub max_wait: Option<Duration>,
 }
 
-/// Marks a `request_token` in [`Wish::after`], because the released struct cannot get another field.
+/// Marks a `request_token` in [`ReadOptions::after`], because the released struct cannot get another field.
 const REQUEST: &str = "request ";
 
-impl Wish {
+impl ReadOptions {
     /// The value of `request_token`: untrusted text from an application's client, which must cause no error.
     pub(crate) fn request_token(&self) -> Option<&str> {
         self.after.as_deref()?.strip_prefix(REQUEST)
@@ -106,24 +106,26 @@ impl Wish {
     ///
     /// # Errors
     /// The first word that is not understood, or that is said twice.
-    pub fn parse(text: &str) -> Result<Wish, BadWish> {
-        let mut wish = Wish::default();
+    pub fn parse(text: &str) -> Result<ReadOptions, BadReadOptions> {
+        let mut wish = ReadOptions::default();
         for word in text.split_ascii_whitespace() {
             let (name, value) =
-                word.split_once('=').ok_or_else(|| BadWish::Name(word.to_owned()))?;
+                word.split_once('=').ok_or_else(|| BadReadOptions::Name(word.to_owned()))?;
             wish.say(name, value)?;
         }
-        if wish == Wish::default() { Err(BadWish::Empty) } else { Ok(wish) }
+        if wish == ReadOptions::default() { Err(BadReadOptions::Empty) } else { Ok(wish) }
     }
 
     /// What it leaves out is as `wider` says: a statement's in its session.
-    pub fn or(self, wider: Wish) -> Wish {
+    pub fn or(self, wider: ReadOptions) -> ReadOptions {
         let max_wait = self.max_wait.or(wider.max_wait);
         let has_request = self.request_token().or(wider.request_token()).is_some();
         match self.own_token().or(wider.own_token()).filter(|_| has_request) {
             // There is room for one token. A strong read covers both.
-            Some(own) => Wish { level: Some(Level::Strong), after: Some(own.to_owned()), max_wait },
-            None => Wish {
+            Some(own) => {
+                ReadOptions { level: Some(Level::Strong), after: Some(own.to_owned()), max_wait }
+            }
+            None => ReadOptions {
                 level: self.level.or(wider.level),
                 after: self.after.or(wider.after),
                 max_wait,
@@ -135,27 +137,27 @@ impl Wish {
     ///
     /// # Errors
     /// A name or a value that is not understood; a name that was said before.
-    pub fn say(&mut self, name: &str, value: &str) -> Result<(), BadWish> {
+    pub fn say(&mut self, name: &str, value: &str) -> Result<(), BadReadOptions> {
         let again = match name {
             "consistency" => self.level.replace(value.parse()?).is_some(),
             "after" if value.is_empty() || value.starts_with(REQUEST) => {
-                return Err(BadWish::NoToken);
+                return Err(BadReadOptions::NoToken);
             }
             "request_token" => self.after.replace([REQUEST, value].concat()).is_some(),
             "after" => self.after.replace(value.to_owned()).is_some(),
             "max_wait" => {
-                let bad = |why| BadWish::Duration { name: "max_wait", why };
+                let bad = |why| BadReadOptions::Duration { name: "max_wait", why };
                 self.max_wait.replace(duration(value).map_err(bad)?).is_some()
             }
-            _ => return Err(BadWish::Name(name.to_owned())),
+            _ => return Err(BadReadOptions::Name(name.to_owned())),
         };
-        if again { Err(BadWish::Twice(name.to_owned())) } else { Ok(()) }
+        if again { Err(BadReadOptions::Twice(name.to_owned())) } else { Ok(()) }
     }
 }
 
 /// A wish that cannot be followed. The statement does not run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum BadWish {
+pub enum BadReadOptions {
     /// No level.
     #[error(
         "{0:?} is not a consistency level; use strong, session, token, bounded=500ms or eventual"
@@ -199,7 +201,7 @@ pub enum BadWish {
     Empty,
 }
 
-impl BadWish {
+impl BadReadOptions {
     /// Its page.
     pub fn code(&self) -> Code {
         Code::WISH
@@ -224,10 +226,11 @@ mod tests {
 
     #[test]
     fn a_wish_is_read_as_it_is_written() {
-        let wish = Wish::parse("  consistency=bounded=500ms\n after=aYB max_wait=2s ").unwrap();
+        let wish =
+            ReadOptions::parse("  consistency=bounded=500ms\n after=aYB max_wait=2s ").unwrap();
         let level = Some(Level::Bounded(Duration::from_millis(500)));
         let max_wait = Some(Duration::from_secs(2));
-        assert_eq!(wish, Wish { level, after: Some("aYB".to_owned()), max_wait });
+        assert_eq!(wish, ReadOptions { level, after: Some("aYB".to_owned()), max_wait });
         assert_eq!(wish.level.unwrap().to_string(), "bounded=500ms");
     }
 
@@ -249,7 +252,7 @@ mod tests {
             "consistency=strong, max_wait=1s",
             "consistency = strong",
         ] {
-            let refused = Wish::parse(text).expect_err(text);
+            let refused = ReadOptions::parse(text).expect_err(text);
             assert!(refused.to_string().len() > 10, "{text:?}: {refused}");
         }
     }
@@ -262,7 +265,7 @@ mod tests {
 
         #[test]
         fn no_text_panics(text in ".{0,60}") {
-            let _ = Wish::parse(&text);
+            let _ = ReadOptions::parse(&text);
         }
     }
 }

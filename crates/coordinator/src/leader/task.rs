@@ -68,7 +68,7 @@ impl SharedReports {
 }
 
 /// A request to the engine, with the way back.
-pub(crate) enum Wish {
+pub(crate) enum LeaderRequest {
     Agent {
         ask: Box<Ask>,
         answer: oneshot::Sender<Reply>,
@@ -99,7 +99,7 @@ pub(crate) enum Wish {
 /// What the connections and HTTP hold.
 #[derive(Debug, Clone)]
 pub(crate) struct CoreHandle {
-    wishes: mpsc::Sender<Wish>,
+    wishes: mpsc::Sender<LeaderRequest>,
     snapshot: watch::Receiver<Arc<Snapshot>>,
 }
 
@@ -108,14 +108,14 @@ impl CoreHandle {
     pub(crate) async fn ask(&self, ask: Ask) -> Option<Reply> {
         let (answer, answered) = oneshot::channel();
         let ask = Box::new(ask);
-        self.wishes.send(Wish::Agent { ask, answer }).await.ok()?;
+        self.wishes.send(LeaderRequest::Agent { ask, answer }).await.ok()?;
         answered.await.ok()
     }
 
     /// `None` when the coordinator is stopping.
     pub(crate) async fn change(&self, wanted: Wanted) -> Option<Replacing> {
         let (answer, answered) = oneshot::channel();
-        self.wishes.send(Wish::Change { wanted, answer }).await.ok()?;
+        self.wishes.send(LeaderRequest::Change { wanted, answer }).await.ok()?;
         answered.await.ok()
     }
 
@@ -126,21 +126,21 @@ impl CoreHandle {
         with: MemberName,
     ) -> Option<Replacing> {
         let (answer, answered) = oneshot::channel();
-        self.wishes.send(Wish::Timestamps { member, with, answer }).await.ok()?;
+        self.wishes.send(LeaderRequest::Timestamps { member, with, answer }).await.ok()?;
         answered.await.ok()
     }
 
     /// `None` when the coordinator is stopping.
     pub(crate) async fn finalize(&self) -> Option<Finalizing> {
         let (answer, answered) = oneshot::channel();
-        self.wishes.send(Wish::Finalize { answer }).await.ok()?;
+        self.wishes.send(LeaderRequest::Finalize { answer }).await.ok()?;
         answered.await.ok()
     }
 
     /// `None` when the coordinator is stopping.
     pub(crate) async fn switch(&self, to: Option<MemberName>) -> Option<Switching> {
         let (answer, answered) = oneshot::channel();
-        self.wishes.send(Wish::Switch { to, answer }).await.ok()?;
+        self.wishes.send(LeaderRequest::Switch { to, answer }).await.ok()?;
         answered.await.ok()
     }
 
@@ -151,7 +151,7 @@ impl CoreHandle {
     ) -> Option<()> {
         let change = Box::new(change);
         let (answer, answered) = oneshot::channel();
-        self.wishes.send(Wish::Control { change, answer }).await.ok()?;
+        self.wishes.send(LeaderRequest::Control { change, answer }).await.ok()?;
         answered.await.ok()
     }
 
@@ -200,7 +200,7 @@ pub(crate) struct Core<S> {
     tenure: Tenure,
     revision: Option<Revision>,
     pub(crate) reports: SharedReports,
-    wishes: mpsc::Receiver<Wish>,
+    wishes: mpsc::Receiver<LeaderRequest>,
     pub(crate) snapshot: watch::Sender<Arc<Snapshot>>,
     pub(crate) failover: Failover,
     /// Run when a new source is open.
@@ -291,16 +291,16 @@ impl<S: DocumentStore> Core<S> {
             match wish {
                 None => return Ok(()),
                 // Who gave up asks again; carrying it out now would at best be of no use.
-                Some(Wish::Agent { answer, .. }) if answer.is_closed() => {}
-                Some(Wish::Agent { ask, answer }) => self.agent(*ask, answer).await?,
-                Some(Wish::Change { wanted: Wanted::Forced { .. }, answer })
+                Some(LeaderRequest::Agent { answer, .. }) if answer.is_closed() => {}
+                Some(LeaderRequest::Agent { ask, answer }) => self.agent(*ask, answer).await?,
+                Some(LeaderRequest::Change { wanted: Wanted::Forced { .. }, answer })
                     if self.too_early() =>
                 {
                     // Gone: the operator broke off.
                     let _ = answer
                         .send(Replacing::Refused(Coded::new(Code::CHANGE_REFUSED, TOO_EARLY)));
                 }
-                Some(Wish::Change { wanted, answer }) => {
+                Some(LeaderRequest::Change { wanted, answer }) => {
                     let applied = self.engine.state().ack == AckWhen::Applied;
                     let granted = self.engine.state().granted.as_ref();
                     let begins = granted.is_none_or(|granted| !granted.complete);
@@ -315,21 +315,21 @@ impl<S: DocumentStore> Core<S> {
                     let event = Event::AsksChange { asker: Asker(0), wanted, ready };
                     self.handle(event, Answering::Replacer(answer)).await?;
                 }
-                Some(Wish::Timestamps { member, with, answer }) => {
+                Some(LeaderRequest::Timestamps { member, with, answer }) => {
                     let event = Event::AsksTimestamps { asker: Asker(0), member, with };
                     self.handle(event, Answering::Replacer(answer)).await?;
                 }
-                Some(Wish::Finalize { answer }) => {
+                Some(LeaderRequest::Finalize { answer }) => {
                     let event = Event::AsksFinalize { asker: Asker(0) };
                     self.handle(event, Answering::Finalizer(answer)).await?;
                 }
-                Some(Wish::Control { change, answer }) => {
+                Some(LeaderRequest::Control { change, answer }) => {
                     let mut controls = self.controls.clone();
                     change(&mut controls);
                     self.set_controls(controls).await?;
                     let _ = answer.send(());
                 }
-                Some(Wish::Switch { to, answer }) => self.switch(to, answer).await?,
+                Some(LeaderRequest::Switch { to, answer }) => self.switch(to, answer).await?,
             }
         }
     }

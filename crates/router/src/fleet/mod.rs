@@ -107,7 +107,7 @@ use plimsoll_node::metrics::ROUTER_WAIT;
 use plimsoll_node::token::Token;
 use plimsoll_node::wire::Identity;
 use plimsoll_replication::report::{RouterPorts, saved_coordinators};
-use search::{Search, Step, Wish};
+use search::{FreshnessRequest, Search, Step};
 use server::{NO_LIFE, Server, Sight};
 
 /// An agent that lives says within this what its server has shown.
@@ -397,18 +397,18 @@ impl Fleet {
         let mut changes = self.shared.changes.subscribe();
         loop {
             changes.borrow_and_update();
-            let (wish, until) = match self.look(search) {
+            let (request, until) = match self.look(search) {
                 Step::Go(found) => return Ok(found),
                 Step::Fail(error) => return Err(error),
-                Step::Wait { wish, until } => (wish, until),
+                Step::Wait { request, until } => (request, until),
             };
-            match wish {
-                Some(Wish::Ceiling(sight)) => {
+            match request {
+                Some(FreshnessRequest::Ceiling(sight)) => {
                     search.was_shown(self.standing(&sight.server, until).await.as_ref());
                     continue;
                 }
-                Some(Wish::Close(from)) => self.shared.want_closed(from),
-                Some(Wish::Show(server, timestamp)) => {
+                Some(FreshnessRequest::Close(from)) => self.shared.want_closed(from),
+                Some(FreshnessRequest::Show(server, timestamp)) => {
                     // A link without room has lost its agent: its next word changes the picture.
                     let _ = server.asks.try_send(Ask::Show(timestamp));
                 }

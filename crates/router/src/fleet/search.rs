@@ -75,14 +75,14 @@ pub(super) enum Step {
     /// Read there.
     Go(Found),
     /// Have this done, and look again when anything has changed, but at `until` at the latest.
-    Wait { wish: Option<Wish>, until: Instant },
+    Wait { request: Option<FreshnessRequest>, until: Instant },
     /// Time is up.
     Fail(Unserved),
 }
 
 /// What would help.
 #[derive(Debug, Clone)]
-pub(super) enum Wish {
+pub(super) enum FreshnessRequest {
     /// A timestamp that is asked for at or after this moment.
     Close(Instant),
     /// What the server has shown at most, for [`Search::was_shown`].
@@ -143,26 +143,28 @@ impl Search {
         let lags = |name| !picture.servers.get(name).is_some_and(|known| known.keeps_up(now));
         match self.look(picture, closed, now, dice) {
             Ok(found) => Step::Go(found),
-            Err(wish) if now >= self.deadline || self.at_replica.as_ref().is_some_and(lags) => {
+            Err(request) if now >= self.deadline || self.at_replica.as_ref().is_some_and(lags) => {
                 let waited = now.duration_since(self.began);
-                Step::Fail(match wish {
+                Step::Fail(match request {
                     _ if picture.cluster.is_none() => picture.unknown(now),
-                    Some(Wish::Close(_)) => Unserved::NotClosed { why: picture.told(now), waited },
+                    Some(FreshnessRequest::Close(_)) => {
+                        Unserved::NotClosed { why: picture.told(now), waited }
+                    }
                     _ => Unserved::NoneFresh { why: picture.told(now), waited },
                 })
             }
-            Err(wish) => {
+            Err(request) => {
                 let next = if now < self.source_from { self.source_from } else { self.deadline };
                 let brief = std::mem::take(&mut self.brief);
                 Step::Wait {
-                    wish,
+                    request,
                     until: if brief { next.min(self.began + BRIEFLY) } else { next },
                 }
             }
         }
     }
 
-    /// The answer to [`Wish::Ceiling`]; `None` where the agent is silent.
+    /// The answer to [`FreshnessRequest::Ceiling`]; `None` where the agent is silent.
     pub fn was_shown(&mut self, now: Option<&ServerFreshness>) {
         if let Behind::Sight(sight) = &self.behind {
             let ceiling = now.and_then(|standing| sight.ceiling(standing));
@@ -182,12 +184,12 @@ impl Search {
         picture: &Picture,
         closed: &Closed,
         now: Instant,
-    ) -> Result<(), Option<Wish>> {
+    ) -> Result<(), Option<FreshnessRequest>> {
         let mut floor = picture.acknowledged.up_to();
         if let Some(pending) = picture.acknowledged.pending(self.began) {
             let Some(covering) = closed.covering(pending.since) else {
                 let waits = pending.expected && self.waits_briefly(now);
-                return Err((!waits).then_some(Wish::Close(pending.since)));
+                return Err((!waits).then_some(FreshnessRequest::Close(pending.since)));
             };
             floor = floor.max(Some(covering));
         }
@@ -207,8 +209,8 @@ impl Search {
         closed: &Closed,
         now: Instant,
         dice: [u32; 2],
-    ) -> Result<Found, Option<Wish>> {
-        let covering = |at| closed.covering(at).ok_or(Some(Wish::Close(at)));
+    ) -> Result<Found, Option<FreshnessRequest>> {
+        let covering = |at| closed.covering(at).ok_or(Some(FreshnessRequest::Close(at)));
         if self.acknowledged {
             self.add_acknowledged(picture, closed, now)?;
         }
@@ -222,7 +224,7 @@ impl Search {
         let floor = match self.need {
             Need::Any => None,
             Need::After(timestamp) => Some(timestamp),
-            Need::Strong => return Err(Some(Wish::Close(self.began))),
+            Need::Strong => return Err(Some(FreshnessRequest::Close(self.began))),
             // Never more than strong: an answer that was asked for after the beginning is young enough,
             // however long it took.
             Need::Within(bound) => {
@@ -238,7 +240,7 @@ impl Search {
         let seen = match &self.behind {
             Behind::Nothing => None,
             Behind::UpTo(timestamp) => Some(*timestamp),
-            Behind::Since(at) => return Err(Some(Wish::Close(*at))),
+            Behind::Since(at) => return Err(Some(FreshnessRequest::Close(*at))),
             Behind::Sight(sight) => {
                 // What a server has shown it shows again: nobody is asked.
                 let taken = |found: &Found| {
@@ -250,7 +252,7 @@ impl Search {
                 }
                 let sight = sight.clone();
                 let stays = picture.catches_up(&sight, floor, now) && self.waits_briefly(now);
-                return Err((!stays).then_some(Wish::Ceiling(sight)));
+                return Err((!stays).then_some(FreshnessRequest::Ceiling(sight)));
             }
         };
         let floor = floor.max(seen);
@@ -268,7 +270,7 @@ impl Search {
                 .ok_or(None);
         };
         let shown = source.fresh(floor, now);
-        shown.ok_or_else(|| floor.map(|floor| Wish::Show(source.server.clone(), floor)))
+        shown.ok_or_else(|| floor.map(|floor| FreshnessRequest::Show(source.server.clone(), floor)))
     }
 }
 
@@ -313,10 +315,10 @@ mod tests {
     fn told(step: Step) -> String {
         match step {
             Step::Go(found) => found.server.name.to_string(),
-            Step::Wait { wish: None, .. } => "wait".to_owned(),
-            Step::Wait { wish: Some(Wish::Close(_)), .. } => "close".to_owned(),
-            Step::Wait { wish: Some(Wish::Ceiling(_)), .. } => "ceiling".to_owned(),
-            Step::Wait { wish: Some(Wish::Show(..)), .. } => "show".to_owned(),
+            Step::Wait { request: None, .. } => "wait".to_owned(),
+            Step::Wait { request: Some(FreshnessRequest::Close(_)), .. } => "close".to_owned(),
+            Step::Wait { request: Some(FreshnessRequest::Ceiling(_)), .. } => "ceiling".to_owned(),
+            Step::Wait { request: Some(FreshnessRequest::Show(..)), .. } => "show".to_owned(),
             Step::Fail(error) => error.code().to_string(),
         }
     }

@@ -19,7 +19,7 @@ use wal::{ClusterId, Epoch, Gtid, Timestamp};
 
 use super::closed::Closed;
 use super::picture::{Found, Picture};
-use super::search::{Need, Search, Step, Wish};
+use super::search::{FreshnessRequest, Need, Search, Step};
 use super::server::{Seen, Server, Sight};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
 
 use crate::fleet::Unserved;
-use crate::level::BadWish;
+use crate::level::BadReadOptions;
 use crate::status::count;
 
 /// Marks an error in a server's form as PLM851.
@@ -113,7 +113,7 @@ pub enum Error {
     Unserved(#[from] Unserved),
     /// A wish that is not understood.
     #[error(transparent)]
-    Wish(#[from] BadWish),
+    ReadOptions(#[from] BadReadOptions),
     /// Prepared statements are kept as text, to prepare them again elsewhere.
     #[error(
         "Can't prepare the statement: the session's prepared statements would exceed the router's \
@@ -178,7 +178,7 @@ impl Error {
                 (1053, "08S01")
             }
             Error::Unserved(error) if error.class() == ErrorClass::Retry => (3024, "HY000"),
-            Error::Unserved(_) | Error::Wish(_) => (1231, "42000"),
+            Error::Unserved(_) | Error::ReadOptions(_) => (1231, "42000"),
             Error::Killed => (1317, "70100"),
             Error::Idle { .. } => (4031, "HY000"),
         }
@@ -216,7 +216,7 @@ impl Error {
             Error::Idle { .. } => Code::ROUTER_IDLE,
             Error::NotPrepared => Code::ROUTER_COMMAND,
             Error::Unserved(error) => error.code(),
-            Error::Wish(error) => error.code(),
+            Error::ReadOptions(error) => error.code(),
         }
     }
 

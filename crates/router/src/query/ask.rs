@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 
 use super::Error;
 use super::value::parameter;
-use crate::level::Wish;
+use crate::level::ReadOptions;
 use crate::statement::{Facts, is_refused_whole, stays_in_transaction};
 
 /// A token that the answer must not be older than; in an answer, one that covers it.
@@ -97,7 +97,7 @@ pub struct Ask {
     /// As many as the server counts, or it says so.
     pub params: Vec<Value>,
     /// Of the headers.
-    pub wish: Wish,
+    pub wish: ReadOptions,
     /// Of the header.
     pub transaction: Option<String>,
     /// Of the header.
@@ -117,7 +117,7 @@ impl Ask {
     /// Reads a request.
     ///
     /// # Errors
-    /// [`Error::Request`], [`Error::Wish`]: what is wrong, and how it should be.
+    /// [`Error::Request`], [`Error::ReadOptions`]: what is wrong, and how it should be.
     pub fn read(headers: &HeaderMap, body: &[u8]) -> Result<Ask, Error> {
         let Query { sql, params } = read_body(body)?;
         let params = params.into_iter().enumerate().map(|(index, value)| {
@@ -157,9 +157,9 @@ pub fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
 /// What the headers say about freshness.
 ///
 /// # Errors
-/// [`Error::Wish`].
-pub fn wish(headers: &HeaderMap) -> Result<Wish, Error> {
-    let mut wish = Wish::default();
+/// [`Error::ReadOptions`].
+pub fn wish(headers: &HeaderMap) -> Result<ReadOptions, Error> {
+    let mut wish = ReadOptions::default();
     let names = [(&CONSISTENCY, "consistency"), (&TIMESTAMP, "after"), (&MAX_WAIT, "max_wait")];
     for (name, word) in names {
         // An empty token is none.

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::limits;
 use crate::fleet::Unserved;
-use crate::level::BadWish;
+use crate::level::BadReadOptions;
 use crate::status::count;
 
 /// No answer, or none to the end.
@@ -27,7 +27,7 @@ pub enum Error {
     Request(String),
     /// How fresh a read is to be.
     #[error(transparent)]
-    Wish(#[from] BadWish),
+    ReadOptions(#[from] BadReadOptions),
     /// What it is to come after.
     #[error(transparent)]
     Token(#[from] token::Error),
@@ -149,7 +149,7 @@ impl Error {
     pub fn code(&self) -> Code {
         match self {
             Error::NoPath | Error::NoMethod | Error::Request(_) | Error::Gone => Code::HTTP_REQUEST,
-            Error::Wish(error) => error.code(),
+            Error::ReadOptions(error) => error.code(),
             Error::Token(error) => error.code(),
             Error::Statement(_) => Code::QUERY_STATEMENT,
             Error::Unserved(error) => error.code(),
@@ -171,7 +171,7 @@ impl Error {
     fn status(&self) -> StatusCode {
         match self {
             Error::Request(_)
-            | Error::Wish(_)
+            | Error::ReadOptions(_)
             | Error::Token(_)
             | Error::Statement(_)
             | Error::Gone => StatusCode::BAD_REQUEST,

@@ -16,7 +16,7 @@ use super::source::unreplicated;
 use super::transactions::{Home, Open};
 use super::{Api, Error, limits};
 use crate::fleet::{Commit, Need, Reading, Requirement, Seen, Target};
-use crate::level::{BadWish, Level, Wish};
+use crate::level::{BadReadOptions, Level, ReadOptions};
 use crate::statement::{Facts, Impact, Place, calls_nothing, classify};
 
 /// Between tries while servers change their roles.
@@ -88,19 +88,19 @@ impl Api {
     }
 
     /// The token that a request brings. A write waits for nothing; but what it is to follow must be here.
-    fn after(&self, wish: &Wish) -> Result<Option<Token>, Error> {
+    fn after(&self, wish: &ReadOptions) -> Result<Option<Token>, Error> {
         Ok(wish.after.as_deref().map(|token| self.fleet.entry(token)).transpose()?.flatten())
     }
 
     /// A server that is fresh enough for a read. A request has no session: its tokens say what it has seen.
-    async fn reader(&self, wish: &Wish, deadline: Instant) -> Result<Reading, Error> {
+    async fn reader(&self, wish: &ReadOptions, deadline: Instant) -> Result<Reading, Error> {
         let level = wish.level.unwrap_or(Level::of(self.config.consistency));
         let need = match (level, self.after(wish)?) {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
             // The placeholder, or a list without this cluster.
             (_, None) if wish.after.is_some() => Need::Strong,
             (Level::Bounded(age), None) => Need::Within(age),
-            (Level::Token, None) => return Err(BadWish::NoToken.into()),
+            (Level::Token, None) => return Err(BadReadOptions::NoToken.into()),
             (_, Some(token)) => Need::After(token.timestamp),
             (_, None) => Need::Any,
         };
@@ -123,7 +123,7 @@ impl Api {
     /// As [`Api::reader`], with a connection.
     async fn connected_reader(
         &self,
-        wish: &Wish,
+        wish: &ReadOptions,
         deadline: Instant,
     ) -> Result<(Reading, Conn), Error> {
         loop {
@@ -143,7 +143,7 @@ impl Api {
     async fn read(
         &self,
         ask: &Ask,
-        wish: &Wish,
+        wish: &ReadOptions,
         page: &mut Page,
         deadline: Instant,
     ) -> Result<Option<Token>, Error> {
@@ -358,7 +358,7 @@ impl Api {
     pub(super) async fn begin(
         &self,
         read_only: bool,
-        wish: &Wish,
+        wish: &ReadOptions,
     ) -> Result<(String, Target), Error> {
         self.transactions.room()?;
         self.after(wish)?;

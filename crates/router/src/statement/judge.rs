@@ -7,7 +7,7 @@ use super::set::{set, skip_statement_prefix};
 use super::tokens::{Tokens, took_unclear};
 use super::words::{Call, call};
 use super::{Own, Place, Trace, Why};
-use crate::level::BadWish;
+use crate::level::BadReadOptions;
 
 /// How a read may begin.
 pub const READS: [&str; 4] = ["SELECT", "WITH", "VALUES", "TABLE"];
@@ -98,7 +98,7 @@ fn stays(first: Token<'_>) -> bool {
 ///
 /// # Errors
 /// It is for the router, and not understood.
-pub fn judge(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
+pub fn judge(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
     let prefixed = skip_statement_prefix(tokens);
     Ok(match judge_plain(tokens, facts)? {
         place @ (Place::Read | Place::Last | Place::Source { .. }) => place,
@@ -107,7 +107,7 @@ pub fn judge(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
     })
 }
 
-fn judge_plain(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
+fn judge_plain(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
     let Some(first) = tokens.take() else { return Ok(source(Why::Write, Trace::None)) };
     Ok(match first {
         Token::Unclear(doubt) => source(why_unclear(doubt), Trace::Unknown),
@@ -268,14 +268,18 @@ fn look_at_keyword(found: &mut Found, before: Token<'_>, token: Token<'_>, next:
 }
 
 /// The catalog is the same everywhere; what else there is to show is the server's own.
-fn show(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
+fn show(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
     if tokens.eat("PLIMSOLL") {
         let own = match tokens.take() {
             Some(word) if word.is("STATUS") => Own::Status,
             Some(word) if word.is("TIMESTAMP") => Own::Timestamp,
-            _ => return Err(BadWish::Show),
+            _ => return Err(BadReadOptions::Show),
         };
-        return if tokens.take().is_none() { Ok(Place::Own(own)) } else { Err(BadWish::Show) };
+        return if tokens.take().is_none() {
+            Ok(Place::Own(own))
+        } else {
+            Err(BadReadOptions::Show)
+        };
     }
     tokens.eat("FULL");
     let Some(what) = tokens.take() else { return Ok(source(Why::Server, Trace::None)) };
@@ -328,7 +332,7 @@ fn end(tokens: &mut Tokens<'_>) -> Place {
 }
 
 /// The ids are the router's: at a server they would be a stranger's.
-fn kill(tokens: &mut Tokens<'_>) -> Result<Place, BadWish> {
+fn kill(tokens: &mut Tokens<'_>) -> Result<Place, BadReadOptions> {
     tokens.eat("HARD|SOFT");
     let query = tokens.eat("QUERY");
     let _ = query || tokens.eat("CONNECTION");
@@ -336,7 +340,7 @@ fn kill(tokens: &mut Tokens<'_>) -> Result<Place, BadWish> {
         (Some(Token::Number(id)), None) => std::str::from_utf8(id).ok(),
         _ => None,
     };
-    let id = id.and_then(|id| id.parse().ok()).ok_or(BadWish::Kill)?;
+    let id = id.and_then(|id| id.parse().ok()).ok_or(BadReadOptions::Kill)?;
     Ok(Place::Own(Own::Kill { query, id }))
 }
 
@@ -373,9 +377,9 @@ fn write(first: Token<'_>, tokens: &mut Tokens<'_>) -> Place {
 ///
 /// # Errors
 /// One is for the router, which does not take packets apart.
-pub fn both(one: Place, next: Place) -> Result<Place, BadWish> {
+pub fn both(one: Place, next: Place) -> Result<Place, BadReadOptions> {
     Ok(match (one, next) {
-        (Place::Own(_), _) | (_, Place::Own(_)) => return Err(BadWish::NotAlone),
+        (Place::Own(_), _) | (_, Place::Own(_)) => return Err(BadReadOptions::NotAlone),
         // The last statement is then the one before it, at the same server.
         (Place::Read, Place::Read | Place::Last) => Place::Read,
         (Place::Last, Place::Last) => Place::Last,

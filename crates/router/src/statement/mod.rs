@@ -39,7 +39,7 @@ pub(crate) use set::plain_name;
 pub(crate) use user_variables::reads_unknown_variable;
 pub use words::harmless;
 
-use super::level::{BadWish, Wish};
+use super::level::{BadReadOptions, ReadOptions};
 
 /// What becomes of a statement, or of several in one packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct Verdict {
     /// Where it runs.
     pub place: Place,
     /// What its hint asks for.
-    pub wish: Wish,
+    pub wish: ReadOptions,
 }
 
 /// Where a statement runs.
@@ -170,7 +170,7 @@ pub struct Setting {
 pub enum Own {
     /// `SET plimsoll_consistency='bounded=500ms'`, `plimsoll_timestamp='TOKEN'` (the wish's `after`),
     /// `plimsoll_max_wait='1s'`: from now on, for the session.
-    Set(Wish),
+    Set(ReadOptions),
     /// `SHOW PLIMSOLL STATUS`
     Status,
     /// `SHOW PLIMSOLL TIMESTAMP`
@@ -187,8 +187,8 @@ pub enum Own {
 /// Judges what a client sent in one packet. For a prepared statement: its text.
 ///
 /// # Errors
-/// [`BadWish`]: a hint, a `SET plimsoll_…` or a `SHOW PLIMSOLL …` that is not understood. It must not run.
-pub fn classify(sql: &[u8], facts: &Facts) -> Result<Verdict, BadWish> {
+/// [`BadReadOptions`]: a hint, a `SET plimsoll_…` or a `SHOW PLIMSOLL …` that is not understood. It must not run.
+pub fn classify(sql: &[u8], facts: &Facts) -> Result<Verdict, BadReadOptions> {
     let mut tokens = facts.tokens(sql);
     let mut place: Option<Place> = None;
     while tokens.begin_statement() {

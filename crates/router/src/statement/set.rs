@@ -6,9 +6,9 @@ use plimsoll_mysql::server::Flavor;
 use super::facts::Facts;
 use super::tokens::{Tokens, took_unclear};
 use super::{Own, Place, Setting, Trace, Why};
-use crate::level::{BadWish, Wish};
+use crate::level::{BadReadOptions, ReadOptions};
 
-/// The router's own variables begin so; then comes a word of a [`Wish`].
+/// The router's own variables begin so; then comes a word of a [`ReadOptions`].
 const OWN: &str = "plimsoll_";
 /// The variable that the session's token is told in.
 const TIMESTAMP: &str = "timestamp";
@@ -84,15 +84,18 @@ pub enum Value<'a> {
 ///
 /// # Errors
 /// A `plimsoll_…` that is not understood, or is set together with others.
-pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
+pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
     let (mut settings, mut wish, mut trace) = (Vec::new(), None, None);
     for (assignment, sql) in assignments(tokens, facts) {
         if let Assignment::Session(name, value) = &assignment
             && let Some(own) = name.strip_prefix(OWN)
         {
-            let Value::Constant(value) = value else { return Err(BadWish::Value(name.clone())) };
+            let Value::Constant(value) = value else {
+                return Err(BadReadOptions::Value(name.clone()));
+            };
             let own = if own == TIMESTAMP { "after" } else { own };
-            wish.get_or_insert_with(Wish::default).say(own, &String::from_utf8_lossy(value))?;
+            wish.get_or_insert_with(ReadOptions::default)
+                .say(own, &String::from_utf8_lossy(value))?;
             continue;
         }
         match replayed_as(assignment) {
@@ -102,7 +105,7 @@ pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadWish> {
     }
     match (wish, trace) {
         (Some(wish), None) if settings.is_empty() => Ok(Place::Own(Own::Set(wish))),
-        (Some(_), _) => Err(BadWish::NotAlone),
+        (Some(_), _) => Err(BadReadOptions::NotAlone),
         (None, None) => Ok(Place::Settings(settings)),
         // What could be repeated stands beside what cannot.
         (None, Some(trace)) => {

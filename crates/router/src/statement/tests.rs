@@ -29,7 +29,7 @@ fn cases() -> Vec<Case> {
 }
 
 /// As the headings have it.
-fn told(verdict: &Result<Verdict, BadWish>) -> String {
+fn told(verdict: &Result<Verdict, BadReadOptions>) -> String {
     let Ok(verdict) = verdict else { return "error".to_owned() };
     match &verdict.place {
         Place::Read => "read".to_owned(),
@@ -216,7 +216,8 @@ fn a_set_is_counted_only_if_it_is_one() {
 fn a_hint_is_read_wherever_it_stands() {
     let wish = |sql: &str| classify(sql.as_bytes(), &Facts::new(Flavor::Mysql)).unwrap().wish;
     let hint = "/* plimsoll: consistency=bounded=500ms after=aYB max_wait=200ms */";
-    let expected = Wish::parse("consistency=bounded=500ms after=aYB max_wait=200ms").unwrap();
+    let expected =
+        ReadOptions::parse("consistency=bounded=500ms after=aYB max_wait=200ms").unwrap();
     for sql in [
         format!("{hint} SELECT 1"),
         format!("SELECT {hint} 1"),
@@ -228,7 +229,7 @@ fn a_hint_is_read_wherever_it_stands() {
     }
     for none in ["SELECT 1", "SELECT '/* plimsoll: x */'", "-- /* plimsoll: x */", "/* plimsoll */"]
     {
-        assert_eq!(wish(none), Wish::default(), "{none}");
+        assert_eq!(wish(none), ReadOptions::default(), "{none}");
     }
 }
 

@@ -5,7 +5,7 @@ use plimsoll_mysql::lexer::{Lexer, Syntax, Token};
 use plimsoll_mysql::sql::{Cursor, Filter};
 
 use super::facts::{Charset, Facts};
-use crate::level::{BadWish, Wish};
+use crate::level::{BadReadOptions, ReadOptions};
 
 /// How a comment for the router begins.
 const HINT: &[u8] = b"plimsoll:";
@@ -51,7 +51,7 @@ impl Facts {
 #[derive(Clone, Default)]
 pub struct Hints {
     /// An error if a hint is not understood, or there are two.
-    pub wish: Option<Result<Wish, BadWish>>,
+    pub wish: Option<Result<ReadOptions, BadReadOptions>>,
     unclear: bool,
 }
 
@@ -59,12 +59,12 @@ impl Hints {
     fn read(&mut self, comment: &[u8]) {
         let Some((start, wish)) = comment.trim_ascii().split_at_checked(HINT.len()) else { return };
         if start.eq_ignore_ascii_case(HINT) {
-            let hint = Wish::parse(&String::from_utf8_lossy(wish));
+            let hint = ReadOptions::parse(&String::from_utf8_lossy(wish));
             self.wish = Some(match self.wish.take() {
                 None => hint,
                 // Middleware puts its hint before a statement that may have its own.
                 Some(Ok(first)) if first.request_token().is_some() => hint.map(|own| own.or(first)),
-                Some(_) => Err(BadWish::Twice("the hint".to_owned())),
+                Some(_) => Err(BadReadOptions::Twice("the hint".to_owned())),
             });
         }
     }

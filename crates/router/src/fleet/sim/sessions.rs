@@ -81,7 +81,7 @@ impl Sim {
 
     fn search(&mut self, at: usize, mut search: Search, mut asked: Asked) -> Doing {
         let (now, dice) = (self.now(), [self.random.random(), self.random.random()]);
-        let wish = match search.step(&self.picture, &self.closed, now, dice) {
+        let request = match search.step(&self.picture, &self.closed, now, dice) {
             Step::Go(found) => {
                 if let Need::Within(bound) = asked.need {
                     let since = self.step.saturating_sub(bound.as_millis() as u64);
@@ -91,23 +91,23 @@ impl Sim {
                 return Doing::Reading(found, asked, self.step + self.below(4) as u64);
             }
             Step::Fail(_) => return Doing::Nothing,
-            Step::Wait { wish, .. } => wish,
+            Step::Wait { request, .. } => request,
         };
         if self.bug == Bug::WaitSkipped
             && let Some(found) = self.picture.replica(None, now, dice)
         {
             return Doing::Reading(found, asked, self.step);
         }
-        match wish {
-            Some(Wish::Close(_)) if self.closing.is_none() => {
+        match request {
+            Some(FreshnessRequest::Close(_)) if self.closing.is_none() => {
                 let source = self.picture.shipper(now).map(|known| known.server.name.clone());
                 if let Some(index) = source.map(|source| self.index(&source)) {
                     self.closing = Some(now);
                     self.members[index].to_agent.push_back(ToAgent::Close(now));
                 }
             }
-            Some(Wish::Ceiling(sight)) => self.ask_ceiling(at, &mut search, &sight),
-            Some(Wish::Show(server, stamp)) => {
+            Some(FreshnessRequest::Ceiling(sight)) => self.ask_ceiling(at, &mut search, &sight),
+            Some(FreshnessRequest::Show(server, stamp)) => {
                 let index = self.index(&server.name);
                 self.members[index].to_agent.push_back(ToAgent::Show(stamp));
             }

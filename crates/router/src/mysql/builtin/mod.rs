@@ -24,7 +24,7 @@ use super::routing::replication::Guard;
 use super::session::catalog::CACHED_FOR;
 use super::session::state::query;
 use super::session::{Session, Stopped};
-use crate::level::{BadWish, Wish};
+use crate::level::{BadReadOptions, ReadOptions};
 use crate::statement::{Facts, Own};
 
 /// Middleware asks before a read, whose own wait must not be doubled.
@@ -70,11 +70,11 @@ impl Session {
             Request::Status => self.told().await,
             Request::Set(set) => return self.set_own(command, set, parameters).await,
             Request::Kill(mode, id) => {
-                let id = id.bind(parameters).ok_or(Error::Wish(BadWish::Kill))?;
+                let id = id.bind(parameters).ok_or(Error::ReadOptions(BadReadOptions::Kill))?;
                 return self.kill_expression(command, &id, *mode).await;
             }
             Request::KillAtSource(sql) => {
-                let sql = sql.bind(parameters).ok_or(Error::Wish(BadWish::Kill))?;
+                let sql = sql.bind(parameters).ok_or(Error::ReadOptions(BadReadOptions::Kill))?;
                 return self.run_at_source(&sql).await;
             }
         };
@@ -91,7 +91,7 @@ impl Session {
         set: &Assignments,
         parameters: &[Value],
     ) -> Result<(), Stopped> {
-        let wish = set.bind(parameters).map_err(Error::Wish)?;
+        let wish = set.bind(parameters).map_err(Error::ReadOptions)?;
         if let Some(text) = &wish.after {
             self.shared.fleet.entry(text)?;
         }
@@ -130,7 +130,7 @@ impl Session {
         if self.shared.fleet.log_is_stalled() {
             Instant::now()
         } else {
-            self.deadline(&Wish::default())
+            self.deadline(&ReadOptions::default())
         }
     }
 

@@ -6,7 +6,7 @@ use plimsoll_mysql::lexer::{Lexer, Token};
 use plimsoll_mysql::server::Flavor;
 use plimsoll_mysql::sql::{Cursor, Spanned};
 
-use crate::level::{BadWish, Wish};
+use crate::level::{BadReadOptions, ReadOptions};
 use crate::mysql::prepared::parameters::Value;
 use crate::statement::{Charset, Facts};
 
@@ -196,14 +196,14 @@ impl Assignments {
     ///
     /// # Errors
     /// An unknown variable, or a value that is invalid or missing.
-    pub fn bind(&self, parameters: &[Value]) -> Result<Wish, BadWish> {
-        let (mut wish, mut parameters) = (Wish::default(), parameters.iter());
+    pub fn bind(&self, parameters: &[Value]) -> Result<ReadOptions, BadReadOptions> {
+        let (mut wish, mut parameters) = (ReadOptions::default(), parameters.iter());
         for (name, value) in &self.own {
             let text = match value.as_ref().or_else(|| parameters.next()) {
                 Some(Value::Null) if name == TIMESTAMP => continue,
                 Some(Value::Text(text)) => String::from_utf8_lossy(text),
                 Some(Value::Number(number)) => number.into(),
-                _ => return Err(BadWish::Value(name.clone())),
+                _ => return Err(BadReadOptions::Value(name.clone())),
             };
             match name.as_str() {
                 TIMESTAMP if text.is_empty() => {}
@@ -268,7 +268,7 @@ mod tests {
     fn an_empty_token_is_none() {
         for value in ["''", "NULL", "DEFAULT", "_binary''", "?"] {
             let set = assignments(&format!("SET plimsoll_timestamp = {value}"));
-            assert_eq!(set.bind(&[Value::Null]), Ok(Wish::default()), "{value}");
+            assert_eq!(set.bind(&[Value::Null]), Ok(ReadOptions::default()), "{value}");
         }
     }
 

@@ -11,7 +11,7 @@ use super::control::Control;
 use super::lookup::{Lookup, Victim, victim};
 use super::{interrupted, markers, refusal, waiting};
 use crate::fleet::Target;
-use crate::level::{BadWish, Wish};
+use crate::level::{BadReadOptions, ReadOptions};
 use crate::mysql::builtin::parse::{KillMode, integer};
 use crate::mysql::error::Error;
 use crate::mysql::session::registry::{Entry, Sessions};
@@ -46,14 +46,15 @@ impl Session {
 
     /// At the source, where the session's variables are. NULL is 0, as for a server.
     async fn evaluate(&mut self, expression: &[u8]) -> Result<i128, Stopped> {
-        let expression = std::str::from_utf8(expression).map_err(|_| Error::Wish(BadWish::Kill))?;
+        let expression = std::str::from_utf8(expression)
+            .map_err(|_| Error::ReadOptions(BadReadOptions::Kill))?;
         let sql = format!("SELECT CAST(CAST(({expression}) AS SIGNED) AS BINARY) LIMIT 1");
         // The servers do not allow stored functions in KILL either.
-        let place = classify(sql.as_bytes(), &self.facts).map_err(Error::Wish)?.place;
+        let place = classify(sql.as_bytes(), &self.facts).map_err(Error::ReadOptions)?.place;
         if matches!(place, Place::Source { trace, .. } if trace != Trace::None) {
-            return Err(Error::Wish(BadWish::Kill).into());
+            return Err(Error::ReadOptions(BadReadOptions::Kill).into());
         }
-        let target = Box::pin(self.go_home(self.deadline(&Wish::default()))).await?;
+        let target = Box::pin(self.go_home(self.deadline(&ReadOptions::default()))).await?;
         let attributes = self.client.has_attributes();
         let backend = self.backend(&target).ok_or(Stopped::Gone)?;
         let rows = backend.select(&sql, attributes).await.map_err(|e| at(&target, e))?.rows;

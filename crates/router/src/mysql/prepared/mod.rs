@@ -22,7 +22,7 @@ use super::session::client::Client;
 use super::session::state::State;
 use super::session::{Session, Stopped};
 use crate::fleet::Target;
-use crate::level::Wish;
+use crate::level::ReadOptions;
 use crate::statement::{Place, Trace, Why, is_local};
 
 const WRONG_ARGUMENTS: u16 = 1210;
@@ -38,7 +38,7 @@ impl Session {
             return Err(Error::Statements { limit: STATEMENTS_MAX }.into());
         }
         let sql = Bytes::copy_from_slice(command.payload().get(1..).unwrap_or_default());
-        let verdict = self.judge(&sql, Wish::default())?;
+        let verdict = self.judge(&sql, ReadOptions::default())?;
         let errand = Errand::new(Expected::Prepared);
         let done = self.in_read_only_transaction(command, &errand, &verdict.place, &verdict.wish);
         let outcome = match (done.await?, verdict.place) {

@@ -11,7 +11,7 @@ use plimsoll_mysql::protocol::server::attributes;
 
 use super::parameters::{self, Value};
 use super::parse_context::ParseContext;
-use crate::level::Wish;
+use crate::level::ReadOptions;
 use crate::mysql::error::Error;
 use crate::mysql::routing::attributes::{OWN, wish};
 
@@ -197,10 +197,15 @@ impl Statement {
     ///
     /// # Errors
     /// One that is not understood, or that stands behind what the packet does not have.
-    pub fn wish(&self, payload: &[u8], execution: &Execution, whole: bool) -> Result<Wish, Error> {
-        let Some((flag, len)) = execution.bind else { return Ok(Wish::default()) };
+    pub fn wish(
+        &self,
+        payload: &[u8],
+        execution: &Execution,
+        whole: bool,
+    ) -> Result<ReadOptions, Error> {
+        let Some((flag, len)) = execution.bind else { return Ok(ReadOptions::default()) };
         if !self.types.windows(OWN.len()).any(|name| name == OWN) {
-            return Ok(Wish::default());
+            return Ok(ReadOptions::default());
         }
         let all = attributes::of_execution(&self.types, payload, (flag, flag + 1 + len));
         let all = all.ok().filter(|_| whole && !self.has_long_data);

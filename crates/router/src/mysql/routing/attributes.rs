@@ -2,7 +2,7 @@
 
 use plimsoll_mysql::protocol::server::attributes::Attributes;
 
-use crate::level::{BadWish, Wish};
+use crate::level::{BadReadOptions, ReadOptions};
 
 /// How their names begin.
 pub const OWN: &[u8] = b"plimsoll_";
@@ -11,8 +11,8 @@ pub const OWN: &[u8] = b"plimsoll_";
 ///
 /// # Errors
 /// One that is the router's, and not understood.
-pub fn wish(attributes: Attributes<'_>) -> Result<Wish, BadWish> {
-    let (mut own, mut request) = (Wish::default(), Wish::default());
+pub fn wish(attributes: Attributes<'_>) -> Result<ReadOptions, BadReadOptions> {
+    let (mut own, mut request) = (ReadOptions::default(), ReadOptions::default());
     for (name, value) in attributes {
         let Some(name) = name.strip_prefix(OWN) else { continue };
         let name = if name == b"timestamp" { b"after" } else { name };

@@ -19,7 +19,7 @@ use super::commits::Effect;
 use super::exchange::{Exchange, Failure, Outcome};
 use super::readers::{ATTEMPTS, is_outage};
 use crate::fleet::{Need, Seen, Target};
-use crate::level::{Level, Wish};
+use crate::level::{Level, ReadOptions};
 use crate::mysql::backend::{Backend, LOGIN_WITHIN};
 use crate::mysql::error::Error;
 use crate::mysql::prepared::of_statement;
@@ -89,7 +89,7 @@ impl Session {
         errand: &Errand,
     ) -> Result<Outcome, Stopped> {
         self.join_source().await?;
-        let (mut deadline, mut lost) = (self.deadline(&Wish::default()), 0);
+        let (mut deadline, mut lost) = (self.deadline(&ReadOptions::default()), 0);
         loop {
             self.release_permit();
             let target = self.go_home(deadline).await?;
@@ -144,7 +144,7 @@ impl Session {
                     if !(silent && lost < ATTEMPTS && self.is_repeatable(command, errand)) {
                         return Err(self.lost_at_home(&target, command, errand, next));
                     }
-                    deadline = self.deadline(&Wish::default());
+                    deadline = self.deadline(&ReadOptions::default());
                 }
             }
         }
@@ -209,7 +209,7 @@ impl Session {
 
     /// Connects to any server: a replica, or the source if that refuses, which may only be behind.
     pub(in crate::mysql) async fn look_in(&mut self) -> Result<(), Stopped> {
-        let deadline = self.deadline(&Wish::default());
+        let deadline = self.deadline(&ReadOptions::default());
         let reading = self.shared.fleet.reader(Need::Any, &Seen::default(), deadline).await?;
         match self.connect(&reading.target, !reading.source).await {
             Ok(_) => return Ok(()),
@@ -233,7 +233,7 @@ impl Session {
     /// Connects to the source for what has no answer: nothing is lost there that would have to be told.
     pub(in crate::mysql) async fn go_home_silently(&mut self) -> Result<Option<Target>, Stopped> {
         self.join_source().await?;
-        let deadline = self.deadline(&Wish::default());
+        let deadline = self.deadline(&ReadOptions::default());
         if self.needed_source().is_some() && self.stay_home(deadline).await?.is_none() {
             return Ok(None);
         }
@@ -334,7 +334,7 @@ impl Session {
         }
         // A setting reads no data. Drivers send several at login, which must not need the quorum.
         let level = (self.reads.level() == Level::Strong).then_some(Level::Session);
-        let wish = Wish { level, ..Wish::default() };
+        let wish = ReadOptions { level, ..ReadOptions::default() };
         self.at_reader(command, errand, &wish).await
     }
 

@@ -8,7 +8,7 @@ use plimsoll_node::cluster::ErrorClass;
 use super::exchange::{Failure, Outcome};
 use super::places::{Errand, is_refusal};
 use crate::fleet::{Need, Reading, Target};
-use crate::level::Wish;
+use crate::level::ReadOptions;
 use crate::mysql::error::Error;
 use crate::mysql::session::{Session, Stopped};
 use crate::statement::cannot_write;
@@ -22,7 +22,7 @@ impl Session {
         &mut self,
         command: &mut Command,
         errand: &Errand,
-        wish: &Wish,
+        wish: &ReadOptions,
     ) -> Result<Outcome, Stopped> {
         if self.read_only.connection().is_some() {
             // A setting within a read-only transaction.

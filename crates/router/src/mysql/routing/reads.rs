@@ -6,7 +6,7 @@ use plimsoll_node::token::Token;
 use tokio::time::Instant;
 
 use crate::fleet::{Fleet, Need, Requirement, Seen, Target, Unserved};
-use crate::level::{BadWish, Level, Wish};
+use crate::level::{BadReadOptions, Level, ReadOptions};
 use crate::mysql::error::Error;
 
 /// The `request_token` of a statement that runs outside any request.
@@ -44,7 +44,7 @@ impl Reads {
     ///
     /// # Errors
     /// A token that is none.
-    pub fn set(&mut self, wish: &Wish, fleet: &Fleet) -> Result<(), Unserved> {
+    pub fn set(&mut self, wish: &ReadOptions, fleet: &Fleet) -> Result<(), Unserved> {
         if let Some(text) = &wish.after {
             let entry = fleet.entry(text)?;
             self.needs_latest |= entry.is_none();
@@ -77,7 +77,7 @@ impl Reads {
     }
 
     /// How long a statement may wait, if the session or the statement says so.
-    pub fn max_wait(&self, wish: &Wish) -> Option<Duration> {
+    pub fn max_wait(&self, wish: &ReadOptions) -> Option<Duration> {
         wish.max_wait.or(self.max_wait)
     }
 
@@ -120,12 +120,16 @@ impl Reads {
     }
 
     /// Whether a read with this wish is to show all that the session has written and seen.
-    pub fn shows_all(&self, wish: &Wish) -> bool {
+    pub fn shows_all(&self, wish: &ReadOptions) -> bool {
         matches!(wish.level.unwrap_or(self.level()), Level::Session | Level::Strong)
     }
 
     /// A read's level, and the newest token that it was given.
-    fn demand(&self, wish: &Wish, fleet: &Fleet) -> Result<(Level, Option<Token>), Unserved> {
+    fn demand(
+        &self,
+        wish: &ReadOptions,
+        fleet: &Fleet,
+    ) -> Result<(Level, Option<Token>), Unserved> {
         let chosen = self.needs_latest.then_some(Level::Strong).or(wish.level).or(self.level);
         let level = chosen.unwrap_or(self.default_level);
         let Some(text) = wish.request_token() else {
@@ -150,7 +154,7 @@ impl Reads {
     /// A token that is none, or that is missing.
     pub async fn requirement(
         &mut self,
-        wish: &Wish,
+        wish: &ReadOptions,
         fleet: &Fleet,
         deadline: &mut Instant,
     ) -> Result<Option<Requirement>, Error> {
@@ -182,7 +186,7 @@ impl Reads {
                 // The write is done, only its name is not known: what covers everything covers it.
                 Err(_) => (Need::Strong, Seen::default()),
             },
-            Level::Token if given.is_none() => return Err(BadWish::NoToken.into()),
+            Level::Token if given.is_none() => return Err(BadReadOptions::NoToken.into()),
             Level::Token | Level::Eventual => (after(given), Seen::default()),
             // Both at once is what a strong read does.
             Level::Bounded(_) if given.is_some() => (Need::Strong, Seen::default()),
@@ -195,7 +199,7 @@ impl Reads {
     ///
     /// # Errors
     /// A token that is none.
-    pub fn need_at_source(&self, wish: &Wish, fleet: &Fleet) -> Result<Need, Unserved> {
+    pub fn need_at_source(&self, wish: &ReadOptions, fleet: &Fleet) -> Result<Need, Unserved> {
         Ok(match self.demand(wish, fleet)? {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
             (Level::Bounded(age), None) => Need::Within(age),

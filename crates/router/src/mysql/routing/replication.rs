@@ -5,7 +5,7 @@ use plimsoll_mysql::protocol::server::command::{
     Command, QUERY, REFRESH, STMT_EXECUTE, STMT_PREPARE,
 };
 
-use crate::level::Wish;
+use crate::level::ReadOptions;
 use crate::mysql::error::{Error, GUARDING_REPLICATION};
 use crate::mysql::prepared::statements::id_of;
 use crate::mysql::session::{Session, Stopped};
@@ -121,7 +121,7 @@ impl Session {
     /// Checks the SQL in user variables and procedures.
     async fn check_indirect(&mut self, findings: Findings) -> Result<(), Stopped> {
         let Findings { mut calls, variables, sets_log_bin, .. } = findings;
-        let deadline = self.deadline(&Wish::default());
+        let deadline = self.deadline(&ReadOptions::default());
         for name in variables {
             self.join_source().await?;
             self.go_home(deadline).await?;

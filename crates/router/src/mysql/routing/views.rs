@@ -6,7 +6,7 @@ use plimsoll_mysql::protocol::server::command::Command;
 use super::exchange::Outcome;
 use super::places::Errand;
 use crate::fleet::{Reading, Target};
-use crate::level::Wish;
+use crate::level::ReadOptions;
 use crate::mysql::session::{Session, Stopped};
 use crate::statement::cannot_write;
 use crate::statement::views::Hidden;
@@ -55,7 +55,7 @@ impl Session {
         hidden: Hidden,
         command: &mut Command,
         errand: &Errand,
-        wish: &Wish,
+        wish: &ReadOptions,
     ) -> Result<Outcome, Stopped> {
         let place = hidden.place();
         let changes = match errand.statement {

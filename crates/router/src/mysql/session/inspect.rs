@@ -14,7 +14,7 @@ use super::Session;
 use super::held::{Question, VARIABLES_MAX};
 use super::literal::{Rows, columns_for, number};
 use crate::fleet::Target;
-use crate::level::Wish;
+use crate::level::ReadOptions;
 use crate::mysql::error::Error;
 use crate::mysql::routing::exchange::Outcome;
 use crate::statement::changes::Resource;
@@ -52,7 +52,7 @@ impl Session {
     pub(in crate::mysql) async fn judge_free(
         &mut self,
         sql: &[u8],
-        said: Wish,
+        said: ReadOptions,
     ) -> Result<Verdict, Error> {
         if let Some(server) = self.held.left_variables_at()
             && reads_unknown_variable(sql, &self.facts, |name| self.held.knows_variable(name))

@@ -36,7 +36,7 @@ use super::routing::places::Errand;
 use super::routing::read_only::ReadOnly;
 use super::routing::reads::Reads;
 use crate::fleet::{Need, Target, Unserved};
-use crate::level::Wish;
+use crate::level::ReadOptions;
 use crate::statement::{Facts, Place, Trace, Transaction, Verdict, Why, classify, is_local};
 use crate::unreplicated;
 
@@ -261,7 +261,7 @@ impl Session {
     }
 
     /// What becomes of some SQL, with what its attributes wish.
-    pub(super) fn judge(&self, sql: &[u8], said: Wish) -> Result<Verdict, Error> {
+    pub(super) fn judge(&self, sql: &[u8], said: ReadOptions) -> Result<Verdict, Error> {
         let mut verdict = classify(sql, &self.facts)?;
         verdict.wish = verdict.wish.or(said);
         if let Some(token) = verdict.wish.own_token() {
@@ -284,7 +284,7 @@ impl Session {
         } else {
             // Nobody has read it to its end: the server says whether something stays.
             let place = Place::Source { why: Why::Unclear, trace: Trace::Unknown };
-            Verdict { place, wish: Wish::default() }
+            Verdict { place, wish: ReadOptions::default() }
         };
         let errand = Errand::new(Expected::Results).judged(&place);
         if self.in_read_only_transaction(command, &errand, &place, &wish).await?.is_some() {
@@ -310,7 +310,7 @@ impl Session {
     pub(super) async fn fresh_at_home(
         &mut self,
         errand: &Errand,
-        wish: &Wish,
+        wish: &ReadOptions,
     ) -> Result<(), Stopped> {
         if errand.may_write || self.facts.transaction != Transaction::None {
             return Ok(());
@@ -326,9 +326,12 @@ impl Session {
     }
 
     /// Takes attributes and SQL apart; gives what the attributes wish.
-    pub(super) fn attributes<'a>(&self, payload: &'a [u8]) -> Result<(Wish, &'a [u8]), Error> {
+    pub(super) fn attributes<'a>(
+        &self,
+        payload: &'a [u8],
+    ) -> Result<(ReadOptions, &'a [u8]), Error> {
         if !self.client.has_attributes() {
-            return Ok((Wish::default(), payload));
+            return Ok((ReadOptions::default(), payload));
         }
         let split = attributes::split(payload);
         let (all, sql) = split.map_err(|_| Error::Malformed { what: "query attributes" })?;
@@ -411,7 +414,7 @@ impl Session {
     }
 
     /// When a statement that begins now gives up waiting for a server.
-    pub(super) fn deadline(&self, wish: &Wish) -> Instant {
+    pub(super) fn deadline(&self, wish: &ReadOptions) -> Instant {
         let patience: Duration = self.reads.max_wait(wish).unwrap_or(self.shared.config.max_wait);
         Instant::now() + patience
     }

@@ -5,7 +5,7 @@ use plimsoll_mysql::protocol::server::command::Command;
 use super::Open;
 use super::source::{ROLLBACK, set_isolation};
 use crate::defaults::ISOLATION;
-use crate::level::Wish;
+use crate::level::ReadOptions;
 use crate::mysql::error::Error;
 use crate::mysql::routing::exchange::Outcome;
 use crate::mysql::routing::places::Errand;
@@ -21,7 +21,7 @@ impl Session {
         command: &mut Command,
         errand: &Errand,
         usage: Usage,
-        wish: &Wish,
+        wish: &ReadOptions,
     ) -> Result<Option<Outcome>, Stopped> {
         // `None` if the source connection has characteristics for the next transaction that are not known here.
         let known = self.read_only.next.take();
@@ -87,7 +87,7 @@ impl Session {
         &mut self,
         next: Option<Isolation>,
         isolation: Option<Isolation>,
-        wish: &Wish,
+        wish: &ReadOptions,
     ) -> Result<bool, Stopped> {
         let (fleet, mut deadline) = (self.shared.fleet.clone(), self.deadline(wish));
         let killable = self.interruptible();

@@ -18,7 +18,7 @@ use wal::Timestamp;
 use super::exchange::{Failure, Outcome};
 use super::places::Errand;
 use crate::fleet::Target;
-use crate::level::Wish;
+use crate::level::ReadOptions;
 use crate::mysql::error::Error;
 use crate::mysql::prepared::statements::ConnectionNumber;
 use crate::mysql::session::{Session, Stopped};
@@ -50,7 +50,7 @@ struct Open {
     replica: Target,
     connection: ConnectionNumber,
     /// The hint of the statement that began it.
-    wish: Wish,
+    wish: ReadOptions,
     /// From `SET TRANSACTION`.
     isolation: Option<Isolation>,
     /// Whether all its reads use one snapshot, once that is known.
@@ -118,7 +118,7 @@ impl Session {
         command: &mut Command,
         errand: &Errand,
         place: &Place,
-        wish: &Wish,
+        wish: &ReadOptions,
     ) -> Result<Option<Outcome>, Stopped> {
         let may_begin = matches!(place, Place::Begin { .. })
             || errand.trace == Trace::Next
@@ -136,7 +136,7 @@ impl Session {
         &mut self,
         command: &mut Command,
         errand: &Errand,
-        wish: &Wish,
+        wish: &ReadOptions,
     ) -> Result<Option<Outcome>, Stopped> {
         let (usage, savepoint) = self.usage(command, errand);
         self.read_only.was_manual = !self.facts.autocommit;
@@ -238,7 +238,11 @@ impl Session {
     }
 
     /// Whether a plain read stays on the replica. One that takes a new snapshot must be as fresh as any other read.
-    async fn may_read_at_replica(&mut self, usage: Usage, wish: &Wish) -> Result<bool, Stopped> {
+    async fn may_read_at_replica(
+        &mut self,
+        usage: Usage,
+        wish: &ReadOptions,
+    ) -> Result<bool, Stopped> {
         let pinned = self.is_pinned().await;
         if usage == (Usage::Read { tables: false }) {
             return Ok(!pinned);
@@ -291,7 +295,7 @@ impl Session {
         command: &mut Command,
         errand: &Errand,
         usage: Usage,
-        wish: &Wish,
+        wish: &ReadOptions,
     ) -> Result<Result<Outcome, Option<u8>>, Stopped> {
         let Some(open) = &self.read_only.open else { return Ok(Err(None)) };
         let (replica, number) = (open.replica.clone(), open.connection);
@@ -340,7 +344,7 @@ impl Session {
     async fn replica_lost(
         &mut self,
         usage: Usage,
-        wish: &Wish,
+        wish: &ReadOptions,
         next: Option<u8>,
     ) -> Result<(), Stopped> {
         let Some(open) = &mut self.read_only.open else { return Ok(()) };

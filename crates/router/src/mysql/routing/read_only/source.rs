@@ -7,7 +7,7 @@ use plimsoll_node::explain::Code;
 use tokio::time::{Instant, timeout};
 
 use crate::fleet::Need;
-use crate::level::Wish;
+use crate::level::ReadOptions;
 use crate::mysql::error::Error;
 use crate::mysql::prepared::statements::ConnectionNumber;
 use crate::mysql::session::state::query;
@@ -50,7 +50,7 @@ impl Session {
             // Nothing is lost yet with an old source connection.
             self.facts.transaction = Transaction::None;
         }
-        let found = self.go_home(self.deadline(&Wish::default())).await;
+        let found = self.go_home(self.deadline(&ReadOptions::default())).await;
         if !again {
             self.facts.transaction = transaction;
         }
@@ -77,7 +77,7 @@ impl Session {
     }
 
     /// Moves a transaction that has no snapshot to keep.
-    pub(super) async fn move_to_source(&mut self, wish: &Wish) -> Result<(), Stopped> {
+    pub(super) async fn move_to_source(&mut self, wish: &ReadOptions) -> Result<(), Stopped> {
         let fleet = self.shared.fleet.clone();
         let need = self.reads.need_at_source(wish, &fleet)?;
         if need != Need::Any {
@@ -116,7 +116,7 @@ impl Session {
     pub(super) async fn move_or_fail(
         &mut self,
         usage: Usage,
-        wish: &Wish,
+        wish: &ReadOptions,
     ) -> Result<bool, Stopped> {
         let keeps_snapshot = self.keeps_snapshot().await;
         let Some(open) = &self.read_only.open else { return Ok(true) };
