@@ -46,7 +46,7 @@ impl Fleet {
             let listen = self
                 .shared
                 .state()
-                .picture
+                .topology
                 .servers
                 .get(&server.name)
                 .map(|known| known.listen.clone());

@@ -1,4 +1,4 @@
-//! The connection to one agent: what it says goes into the picture, what is asked goes out.
+//! The connection to one agent: what it says goes into the topology, what is asked goes out.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -19,7 +19,7 @@ use wal::{Gtid, Timestamp};
 
 use super::Shared;
 use super::gate::Gate;
-use super::picture::FRESH_FOR;
+use super::topology::FRESH_FOR;
 
 /// A handshake that takes longer is tried anew.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
@@ -128,7 +128,7 @@ impl Link {
         let gate = self
             .shared
             .state()
-            .picture
+            .topology
             .servers
             .get(&self.name)
             .map(|known| known.server.gate.clone());
@@ -183,8 +183,8 @@ impl Link {
                 writes.announced(pause);
                 self.votes = votes;
                 self.shared.change(|state, _| {
-                    state.picture.described(&self.name, &description);
-                    if let Some(known) = state.picture.servers.get_mut(&self.name) {
+                    state.topology.described(&self.name, &description);
+                    if let Some(known) = state.topology.servers.get_mut(&self.name) {
                         known.views.announced(views);
                     }
                 });

@@ -18,15 +18,15 @@ pub(crate) struct BinlogServer {
 impl Fleet {
     /// Whether any agent has announced a binlog port, in service or not.
     pub(crate) fn has_binlog_server(&self) -> bool {
-        self.shared.state().picture.servers.values().any(|known| known.binlog.is_some())
+        self.shared.state().topology.servers.values().any(|known| known.binlog.is_some())
     }
 
     /// Those in service, best first: replicas that keep up in random order, the source, lagging replicas.
     pub(crate) fn binlog_servers(&self) -> Vec<BinlogServer> {
         let (state, now) = (self.shared.state(), Instant::now());
-        let source = state.picture.source(now).map(|known| &known.server.name);
+        let source = state.topology.source(now).map(|known| &known.server.name);
         let mut found = Vec::new();
-        for (name, known) in &state.picture.servers {
+        for (name, known) in &state.topology.servers {
             let (Some(port), Some(_)) = (&known.binlog, known.usable(now)) else { continue };
             let is_source = source == Some(name);
             let target = Target { name: name.clone(), host: port.host.clone(), port: port.port };

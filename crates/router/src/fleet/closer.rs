@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 use wal::Timestamp;
 
 use super::agents::Ask;
-use super::picture::Known;
 use super::server::Server;
+use super::topology::Known;
 use super::{Shared, Wanted};
 
 /// A question costs the cluster as much CPU as several reads. So it waits up to this long until about as many reads
@@ -76,7 +76,7 @@ async fn close(shared: Arc<Shared>) {
             Some(timestamp) => {
                 shared.change(|state, _| {
                     state.closed.note(asked, timestamp);
-                    state.picture.acknowledged.closed(asked, timestamp);
+                    state.topology.acknowledged.closed(asked, timestamp);
                 });
             }
             None => sleep(PAUSE).await,
@@ -102,7 +102,7 @@ async fn poll(shared: &Shared, source: &Server) -> Option<Timestamp> {
         let is_other =
             |known: &&Known| known.server.name != source.name && known.standing(now).is_some();
         state
-            .picture
+            .topology
             .servers
             .values()
             .filter(is_other)
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
     use crate::fleet::closed::Closed;
     use crate::fleet::names::Names;
-    use crate::fleet::picture::Picture;
+    use crate::fleet::topology::Topology;
     use crate::fleet::{Fleet, Need, Seen, State};
     use plimsoll_node::cluster::{GrantId, MemberName, QuorumConfig, Rule, Shipper, Voter};
     use plimsoll_node::freshness::message::{self, ServerFreshness};
@@ -168,15 +168,15 @@ mod tests {
     /// A source and a replica that show everything. Their agents are the other end of the channel.
     fn polled_fleet() -> (Fleet, mpsc::Receiver<Ask>) {
         let (now, (asks, asked)) = (Instant::now(), mpsc::channel(9));
-        let mut picture = Picture::new(String::new(), now);
-        picture.cluster = Some(ClusterId::from_bytes([1; 16]));
+        let mut topology = Topology::new(String::new(), now);
+        topology.cluster = Some(ClusterId::from_bytes([1; 16]));
         for name in ["s1", "s2"] {
             let name = MemberName::new(name.to_owned()).unwrap();
-            picture.add(Arc::new(Server::new(name.clone(), asks.clone())), String::new(), now);
-            picture.placed(&name, &message::Server { host: String::new(), port: 1 });
-            picture.said(&name, standing(name.as_str() == "s1", 1), now);
+            topology.add(Arc::new(Server::new(name.clone(), asks.clone())), String::new(), now);
+            topology.placed(&name, &message::Server { host: String::new(), port: 1 });
+            topology.said(&name, standing(name.as_str() == "s1", 1), now);
         }
-        let state = State { picture, closed: Closed::default(), names: Names::default() };
+        let state = State { topology, closed: Closed::default(), names: Names::default() };
         let (changes, wanted) = (watch::Sender::new(0), watch::Sender::default());
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
@@ -256,7 +256,7 @@ mod tests {
         let read = tokio::spawn(strong_read(fleet.clone()));
         let _unanswered = asked.recv().await;
         let successor = MemberName::new("s2".to_owned()).unwrap();
-        fleet.shared.state().picture.said(&successor, standing(true, 2), Instant::now());
+        fleet.shared.state().topology.said(&successor, standing(true, 2), Instant::now());
         let again = timeout(Duration::from_millis(100), asked.recv()).await;
         let Ok(Some(Ask::Close(question))) = again else { panic!("the successor is not asked") };
         question.send(Timestamp::new(7, 0)).unwrap();

@@ -65,7 +65,7 @@ impl Fleet {
     /// Every commit that is sent from now on gets a later timestamp.
     pub(crate) fn committed_up_to(&self) -> Option<Timestamp> {
         let state = self.shared.state();
-        state.picture.committed.max(state.picture.most_applied(Instant::now()))
+        state.topology.committed.max(state.topology.most_applied(Instant::now()))
     }
 
     /// Whether a client may hear OK for a commit that has just returned at `source`. If so, later `session` reads
@@ -93,7 +93,7 @@ impl Fleet {
             answer = Box::pin(wait_for(commit)).await;
         }
         let confirmed = answer.map(|answer| self.acknowledge(commit, source, answer)).is_ok();
-        if let Some(known) = self.shared.state().picture.servers.get(&source.name) {
+        if let Some(known) = self.shared.state().topology.servers.get(&source.name) {
             known.server.has_unconfirmed.store(!confirmed, Ordering::Relaxed);
         }
         if !confirmed {
@@ -109,25 +109,27 @@ impl Fleet {
         let (mut state, now) = (self.shared.state(), Instant::now());
         let pushed = state.pushed(commit);
         if let Some(timestamp) = pushed {
-            state.picture.returned(&source.name, timestamp);
+            state.topology.returned(&source.name, timestamp);
         }
         match (pushed.or(answer), commit.gtids()) {
-            (Some(timestamp), _) => state.picture.acknowledge(&source.name, timestamp, now),
-            (None, Some([gtid])) => state.picture.acknowledged.add_pending(Some(gtid.clone()), now),
-            (None, _) => state.picture.acknowledged.add_pending(None, now),
+            (Some(timestamp), _) => state.topology.acknowledge(&source.name, timestamp, now),
+            (None, Some([gtid])) => {
+                state.topology.acknowledged.add_pending(Some(gtid.clone()), now)
+            }
+            (None, _) => state.topology.acknowledged.add_pending(None, now),
         }
     }
 
     /// Whether commits at `source` need confirmation at all.
     pub(crate) fn confirms_at(&self, source: &Target) -> bool {
-        self.shared.state().picture.confirms_at(&source.name)
+        self.shared.state().topology.confirms_at(&source.name)
     }
 
     /// Whether a write without a GTID needs no confirmation. It does with `gtid_mode=OFF`, and after an unconfirmed
     /// commit: a retry of that one changes nothing, and its OK would vouch for the first attempt.
     pub(crate) fn trusts_missing_gtid(&self, source: &Target) -> bool {
         let state = self.shared.state();
-        let known = state.picture.servers.get(&source.name);
+        let known = state.topology.servers.get(&source.name);
         let doubted =
             known.is_none_or(|known| known.server.has_unconfirmed.load(Ordering::Relaxed));
         !doubted && !state.names.is_empty()
@@ -136,7 +138,7 @@ impl Fleet {
     fn is_confirmed(&self, commit: &Commit, source: &Target) -> bool {
         let state = self.shared.state();
         let pushed = |gtids: &[Gtid]| gtids.iter().all(|gtid| state.names.get(gtid).is_some());
-        commit.gtids().is_some_and(pushed) || !state.picture.confirms_at(&source.name)
+        commit.gtids().is_some_and(pushed) || !state.topology.confirms_at(&source.name)
     }
 
     /// Returns when the commit is confirmed, with a timestamp that covers it if an agent was asked.

@@ -127,7 +127,7 @@ impl Following {
                 plimsoll_node::dns::keep_resolved(address);
             }
             self.take(view, stop);
-            self.shared.change(|state, _| state.picture.controlled(&source, &controls));
+            self.shared.change(|state, _| state.topology.controlled(&source, &controls));
             self.controls.send_replace(controls);
         }
     }
@@ -139,12 +139,12 @@ impl Following {
         };
         self.links.retain(|name, (address, _)| listen(name).as_ref() == Some(address));
         self.shared.change(|state, _| {
-            if state.picture.follow_cluster(view.cluster) {
+            if state.topology.follow_cluster(view.cluster) {
                 (state.names, state.closed) = Default::default();
             }
-            state.picture.given_up.clone_from(&view.given_up);
-            state.picture.epoch = state.picture.epoch.max(view.epoch);
-            state.picture.servers.retain(|name, _| self.links.contains_key(name));
+            state.topology.given_up.clone_from(&view.given_up);
+            state.topology.epoch = state.topology.epoch.max(view.epoch);
+            state.topology.servers.retain(|name, _| self.links.contains_key(name));
         });
         for member in view.members.iter().filter(|member| member.has_server) {
             if self.links.contains_key(&member.member) {
@@ -153,7 +153,7 @@ impl Following {
             let (name, address) = (member.member.clone(), member.listen.clone());
             let (to_link, asks) = mpsc::channel(ASKS);
             let server = Arc::new(Server::new(name.clone(), to_link));
-            self.shared.change(|state, now| state.picture.add(server, address.clone(), now));
+            self.shared.change(|state, now| state.topology.add(server, address.clone(), now));
             let term = stop.child_token();
             self.links.insert(name.clone(), (address.clone(), term.clone().drop_guard()));
             let (identity, shared) = (self.identity.clone(), self.shared.clone());

@@ -110,7 +110,7 @@ impl Drop for Permit {
 
 impl Fleet {
     pub(super) fn gate(&self, target: &Target) -> Option<Gate> {
-        Some(self.shared.state().picture.servers.get(&target.name)?.server.gate.clone())
+        Some(self.shared.state().topology.servers.get(&target.name)?.server.gate.clone())
     }
 
     /// Whether a switchover holds back writes to this server.

@@ -15,7 +15,7 @@ impl Fleet {
     /// Every server whose address is known, and whether it is in use.
     pub(crate) fn targets(&self) -> Vec<(Target, bool)> {
         let (state, now) = (self.shared.state(), Instant::now());
-        let servers = state.picture.servers.values();
+        let servers = state.topology.servers.values();
         servers
             .filter_map(|known| Some((known.target.clone()?, known.usable(now).is_some())))
             .collect()
@@ -23,21 +23,21 @@ impl Fleet {
 
     /// Reads a token, or this cluster's entry in a list. `None` for a list without one, with which a read is strong.
     pub(crate) fn entry(&self, text: &str) -> Result<Option<Token>, Unserved> {
-        let picture = &self.shared.state().picture;
-        let cluster = picture.cluster.ok_or_else(|| picture.unknown(Instant::now()))?;
-        Ok(token_list::entry(text, cluster, &picture.given_up)?)
+        let topology = &self.shared.state().topology;
+        let cluster = topology.cluster.ok_or_else(|| topology.unknown(Instant::now()))?;
+        Ok(token_list::entry(text, cluster, &topology.given_up)?)
     }
 
     /// What a read with this `request_token` must see: the token, and every commit that agents have reported. `None` for a
     /// token that is invalid or not known to be committed. Waiting for that one would block a pooled connection.
     pub(crate) fn for_request(&self, text: &str) -> Option<Token> {
         let token = self.entry(text).ok()??;
-        let (picture, now) = (&self.shared.state().picture, Instant::now());
+        let (topology, now) = (&self.shared.state().topology, Instant::now());
         // The replicas learn of a lost source's last commits only with the failover.
         let reported =
-            picture.source(now).map_or_else(|| picture.most_applied(now), |_| picture.committed);
+            topology.source(now).map_or_else(|| topology.most_applied(now), |_| topology.committed);
         let timestamp = token.timestamp.max(reported?);
-        (Some(timestamp) <= picture.committed).then_some(Token { timestamp, ..token })
+        (Some(timestamp) <= topology.committed).then_some(Token { timestamp, ..token })
     }
 
     /// A token for everything committed so far.
@@ -48,7 +48,7 @@ impl Fleet {
     /// The token, or one for everything committed so far if that is earlier.
     pub(crate) async fn at_most_now(&self, token: Token) -> Token {
         let now = Instant::now();
-        let applied = self.shared.state().picture.most_applied(now);
+        let applied = self.shared.state().topology.most_applied(now);
         let can_ask = self.shared.shipper(now).is_some() && !self.log_is_stalled();
         if applied >= Some(token.timestamp) || !can_ask {
             return token;

@@ -1,10 +1,10 @@
-//! The live picture of the cluster, for routers: who takes writes, and who may serve which read.
+//! The live topology of the cluster, for routers: who takes writes, and who may serve which read.
 //!
 //! In: views of a coordinator, and each agent's word of what its server shows, pushed. Out: a [`Target`]
 //! for a write, a [`Reading`] for a read, a [`Token`] for what was written. A read with a fresh replica
 //! asks nobody.
 //!
-//! `picture` is what is known, `search` one read that looks for its server, `closed` the closed
+//! `topology` is what is known, `search` one read that looks for its server, `closed` the closed
 //! timestamps, `names` transactions by GTID [all pure]; `coordinators`, `agents` and `closer` talk.
 //!
 //! # Why no read is older than it may be
@@ -61,7 +61,7 @@ mod gate;
 mod known;
 mod names;
 mod observed;
-mod picture;
+mod topology;
 mod reachability;
 mod reading;
 mod retransmits;
@@ -100,7 +100,6 @@ use agents::Ask;
 use closed::Closed;
 use coordinators::Following;
 use names::{Names, named};
-use picture::Picture;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::freshness::message::ServerFreshness;
 use plimsoll_node::metrics::ROUTER_WAIT;
@@ -109,6 +108,7 @@ use plimsoll_node::wire::Identity;
 use plimsoll_replication::report::{RouterPorts, saved_coordinators};
 use search::{FreshnessRequest, Search, Step};
 use server::{NO_LIFE, Server, Sight};
+use topology::Topology;
 
 /// An agent that lives says within this what its server has shown.
 const STANDING_WITHIN: Duration = Duration::from_millis(200);
@@ -126,7 +126,7 @@ const RECHECK: Duration = Duration::from_millis(100);
 /// Everything that is known, for one lock.
 #[derive(Debug)]
 struct State {
-    picture: Picture,
+    topology: Topology,
     closed: Closed,
     names: Names,
 }
@@ -162,34 +162,34 @@ impl Shared {
     }
 
     fn said(&self, name: &MemberName, standing: ServerFreshness) {
-        if self.state().picture.said(name, standing, Instant::now()) {
+        if self.state().topology.said(name, standing, Instant::now()) {
             self.changes.send_modify(|count| *count += 1);
         }
     }
 
     fn named(&self, names: Vec<(Timestamp, Gtid)>) {
         self.change(|state, now| {
-            state.picture.note_commit(names.iter().map(|(timestamp, _)| *timestamp).max());
+            state.topology.note_commit(names.iter().map(|(timestamp, _)| *timestamp).max());
             state.names.add(names);
-            state.picture.acknowledged.resolve(|gtid| state.names.get(gtid));
-            state.picture.time_replicas(now);
+            state.topology.acknowledged.resolve(|gtid| state.names.get(gtid));
+            state.topology.time_replicas(now);
         });
     }
 
     fn lost(&self, name: &MemberName) {
         self.change(|state, _| {
-            state.picture.lost(name);
-            let Some(known) = state.picture.servers.get(name) else { return };
+            state.topology.lost(name);
+            let Some(known) = state.topology.servers.get(name) else { return };
             known.server.gate.finish_draining();
             // In observe mode writes must not depend on the agent.
-            if state.picture.observed.source() == Some(name) {
+            if state.topology.observed.source() == Some(name) {
                 known.server.gate.open();
             }
         });
     }
 
     fn shipper(&self, now: Instant) -> Option<Arc<Server>> {
-        self.state().picture.shipper(now).map(|known| known.server.clone())
+        self.state().topology.shipper(now).map(|known| known.server.clone())
     }
 
     fn want_closed(&self, from: Instant) {
@@ -228,8 +228,8 @@ impl Fleet {
         data_dir: Option<PathBuf>,
     ) -> Fleet {
         let lookups = Some(Arc::new(accounts::Lookups::new(&identity)));
-        let picture = Picture::new(coordinators.join(", "), Instant::now());
-        let state = State { picture, closed: Closed::default(), names: Names::default() };
+        let topology = Topology::new(coordinators.join(", "), Instant::now());
+        let state = State { topology, closed: Closed::default(), names: Names::default() };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
             changes: watch::Sender::new(0),
@@ -270,27 +270,27 @@ impl Fleet {
     /// wait there, except in observe mode.
     pub fn source(&self) -> Result<Target, Unserved> {
         let (state, now) = (self.shared.state(), Instant::now());
-        if state.picture.cluster.is_none() {
-            return Err(state.picture.unknown(now));
+        if state.topology.cluster.is_none() {
+            return Err(state.topology.unknown(now));
         }
-        let source = state.picture.source(now).and_then(|known| known.target.clone());
-        let source = source.or_else(|| Some(state.picture.observed_source()?.target));
-        source.ok_or_else(|| Unserved::NoSource { why: state.picture.told(now) })
+        let source = state.topology.source(now).and_then(|known| known.target.clone());
+        let source = source.or_else(|| Some(state.topology.observed_source()?.target));
+        source.ok_or_else(|| Unserved::NoSource { why: state.topology.told(now) })
     }
 
     /// Whether the source's COMMITs wait for no quorum, by the operator's choice.
     pub(crate) fn is_observing(&self) -> bool {
-        self.shared.state().picture.observed.source().is_some()
+        self.shared.state().topology.observed.source().is_some()
     }
 
     /// Whether writes go on that cannot reach the log now, so that waiting for their tokens is in vain.
     pub(crate) fn log_is_stalled(&self) -> bool {
-        self.shared.state().picture.log_is_stalled(Instant::now())
+        self.shared.state().topology.log_is_stalled(Instant::now())
     }
 
     /// The server that should take writes while none does, and whether observe mode is wanted there.
     pub(crate) fn unavailable_source(&self) -> Option<(Target, bool)> {
-        self.shared.state().picture.unavailable_source(Instant::now())
+        self.shared.state().topology.unavailable_source(Instant::now())
     }
 
     /// That server was found writable, in observe mode or released.
@@ -298,12 +298,12 @@ impl Fleet {
         if let Some(gate) = self.gate(target) {
             gate.open();
         }
-        self.shared.change(|state, _| state.picture.observed.probed(&target.name));
+        self.shared.change(|state, _| state.topology.observed.probed(&target.name));
     }
 
     /// Every server, for an operator.
     pub fn status(&self) -> Vec<ServerStatus> {
-        self.shared.state().picture.status(Instant::now())
+        self.shared.state().topology.status(Instant::now())
     }
 
     /// As [`Fleet::source`], but waits for one.
@@ -354,7 +354,7 @@ impl Fleet {
         &self,
         need: Need,
         mut search: Search,
-    ) -> Result<picture::Found, Unserved> {
+    ) -> Result<topology::Found, Unserved> {
         let found = match self.look(&mut search) {
             Step::Go(found) => found,
             Step::Fail(error) => return Err(error),
@@ -386,14 +386,14 @@ impl Fleet {
         let dice: u64 = rand::random();
         let state = self.shared.state();
         search.step(
-            &state.picture,
+            &state.topology,
             &state.closed,
             Instant::now(),
             [dice as u32, (dice >> 32) as u32],
         )
     }
 
-    async fn wait(&self, search: &mut Search) -> Result<picture::Found, Unserved> {
+    async fn wait(&self, search: &mut Search) -> Result<topology::Found, Unserved> {
         let mut changes = self.shared.changes.subscribe();
         loop {
             changes.borrow_and_update();
@@ -409,7 +409,7 @@ impl Fleet {
                 }
                 Some(FreshnessRequest::Close(from)) => self.shared.want_closed(from),
                 Some(FreshnessRequest::Show(server, timestamp)) => {
-                    // A link without room has lost its agent: its next word changes the picture.
+                    // A link without room has lost its agent: its next word changes the topology.
                     let _ = server.asks.try_send(Ask::Show(timestamp));
                 }
                 None => {}
@@ -445,7 +445,7 @@ impl Fleet {
     /// GTID says which one it was.
     pub fn saw(&self, target: &Target) -> Seen {
         let (state, at) = (self.shared.state(), Instant::now());
-        let known = state.picture.servers.get(&target.name);
+        let known = state.topology.servers.get(&target.name);
         // A server that is not known any more has shown what was committed until now.
         Seen(known.map(|known| {
             let life = known.said.as_ref().map_or(0, |(standing, _)| standing.life);
@@ -491,7 +491,7 @@ impl Fleet {
             self.shared.want_closed(at);
             if timeout_at(deadline, changes.changed()).await.is_err() {
                 let now = Instant::now();
-                let why = self.shared.state().picture.told(now);
+                let why = self.shared.state().topology.told(now);
                 return Err(Unserved::NotClosed { why, waited: now.duration_since(began) });
             }
         }
@@ -520,8 +520,8 @@ impl Fleet {
         }
         let missing = || Unserved::BadName(String::from_utf8_lossy(gtid).into_owned());
         let newest = newest.ok_or_else(missing)?;
-        self.shared.state().picture.returned(&source.name, newest);
-        self.token(newest).ok_or_else(|| self.shared.state().picture.unknown(Instant::now()))
+        self.shared.state().topology.returned(&source.name, newest);
+        self.token(newest).ok_or_else(|| self.shared.state().topology.unknown(Instant::now()))
     }
 
     /// Waits a little for the name to come by itself, then asks.
@@ -561,7 +561,7 @@ impl Fleet {
 
     fn ask(&self, name: &MemberName, ask: Ask) {
         let server =
-            self.shared.state().picture.servers.get(name).map(|known| known.server.clone());
+            self.shared.state().topology.servers.get(name).map(|known| known.server.clone());
         if let Some(server) = server {
             // Dropped where there is no room: the asker sees that it gets no answer.
             let _ = server.asks.try_send(ask);
@@ -571,7 +571,7 @@ impl Fleet {
     /// The token of a timestamp; `None` until the cluster is known.
     pub fn token(&self, timestamp: Timestamp) -> Option<Token> {
         let state = self.shared.state();
-        let (cluster, epoch) = (state.picture.cluster?, state.picture.epoch?);
+        let (cluster, epoch) = (state.topology.cluster?, state.topology.epoch?);
         Some(Token { cluster, epoch, timestamp })
     }
 
@@ -581,14 +581,14 @@ impl Fleet {
     /// [`Unserved::Token`] says what is wrong with it; [`Unserved::Unknown`].
     pub fn check(&self, token: &str) -> Result<Token, Unserved> {
         let state = self.shared.state();
-        let cluster = state.picture.cluster;
-        let cluster = cluster.ok_or_else(|| state.picture.unknown(Instant::now()))?;
-        Ok(Token::parse(token, cluster)?.kept(&state.picture.given_up)?)
+        let cluster = state.topology.cluster;
+        let cluster = cluster.ok_or_else(|| state.topology.unknown(Instant::now()))?;
+        Ok(Token::parse(token, cluster)?.kept(&state.topology.given_up)?)
     }
 
     fn avoid(&self, server: &Server) {
         self.shared.change(|state, now| {
-            if let Some(known) = state.picture.servers.get_mut(&server.name) {
+            if let Some(known) = state.topology.servers.get_mut(&server.name) {
                 known.avoid(now);
             }
         });

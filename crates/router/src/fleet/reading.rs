@@ -3,8 +3,8 @@
 use tokio::time::Instant;
 
 use super::Fleet;
-use super::picture::Found;
 use super::server::{Seen, Sight, Target};
+use super::topology::Found;
 
 /// Held while the read runs: others are sent elsewhere meanwhile, and what it takes is remembered.
 #[derive(Debug)]

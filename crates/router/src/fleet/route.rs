@@ -49,7 +49,7 @@ impl Fleet {
         let Some(deadline) = self.observed_deadline(deadline) else { return Ok(None) };
         let found = self.proven_reader(requirement, deadline).await;
         if found.is_err() {
-            self.shared.state().picture.acknowledged.note_timeout();
+            self.shared.state().topology.acknowledged.note_timeout();
             // The answer ends the detour. The closer asks until it has one.
             self.shared.want_closed(Instant::now());
         }
@@ -95,18 +95,18 @@ impl Fleet {
     /// and is not replaced automatically, so it can serve every level without the log.
     pub(crate) fn observed_deadline(&self, deadline: Instant) -> Option<Instant> {
         let (state, now) = (self.shared.state(), Instant::now());
-        if state.picture.observed.source().is_none() {
+        if state.topology.observed.source().is_none() {
             return Some(deadline);
         }
-        let behind = state.picture.log_is_stalled(now) || state.picture.acknowledged.is_overdue();
+        let behind = state.topology.log_is_stalled(now) || state.topology.acknowledged.is_overdue();
         (!behind).then(|| deadline.min(now + OBSERVED_WAIT))
     }
 
     /// A read at the source in observe mode, unless one has just failed there.
     pub(crate) fn observed_reader(&self) -> Option<Reading> {
         let found = {
-            let picture = &self.shared.state().picture;
-            picture.observed_source().filter(|found| !picture.is_avoided(found, Instant::now()))
+            let topology = &self.shared.state().topology;
+            topology.observed_source().filter(|found| !topology.is_avoided(found, Instant::now()))
         };
         found.map(|found| Reading::new(found, self.clone()))
     }
@@ -125,14 +125,14 @@ impl Fleet {
 
     /// A place for an idle session's connection to this server, if one is free.
     pub(crate) fn spare_connection(&self, target: &Target) -> Option<OwnedSemaphorePermit> {
-        let places = self.shared.state().picture.servers.get(&target.name)?.server.spare.clone();
+        let places = self.shared.state().topology.servers.get(&target.name)?.server.spare.clone();
         places.try_acquire_owned().ok()
     }
 
     /// A timestamp up to which the server is known to have applied everything.
     pub(crate) fn applied_at(&self, target: &Target) -> Option<Timestamp> {
         let state = self.shared.state();
-        state.picture.servers.get(&target.name)?.standing(Instant::now())?.up_to
+        state.topology.servers.get(&target.name)?.standing(Instant::now())?.up_to
     }
 
     /// Whether it is certain that nothing has been committed after `timestamp`.

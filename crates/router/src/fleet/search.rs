@@ -17,8 +17,8 @@ use wal::Timestamp;
 
 use super::Unserved;
 use super::closed::Closed;
-use super::picture::{Found, Picture};
 use super::server::{Seen, Server, Sight};
+use super::topology::{Found, Topology};
 
 /// A read waits so long for what should arrive by itself, before it spends a request to an agent.
 const BRIEFLY: Duration = Duration::from_millis(5);
@@ -135,22 +135,22 @@ impl Search {
     /// Looks once. `dice` are two random numbers.
     pub fn step(
         &mut self,
-        picture: &Picture,
+        topology: &Topology,
         closed: &Closed,
         now: Instant,
         dice: [u32; 2],
     ) -> Step {
-        let lags = |name| !picture.servers.get(name).is_some_and(|known| known.keeps_up(now));
-        match self.look(picture, closed, now, dice) {
+        let lags = |name| !topology.servers.get(name).is_some_and(|known| known.keeps_up(now));
+        match self.look(topology, closed, now, dice) {
             Ok(found) => Step::Go(found),
             Err(request) if now >= self.deadline || self.at_replica.as_ref().is_some_and(lags) => {
                 let waited = now.duration_since(self.began);
                 Step::Fail(match request {
-                    _ if picture.cluster.is_none() => picture.unknown(now),
+                    _ if topology.cluster.is_none() => topology.unknown(now),
                     Some(FreshnessRequest::Close(_)) => {
-                        Unserved::NotClosed { why: picture.told(now), waited }
+                        Unserved::NotClosed { why: topology.told(now), waited }
                     }
-                    _ => Unserved::NoneFresh { why: picture.told(now), waited },
+                    _ => Unserved::NoneFresh { why: topology.told(now), waited },
                 })
             }
             Err(request) => {
@@ -181,12 +181,12 @@ impl Search {
     /// Raises the need to the router's acknowledged writes, once their timestamps are known.
     fn add_acknowledged(
         &mut self,
-        picture: &Picture,
+        topology: &Topology,
         closed: &Closed,
         now: Instant,
     ) -> Result<(), Option<FreshnessRequest>> {
-        let mut floor = picture.acknowledged.up_to();
-        if let Some(pending) = picture.acknowledged.pending(self.began) {
+        let mut floor = topology.acknowledged.up_to();
+        if let Some(pending) = topology.acknowledged.pending(self.began) {
             let Some(covering) = closed.covering(pending.since) else {
                 let waits = pending.expected && self.waits_briefly(now);
                 return Err((!waits).then_some(FreshnessRequest::Close(pending.since)));
@@ -205,14 +205,14 @@ impl Search {
 
     fn look(
         &mut self,
-        picture: &Picture,
+        topology: &Topology,
         closed: &Closed,
         now: Instant,
         dice: [u32; 2],
     ) -> Result<Found, Option<FreshnessRequest>> {
         let covering = |at| closed.covering(at).ok_or(Some(FreshnessRequest::Close(at)));
         if self.acknowledged {
-            self.add_acknowledged(picture, closed, now)?;
+            self.add_acknowledged(topology, closed, now)?;
         }
         if self.need == Need::Strong {
             // The first answer is enough, however many come while it is waited for.
@@ -233,10 +233,14 @@ impl Search {
             }
         };
         if let Some(name) = &self.at_replica {
-            return picture.servers.get(name).and_then(|known| known.fresh(floor, now)).ok_or(None);
+            return topology
+                .servers
+                .get(name)
+                .and_then(|known| known.fresh(floor, now))
+                .ok_or(None);
         }
-        let source_too = now >= self.source_from || !picture.has_replica(now);
-        let source = picture.source(now).filter(|_| source_too);
+        let source_too = now >= self.source_from || !topology.has_replica(now);
+        let source = topology.source(now).filter(|_| source_too);
         let seen = match &self.behind {
             Behind::Nothing => None,
             Behind::UpTo(timestamp) => Some(*timestamp),
@@ -247,26 +251,26 @@ impl Search {
                     !found.source
                         || source.is_some_and(|known| known.server.name == found.target.name)
                 };
-                if let Some(found) = picture.again(sight, floor, now).filter(taken) {
+                if let Some(found) = topology.again(sight, floor, now).filter(taken) {
                     return Ok(found);
                 }
                 let sight = sight.clone();
-                let stays = picture.catches_up(&sight, floor, now) && self.waits_briefly(now);
+                let stays = topology.catches_up(&sight, floor, now) && self.waits_briefly(now);
                 return Err((!stays).then_some(FreshnessRequest::Ceiling(sight)));
             }
         };
         let floor = floor.max(seen);
         if !self.at_source
-            && let Some(found) = picture.replica(floor, now, dice)
+            && let Some(found) = topology.replica(floor, now, dice)
         {
             return Ok(found);
         }
         let Some(source) = source else {
             // Without its agent nothing is known of what it shows.
-            let any = floor.is_none() && source_too && picture.log_is_stalled(now);
-            return picture
+            let any = floor.is_none() && source_too && topology.log_is_stalled(now);
+            return topology
                 .observed_source()
-                .filter(|found| any && !picture.is_avoided(found, now))
+                .filter(|found| any && !topology.is_avoided(found, now))
                 .ok_or(None);
         };
         let shown = source.fresh(floor, now);
@@ -300,16 +304,16 @@ mod tests {
     }
 
     /// `s1` is the source, the others replicas; each shows everything up to its number.
-    fn cluster(now: Instant, shown: &[u64]) -> Picture {
-        let mut picture = Picture::new("c:1".to_owned(), now);
-        picture.cluster = Some(wal::ClusterId::from_bytes([1; 16]));
+    fn cluster(now: Instant, shown: &[u64]) -> Topology {
+        let mut topology = Topology::new("c:1".to_owned(), now);
+        topology.cluster = Some(wal::ClusterId::from_bytes([1; 16]));
         for (index, up_to) in shown.iter().enumerate() {
             let name = MemberName::new(format!("s{}", index + 1)).unwrap();
-            picture.add(Server::alone(&name), "127.0.0.1:1".to_owned(), now);
-            picture.placed(&name, &message::Server { host: "127.0.0.1".to_owned(), port: 3306 });
-            picture.said(&name, standing(index == 0, *up_to), now);
+            topology.add(Server::alone(&name), "127.0.0.1:1".to_owned(), now);
+            topology.placed(&name, &message::Server { host: "127.0.0.1".to_owned(), port: 3306 });
+            topology.said(&name, standing(index == 0, *up_to), now);
         }
-        picture
+        topology
     }
 
     fn told(step: Step) -> String {
@@ -347,11 +351,11 @@ mod tests {
         ] {
             let mut search = Search::new(need, &Seen::default(), now, now + ms(1000));
             let steps = [0, 500, 1000].map(|at| {
-                let mut picture = cluster(now, shown);
-                for known in picture.servers.values_mut() {
+                let mut topology = cluster(now, shown);
+                for known in topology.servers.values_mut() {
                     known.said = known.said.map(|(standing, _)| (standing, now + ms(at)));
                 }
-                told(search.step(&picture, &closed, now + ms(at), [0, 0]))
+                told(search.step(&topology, &closed, now + ms(at), [0, 0]))
             });
             assert_eq!(steps, expected, "{shown:?} {need:?}");
         }
@@ -360,27 +364,31 @@ mod tests {
     #[test]
     fn a_replica_that_lacks_an_acknowledged_write_is_waited_for_only_at_first() {
         let now = Instant::now();
-        let mut picture = cluster(now, &[5, 5]);
+        let mut topology = cluster(now, &[5, 5]);
         let [s1, s2] = ["s1", "s2"].map(|name| MemberName::new(name).unwrap());
-        picture.returned(&s1, stamp(6).unwrap());
-        picture.acknowledge(&s1, stamp(6).unwrap(), now);
-        let read = |picture: &Picture, acknowledged, at| {
+        topology.returned(&s1, stamp(6).unwrap());
+        topology.acknowledge(&s1, stamp(6).unwrap(), now);
+        let read = |topology: &Topology, acknowledged, at| {
             let search = Search::new(Need::Any, &Seen::default(), at, at + ms(1000));
             told(search.with_acknowledged(acknowledged).step(
-                picture,
+                topology,
                 &Closed::default(),
                 at,
                 [0, 0],
             ))
         };
-        assert_eq!(read(&picture, false, now), "s2");
-        assert_eq!(read(&picture, true, now), "wait");
-        assert_eq!(read(&picture, true, now + ms(101)), "s1");
-        picture.said(&s2, standing(false, 6), now + ms(102));
-        assert_eq!(read(&picture, true, now + ms(102)), "s2");
-        picture.acknowledge(&s1, stamp(7).unwrap(), now + ms(102));
-        picture.follow_cluster(wal::ClusterId::from_bytes([2; 16]));
-        assert_eq!(read(&picture, true, now + ms(102)), "s2", "a new cluster never has that write");
+        assert_eq!(read(&topology, false, now), "s2");
+        assert_eq!(read(&topology, true, now), "wait");
+        assert_eq!(read(&topology, true, now + ms(101)), "s1");
+        topology.said(&s2, standing(false, 6), now + ms(102));
+        assert_eq!(read(&topology, true, now + ms(102)), "s2");
+        topology.acknowledge(&s1, stamp(7).unwrap(), now + ms(102));
+        topology.follow_cluster(wal::ClusterId::from_bytes([2; 16]));
+        assert_eq!(
+            read(&topology, true, now + ms(102)),
+            "s2",
+            "a new cluster never has that write"
+        );
     }
 
     #[test]
@@ -399,7 +407,7 @@ mod tests {
         let now = Instant::now();
         let mut closed = Closed::default();
         closed.note(now, stamp(8).unwrap());
-        let picture = cluster(now, &[9, 9]);
+        let topology = cluster(now, &[9, 9]);
         for (need, later, expected) in [
             (Need::Within(ms(500)), 500, "s2"),
             (Need::Within(ms(500)), 501, "close"),
@@ -407,9 +415,9 @@ mod tests {
         ] {
             let began = now + ms(later);
             let mut search = Search::new(need, &Seen::default(), began, began + ms(9));
-            assert_eq!(told(search.step(&picture, &closed, began, [0, 0])), expected, "{need:?}");
+            assert_eq!(told(search.step(&topology, &closed, began, [0, 0])), expected, "{need:?}");
             if expected == "close" {
-                let failed = told(search.step(&picture, &closed, began + ms(9), [0, 0]));
+                let failed = told(search.step(&topology, &closed, began + ms(9), [0, 0]));
                 assert_eq!(failed, "PLM832");
             }
         }
@@ -418,62 +426,62 @@ mod tests {
     #[test]
     fn nobody_is_believed_for_long() {
         let now = Instant::now();
-        let picture = cluster(now, &[9, 9, 9]);
+        let topology = cluster(now, &[9, 9, 9]);
         let closed = Closed::default();
         let late = now + ms(2001);
         for need in [Need::Any, Need::After(stamp(1).unwrap())] {
             let mut search = Search::new(need, &Seen::default(), late, late);
-            assert_eq!(told(search.step(&picture, &closed, late, [0, 0])), "PLM833");
+            assert_eq!(told(search.step(&topology, &closed, late, [0, 0])), "PLM833");
         }
-        assert!(picture.source(late).is_none() && picture.source(now).is_some());
+        assert!(topology.source(late).is_none() && topology.source(now).is_some());
     }
 
     #[test]
     fn what_was_seen_at_one_server_is_asked_for_before_another_is_read() {
         let now = Instant::now();
-        let mut picture = cluster(now, &[9, 5, 5]);
+        let mut topology = cluster(now, &[9, 5, 5]);
         let closed = Closed::default();
         let s3 = MemberName::new("s3").unwrap();
-        let server = picture.servers[&s3].server.clone();
+        let server = topology.servers[&s3].server.clone();
         let seen = Seen(Some(Sight { server, life: LIFE, at: now }));
         let search = || Search::new(Need::Any, &seen, now, now + ms(1000));
-        assert_eq!(told(search().step(&picture, &closed, now, [0, 0])), "s3");
-        let known = picture.servers[&s3].server.clone();
+        assert_eq!(told(search().step(&topology, &closed, now, [0, 0])), "s3");
+        let known = topology.servers[&s3].server.clone();
         (0..4).for_each(|_| known.begin());
-        assert_eq!(told(search().step(&picture, &closed, now, [0, 0])), "ceiling", "it is busy");
+        assert_eq!(told(search().step(&topology, &closed, now, [0, 0])), "ceiling", "it is busy");
         (0..4).for_each(|_| known.end(ms(0)));
-        picture.lost(&s3);
+        topology.lost(&s3);
         let mut moving = search();
-        assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "ceiling");
+        assert_eq!(told(moving.step(&topology, &closed, now, [0, 0])), "ceiling");
         moving.was_shown(Some(&standing(false, 6)));
-        assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "wait", "s2 is older");
+        assert_eq!(told(moving.step(&topology, &closed, now, [0, 0])), "wait", "s2 is older");
         let mut moving = search();
         moving.was_shown(Some(&standing(false, 5)));
-        assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "s2");
+        assert_eq!(told(moving.step(&topology, &closed, now, [0, 0])), "s2");
         let mut moving = search();
         moving.was_shown(None);
-        assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "close");
+        assert_eq!(told(moving.step(&topology, &closed, now, [0, 0])), "close");
         // Another life of the same server may have less.
         let restored = ServerFreshness { life: LIFE + 1, ..standing(false, 5) };
         let mut moving = search();
         moving.was_shown(Some(&restored));
-        assert_eq!(told(moving.step(&picture, &closed, now, [0, 0])), "close");
-        picture.said(&s3, restored, now);
-        assert_eq!(told(search().step(&picture, &closed, now, [0, 0])), "ceiling");
+        assert_eq!(told(moving.step(&topology, &closed, now, [0, 0])), "close");
+        topology.said(&s3, restored, now);
+        assert_eq!(told(search().step(&topology, &closed, now, [0, 0])), "ceiling");
     }
 
     #[test]
     fn of_two_drawn_the_one_that_is_sooner_done_is_taken() {
         let now = Instant::now();
-        let picture = cluster(now, &[9, 9, 9, 9]);
+        let topology = cluster(now, &[9, 9, 9, 9]);
         let [_, s2, s3, _] = [1, 2, 3, 4].map(|number| {
-            picture.servers[&MemberName::new(format!("s{number}")).unwrap()].server.clone()
+            topology.servers[&MemberName::new(format!("s{number}")).unwrap()].server.clone()
         });
         for (server, took) in [(&s2, ms(8)), (&s3, ms(80))] {
             server.begin();
             server.end(took);
         }
-        let drawn = |dice| picture.replica(stamp(9), now, dice).unwrap().server.name.to_string();
+        let drawn = |dice| topology.replica(stamp(9), now, dice).unwrap().server.name.to_string();
         assert_eq!(drawn([0, 1]), "s2");
         assert_eq!(drawn([1, 0]), "s2");
         assert_eq!(drawn([1, 1]), "s3");

@@ -1,4 +1,4 @@
-//! Reads, writes and failovers around the real `picture`, `closed` and `search`, driven at random, and a
+//! Reads, writes and failovers around the real `topology`, `closed` and `search`, driven at random, and a
 //! checker for each level.
 //!
 //! Three servers. What an agent says comes late, and is old by then; servers stop, agents fall silent,
@@ -18,9 +18,9 @@ use tokio::time::Instant;
 use wal::{ClusterId, Epoch, Gtid, Timestamp};
 
 use super::closed::Closed;
-use super::picture::{Found, Picture};
 use super::search::{FreshnessRequest, Need, Search, Step};
 use super::server::{Seen, Server, Sight};
+use super::topology::{Found, Topology};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bug {
@@ -131,7 +131,7 @@ struct Sim {
     settled: Vec<u64>,
     /// Writes that the router has acknowledged to any session.
     acknowledged: u64,
-    picture: Picture,
+    topology: Topology,
     closed: Closed,
     closing: Option<Instant>,
     reads: u64,
@@ -144,12 +144,12 @@ fn named(index: usize) -> MemberName {
 impl Sim {
     fn new(bug: Bug, seed: u64) -> Sim {
         let start = Instant::now();
-        let mut picture = Picture::new(String::new(), start);
-        picture.cluster = Some(ClusterId::from_bytes([1; 16]));
+        let mut topology = Topology::new(String::new(), start);
+        topology.cluster = Some(ClusterId::from_bytes([1; 16]));
         for index in 0..SERVERS {
             let name = named(index);
-            picture.add(Server::alone(&name), "127.0.0.1:1".to_owned(), start);
-            picture.placed(&name, &message::Server { host: "127.0.0.1".to_owned(), port: 1 });
+            topology.add(Server::alone(&name), "127.0.0.1:1".to_owned(), start);
+            topology.placed(&name, &message::Server { host: "127.0.0.1".to_owned(), port: 1 });
         }
         let member = |index| Member {
             life: index as u64 + 1,
@@ -174,7 +174,7 @@ impl Sim {
             sessions: (0..SESSIONS).map(session).collect(),
             settled: vec![0],
             acknowledged: 0,
-            picture,
+            topology,
             closed: Closed::default(),
             closing: None,
             reads: 0,
@@ -235,7 +235,7 @@ impl Sim {
                     self.members[at].to_router.clear();
                     self.members[at].to_agent.clear();
                     self.closing = None;
-                    self.picture.lost(&self.names[at]);
+                    self.topology.lost(&self.names[at]);
                 }
                 _ => {}
             }
@@ -378,7 +378,7 @@ impl Sim {
         let now = self.now();
         match said {
             ToRouter::ServerFreshness(standing, asker) => {
-                self.picture.said(&self.names[at], standing, now);
+                self.topology.said(&self.names[at], standing, now);
                 if let Some(asker) = asker
                     && let Doing::Searching(search, _) = &mut self.sessions[asker].doing
                 {
@@ -388,11 +388,11 @@ impl Sim {
             ToRouter::Closed(asked, stamp) => {
                 let asked = if self.bug == Bug::AnswerCounts { now } else { asked };
                 self.closed.note(asked, stamp);
-                self.picture.acknowledged.closed(asked, stamp);
+                self.topology.acknowledged.closed(asked, stamp);
                 self.closing = None;
             }
             ToRouter::Named(gtid, stamp) => {
-                self.picture.acknowledged.resolve(|pending| (*pending == gtid).then_some(stamp));
+                self.topology.acknowledged.resolve(|pending| (*pending == gtid).then_some(stamp));
             }
         }
     }

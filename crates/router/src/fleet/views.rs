@@ -56,7 +56,7 @@ impl Fleet {
         for _ in 0..2 {
             let (version, mut question) = {
                 let mut state = self.shared.state();
-                let known = state.picture.servers.get_mut(&replica.name)?;
+                let known = state.topology.servers.get_mut(&replica.name)?;
                 // During an upgrade, a replica with an older agent goes on serving all reads.
                 let Some(version) = known.views.version else { return Some(Arc::default()) };
                 known.views.asked.take_if(|question| question.is_spent(version));

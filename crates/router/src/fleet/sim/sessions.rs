@@ -43,13 +43,13 @@ impl Sim {
         match (self.below(4), self.bug) {
             (0, Bug::PendingDropped) | (1, Bug::AnonymousDropped) => {}
             (0, _) => {
-                self.picture.acknowledged.add_pending(Some(gtid.clone()), now);
+                self.topology.acknowledged.add_pending(Some(gtid.clone()), now);
                 self.members[self.source].to_router.push_back(ToRouter::Named(gtid, stamp));
             }
-            (1, _) => self.picture.acknowledged.add_pending(None, now),
+            (1, _) => self.topology.acknowledged.add_pending(None, now),
             _ => {
-                self.picture.returned(&self.names[self.source], stamp);
-                self.picture.acknowledge(&self.names[self.source], stamp, now);
+                self.topology.returned(&self.names[self.source], stamp);
+                self.topology.acknowledge(&self.names[self.source], stamp, now);
             }
         }
     }
@@ -81,7 +81,7 @@ impl Sim {
 
     fn search(&mut self, at: usize, mut search: Search, mut asked: Asked) -> Doing {
         let (now, dice) = (self.now(), [self.random.random(), self.random.random()]);
-        let request = match search.step(&self.picture, &self.closed, now, dice) {
+        let request = match search.step(&self.topology, &self.closed, now, dice) {
             Step::Go(found) => {
                 if let Need::Within(bound) = asked.need {
                     let since = self.step.saturating_sub(bound.as_millis() as u64);
@@ -94,13 +94,13 @@ impl Sim {
             Step::Wait { request, .. } => request,
         };
         if self.bug == Bug::WaitSkipped
-            && let Some(found) = self.picture.replica(None, now, dice)
+            && let Some(found) = self.topology.replica(None, now, dice)
         {
             return Doing::Reading(found, asked, self.step);
         }
         match request {
             Some(FreshnessRequest::Close(_)) if self.closing.is_none() => {
-                let source = self.picture.shipper(now).map(|known| known.server.name.clone());
+                let source = self.topology.shipper(now).map(|known| known.server.name.clone());
                 if let Some(index) = source.map(|source| self.index(&source)) {
                     self.closing = Some(now);
                     self.members[index].to_agent.push_back(ToAgent::Close(now));
@@ -118,7 +118,7 @@ impl Sim {
 
     fn ask_ceiling(&mut self, at: usize, search: &mut Search, sight: &Sight) {
         let index = self.index(&sight.server.name);
-        let pushed = self.picture.servers[&sight.server.name].said.map(|(standing, _)| standing);
+        let pushed = self.topology.servers[&sight.server.name].said.map(|(standing, _)| standing);
         if self.bug == Bug::PushedCeiling
             && let Some(pushed) = pushed
         {

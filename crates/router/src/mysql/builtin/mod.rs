@@ -19,7 +19,7 @@ use self::parse::{Assignments, KillMode, Request};
 use super::error::Error;
 use super::login::{Door, Refused};
 use super::prepared::parameters::Value;
-use super::routing::places::Errand;
+use super::routing::places::CommandContext;
 use super::routing::replication::Guard;
 use super::session::catalog::CACHED_FOR;
 use super::session::state::query;
@@ -122,7 +122,9 @@ impl Session {
     /// Runs a statement without a result set in the place of the client's.
     pub(super) async fn run_at_source(&mut self, sql: &[u8]) -> Result<(), Stopped> {
         let mut command = Command::of(&query(sql, self.client.has_attributes()));
-        Box::pin(self.at_home(&mut command, &Errand::new(Expected::Results))).await.map(drop)
+        Box::pin(self.at_home(&mut command, &CommandContext::new(Expected::Results)))
+            .await
+            .map(drop)
     }
 
     /// While a released source's writes cannot reach the log, no token will come.

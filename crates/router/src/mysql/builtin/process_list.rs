@@ -8,7 +8,7 @@ use plimsoll_mysql::protocol::packets::put_text;
 use plimsoll_mysql::protocol::server::command::{Command, PROCESS_INFO, STMT_FETCH};
 
 use crate::fleet::Target;
-use crate::mysql::routing::places::Errand;
+use crate::mysql::routing::places::CommandContext;
 use crate::mysql::session::Session;
 use crate::mysql::session::literal::number;
 use crate::statement::is_process_list;
@@ -43,11 +43,11 @@ impl Session {
         &mut self,
         source: &Target,
         command: &Command,
-        errand: &Errand,
+        context: &CommandContext,
     ) -> Option<LoginIds> {
         let kind = *command.payload().first()?;
-        let reads = !errand.may_write || kind == STMT_FETCH;
-        if kind != PROCESS_INFO && !(reads && self.sql(command, errand, is_process_list)?) {
+        let reads = !context.may_write || kind == STMT_FETCH;
+        if kind != PROCESS_INFO && !(reads && self.sql(command, context, is_process_list)?) {
             return None;
         }
         let (me, mut ids) = (&self.client.user, HashMap::new());

@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 use super::activity::Running;
 use crate::fleet::Target;
 use crate::mysql::backend::Backend;
-use crate::mysql::routing::places::Errand;
+use crate::mysql::routing::places::CommandContext;
 use crate::mysql::session::Session;
 use crate::mysql::session::literal::number;
 use crate::statement::{Facts, Place, classify};
@@ -155,19 +155,19 @@ impl Session {
         &mut self,
         target: &Target,
         command: &Command,
-        errand: &Errand,
+        context: &CommandContext,
     ) -> Result<Option<&'static str>, protocol::Error> {
         self.forget_ended_thread();
         let at_source = self.home.as_ref().is_some_and(|(source, _)| source == target);
         let thread = self.backend(target).filter(|_| at_source).map(|b| b.greeting.session);
         if let Some(thread) = thread {
-            let concerned = self.sql(command, errand, concerns_markers) == Some(true);
-            let learns = concerned && self.sql(command, errand, learns_id) == Some(true);
+            let concerned = self.sql(command, context, concerns_markers) == Some(true);
+            let learns = concerned && self.sql(command, context, learns_id) == Some(true);
             self.uses_source_thread(target, thread, learns);
-            if concerned && self.sql(command, errand, releases) == Some(true) {
+            if concerned && self.sql(command, context, releases) == Some(true) {
                 self.unmark(target).await?;
                 // The client's next statement finds the same ROW_COUNT() as without the router.
-                let selects = self.sql(command, errand, |sql, _| mentions(sql, b"SELECT"));
+                let selects = self.sql(command, context, |sql, _| mentions(sql, b"SELECT"));
                 return Ok(Some(if selects == Some(true) { "SELECT" } else { "DO" }));
             }
         }
@@ -175,7 +175,7 @@ impl Session {
         let marked = |b: &Backend| b.target == *target && b.markers == ids.markers_for(b);
         // A statement of the router's would replace the diagnostics that the client asks for.
         if self.backends.iter().any(marked)
-            || self.sql(command, errand, reads_diagnostics) == Some(true)
+            || self.sql(command, context, reads_diagnostics) == Some(true)
         {
             return Ok(None);
         }

@@ -13,7 +13,7 @@ use super::control::Control;
 use super::{interrupted, markers};
 use crate::fleet::Target;
 use crate::mysql::routing::exchange::{Failure, Outcome};
-use crate::mysql::routing::places::Errand;
+use crate::mysql::routing::places::CommandContext;
 use crate::mysql::session::Session;
 use crate::mysql::session::client::Client;
 
@@ -36,12 +36,17 @@ enum Cause {
 impl Client {
     /// Records where a command is about to run. `Some` is the outcome of one that must not run any more: it was
     /// killed, or its client has left while it waited in the router.
-    fn starts(&mut self, command: &Command, errand: &Errand, running: Running) -> Option<Outcome> {
+    fn starts(
+        &mut self,
+        command: &Command,
+        context: &CommandContext,
+        running: Running,
+    ) -> Option<Outcome> {
         let cancelled = self.activity.runs(Some(running));
         let waited = self.activity.began().is_some_and(|at| at.elapsed() >= CLIENT_CHECKED_AFTER);
         let gone = waited && self.pipe.is_disturbed() && self.pipe.received().is_empty();
         // The rest of a long command is still to be read, and the server must consume long data that it has.
-        if !(command.held && errand.only_at.is_none() && (cancelled || gone)) {
+        if !(command.held && context.only_at.is_none() && (cancelled || gone)) {
             return None;
         }
         self.activity.runs(None);
@@ -57,14 +62,14 @@ impl Session {
         &mut self,
         target: &Target,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
     ) -> Result<Outcome, Failure> {
-        let unmarked = self.mark(target, command, errand).await.map_err(Failure::NotRun)?;
+        let unmarked = self.mark(target, command, context).await.map_err(Failure::NotRun)?;
         let thread = self.backend(target).map_or(0, |backend| backend.greeting.session);
-        if let Some(outcome) = self.client.starts(command, errand, (target.clone(), thread)) {
+        if let Some(outcome) = self.client.starts(command, context, (target.clone(), thread)) {
             return Ok(outcome);
         }
-        let outcome = self.exchange(target, command, errand).await;
+        let outcome = self.exchange(target, command, context).await;
         self.client.activity.runs(None);
         self.client.failed = !outcome.as_ref().is_ok_and(|outcome| outcome.failed.is_none());
         match (&outcome, unmarked) {

@@ -17,7 +17,7 @@ use super::backend::Backend;
 use super::error::Error;
 use super::routing::commits::Effect;
 use super::routing::exchange::Failure;
-use super::routing::places::Errand;
+use super::routing::places::CommandContext;
 use super::session::client::Client;
 use super::session::state::State;
 use super::session::{Session, Stopped};
@@ -39,14 +39,14 @@ impl Session {
         }
         let sql = Bytes::copy_from_slice(command.payload().get(1..).unwrap_or_default());
         let verdict = self.judge(&sql, ReadOptions::default())?;
-        let errand = Errand::new(Expected::Prepared);
-        let done = self.in_read_only_transaction(command, &errand, &verdict.place, &verdict.wish);
+        let context = CommandContext::new(Expected::Prepared);
+        let done = self.in_read_only_transaction(command, &context, &verdict.place, &verdict.wish);
         let outcome = match (done.await?, verdict.place) {
             (Some(outcome), _) => outcome,
-            (_, Place::Read) => self.at_reader(command, &errand, &verdict.wish).await?,
-            (_, Place::Last) => self.at_last(command, &errand).await?,
+            (_, Place::Read) => self.at_reader(command, &context, &verdict.wish).await?,
+            (_, Place::Last) => self.at_last(command, &context).await?,
             (_, Place::Own(_)) => return Err(Error::NotPrepared.into()),
-            _ => self.at_home(command, &errand).await?,
+            _ => self.at_home(command, &context).await?,
         };
         if let (Some((id, parameters)), Some(number)) = (outcome.prepared, self.last_number()) {
             self.statements.add_in(self.state.parse_context(), sql, parameters, (number, id));
@@ -85,9 +85,14 @@ impl Session {
         let verdict = self.judge_free(&sql, said?).await?;
         let has_cursor = execution.has_cursor;
         let (statement, execution) = (Some(id), Some(execution));
-        let errand = Errand { statement, execution, only_at, ..Errand::new(Expected::Results) };
-        let errand = errand.judged(&verdict.place);
-        let done = self.in_read_only_transaction(command, &errand, &verdict.place, &verdict.wish);
+        let context = CommandContext {
+            statement,
+            execution,
+            only_at,
+            ..CommandContext::new(Expected::Results)
+        };
+        let context = context.judged(&verdict.place);
+        let done = self.in_read_only_transaction(command, &context, &verdict.place, &verdict.wish);
         if done.await?.is_some() {
             return Ok(());
         }
@@ -95,16 +100,16 @@ impl Session {
         let bound = has_cursor || sent_ahead || !command.held;
         match verdict.place {
             Place::Read if !bound && !local => {
-                self.at_reader(command, &errand, &verdict.wish).await?;
+                self.at_reader(command, &context, &verdict.wish).await?;
             }
             Place::Last if !sent_ahead && command.held => {
-                let outcome = self.at_last(command, &errand).await?;
-                self.note_cursor(&errand, &outcome);
+                let outcome = self.at_last(command, &context).await?;
+                self.note_cursor(&context, &outcome);
             }
             place => {
-                let changes = self.changes_of_execution(command, &errand, &place)?;
-                self.fresh_at_home(&errand, &verdict.wish).await?;
-                let outcome = self.at_home(command, &errand).await?;
+                let changes = self.changes_of_execution(command, &context, &place)?;
+                self.fresh_at_home(&context, &verdict.wish).await?;
+                let outcome = self.at_home(command, &context).await?;
                 self.record(changes, &outcome).await;
                 if sent_ahead && outcome.failed == Some(WRONG_ARGUMENTS) {
                     // The server repeats its refusal of long data until the statement is reset.
@@ -120,11 +125,15 @@ impl Session {
         let id = self.known(command, "mysqld_stmt_bulk_execute")?;
         self.statements.note_bulk(id, command.payload());
         let (statement, trace) = (Some(id), Trace::Unknown);
-        let errand =
-            Errand { statement, trace, effect: Effect::Writes, ..Errand::new(Expected::Results) };
+        let context = CommandContext {
+            statement,
+            trace,
+            effect: Effect::Writes,
+            ..CommandContext::new(Expected::Results)
+        };
         let place = Place::Source { why: Why::Write, trace };
-        let changes = self.changes_of_execution(command, &errand, &place)?;
-        let outcome = self.at_home(command, &errand).await?;
+        let changes = self.changes_of_execution(command, &context, &place)?;
+        let outcome = self.at_home(command, &context).await?;
         self.record(changes, &outcome).await;
         Ok(())
     }
@@ -146,12 +155,12 @@ impl Session {
         let Some(target) = self.go_home_silently().await? else { return Ok(false) };
         let statement = self.statements.get(id, "")?;
         let only_at = statement.at.filter(|_| statement.has_long_data);
-        let errand = Errand { only_at, ..Errand::new(Expected::One) };
+        let context = CommandContext { only_at, ..CommandContext::new(Expected::One) };
         let server = self.backends.iter_mut().find(|backend| backend.target == target);
         let server = server.ok_or(Stopped::Gone)?;
         let session = (&self.state, &self.client);
         let prepared =
-            of_statement(server, &mut self.statements, session, id, command, &errand).await;
+            of_statement(server, &mut self.statements, session, id, command, &context).await;
         if let Err(Failure::NotRun(_)) = prepared {
             self.forget(&target);
             return Ok(false);
@@ -172,11 +181,12 @@ impl Session {
         self.require_cursor(command)?;
         let id = self.known(command, "mysqld_stmt_fetch")?;
         let only_at = self.statements.get(id, "mysqld_stmt_fetch")?.at;
-        let errand = Errand { statement: Some(id), only_at, ..Errand::new(Expected::Rows) };
-        if Box::pin(self.at_cursor(command, &errand, false)).await? {
+        let context =
+            CommandContext { statement: Some(id), only_at, ..CommandContext::new(Expected::Rows) };
+        if Box::pin(self.at_cursor(command, &context, false)).await? {
             return Ok(());
         }
-        self.at_home(command, &errand).await.map(drop)
+        self.at_home(command, &context).await.map(drop)
     }
 
     /// `COM_STMT_RESET`: forgets a cursor and what was sent ahead, where that is.
@@ -189,11 +199,17 @@ impl Session {
         if there
             .is_some_and(|there| self.home.as_ref().is_some_and(|(home, _)| there.target == *home))
         {
-            let errand = Errand { statement: Some(id), ..Errand::new(Expected::One) };
-            return self.at_home(command, &errand).await.map(drop);
+            let context =
+                CommandContext { statement: Some(id), ..CommandContext::new(Expected::One) };
+            return self.at_home(command, &context).await.map(drop);
         }
-        let errand = Errand { statement: Some(id), only_at: at, ..Errand::new(Expected::One) };
-        if self.read_only.has_cursor(id) && Box::pin(self.at_cursor(command, &errand, true)).await?
+        let context = CommandContext {
+            statement: Some(id),
+            only_at: at,
+            ..CommandContext::new(Expected::One)
+        };
+        if self.read_only.has_cursor(id)
+            && Box::pin(self.at_cursor(command, &context, true)).await?
         {
             return Ok(());
         }
@@ -261,11 +277,11 @@ pub(super) async fn of_statement(
     session: (&State, &Client),
     id: u32,
     command: &mut Command,
-    errand: &Errand,
+    context: &CommandContext,
 ) -> Result<Command, Failure> {
     let gone = || Failure::Unprepared(unknown_statement());
     let statement = statements.get(id, "").map_err(|_| gone())?;
-    if errand.only_at.is_some_and(|number| number != server.number) {
+    if context.only_at.is_some_and(|number| number != server.number) {
         return Err(gone());
     }
     let moved = statement.at != Some(server.number);
@@ -278,7 +294,7 @@ pub(super) async fn of_statement(
         }
     };
     statement.at = Some(server.number);
-    let payload = match &errand.execution {
+    let payload = match &context.execution {
         Some(execution) => statement.execute(command.payload(), execution, there),
         None => {
             let mut payload = match command.payload() {

@@ -5,7 +5,7 @@ use plimsoll_mysql::protocol::server::command::{
 };
 use tokio::time::Instant;
 
-use super::places::Errand;
+use super::places::CommandContext;
 use crate::fleet::{Intent, Permit, Target};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
@@ -20,11 +20,15 @@ pub struct Admission {
 }
 
 impl Session {
-    pub(in crate::mysql) fn impact(&mut self, command: &Command, errand: &Errand) -> Impact {
+    pub(in crate::mysql) fn impact(
+        &mut self,
+        command: &Command,
+        context: &CommandContext,
+    ) -> Impact {
         match command.payload().first().copied() {
             Some(QUERY) if !command.held => Impact::WRITES,
             Some(QUERY | STMT_EXECUTE) => {
-                self.sql(command, errand, Impact::of).unwrap_or(Impact::WRITES)
+                self.sql(command, context, Impact::of).unwrap_or(Impact::WRITES)
             }
             Some(REFRESH | STMT_BULK_EXECUTE) => Impact::WRITES,
             _ => Impact::default(),
@@ -36,16 +40,16 @@ impl Session {
         &mut self,
         target: &Target,
         command: &Command,
-        errand: &Errand,
+        context: &CommandContext,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        let impact = self.impact(command, errand);
+        let impact = self.impact(command, context);
         if impact.writes && self.client.guard.unreported {
             Box::pin(self.check_log_bin()).await?;
         }
         let in_transaction = self.facts.transaction != Transaction::None;
         let server_refuses = self.facts.transaction == Transaction::ReadOnly
-            && self.sql(command, errand, stays_in_transaction) == Some(true);
+            && self.sql(command, context, stays_in_transaction) == Some(true);
         let writes =
             impact.writes && !server_refuses || impact.boundary && self.admission.has_written;
         if !writes && (in_transaction || impact == Impact::default()) {
@@ -69,11 +73,15 @@ impl Session {
     }
 
     /// Whether the command has left nothing behind if its connection is lost.
-    pub(in crate::mysql) fn is_repeatable(&mut self, command: &Command, errand: &Errand) -> bool {
+    pub(in crate::mysql) fn is_repeatable(
+        &mut self,
+        command: &Command,
+        context: &CommandContext,
+    ) -> bool {
         if self.facts.transaction != Transaction::None || !command.held {
             return false;
         }
-        let impact = self.impact(command, errand);
+        let impact = self.impact(command, context);
         // Without autocommit, whatever a view has written is rolled back.
         impact.is_repeatable() || !self.facts.autocommit && !impact.writes && !impact.boundary
     }

@@ -39,7 +39,7 @@ const UNKNOWN_DATABASE: u16 = 1049;
 
 /// What a command is for.
 #[derive(Debug, Clone, Copy)]
-pub struct Errand {
+pub struct CommandContext {
     pub expected: Expected,
     /// A prepared statement's id, as the client knows it: each server has its own.
     pub statement: Option<u32>,
@@ -54,11 +54,11 @@ pub struct Errand {
     pub effect: Effect,
 }
 
-impl Errand {
+impl CommandContext {
     /// Of a command that says all by itself.
-    pub fn new(expected: Expected) -> Errand {
+    pub fn new(expected: Expected) -> CommandContext {
         let (statement, execution, only_at) = (None, None, None);
-        Errand {
+        CommandContext {
             expected,
             statement,
             execution,
@@ -70,13 +70,13 @@ impl Errand {
     }
 
     /// With what is known of its SQL.
-    pub fn judged(self, place: &Place) -> Errand {
+    pub fn judged(self, place: &Place) -> CommandContext {
         let effect = Effect::of(place);
         match place {
             Place::Source { why, trace } => {
-                Errand { trace: *trace, may_write: why.may_write(), effect, ..self }
+                CommandContext { trace: *trace, may_write: why.may_write(), effect, ..self }
             }
-            _ => Errand { effect, ..self },
+            _ => CommandContext { effect, ..self },
         }
     }
 }
@@ -86,7 +86,7 @@ impl Session {
     pub(in crate::mysql) async fn at_home(
         &mut self,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
     ) -> Result<Outcome, Stopped> {
         self.join_source().await?;
         let (mut deadline, mut lost) = (self.deadline(&ReadOptions::default()), 0);
@@ -94,16 +94,16 @@ impl Session {
             self.release_permit();
             let target = self.go_home(deadline).await?;
             let bound = self.facts.transaction != Transaction::None;
-            if !self.admit(&target, command, errand, deadline).await? {
+            if !self.admit(&target, command, context, deadline).await? {
                 if bound {
                     return Err(self.abandon_transaction(&target).await);
                 }
                 continue;
             }
             let server = target.name.to_string();
-            match self.give(&target, command, errand).await {
+            match self.give(&target, command, context).await {
                 Ok(outcome) => {
-                    return Ok(self.answered_at_home(&target, errand, outcome).await);
+                    return Ok(self.answered_at_home(&target, context, outcome).await);
                 }
                 Err(Failure::Client) => return Err(Stopped::Gone),
                 Err(Failure::Refused(stop)) => {
@@ -113,19 +113,20 @@ impl Session {
                     let next = elsewhere || stop.is_closed();
                     let again = !bound && command.held && next && Instant::now() < deadline;
                     // Of many rows of parameters some may be committed.
-                    let once = errand.statement.is_none() || errand.execution.is_some();
-                    if again && once && self.sql(command, errand, is_refused_whole) != Some(false) {
+                    let once = context.statement.is_none() || context.execution.is_some();
+                    if again && once && self.sql(command, context, is_refused_whole) != Some(false)
+                    {
                         if !elsewhere {
                             sleep(PAUSE).await;
                         }
                         continue;
                     }
                     // Unlike a procedure, a bulk execution commits nothing within a transaction.
-                    if bound && stop.is_closed() && (errand.trace != Trace::Unknown || !once) {
+                    if bound && stop.is_closed() && (context.trace != Trace::Unknown || !once) {
                         return Err(self.abandon_transaction(&target).await);
                     }
                     let outcome = self.pass_refusal(&stop);
-                    return Ok(self.answered_at_home(&target, errand, outcome).await);
+                    return Ok(self.answered_at_home(&target, context, outcome).await);
                 }
                 Err(Failure::Unprepared(source)) => {
                     return Err(Error::Server { server, source }.into());
@@ -141,8 +142,8 @@ impl Session {
                     // What else was lost is told when it is looked for.
                     self.forget(&target);
                     lost += 1;
-                    if !(silent && lost < ATTEMPTS && self.is_repeatable(command, errand)) {
-                        return Err(self.lost_at_home(&target, command, errand, next));
+                    if !(silent && lost < ATTEMPTS && self.is_repeatable(command, context)) {
+                        return Err(self.lost_at_home(&target, command, context, next));
                     }
                     deadline = self.deadline(&ReadOptions::default());
                 }
@@ -163,14 +164,14 @@ impl Session {
         &mut self,
         target: &Target,
         command: &Command,
-        errand: &Errand,
+        context: &CommandContext,
         next: Option<u8>,
     ) -> Stopped {
         let open = self.facts.transaction != Transaction::None || !self.facts.autocommit;
         let undone = open
             && command.held
-            && (self.sql(command, errand, stays_in_transaction) == Some(true)
-                || self.impact(command, errand) == Impact::default());
+            && (self.sql(command, context, stays_in_transaction) == Some(true)
+                || self.impact(command, context) == Impact::default());
         self.end_transaction();
         let server = target.name.to_string();
         if next.is_none() {
@@ -188,22 +189,22 @@ impl Session {
     async fn answered_at_home(
         &mut self,
         target: &Target,
-        errand: &Errand,
+        context: &CommandContext,
         mut outcome: Outcome,
     ) -> Outcome {
         // A deadlock ends the transaction, a duplicate key does not. A CALL may have begun one, and so has any
         // statement without autocommit.
-        let open = errand.trace >= Trace::Unknown
+        let open = context.trace >= Trace::Unknown
             || self.facts.transaction != Transaction::None
             || !self.facts.autocommit;
         if outcome.failed.is_some() && open {
             self.ask_what_changed(target, &mut outcome).await;
             self.client.guard.unreported |=
-                errand.trace >= Trace::Unknown && self.facts.flavor == Flavor::Mariadb;
+                context.trace >= Trace::Unknown && self.facts.flavor == Flavor::Mariadb;
         }
         self.reads.saw_at_source(self.shared.fleet.saw(target));
         self.client.guard.bypassed |= self.client.guard.is_bypassed(&outcome.variables);
-        self.absorb(target, errand, &outcome);
+        self.absorb(target, context, &outcome);
         outcome
     }
 
@@ -295,17 +296,17 @@ impl Session {
     pub(in crate::mysql) async fn at_last(
         &mut self,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
     ) -> Result<Outcome, Stopped> {
         self.restore_last().await;
         let home = self.home.as_ref().map(|(home, _)| home);
         let last = self.last.clone().filter(|last| Some(last) != home);
         let Some(target) = last.filter(|last| self.is_alive(last)) else {
-            return self.at_home(command, errand).await;
+            return self.at_home(command, context).await;
         };
-        match self.give(&target, command, errand).await {
+        match self.give(&target, command, context).await {
             Ok(outcome) => {
-                self.absorb(&target, errand, &outcome);
+                self.absorb(&target, context, &outcome);
                 Ok(outcome)
             }
             Err(Failure::Client) => Err(Stopped::Gone),
@@ -327,15 +328,15 @@ impl Session {
     pub(in crate::mysql) async fn anywhere(
         &mut self,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
     ) -> Result<Outcome, Stopped> {
         if self.home.is_some() || self.facts.pinned {
-            return self.at_home(command, errand).await;
+            return self.at_home(command, context).await;
         }
         // A setting reads no data. Drivers send several at login, which must not need the quorum.
         let level = (self.reads.level() == Level::Strong).then_some(Level::Session);
         let wish = ReadOptions { level, ..ReadOptions::default() };
-        self.at_reader(command, errand, &wish).await
+        self.at_reader(command, context, &wish).await
     }
 
     pub(in crate::mysql) fn pass_refusal(
@@ -347,7 +348,12 @@ impl Session {
     }
 
     /// Notes what an answer says about the session.
-    pub(in crate::mysql) fn absorb(&mut self, target: &Target, errand: &Errand, outcome: &Outcome) {
+    pub(in crate::mysql) fn absorb(
+        &mut self,
+        target: &Target,
+        context: &CommandContext,
+        outcome: &Outcome,
+    ) {
         self.last = Some(target.clone());
         if let Some(status) = outcome.status {
             self.status = status.lasting();
@@ -372,7 +378,7 @@ impl Session {
         }
         match &outcome.gtid {
             // A CALL may have read behind its last write.
-            Some(gtid) if outcome.gtid_before_end || errand.trace >= Trace::Unknown => {
+            Some(gtid) if outcome.gtid_before_end || context.trace >= Trace::Unknown => {
                 self.reads.wrote(gtid.clone(), target.clone());
             }
             Some(gtid) => self.reads.wrote_last(gtid.clone(), target.clone()),
@@ -394,15 +400,15 @@ impl Session {
         &mut self,
         target: &Target,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
     ) -> Result<Outcome, Failure> {
         let needed = self.needed_source();
         let at_home = self.home.as_ref().is_some_and(|(home, _)| home == target);
         // SET @id = next_id() may write, too.
-        let waits = errand.may_write
-            || errand.trace != Trace::None
-            || at_home && needed.is_none() && self.impact(command, errand).is_repeatable();
-        let login_ids = if at_home { self.login_ids(target, command, errand) } else { None };
+        let waits = context.may_write
+            || context.trace != Trace::None
+            || at_home && needed.is_none() && self.impact(command, context).is_repeatable();
+        let login_ids = if at_home { self.login_ids(target, command, context) } else { None };
         let (server, idle_source) = pick(&mut self.backends, target, needed);
         let Some(server) = server else {
             let source = protocol::Error::Closed { during: "connecting" };
@@ -410,23 +416,23 @@ impl Session {
         };
         let (client, new_id) = (&mut self.client, self.statements.next_id());
         let source = (at_home && waits).then_some((&self.shared.fleet, target));
-        let mut own = match errand.statement {
+        let mut own = match context.statement {
             Some(id) => {
                 let session = (&self.state, &*client);
                 Some(
-                    of_statement(server, &mut self.statements, session, id, command, errand)
+                    of_statement(server, &mut self.statements, session, id, command, context)
                         .await?,
                 )
             }
             None => None,
         };
-        let effect = at_home.then_some(errand.effect);
+        let effect = at_home.then_some(context.effect);
         let in_transaction = self.facts.transaction != Transaction::None;
         let exchange = Exchange {
             committed_before: effect.and_then(|_| client.fleet.committed_up_to()),
             client,
             server,
-            expected: errand.expected,
+            expected: context.expected,
             new_id,
             source,
             effect,

@@ -6,7 +6,7 @@ use plimsoll_mysql::protocol::server::command::Command;
 use plimsoll_node::cluster::ErrorClass;
 
 use super::exchange::{Failure, Outcome};
-use super::places::{Errand, is_refusal};
+use super::places::{CommandContext, is_refusal};
 use crate::fleet::{Need, Reading, Target};
 use crate::level::ReadOptions;
 use crate::mysql::error::Error;
@@ -21,43 +21,43 @@ impl Session {
     pub(in crate::mysql) async fn at_reader(
         &mut self,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
         wish: &ReadOptions,
     ) -> Result<Outcome, Stopped> {
         if self.read_only.connection().is_some() {
             // A setting within a read-only transaction.
-            return self.at_home(command, errand).await;
+            return self.at_home(command, context).await;
         }
         let mut deadline = self.deadline(wish);
         let fleet = self.shared.fleet.clone();
         let killable = self.interruptible();
         let required = self.reads.requirement(wish, &fleet, &mut deadline);
         let Some(required) = killable.wait(required).await?? else {
-            return self.at_home(command, errand).await;
+            return self.at_home(command, context).await;
         };
         let shows_all = required.need == Need::Strong || self.reads.shows_all(wish);
         let mut lost = 0;
         loop {
             let Some(reading) = killable.wait(fleet.route(&required, deadline)).await?? else {
-                return self.at_home(command, errand).await;
+                return self.at_home(command, context).await;
             };
             let target = reading.target.clone();
             let failed = |source| Error::Server { server: target.name.to_string(), source }.into();
-            if let Some(hidden) = self.hidden_at(&reading, command, errand).await {
+            if let Some(hidden) = self.hidden_at(&reading, command, context).await {
                 drop(reading);
-                return Box::pin(self.read_views_at_home(hidden, command, errand, wish)).await;
+                return Box::pin(self.read_views_at_home(hidden, command, context, wish)).await;
             }
             self.leave_former_source(&reading).await?;
             // Also at the source, until the session writes: then what is lost can be read again.
             let to_read = !reading.source || self.home.is_none();
             if !to_read && fleet.is_paused(&target) {
                 // A view may call a function that writes.
-                return self.at_home(command, errand).await;
+                return self.at_home(command, context).await;
             }
             if let Err(error) = self.connect(&target, to_read).await {
                 if is_refusal(&error) || error.class() == ErrorClass::Fatal {
                     // It may not know the database or the account yet.
-                    return self.at_home(command, errand).await;
+                    return self.at_home(command, context).await;
                 }
                 if is_outage(&error) {
                     reading.failed();
@@ -66,16 +66,16 @@ impl Session {
                 lost += 1;
                 if lost < ATTEMPTS { continue } else { return Err(failed(error)) }
             }
-            match self.give(&target, command, errand).await {
+            match self.give(&target, command, context).await {
                 Ok(outcome) => {
                     self.reads.saw(reading.seen(), shows_all);
-                    self.absorb(&target, errand, &outcome);
+                    self.absorb(&target, context, &outcome);
                     return Ok(outcome);
                 }
                 Err(Failure::Client) => return Err(Stopped::Gone),
                 // It writes after all, or needs what is not there yet.
                 Err(Failure::Refused(_) | Failure::Unprepared(_)) => {
-                    return self.at_home(command, errand).await;
+                    return self.at_home(command, context).await;
                 }
                 Err(Failure::NotRun(source)) => {
                     self.forget(&target);
@@ -85,7 +85,7 @@ impl Session {
                     }
                 }
                 Err(Failure::Lost { next, silent }) => {
-                    let harmless = self.wrote_nothing(&target, command, errand);
+                    let harmless = self.wrote_nothing(&target, command, context);
                     self.forget(&target);
                     lost += 1;
                     if silent && harmless && command.held && lost < ATTEMPTS {
@@ -116,10 +116,15 @@ impl Session {
     }
 
     /// Whether a read that was lost there has certainly changed nothing.
-    fn wrote_nothing(&mut self, target: &Target, command: &Command, errand: &Errand) -> bool {
+    fn wrote_nothing(
+        &mut self,
+        target: &Target,
+        command: &Command,
+        context: &CommandContext,
+    ) -> bool {
         self.backend(target).is_some_and(|backend| backend.read_only)
-            || errand.expected == Expected::Prepared
-            || self.sql(command, errand, cannot_write) == Some(true)
+            || context.expected == Expected::Prepared
+            || self.sql(command, context, cannot_write) == Some(true)
     }
 }
 

@@ -4,7 +4,7 @@ use plimsoll_mysql::protocol::server::answer::Expected;
 use plimsoll_mysql::protocol::server::command::Command;
 
 use super::exchange::Outcome;
-use super::places::Errand;
+use super::places::CommandContext;
 use crate::fleet::{Reading, Target};
 use crate::level::ReadOptions;
 use crate::mysql::session::{Session, Stopped};
@@ -17,15 +17,15 @@ impl Session {
         &mut self,
         reading: &Reading,
         command: &Command,
-        errand: &Errand,
+        context: &CommandContext,
     ) -> Option<Hidden> {
         if !reading.source {
-            return self.hidden_by_views(&reading.target, command, errand).await;
+            return self.hidden_by_views(&reading.target, command, context).await;
         }
         // A new source gets `LAST_INSERT_ID()` only when the session moves there.
         let has_moved = self.home.as_ref().is_some_and(|(home, _)| *home != reading.target);
-        let may_ask = errand.expected == Expected::Results && self.last_insert_id.is_some();
-        (has_moved && may_ask && self.sql(command, errand, cannot_write) == Some(false))
+        let may_ask = context.expected == Expected::Results && self.last_insert_id.is_some();
+        (has_moved && may_ask && self.sql(command, context, cannot_write) == Some(false))
             .then_some(Hidden::UNKNOWN)
     }
 
@@ -34,19 +34,19 @@ impl Session {
         &mut self,
         replica: &Target,
         command: &Command,
-        errand: &Errand,
+        context: &CommandContext,
     ) -> Option<Hidden> {
-        if errand.expected != Expected::Results {
+        if context.expected != Expected::Results {
             return None;
         }
         let views = self.shared.fleet.views(replica, self.facts.flavor).await;
         if views.as_ref().is_some_and(|views| views.is_empty())
-            || self.sql(command, errand, cannot_write) != Some(false)
+            || self.sql(command, context, cannot_write) != Some(false)
         {
             return None;
         }
         let Some(views) = views else { return Some(Hidden::UNKNOWN) };
-        self.sql(command, errand, |sql, facts| views.named_in(sql, facts))?
+        self.sql(command, context, |sql, facts| views.named_in(sql, facts))?
     }
 
     /// Runs such a read at the source, as if it had the views' definitions in its text.
@@ -54,16 +54,16 @@ impl Session {
         &mut self,
         hidden: Hidden,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
         wish: &ReadOptions,
     ) -> Result<Outcome, Stopped> {
         let place = hidden.place();
-        let changes = match errand.statement {
-            Some(_) => self.changes_of_execution(command, errand, &place)?,
+        let changes = match context.statement {
+            Some(_) => self.changes_of_execution(command, context, &place)?,
             None => self.changes_of_query(command, &place)?,
         };
-        self.fresh_at_home(&Errand { may_write: false, ..*errand }, wish).await?;
-        let outcome = self.at_home(command, &errand.judged(&place)).await?;
+        self.fresh_at_home(&CommandContext { may_write: false, ..*context }, wish).await?;
+        let outcome = self.at_home(command, &context.judged(&place)).await?;
         self.record(changes, &outcome).await;
         Ok(outcome)
     }

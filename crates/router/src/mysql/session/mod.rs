@@ -32,7 +32,7 @@ use super::backend::Backend;
 use super::error::Error;
 use super::prepared::statements::{ConnectionNumber, Statements};
 use super::routing::admission::Admission;
-use super::routing::places::Errand;
+use super::routing::places::CommandContext;
 use super::routing::read_only::ReadOnly;
 use super::routing::reads::Reads;
 use crate::fleet::{Need, Target, Unserved};
@@ -257,7 +257,7 @@ impl Session {
 
     /// Something that only the source can say, and that changes nothing in the session.
     async fn pass(&mut self, command: &mut Command, expected: Expected) -> Result<(), Stopped> {
-        self.at_home(command, &Errand::new(expected)).await.map(drop)
+        self.at_home(command, &CommandContext::new(expected)).await.map(drop)
     }
 
     /// What becomes of some SQL, with what its attributes wish.
@@ -286,21 +286,21 @@ impl Session {
             let place = Place::Source { why: Why::Unclear, trace: Trace::Unknown };
             Verdict { place, wish: ReadOptions::default() }
         };
-        let errand = Errand::new(Expected::Results).judged(&place);
-        if self.in_read_only_transaction(command, &errand, &place, &wish).await?.is_some() {
+        let context = CommandContext::new(Expected::Results).judged(&place);
+        if self.in_read_only_transaction(command, &context, &place, &wish).await?.is_some() {
             return Ok(());
         }
         match place {
-            Place::Read => drop(self.at_reader(command, &errand, &wish).await?),
-            Place::Last => drop(self.at_last(command, &errand).await?),
+            Place::Read => drop(self.at_reader(command, &context, &wish).await?),
+            Place::Last => drop(self.at_last(command, &context).await?),
             Place::Source { .. } | Place::Begin { .. } | Place::End => {
                 let changes = self.changes_of_query(command, &place)?;
-                self.fresh_at_home(&errand, &wish).await?;
-                let outcome = self.at_home(command, &errand).await?;
+                self.fresh_at_home(&context, &wish).await?;
+                let outcome = self.at_home(command, &context).await?;
                 self.record(changes, &outcome).await;
             }
             Place::Settings(_) => Box::pin(self.set(command, place)).await?,
-            Place::Use(name) => self.use_database(command, &errand, &name).await?,
+            Place::Use(name) => self.use_database(command, &context, &name).await?,
             Place::Own(own) => self.answer(command, own).await?,
         }
         Ok(())
@@ -309,10 +309,10 @@ impl Session {
     /// Waits until the source shows what a read wishes that runs there. In a transaction it sees what that does.
     pub(super) async fn fresh_at_home(
         &mut self,
-        errand: &Errand,
+        context: &CommandContext,
         wish: &ReadOptions,
     ) -> Result<(), Stopped> {
-        if errand.may_write || self.facts.transaction != Transaction::None {
+        if context.may_write || self.facts.transaction != Transaction::None {
             return Ok(());
         }
         let fleet = &self.shared.fleet;
@@ -342,10 +342,10 @@ impl Session {
     pub(super) fn sql<T>(
         &mut self,
         command: &Command,
-        errand: &Errand,
+        context: &CommandContext,
         is: impl FnOnce(&[u8], &Facts) -> T,
     ) -> Option<T> {
-        if let Some(id) = errand.statement {
+        if let Some(id) = context.statement {
             return self.statements.get(id, "").ok().map(|known| is(&known.sql, &self.facts));
         }
         let (_, payload) =
@@ -355,16 +355,16 @@ impl Session {
 
     async fn init_db(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let name = command.payload().get(1..).unwrap_or_default().to_vec();
-        self.use_database(command, &Errand::new(Expected::One), &name).await
+        self.use_database(command, &CommandContext::new(Expected::One), &name).await
     }
 
     async fn use_database(
         &mut self,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
         name: &[u8],
     ) -> Result<(), Stopped> {
-        let outcome = self.anywhere(command, errand).await?;
+        let outcome = self.anywhere(command, context).await?;
         // Mostly the server has said so, and it is known already.
         if outcome.failed.is_none() && self.state.database() != Some(name) {
             self.set_database(name);
@@ -381,7 +381,7 @@ impl Session {
     async fn set_option(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let option = command.payload().get(1..3).and_then(|option| option.try_into().ok());
         let option: [u8; 2] = option.ok_or(Error::Malformed { what: "COM_SET_OPTION" })?;
-        if self.anywhere(command, &Errand::new(Expected::One)).await?.failed.is_none() {
+        if self.anywhere(command, &CommandContext::new(Expected::One)).await?.failed.is_none() {
             self.state.set_option(option);
             if let Some(backend) = self.last_backend() {
                 backend.counts.sets += 1;

@@ -11,7 +11,7 @@ use super::{Session, Stopped};
 use crate::mysql::error::Error;
 use crate::mysql::prepared::parameters::Value;
 use crate::mysql::routing::exchange::{Outcome, PACKET_TOO_LARGE};
-use crate::mysql::routing::places::Errand;
+use crate::mysql::routing::places::CommandContext;
 use crate::statement::changes::{
     Change, Changes, Context, Resource, StoredCode, changes, may_create_state,
 };
@@ -41,10 +41,10 @@ impl Session {
     pub(in crate::mysql) fn changes_of_execution(
         &mut self,
         command: &Command,
-        errand: &Errand,
+        context: &CommandContext,
         place: &Place,
     ) -> Result<Option<Changes>, Error> {
-        let id = errand.statement.unwrap_or_default();
+        let id = context.statement.unwrap_or_default();
         let sql = self.statements.get(id, "mysqld_stmt_execute")?.sql.clone();
         if !self.needs_reading(&sql, place) {
             return Ok(None);
@@ -55,7 +55,7 @@ impl Session {
             facts.told("sql_mode", mode);
         }
         // Long data is not in the packet.
-        let execution = errand.execution.filter(|_| command.held && errand.only_at.is_none());
+        let execution = context.execution.filter(|_| command.held && context.only_at.is_none());
         let values = execution.map(|one| statement.values(command.payload(), &one, attributes));
         let values = values.unwrap_or_default();
         let parameters: Vec<Option<&[u8]>> = values.iter().map(text).collect();
@@ -81,10 +81,11 @@ impl Session {
             let sql = [b"SET ", all.join(&b", "[..]).as_slice()].concat();
             Command::of(&query(&sql, self.client.has_attributes()))
         });
-        let (command, errand) = (own.as_mut().unwrap_or(command), Errand::new(Expected::Results));
+        let (command, context) =
+            (own.as_mut().unwrap_or(command), CommandContext::new(Expected::Results));
         let outcome = match anywhere {
-            true => self.anywhere(command, &errand).await?,
-            false => self.at_home(command, &errand).await?,
+            true => self.anywhere(command, &context).await?,
+            false => self.at_home(command, &context).await?,
         };
         self.record(Some(changes), &outcome).await;
         Ok(())

@@ -8,7 +8,7 @@ use crate::defaults::ISOLATION;
 use crate::level::ReadOptions;
 use crate::mysql::error::Error;
 use crate::mysql::routing::exchange::Outcome;
-use crate::mysql::routing::places::Errand;
+use crate::mysql::routing::places::CommandContext;
 use crate::mysql::routing::readers::is_outage;
 use crate::mysql::session::{Session, Stopped};
 use crate::statement::Transaction;
@@ -19,7 +19,7 @@ impl Session {
     pub(super) async fn begin_read_only(
         &mut self,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
         usage: Usage,
         wish: &ReadOptions,
     ) -> Result<Option<Outcome>, Stopped> {
@@ -55,12 +55,12 @@ impl Session {
         }
         if matches!(usage, Usage::Read { .. })
             && let Some(replica) = self.read_only.open.as_ref().map(|open| open.replica.clone())
-            && self.hidden_by_views(&replica, command, errand).await.is_some()
+            && self.hidden_by_views(&replica, command, context).await.is_some()
         {
             self.end_read_only(false).await;
             return Ok(None);
         }
-        match self.at_replica(command, errand, usage, wish).await {
+        match self.at_replica(command, context, usage, wish).await {
             Ok(Ok(outcome)) => {
                 // The source connection must not apply SET TRANSACTION to a later transaction.
                 if std::mem::take(&mut self.next_at_home)

@@ -5,7 +5,7 @@ use plimsoll_mysql::protocol::server::command::Command;
 use crate::mysql::error::Error;
 use crate::mysql::prepared::statements::ConnectionNumber;
 use crate::mysql::routing::exchange::{Failure, Outcome};
-use crate::mysql::routing::places::Errand;
+use crate::mysql::routing::places::CommandContext;
 use crate::mysql::session::{Session, Stopped};
 
 /// `SERVER_STATUS_LAST_ROW_SENT`
@@ -13,8 +13,8 @@ const LAST_ROW_SENT: u16 = 0x0080;
 
 impl Session {
     /// After a statement has run on a replica.
-    pub(in crate::mysql) fn note_cursor(&mut self, errand: &Errand, outcome: &Outcome) {
-        let (Some(id), Some(execution)) = (errand.statement, errand.execution) else { return };
+    pub(in crate::mysql) fn note_cursor(&mut self, context: &CommandContext, outcome: &Outcome) {
+        let (Some(id), Some(execution)) = (context.statement, context.execution) else { return };
         let (id, statements) = (self.statements.meant(id), &mut self.statements);
         self.read_only.cursors.retain(|known| *known != id && statements.get(*known, "").is_ok());
         if execution.has_cursor && outcome.failed.is_none() {
@@ -33,17 +33,17 @@ impl Session {
     pub(in crate::mysql) async fn at_cursor(
         &mut self,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
         closes: bool,
     ) -> Result<bool, Stopped> {
         let source = self.home.as_ref().map(|(_, number)| *number);
-        let there = self.backends.iter().find(|backend| Some(backend.number) == errand.only_at);
+        let there = self.backends.iter().find(|backend| Some(backend.number) == context.only_at);
         let Some(there) = there.filter(|there| Some(there.number) != source) else {
             return Ok(false);
         };
         let replica = there.target.clone();
         let server = replica.name.to_string();
-        let outcome = match self.give(&replica, command, errand).await {
+        let outcome = match self.give(&replica, command, context).await {
             Ok(outcome) => outcome,
             Err(Failure::Refused(stop)) => self.pass_refusal(&stop),
             Err(Failure::NotRun(source) | Failure::Unprepared(source)) => {
@@ -56,7 +56,7 @@ impl Session {
             Err(Failure::Client | Failure::Lost { .. }) => return Err(Stopped::Gone),
         };
         if closes || outcome.status.is_some_and(|status| status.0 & LAST_ROW_SENT != 0) {
-            self.read_only.cursors.retain(|id| Some(*id) != errand.statement);
+            self.read_only.cursors.retain(|id| Some(*id) != context.statement);
         }
         Ok(true)
     }

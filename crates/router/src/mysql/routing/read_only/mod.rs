@@ -16,7 +16,7 @@ use plimsoll_mysql::server::Flavor;
 use wal::Timestamp;
 
 use super::exchange::{Failure, Outcome};
-use super::places::Errand;
+use super::places::CommandContext;
 use crate::fleet::Target;
 use crate::level::ReadOptions;
 use crate::mysql::error::Error;
@@ -116,12 +116,12 @@ impl Session {
     pub(in crate::mysql) async fn in_read_only_transaction(
         &mut self,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
         place: &Place,
         wish: &ReadOptions,
     ) -> Result<Option<Outcome>, Stopped> {
         let may_begin = matches!(place, Place::Begin { .. })
-            || errand.trace == Trace::Next
+            || context.trace == Trace::Next
             || !self.facts.autocommit
                 && self.facts.transaction == Transaction::None
                 && (self.next_at_home || self.session_characteristics().read_only == Some(true));
@@ -129,32 +129,32 @@ impl Session {
             self.read_only.next = None;
             return Ok(None);
         }
-        Box::pin(self.route_read_only(command, errand, wish)).await
+        Box::pin(self.route_read_only(command, context, wish)).await
     }
 
     async fn route_read_only(
         &mut self,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
         wish: &ReadOptions,
     ) -> Result<Option<Outcome>, Stopped> {
-        let (usage, savepoint) = self.usage(command, errand);
+        let (usage, savepoint) = self.usage(command, context);
         self.read_only.was_manual = !self.facts.autocommit;
         if usage != Usage::Last && self.facts.transaction == Transaction::None {
             self.end_read_only(true).await;
         }
-        let prepares = errand.expected == Expected::Prepared;
+        let prepares = context.expected == Expected::Prepared;
         let Some(open) = &self.read_only.open else {
             return match prepares {
                 true => Ok(None),
-                false => self.begin_read_only(command, errand, usage, wish).await,
+                false => self.begin_read_only(command, context, usage, wish).await,
             };
         };
         let wish = wish.clone().or(open.wish.clone());
         let replica = open.replica.clone();
         let at_replica = match usage {
             Usage::Read { .. } if !self.may_read_at_replica(usage, &wish).await? => false,
-            Usage::Read { .. } => match self.hidden_by_views(&replica, command, errand).await {
+            Usage::Read { .. } => match self.hidden_by_views(&replica, command, context).await {
                 Some(hidden) => !self.move_or_fail(hidden.usage(), &wish).await?,
                 None => true,
             },
@@ -171,7 +171,7 @@ impl Session {
         if !at_replica {
             return Ok(None);
         }
-        let outcome = match self.at_replica(command, errand, usage, &wish).await? {
+        let outcome = match self.at_replica(command, context, usage, &wish).await? {
             Ok(outcome) => outcome,
             Err(next) => return self.replica_lost(usage, &wish, next).await.map(|()| None),
         };
@@ -192,17 +192,17 @@ impl Session {
     }
 
     /// What the command is to a read-only transaction, and its text if it is about a savepoint.
-    fn usage(&mut self, command: &Command, errand: &Errand) -> (Usage, Vec<u8>) {
+    fn usage(&mut self, command: &Command, context: &CommandContext) -> (Usage, Vec<u8>) {
         let (payload, mut facts) =
             (command.payload().get(1..).unwrap_or_default(), self.facts.clone());
-        let statement = errand.statement.and_then(|id| self.statements.get(id, "").ok());
+        let statement = context.statement.and_then(|id| self.statements.get(id, "").ok());
         let prepared = statement.map(|statement| {
             facts.local_database = statement.context.database.as_deref().is_some_and(is_local);
             statement.sql.clone()
         });
         let sql = match &prepared {
             Some(sql) => Some(&sql[..]),
-            None if errand.expected == Expected::Prepared => Some(payload),
+            None if context.expected == Expected::Prepared => Some(payload),
             None => self.attributes(payload).ok().map(|(_, sql)| sql),
         };
         let Some(sql) = sql.filter(|_| command.held) else {
@@ -215,7 +215,7 @@ impl Session {
             | Usage::Begin(_)
             | Usage::End
             | Usage::Savepoint
-                if errand.only_at.is_some() =>
+                if context.only_at.is_some() =>
             {
                 (Usage::SourceOnly, Vec::new())
             }
@@ -293,7 +293,7 @@ impl Session {
     async fn at_replica(
         &mut self,
         command: &mut Command,
-        errand: &Errand,
+        context: &CommandContext,
         usage: Usage,
         wish: &ReadOptions,
     ) -> Result<Result<Outcome, Option<u8>>, Stopped> {
@@ -306,7 +306,7 @@ impl Session {
             return Ok(Err(None));
         }
         let applied = self.shared.fleet.applied_at(&replica);
-        let mut outcome = match self.give(&replica, command, errand).await {
+        let mut outcome = match self.give(&replica, command, context).await {
             Ok(outcome) => outcome,
             Err(Failure::Refused(stop)) => self.pass_refusal(&stop),
             Err(Failure::Unprepared(source)) => {
@@ -320,7 +320,7 @@ impl Session {
             self.ask_what_changed(&replica, &mut outcome).await;
         }
         let reads = match usage {
-            Usage::Read { tables } => tables && errand.expected != Expected::Prepared,
+            Usage::Read { tables } => tables && context.expected != Expected::Prepared,
             Usage::Begin(begin) => begin.snapshot,
             _ => matches!(usage, Usage::Portable { .. }),
         };
@@ -332,11 +332,11 @@ impl Session {
                     matches!(usage, Usage::Begin(_)) && self.facts.flavor == Flavor::Mariadb;
             }
         }
-        if errand.trace >= Trace::Unknown && errand.expected != Expected::Prepared {
+        if context.trace >= Trace::Unknown && context.expected != Expected::Prepared {
             self.held.leave_variables(replica.name.to_string());
         }
-        self.note_cursor(errand, &outcome);
-        self.absorb(&replica, errand, &outcome);
+        self.note_cursor(context, &outcome);
+        self.absorb(&replica, context, &outcome);
         Ok(Ok(outcome))
     }
 

@@ -184,7 +184,7 @@ pub(super) struct Found {
 
 /// The cluster.
 #[derive(Debug)]
-pub(super) struct Picture {
+pub(super) struct Topology {
     pub cluster: Option<ClusterId>,
     /// The highest that anybody has named.
     pub epoch: Option<Epoch>,
@@ -204,12 +204,12 @@ pub(super) struct Picture {
     since: Instant,
 }
 
-impl Picture {
+impl Topology {
     /// Nothing is known yet.
-    pub fn new(coordinators: String, now: Instant) -> Picture {
+    pub fn new(coordinators: String, now: Instant) -> Topology {
         let (servers, shown) = (BTreeMap::new(), History::default());
         let given_up = Vec::new();
-        Picture {
+        Topology {
             cluster: None,
             epoch: None,
             given_up,
