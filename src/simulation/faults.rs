@@ -1,4 +1,4 @@
-//! What fails, and when it is mended: decided by the seed.
+//! What fails, and when it is repaired: decided by the seed.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) enum Fault {
     Power(usize),
     /// The agent, or the coordinator, is killed; what it wrote stays, and its server lives on.
     Process(usize),
-    /// Nothing gets from the one to the other or back, until it is mended: then all of it, as TCP sends it again.
+    /// Nothing gets from the one to the other or back, until it is repaired: then all of it, as TCP sends it again.
     Parted(usize, usize),
     /// The same from the one to the other only.
     OneWay(usize, usize),

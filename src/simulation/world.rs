@@ -32,7 +32,7 @@ const TICK: Duration = Duration::from_millis(5);
 const SHORT: (Duration, u64) = (Duration::from_millis(2500), 800);
 const LONG: (Duration, u64) = (Duration::from_secs(10), 2000);
 const LONG_ONE_IN: usize = 16;
-/// Then all is mended, and within so long everything must be in order.
+/// Then all is repaired, and within so long everything must be in order.
 const REST: Duration = Duration::from_secs(15);
 /// So many writes show that they return.
 const RETURNED: usize = 4;
@@ -96,7 +96,7 @@ pub(super) struct World {
     reads: StrongReads,
     random: Random,
     planted: Planted,
-    /// What is to be mended, and when.
+    /// What is to be repaired, and when.
     open: Vec<(Duration, Fault)>,
     faults: usize,
 }

@@ -23,7 +23,7 @@ use crate::write::folder::{self, FLUSHED, IDENTITY, Identity};
 use crate::write::recover::Checker;
 use crate::{
     ClusterId, Epoch, Error, Frame, FrameHeader, Incarnation, Log, LogOptions, LogReader, Lsn,
-    MAX_FRAME_RECORDS, Mender, Parcel, Record, Timestamp,
+    MAX_FRAME_RECORDS, Parcel, Record, Repairer, Timestamp,
 };
 
 pub use beside::{beginning, index};
@@ -223,7 +223,7 @@ impl Drop for Folder {
 fn read_folder(dir: &Path) {
     let verified = verify(dir);
     let records = LogReader::open(dir).and_then(|reader| all_records(&reader));
-    let damage = Mender::open(dir).and_then(|mender| mender.find(Lsn::FIRST));
+    let damage = Repairer::open(dir).and_then(|repairer| repairer.find(Lsn::FIRST));
     let opened = Log::open(dir, OPTIONS).map(|log| log.tail());
     let Ok(verified) = verified else { return };
     assert!(damage.expect("a log that verifies is looked through").is_none());

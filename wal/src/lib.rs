@@ -53,7 +53,7 @@ pub use read::verify::{Verified, verify, verify_on, verify_with};
 pub use write::log::{Log, LogOptions};
 pub use write::recompress::{Recompressed, Recompressor};
 pub use write::remove::{Removal, Remover};
-pub use write::repair::{Damage, Mended, Mender, Repair};
+pub use write::repair::{Damage, Repair, RepairedSegment, Repairer};
 
 /// The versions of the format that this build reads. It writes a later one only for a codec or a kind of
 /// record that needs it.

@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use self::postgres_source::Subject;
 use crate::apply;
-use crate::doctor::{self, Examined, Facts, Finding, Mend, Role, Verdict};
+use crate::doctor::{self, Examined, Facts, Finding, Fix, Role, Verdict};
 use crate::explain::{Code, Coded};
 use crate::server::{self, Session};
 use crate::setup::mysql::prepare::CHECKING;
@@ -199,7 +199,7 @@ fn conclude(args: &Args, found: &Reports) -> anyhow::Result<ExitCode> {
 }
 
 fn has_mend(finding: &Finding) -> bool {
-    finding.option.is_some() || matches!(finding.mend, Some(Mend::Run(_)))
+    finding.option.is_some() || matches!(finding.mend, Some(Fix::Run(_)))
 }
 
 async fn examine(args: &Args, configs: &[Config]) -> anyhow::Result<Reports> {

@@ -8,7 +8,7 @@ use plimsoll_mysql_backend::gtids;
 use serde::{Deserialize, Serialize};
 
 use super::late_address::AddedAddress;
-use crate::doctor::{Facts, Finding, Mend, Role, Verdict};
+use crate::doctor::{Facts, Finding, Fix, Role, Verdict};
 use crate::server::version::{is_mysql_5_7, numbers};
 use crate::server::{Flavor, Variables};
 
@@ -156,7 +156,7 @@ impl Plan {
         let blocks = finding.verdict == Verdict::Impossible
             || finding.verdict == Verdict::Wrong && BLOCKING.contains(&finding.topic);
         match &finding.mend {
-            Some(Mend::Run(statements)) => {
+            Some(Fix::Run(statements)) => {
                 self.reasons.push(finding.what.clone());
                 self.statements.extend(statements.iter().cloned());
                 if finding.option.is_none() {

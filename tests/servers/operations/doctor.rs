@@ -1,4 +1,4 @@
-//! What is wrong with a server is named and mended, and what lets COMMITs go is told at once.
+//! What is wrong with a server is named and repaired, and what lets COMMITs go is told at once.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -68,7 +68,7 @@ pub async fn ran(
     Ok((code, String::from_utf8(done.stdout).context(said.clone())?, said))
 }
 
-/// Every finding that is not good at one server: topic, verdict, and the sentence with its mend.
+/// Every finding that is not good at one server: topic, verdict, and the sentence with its repair.
 async fn found(play: &Playground, server: &str) -> Result<(i32, Vec<(String, String, String)>)> {
     let (code, text) = run(play, &[server], &["--json"]).await?;
     let report: Value = serde_json::from_str(&text).with_context(|| text.clone())?;

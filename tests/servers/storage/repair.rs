@@ -1,4 +1,4 @@
-//! A damaged log is mended from another member: by its own agent, and by `plimsoll log repair`.
+//! A damaged log is repaired from another member: by its own agent, and by `plimsoll log repair`.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -50,7 +50,7 @@ async fn mended(flavor: Flavor) -> Result<()> {
 
     one_that_nobody_has_holds_no_other_up(&play, &ledger).await?;
 
-    // A damaged header keeps the agent from starting: the verb mends it.
+    // A damaged header keeps the agent from starting: the verb repairs it.
     play.signal("s2-agent", Signal::Kill).await?;
     flip(&ours, 50)?;
     let said = repair(&play, "s2", "s3").await?;

@@ -49,7 +49,7 @@ pub enum Act {
     /// Writes every sealed segment anew, smaller.
     Recompress,
     /// Writes every segment anew, as if it was damaged.
-    Mend,
+    Fix,
     /// Removes the segments that hold none but so many first frames.
     Remove(usize),
 }
@@ -123,7 +123,7 @@ impl History {
                     recompressor.recompress(base, 3, |_| true).unwrap();
                 }
             }
-            Act::Mend => mend(&mut log),
+            Act::Fix => mend(&mut log),
             Act::Remove(count) => {
                 self.gone = count;
                 self.mark(flushed, self.frames.clone());
@@ -226,7 +226,7 @@ pub fn script() -> Vec<Act> {
 
 /// What is done to old segments, in several orders, with appends, adoptions and a restart between.
 pub fn upkeep() -> Vec<Act> {
-    use Act::{Append, Cut, Index, Mend, Recompress, Remove, Reopen, Start, Sync};
+    use Act::{Append, Cut, Fix, Index, Recompress, Remove, Reopen, Start, Sync};
     vec![
         Start,
         Append(300),
@@ -242,7 +242,7 @@ pub fn upkeep() -> Vec<Act> {
         Append(300),
         Sync,
         Append(500),
-        Mend,
+        Fix,
         Append(600),
         Remove(4),
         Append(610),
@@ -255,7 +255,7 @@ pub fn upkeep() -> Vec<Act> {
         Sync,
         Recompress,
         Index,
-        Mend,
+        Fix,
         Remove(11),
         Reopen,
         Append(40),

@@ -1,8 +1,8 @@
-//! The power goes in the middle of what is done to old segments: compressing them again, mending and
+//! The power goes in the middle of what is done to old segments: compressing them again, repairing and
 //! removing them.
 
 use crate::sim::SimDisk;
-use crate::{Codec, Disk, Frame, Log, Lsn, Mender, verify_on};
+use crate::{Codec, Disk, Frame, Log, Lsn, Repairer, verify_on};
 
 use super::check::{by_chance, check, is_same};
 use super::crash::{any_subset, each_step};
@@ -40,17 +40,17 @@ fn nothing_flushed_is_missing_whatever_was_done_to_old_segments() {
     });
 }
 
-/// Mends every segment that is damaged, from frames that are sound.
+/// Repairs every segment that is damaged, from frames that are sound.
 fn mend(disk: &SimDisk, sound: &[Frame]) -> usize {
-    let mender = Mender::open_on(&Disk::simulated(disk), dir()).unwrap();
+    let repairer = Repairer::open_on(&Disk::simulated(disk), dir()).unwrap();
     let mut mended = 0;
-    while let Some((damage, _)) = mender.find(Lsn::FIRST).unwrap() {
+    while let Some((damage, _)) = repairer.find(Lsn::FIRST).unwrap() {
         let (first, last) = damage.records();
         let mut repair = damage.begin().unwrap();
         for frame in sound.iter().filter(|frame| (first..=last).contains(&frame.last().lsn)) {
             repair.take(frame).unwrap();
         }
-        mender.publish(repair.finish().unwrap()).unwrap();
+        repairer.publish(repair.finish().unwrap()).unwrap();
         mended += 1;
     }
     mended

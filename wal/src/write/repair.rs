@@ -9,7 +9,7 @@
 //! place: the new file is fsynced and renamed over the old one. No network; whom to ask is its
 //! callers' to know.
 
-mod mender;
+mod repairer;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::segment::{FIRST_VERSION, LAST_VERSION, REWRITTEN_VERSION, Rewritten, 
 use crate::write::recover::Checker;
 use crate::{Error, Fault, Frame, Log, Lsn, index};
 
-pub use mender::Mender;
+pub use repairer::Repairer;
 
 /// What is moved at once.
 const MOVE_BYTES: u64 = 1 << 20;
@@ -128,7 +128,7 @@ impl Repair {
     ///
     /// # Errors
     /// [`Error::Refused`]: they do not lead to where they must; [`Error::Full`]; [`Error::Sync`].
-    pub fn finish(self) -> Result<Mended, Error> {
+    pub fn finish(self) -> Result<RepairedSegment, Error> {
         let Repair { mut damage, was, file, link, mut end, needs, .. } = self;
         match damage.goal {
             Goal::Sealed { link: goal, .. } if link.last < goal.last => {
@@ -162,7 +162,13 @@ impl Repair {
         let bytes = match damage.goal {
             Goal::Sealed { bytes, .. } | Goal::Newest { bytes, .. } => bytes,
         };
-        Ok(Mended { path: damage.path, was: (was, bytes), header: damage.header, file, end })
+        Ok(RepairedSegment {
+            path: damage.path,
+            was: (was, bytes),
+            header: damage.header,
+            file,
+            end,
+        })
     }
 }
 
@@ -195,7 +201,7 @@ fn written_anew(
 
 /// A segment that was written anew and has no name yet.
 #[derive(Debug)]
-pub struct Mended {
+pub struct RepairedSegment {
     path: PathBuf,
     /// Header and length of the file whose place it takes.
     was: (SegmentHeader, u64),
@@ -205,7 +211,7 @@ pub struct Mended {
 }
 
 impl Log {
-    /// What is wanted to mend the segment of this file name, in which a reader met damage. If it is
+    /// What is wanted to repair the segment of this file name, in which a reader met damage. If it is
     /// the newest one, it is sealed: the next frame begins another. `None` where there is no such
     /// segment (any more).
     ///
@@ -239,14 +245,14 @@ impl Log {
         }))
     }
 
-    /// Puts a mended segment in the damaged one's place, durably. Readers that have the old file
-    /// keep it. `false` where an adoption has meanwhile cut what was mended.
+    /// Puts a repaired segment in the damaged one's place, durably. Readers that have the old file
+    /// keep it. `false` where an adoption has meanwhile cut what was repaired.
     ///
     /// # Errors
     /// Those of the system; the log is [`Error::Poisoned`] then.
-    pub fn publish(&mut self, mended: Mended) -> Result<bool, Error> {
+    pub fn publish(&mut self, mended: RepairedSegment) -> Result<bool, Error> {
         self.usable()?;
-        let Mended { path, was, header, file, end } = mended;
+        let RepairedSegment { path, was, header, file, end } = mended;
         let same = |one: &Segment| one.header == was.0 && one.sealed && one.end == was.1;
         let shared = Arc::clone(&self.shared);
         let _files = shared.lock_files();

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use wal::{
-    Body, Codec, Damage, Error, Fault, Frame, FrameBuilder, Log, LogReader, Lsn, Mended, Mender,
-    verify,
+    Body, Codec, Damage, Error, Fault, Frame, FrameBuilder, Log, LogReader, Lsn, RepairedSegment,
+    Repairer, verify,
 };
 
 use crate::support::*;
@@ -37,7 +37,7 @@ fn in_bulk(log: &Log, number: u64) -> Frame {
     builder.seal(epoch(2), log.tail().unwrap().lsn.next(), log.chain()).unwrap()
 }
 
-fn write_anew(damage: Damage, from: &LogReader) -> Result<Mended, Error> {
+fn write_anew(damage: Damage, from: &LogReader) -> Result<RepairedSegment, Error> {
     let (first, last) = damage.records();
     let mut repair = damage.begin()?;
     let mut cursor = from.cursor(first)?;
@@ -47,17 +47,17 @@ fn write_anew(damage: Damage, from: &LogReader) -> Result<Mended, Error> {
     repair.finish()
 }
 
-/// Mends all that is damaged; the segments that were.
+/// Repairs all that is damaged; the segments that were.
 pub fn mend(dir: &Path, from: &Path) -> Result<Vec<String>, Error> {
-    let mender = Mender::open(dir)?;
+    let repairer = Repairer::open(dir)?;
     let from = LogReader::open(from)?;
     let (mut mended, mut at) = (Vec::new(), Lsn::FIRST);
-    while let Some((damage, error)) = mender.find(at)? {
+    while let Some((damage, error)) = repairer.find(at)? {
         assert!(matches!(error, Error::Damaged { .. }), "{error}");
         at = damage.records().0;
         mended.push(name(damage.path()));
         assert!(mended.len() < 20, "no end: {mended:?}");
-        mender.publish(write_anew(damage, &from)?)?;
+        repairer.publish(write_anew(damage, &from)?)?;
     }
     Ok(mended)
 }

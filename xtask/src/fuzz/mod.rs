@@ -5,7 +5,7 @@
 //! run goes on from there; a finding is a file in `fuzz/artifacts`. Memory is bounded: a target that
 //! takes more than [`RSS_MB`], or more than [`MALLOC_MB`] at once, is a finding.
 //!
-//! Does not: commit anything. A finding is mended by a person, and its file moved to
+//! Does not: commit anything. A finding is repaired by a person, and its file moved to
 //! `fuzz/regressions/TARGET`, from where every `cargo xtask test` replays it.
 
 mod report;

@@ -28,7 +28,7 @@ pub(crate) enum Topic {
     OwnLog,
     /// The applier has stopped.
     Applier,
-    /// The log is damaged, and being mended.
+    /// The log is damaged, and being repaired.
     Log,
     /// The log's disk is nearly full.
     Room,

@@ -1,4 +1,4 @@
-//! Reads the log for damage, and mends what it finds from another member.
+//! Reads the log for damage, and repairs what it finds from another member.
 //!
 //! In: the log as it lies on the disk; a word from whoever met damage while it served, shipped or
 //! applied. Out: damaged segments written anew with the records of a member that has them whole; an
@@ -17,7 +17,7 @@ use plimsoll_replication::{log, ship};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
-use wal::{Lsn, Mended};
+use wal::{Lsn, RepairedSegment};
 
 use super::StorageParts;
 use crate::state::Topic;
@@ -41,7 +41,7 @@ const FOUND: usize = 16;
 /// A damaged segment: its file, and what is wrong with it.
 type Found = (String, String);
 
-/// Reads all segments now and then, and at once when somebody met damage; mends what that finds.
+/// Reads all segments now and then, and at once when somebody met damage; repairs what that finds.
 pub(crate) async fn run(parts: StorageParts, stop: CancellationToken) {
     let (found, to_mend) = mpsc::channel(FOUND);
     let both = async { tokio::join!(read(&parts, &found), mend(&parts, to_mend)) };
@@ -148,7 +148,7 @@ async fn mended_from(
     parts: &StorageParts,
     file: &str,
     from: &str,
-    mended: Mended,
+    mended: RepairedSegment,
 ) -> Result<Option<String>, log::Error> {
     if parts.log.mend(mended).await? {
         metrics::counter!(names::LOG_MENDED).increment(1);

@@ -31,7 +31,7 @@ const LOST_MAY_HAVE: u32 = 1000;
 /// since 1970 UTC.
 ///
 /// # Errors
-/// For a person. More answers may mend it.
+/// For a person. More answers may repair it.
 pub fn rebuild(
     told: &BTreeMap<MemberName, Told>,
     lost: &BTreeSet<MemberName>,

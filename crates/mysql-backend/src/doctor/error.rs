@@ -1,10 +1,10 @@
-//! Why a server was not mended.
+//! Why a server was not repaired.
 
 use plimsoll_mysql::server;
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
 
-/// Why a server was not mended.
+/// Why a server was not repaired.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A COMMIT waits for an ACK.

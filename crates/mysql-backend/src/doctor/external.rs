@@ -7,7 +7,7 @@ use plimsoll_mysql::server::{self, Error, Flavor, Session, Variables};
 use plimsoll_node::explain::Code;
 
 use super::facts::{Account, Facts, Role};
-use super::finding::{Finding, Mend, Verdict};
+use super::finding::{Finding, Fix, Verdict};
 use super::{checks, filters, probe};
 use crate::snapshot::hides_objects;
 
@@ -78,7 +78,7 @@ pub async fn missing_to_see_all(session: &mut Session) -> Result<Vec<&'static st
 fn by_owner(mut finding: Finding) -> Finding {
     finding.option = None;
     match finding.mend.take() {
-        Some(mend @ Mend::Run(_)) => finding.by_hand(format!(
+        Some(mend @ Fix::Run(_)) => finding.by_hand(format!(
             "have its administrator run {mend} or set that in the provider's console"
         )),
         mend => Finding { mend, ..finding },

@@ -1,4 +1,4 @@
-//! What is told of a server: one line, and what mends it. Pure.
+//! What is told of a server: one line, and what repairs it. Pure.
 
 use std::fmt;
 
@@ -36,18 +36,18 @@ impl fmt::Display for Verdict {
 /// What makes it right.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Mend {
+pub enum Fix {
     /// These statements, in this order, on this server; `--fix` runs them.
     Run(Vec<String>),
     /// A person: what to do, in one sentence.
     ByHand(String),
 }
 
-impl fmt::Display for Mend {
+impl fmt::Display for Fix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Mend::Run(statements) => write!(f, "{};", statements.join("; ")),
-            Mend::ByHand(text) => f.write_str(text),
+            Fix::Run(statements) => write!(f, "{};", statements.join("; ")),
+            Fix::ByHand(text) => f.write_str(text),
         }
     }
 }
@@ -65,7 +65,7 @@ pub struct Finding {
     /// What was found, and why that matters.
     pub what: String,
     /// What makes it right; `None` where nothing is wrong or nothing helps.
-    pub mend: Option<Mend>,
+    pub mend: Option<Fix>,
     /// The line that belongs into the server's option file, so that it is right after a restart.
     pub option: Option<String>,
     /// A source's agent starts no epoch like this.
@@ -74,7 +74,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Without anything to mend.
+    /// Without anything to repair.
     pub fn new(topic: &'static str, verdict: Verdict, what: impl Into<String>) -> Finding {
         let what = what.into();
         Finding { topic, code: None, verdict, what, mend: None, option: None, refuses: false }
@@ -85,17 +85,17 @@ impl Finding {
         Finding::new(topic, Verdict::Good, what)
     }
 
-    /// Mended by these statements.
+    /// Repaired by these statements.
     #[must_use]
     pub fn run(mut self, statements: impl IntoIterator<Item = impl Into<String>>) -> Finding {
-        self.mend = Some(Mend::Run(statements.into_iter().map(Into::into).collect()));
+        self.mend = Some(Fix::Run(statements.into_iter().map(Into::into).collect()));
         self
     }
 
-    /// Mended by a person.
+    /// Repaired by a person.
     #[must_use]
     pub fn by_hand(mut self, text: impl Into<String>) -> Finding {
-        self.mend = Some(Mend::ByHand(text.into()));
+        self.mend = Some(Fix::ByHand(text.into()));
         self
     }
 

@@ -1,11 +1,11 @@
-//! Runs what mends a server, and writes what belongs into its option file.
+//! Runs what repairs a server, and writes what belongs into its option file.
 
 use std::time::Duration;
 
 use plimsoll_mysql::server::Session;
 
 use super::Error;
-use super::finding::{Finding, Mend};
+use super::finding::{Finding, Fix};
 
 /// `gtid_mode=ON` is refused until the transactions without a GTID have ended.
 const GTID_ATTEMPTS: u32 = 60;
@@ -14,7 +14,7 @@ const GTID_PAUSE: Duration = Duration::from_millis(500);
 /// Every statement that `--fix` would run, in order.
 pub fn statements(findings: &[Finding]) -> Vec<&str> {
     let run = findings.iter().filter_map(|finding| match &finding.mend {
-        Some(Mend::Run(statements)) => Some(statements),
+        Some(Fix::Run(statements)) => Some(statements),
         _ => None,
     });
     run.flatten().map(String::as_str).collect()

@@ -1,6 +1,6 @@
-//! Whether a server is as the cluster needs it: line by line, with what mends it.
+//! Whether a server is as the cluster needs it: line by line, with what repairs it.
 //!
-//! In: a SQL session. Out: [`Finding`]s, each good, wrong with the statements that mend it,
+//! In: a SQL session. Out: [`Finding`]s, each good, wrong with the statements that repair it,
 //! impossible, or worth knowing. Three users of one table (`settings`): `plimsoll doctor`, the source's
 //! agent before each epoch ([`quick`]), and its guard each second ([`unprotected`]).
 //!
@@ -41,7 +41,7 @@ pub use error::Error;
 pub use examine::examine;
 pub use external::{binlog_filter as external_binlog_filter, examine_external, missing_to_see_all};
 pub use facts::{Account, AfterRestart, Facts, Inventory, Listing, Reader, Role};
-pub use finding::{Finding, Mend, Verdict, sound};
+pub use finding::{Finding, Fix, Verdict, sound};
 pub use fix::merged_option_file;
 pub use fix::{option_file, run, statements};
 pub use probe::lacking_privileges;

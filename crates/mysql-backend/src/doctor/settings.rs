@@ -31,7 +31,7 @@ pub(super) enum Right {
     AtLeast(u64),
 }
 
-/// How a wrong value is mended.
+/// How a wrong value is repaired.
 pub(super) enum How {
     /// `SET GLOBAL`.
     Set,

@@ -57,7 +57,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// A configuration does not mend itself.
+    /// A configuration does not repair itself.
     pub fn class(&self) -> ErrorClass {
         ErrorClass::Fatal
     }

@@ -73,7 +73,7 @@ impl Error {
         }
     }
 
-    /// What is configured wrongly does not mend itself; a peer may come back.
+    /// What is configured wrongly does not repair itself; a peer may come back.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Request { .. } => ErrorClass::Retry,

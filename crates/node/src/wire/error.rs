@@ -189,7 +189,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Most end the connection only: the peer may be restarted, mended or upgraded.
+    /// Most end the connection only: the peer may be restarted, repaired or upgraded.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Name(_)

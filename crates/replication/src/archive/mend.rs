@@ -1,7 +1,7 @@
 //! A damaged segment of a log, written anew from the archive (I13).
 
 use tokio::task::spawn_blocking;
-use wal::{Damage, Mended};
+use wal::{Damage, RepairedSegment};
 
 use super::{Archive, Error};
 
@@ -11,7 +11,7 @@ impl Archive {
     /// # Errors
     /// [`Error::Gap`]: it was not archived, or is not there any more; [`Error::Log`]: the records do not
     /// fit. Those of [`Archive::holding`].
-    pub async fn mend(&self, damage: Damage) -> Result<Mended, Error> {
+    pub async fn mend(&self, damage: Damage) -> Result<RepairedSegment, Error> {
         let (first, last) = damage.records();
         let mut frames = self.frames(first, last);
         let mut repair = damage.begin()?;

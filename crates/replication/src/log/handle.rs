@@ -5,8 +5,8 @@ use std::time::Duration;
 use plimsoll_node::cluster::Shipper;
 use tokio::sync::{mpsc, oneshot, watch};
 use wal::{
-    Beginning, ClusterId, Damage, Frame, Incarnation, LogPoint, LogReader, Lsn, Mended,
-    Recompressor, Removal, Remover, SourceContext, Timestamp,
+    Beginning, ClusterId, Damage, Frame, Incarnation, LogPoint, LogReader, Lsn, Recompressor,
+    Removal, Remover, RepairedSegment, SourceContext, Timestamp,
 };
 
 use super::{Error, Refusal};
@@ -67,7 +67,7 @@ pub(super) enum Request {
     Cut(Shipper, Option<LogPoint>, oneshot::Sender<Result<(), Refusal>>),
     Begin(Shipper, Box<Beginning>, oneshot::Sender<Result<(), Refusal>>),
     Damage(String, oneshot::Sender<Option<Damage>>),
-    Mend(Box<Mended>, oneshot::Sender<bool>),
+    Fix(Box<RepairedSegment>, oneshot::Sender<bool>),
 }
 
 /// The way to the log's thread; cheap to clone.
@@ -125,7 +125,7 @@ impl LogHandle {
         self.ask(|reply| Request::Cut(shipper, keep, reply)).await?.map_err(Error::Refused)
     }
 
-    /// What is wanted to mend the segment of this file name; `None` where there is none (any more).
+    /// What is wanted to repair the segment of this file name; `None` where there is none (any more).
     ///
     /// # Errors
     /// [`Error::Stopped`].
@@ -133,12 +133,12 @@ impl LogHandle {
         self.ask(|reply| Request::Damage(segment, reply)).await
     }
 
-    /// Puts a mended segment in place, durably; `false` where it was cut off meanwhile.
+    /// Puts a repaired segment in place, durably; `false` where it was cut off meanwhile.
     ///
     /// # Errors
     /// [`Error::Stopped`].
-    pub async fn mend(&self, mended: Mended) -> Result<bool, Error> {
-        self.ask(|reply| Request::Mend(Box::new(mended), reply)).await
+    pub async fn mend(&self, mended: RepairedSegment) -> Result<bool, Error> {
+        self.ask(|reply| Request::Fix(Box::new(mended), reply)).await
     }
 
     /// Lets an empty log begin behind `beginning`, where `shipper`'s does; durable on return.

@@ -157,7 +157,7 @@ impl LogService {
             Request::Damage(segment, reply) => {
                 let _ = reply.send(self.log.damage(&segment)?);
             }
-            Request::Mend(mended, reply) => {
+            Request::Fix(mended, reply) => {
                 let _ = reply.send(self.log.publish(*mended)?);
             }
         }

@@ -154,7 +154,7 @@ impl Error {
             Error::Log(error) => error.class(),
             Error::Trimmed { .. } | Error::Past { .. } => ErrorClass::Retry,
             // Removed while it was being read: the next connection says what is missing. Damage is
-            // mended meanwhile.
+            // repaired meanwhile.
             Error::Read(
                 wal::Error::Cut(_) | wal::Error::Gone { .. } | wal::Error::Damaged { .. },
             ) => ErrorClass::Retry,

@@ -3,7 +3,7 @@
 use plimsoll_node::cluster::{MemberAddress, MemberName};
 use plimsoll_node::wire::{Connection, Identity};
 use tokio::task::spawn_blocking;
-use wal::{Damage, Frame, Mended};
+use wal::{Damage, Frame, RepairedSegment};
 
 use super::fetch::Fetching;
 use super::message::{Fetch, LIMIT, kind};
@@ -18,7 +18,7 @@ pub async fn fetch(
     member: &MemberAddress,
     identity: &Identity,
     damage: Damage,
-) -> Result<Mended, Error> {
+) -> Result<RepairedSegment, Error> {
     receive(fence::connect(member, identity).await?, &member.member, damage).await
 }
 
@@ -30,7 +30,7 @@ pub async fn receive(
     connection: Connection,
     name: &MemberName,
     damage: Damage,
-) -> Result<Mended, Error> {
+) -> Result<RepairedSegment, Error> {
     let not_mended = |source| Error::NotMended { member: name.clone(), source };
     let (mut to, from) = connection.split();
     let mut fetching = Fetching::new(from.with_limit(LIMIT), name.clone());

@@ -62,7 +62,7 @@ pub enum PeerEvent {
         /// `None`: in order.
         trouble: Option<String>,
     },
-    /// This agent's own log is damaged where the member needs it: tried again, once it is mended.
+    /// This agent's own log is damaged where the member needs it: tried again, once it is repaired.
     Damaged {
         /// Who.
         member: MemberName,

@@ -69,7 +69,7 @@ pub enum Unserved {
 }
 
 impl Unserved {
-    /// `Retry` for what time mends; `Fatal` for a wrong question.
+    /// `Retry` for what time repairs; `Fatal` for a wrong question.
     pub fn class(&self) -> ErrorClass {
         match self {
             Unserved::BadName(_) | Unserved::Token(_) => ErrorClass::Fatal,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_node::config::{AgentPart, ConfigFile};
-use wal::{Damage, Lsn, Mended, Mender};
+use wal::{Damage, Lsn, RepairedSegment, Repairer};
 
 use crate::archive::Archive;
 use crate::cluster::{MemberName, causes};
@@ -39,7 +39,7 @@ impl Args {
     }
 }
 
-/// Mends every damaged segment, oldest first.
+/// Repairs every damaged segment, oldest first.
 pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<()> {
     let file = ConfigFile::read(&default_config::or(args.config.clone())?)?;
     let agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Archive])?;
@@ -47,28 +47,32 @@ pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("cannot start the runtime")?;
     let _owner = KeepOwner::of(&args.dir);
-    let opened = Mender::open(&args.dir);
-    let mender = opened.with_context(|| format!("cannot repair {}", args.dir.display()))?;
+    let opened = Repairer::open(&args.dir);
+    let repairer = opened.with_context(|| format!("cannot repair {}", args.dir.display()))?;
     let (mut at, mut last) = (Lsn::FIRST, None);
-    while let Some((damage, error)) = find(&mender, at, &args.dir)? {
+    while let Some((damage, error)) = find(&repairer, at, &args.dir)? {
         at = damage.records().0;
         let path = damage.path().to_owned();
         if last.as_ref() == Some(&path) {
             return Err(beyond(&args.dir, &error));
         }
         writeln!(out, "{}", causes(&error))?;
-        let archive = agent.archive.as_ref().map(|config| Archive::new(config, mender.cluster()));
+        let archive = agent.archive.as_ref().map(|config| Archive::new(config, repairer.cluster()));
         let (from, mended) =
             runtime.block_on(fetch(&args.from, archive.as_ref(), &identity, &damage))?;
-        mender.publish(mended)?;
+        repairer.publish(mended)?;
         writeln!(out, "{}: repaired from {from}", path.display())?;
         last = Some(path);
     }
     Ok(())
 }
 
-fn find(mender: &Mender, from: Lsn, dir: &Path) -> anyhow::Result<Option<(Damage, wal::Error)>> {
-    mender.find(from).map_err(|error| match error {
+fn find(
+    repairer: &Repairer,
+    from: Lsn,
+    dir: &Path,
+) -> anyhow::Result<Option<(Damage, wal::Error)>> {
+    repairer.find(from).map_err(|error| match error {
         error @ wal::Error::Damaged { .. } => beyond(dir, &error),
         error => error.into(),
     })
@@ -91,7 +95,7 @@ async fn fetch(
     archive: Option<&Archive>,
     identity: &Identity,
     damage: &Damage,
-) -> anyhow::Result<(String, Mended)> {
+) -> anyhow::Result<(String, RepairedSegment)> {
     let mut reasons = Vec::new();
     for address in from {
         match fetch_from(address, identity, damage.clone()).await {
@@ -118,7 +122,7 @@ async fn fetch_from(
     address: &str,
     identity: &Identity,
     damage: Damage,
-) -> anyhow::Result<(MemberName, Mended)> {
+) -> anyhow::Result<(MemberName, RepairedSegment)> {
     let connection = wire::connect(address, identity, PeerRole::Member, CONNECT).await?;
     let name = MemberName::new(connection.peer().name.clone())?;
     let mended = ship::mend::receive(connection, &name, damage).await?;

@@ -1,8 +1,8 @@
-//! Mends a log folder whose agent does not run: finds what is damaged, and what would mend it.
+//! Repairs a log folder whose agent does not run: finds what is damaged, and what would repair it.
 
 use std::path::{Path, PathBuf};
 
-use super::{Damage, Goal, Mended};
+use super::{Damage, Goal, RepairedSegment};
 use crate::disk::{Disk, Lock};
 use crate::format::link::Link;
 use crate::read::view::Segment;
@@ -13,7 +13,7 @@ use crate::write::recover::{self, Scan};
 use crate::{ClusterId, Epoch, Error, Fault, FrameHeader, Lsn, SourceContext};
 
 /// A log folder that no agent writes: holds its lock.
-pub struct Mender {
+pub struct Repairer {
     disk: Disk,
     dir: PathBuf,
     cluster: ClusterId,
@@ -45,24 +45,24 @@ impl Behind {
     }
 }
 
-impl Mender {
+impl Repairer {
     /// Takes a folder's lock.
     ///
     /// # Errors
     /// [`Error::NotALog`], [`Error::Locked`], [`Error::Damaged`] of its identity.
-    pub fn open(dir: &Path) -> Result<Mender, Error> {
-        Mender::open_on(&Disk::system(), dir)
+    pub fn open(dir: &Path) -> Result<Repairer, Error> {
+        Repairer::open_on(&Disk::system(), dir)
     }
 
-    /// As [`Mender::open`], on another disk than the system's.
+    /// As [`Repairer::open`], on another disk than the system's.
     ///
     /// # Errors
-    /// Those of [`Mender::open`].
-    pub fn open_on(disk: &Disk, dir: &Path) -> Result<Mender, Error> {
+    /// Those of [`Repairer::open`].
+    pub fn open_on(disk: &Disk, dir: &Path) -> Result<Repairer, Error> {
         let cluster = folder::identity(disk, dir)?.cluster;
         let lock = folder::lock(disk, dir)?;
         folder::remove_temporaries(disk, dir)?;
-        Ok(Mender { disk: disk.clone(), dir: dir.to_owned(), cluster, _lock: lock })
+        Ok(Repairer { disk: disk.clone(), dir: dir.to_owned(), cluster, _lock: lock })
     }
 
     /// Whose log it is.
@@ -102,11 +102,11 @@ impl Mender {
         Ok(None)
     }
 
-    /// Puts a mended segment in the damaged one's place, durably.
+    /// Puts a repaired segment in the damaged one's place, durably.
     ///
     /// # Errors
     /// Those of the system.
-    pub fn publish(&self, mended: Mended) -> Result<(), Error> {
+    pub fn publish(&self, mended: RepairedSegment) -> Result<(), Error> {
         self.disk.publish(mended.file, &mended.path).map(drop)
     }
 
@@ -163,7 +163,7 @@ impl Mender {
         Ok(Behind { version: segment.header.version, base: one.base, end, link, context })
     }
 
-    /// What would mend it; `None` where nothing can.
+    /// What would repair it; `None` where nothing can.
     fn describe(
         &self,
         one: &Found,
