@@ -34,9 +34,9 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use plimsoll_node::config::AgentConfig;
-use plimsoll_node::http::Door;
+use plimsoll_node::http::HttpAuth;
 use plimsoll_node::metrics::Exporter;
-use plimsoll_node::renewal::{Doors, Renewals};
+use plimsoll_node::renewal::{ProcessCredentials, Renewals};
 use plimsoll_node::wire::{Identity, PeerRole};
 use plimsoll_replication::log::{self, LogHandle, LogService};
 use plimsoll_replication::report::{Handle, View};
@@ -112,10 +112,11 @@ async fn run_member(
     let exporter = Exporter::install()?;
     let tasks = TaskTracker::new();
     // The doors open before the log is there: an address that is taken ends the start at once.
-    let door = Door::open(&config.access)?;
-    let http = http::server::bind(&config.http, door.clone()).await?;
+    let http_auth = HttpAuth::open(&config.access)?;
+    let http = http::server::bind(&config.http, http_auth.clone()).await?;
     let listener = peers::listener::bind(&config.listen, identity.clone()).await?;
-    let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
+    let process_credentials =
+        ProcessCredentials { identity: identity.clone(), http: Some(http_auth.clone()) };
     tokio::spawn(engine::mysql::health::version::log_unsupported_server(config.clone()));
     replacement::at_start(&config)?;
     let (link, view) = link::link(&config, &identity, &Disk::system(), &tasks, &stop);
@@ -130,18 +131,23 @@ async fn run_member(
     let Some(started) = told_to_stop.run_until_cancelled(starting).await else { return Ok(()) };
     let ((log, log_ended), archived, server, time_ended) = started?;
     let timekeeping = follow_views(server, (&link, &view), &tasks, &stop);
-    let parts =
-        Parts::new(config, (identity, doors, exporter), (log, archived), (link, view), timekeeping);
+    let parts = Parts::new(
+        config,
+        (identity, process_credentials, exporter),
+        (log, archived),
+        (link, view),
+        timekeeping,
+    );
     let engine = Engine::open(&parts, &stop)?;
     engine.start_tasks(&tasks, &stop).await?;
     let (routes, document) = engine::http::routes(&engine);
-    tasks.spawn(http::server::serve(http, door, routes, document, stop.clone()));
+    tasks.spawn(http::server::serve(http, http_auth, routes, document, stop.clone()));
     tasks.spawn(peers::listener::serve(
         listener,
         parts.peers(Arc::new(engine.clone())),
         stop.clone(),
     ));
-    tasks.spawn(parts.doors.clone().follow(renewals, stop.clone()));
+    tasks.spawn(parts.process_credentials.clone().follow(renewals, stop.clone()));
     start_upkeep(&parts, &engine, &tasks, &stop);
     let exit = Box::pin(engine.clone().before_exit());
     tokio::spawn(source::shutdown::run(parts.source(), exit, told_to_stop.clone(), stop.clone()));

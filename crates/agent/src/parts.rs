@@ -9,7 +9,7 @@ use plimsoll_node::config::AgentConfig;
 use plimsoll_node::explain::Coded;
 use plimsoll_node::freshness::Freshness;
 use plimsoll_node::metrics::Exporter;
-use plimsoll_node::renewal::Doors;
+use plimsoll_node::renewal::ProcessCredentials;
 use plimsoll_node::token::Token;
 use plimsoll_node::token_list;
 use plimsoll_node::wire::Identity;
@@ -37,7 +37,7 @@ use crate::storage::held::HeldNow;
 pub(crate) struct Parts {
     pub config: Arc<AgentConfig>,
     pub identity: Identity,
-    pub doors: Doors,
+    pub process_credentials: ProcessCredentials,
     pub log: LogHandle,
     pub link: Handle,
     pub view: watch::Receiver<Option<View>>,
@@ -70,7 +70,7 @@ impl Parts {
     /// As an agent begins: nothing is told yet.
     pub fn new(
         config: Arc<AgentConfig>,
-        (identity, doors, exporter): (Identity, Doors, Exporter),
+        (identity, process_credentials, exporter): (Identity, ProcessCredentials, Exporter),
         (log, archived): (LogHandle, Option<Archived>),
         (link, view): (Handle, watch::Receiver<Option<View>>),
         timekeeping: Timekeeping,
@@ -84,7 +84,7 @@ impl Parts {
             attachment: AttachmentState::new(&config),
             config,
             identity,
-            doors,
+            process_credentials,
             log,
             link,
             view,
@@ -194,7 +194,7 @@ impl Parts {
         CoordinatorParts {
             config: self.config.clone(),
             identity: self.identity.clone(),
-            doors: self.doors.clone(),
+            process_credentials: self.process_credentials.clone(),
             log: self.log.clone(),
             link: self.link.clone(),
             view: self.view.clone(),

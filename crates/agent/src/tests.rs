@@ -68,10 +68,10 @@ fn member_named(name: &str) -> Member {
     let (view, watched) = watch::channel(None);
     let (server, _) = Server::start(&config.data_dir, stop.clone()).unwrap();
     let timekeeping = Timekeeping { server, rosters: watch::channel(None).1 };
-    let doors = Doors { identity: identity.clone(), http: None };
-    let doors = (identity, doors, Exporter::apart());
+    let process_credentials = ProcessCredentials { identity: identity.clone(), http: None };
+    let process_credentials = (identity, process_credentials, Exporter::apart());
     let config = Arc::new(config);
-    let parts = Parts::new(config, doors, (log, None), (link, watched), timekeeping);
+    let parts = Parts::new(config, process_credentials, (log, None), (link, watched), timekeeping);
     Member { parts, view, _folder: folder }
 }
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_node::config::{CoordinatorConfig, ManagedEtcd};
-use plimsoll_node::http::{BoundedListener, Door};
-use plimsoll_node::renewal::{Doors, Renewals};
+use plimsoll_node::http::{BoundedListener, HttpAuth};
+use plimsoll_node::renewal::{ProcessCredentials, Renewals};
 use plimsoll_node::wire::{self, Identity, Listener, PeerRole};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -34,7 +34,7 @@ pub struct Coordinator {
     config: CoordinatorConfig,
     agents: Listener,
     http: BoundedListener,
-    door: Door,
+    http_auth: HttpAuth,
     identity: Identity,
     store: StoreSource,
 }
@@ -58,12 +58,12 @@ impl Coordinator {
             None => StoreSource::Fixed(Configured::open(&config)?),
         };
         let agents = Listener::bind(&config.listen, identity.clone()).await?;
-        let door = Door::open(&config.access)?;
-        let http = BoundedListener::bind(&config.http, door.clone())
+        let http_auth = HttpAuth::open(&config.access)?;
+        let http = BoundedListener::bind(&config.http, http_auth.clone())
             .await
             .map_err(|source| wire::Error::Bind { address: config.http.clone(), source })
             .context("coordinator.http")?;
-        Ok(Coordinator { config, agents, http, door, identity, store })
+        Ok(Coordinator { config, agents, http, http_auth, identity, store })
     }
 
     /// Where agents connect.
@@ -98,12 +98,13 @@ impl Coordinator {
     }
 
     async fn serve(self, renewals: Renewals, stop: CancellationToken) -> anyhow::Result<()> {
-        let Coordinator { config, agents, http, door, identity, store } = self;
+        let Coordinator { config, agents, http, http_auth, identity, store } = self;
         info!(agents = %agents.local_addr(), http = ?http.address().ok(), "listening");
         let parts = stop.child_token();
         let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
         let (seat, seats) = watch::channel(Seat::Begins);
-        let doors = Doors { identity: identity.clone(), http: Some(door.clone()) };
+        let process_credentials =
+            ProcessCredentials { identity: identity.clone(), http: Some(http_auth.clone()) };
         let policy = Policy::of(&config);
         let (recorded, events) = watch::channel(None);
         let (name, slow_failover) = (config.cluster.name.clone(), config.slow_failover);
@@ -130,16 +131,16 @@ impl Coordinator {
             name,
             (policy, slow_failover),
             (seats.clone(), peers.clone()),
-            doors.clone(),
+            process_credentials.clone(),
             events,
         );
         let token = parts.clone();
         tasks.spawn(async move {
-            doors.follow(renewals, token).await;
+            process_credentials.follow(renewals, token).await;
             Ok(())
         });
         let token = parts.clone();
-        tasks.spawn(async move { Ok(http::serve(http, door, api, token).await?) });
+        tasks.spawn(async move { Ok(http::serve(http, http_auth, api, token).await?) });
         let token = parts.clone();
         tasks.spawn(async move {
             Ok(agents::serve(agents, Standby { identity, seats, peers }, token).await?)

@@ -16,7 +16,7 @@ use crate::certificate::{CertificateStatus, Expiry};
 use crate::cluster::causes;
 use crate::config::Config;
 use crate::explain::{Code, Coded};
-use crate::http::{self, Door};
+use crate::http::{self, HttpAuth};
 use crate::rotation::{self, Editor, Reply, Request};
 use crate::wire::{self, Identity};
 
@@ -47,11 +47,11 @@ impl Renewals {
 
 /// What of a process can be renewed. Cheap to clone.
 #[derive(Clone)]
-pub struct Doors {
+pub struct ProcessCredentials {
     /// Towards the cluster's processes.
     pub identity: Identity,
     /// Of its HTTP port; a timestamp server has none.
-    pub http: Option<Door>,
+    pub http: Option<HttpAuth>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -62,13 +62,13 @@ enum Error {
     Http(#[from] http::Error),
 }
 
-impl Doors {
+impl ProcessCredentials {
     /// Renews at each new configuration, until `stop`.
     pub async fn follow(self, mut renewals: Renewals, stop: CancellationToken) {
         self.tell_expiries();
         let (jobs, mut requests) = mpsc::channel(1);
-        if let Some(door) = self.http.as_ref().filter(|_| renewals.1.is_some()) {
-            door.1.get_or_init(|| jobs);
+        if let Some(http_auth) = self.http.as_ref().filter(|_| renewals.1.is_some()) {
+            http_auth.1.get_or_init(|| jobs);
         }
         loop {
             tokio::select! {
@@ -110,8 +110,8 @@ impl Doors {
     /// All, or nothing.
     fn renew(&self, config: &Config) -> Result<(), Error> {
         let keys = self.identity.prepare(&config.cluster)?;
-        if let (Some(door), Some(access)) = (&self.http, &config.http) {
-            door.put(door.reload(access)?);
+        if let (Some(http_auth), Some(access)) = (&self.http, &config.http) {
+            http_auth.put(http_auth.reload(access)?);
         }
         self.identity.put(keys);
         self.identity.set_encryption(config.encryption);
@@ -122,7 +122,7 @@ impl Doors {
 
     fn expiries(&self) -> Vec<Expiry> {
         let mut all = self.identity.expiries();
-        all.extend(self.http.iter().flat_map(Door::expiries));
+        all.extend(self.http.iter().flat_map(HttpAuth::expiries));
         all
     }
 

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::config::ClusterConfig;
 use crate::explain::{Code, Coded};
-use crate::http::Door;
+use crate::http::HttpAuth;
 
 /// One step of a change. Each can be repeated.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
@@ -108,9 +108,9 @@ impl Request {
 }
 
 /// The route's handler.
-pub async fn serve(Extension(door): Extension<Door>, body: Bytes) -> Response {
+pub async fn serve(Extension(http_auth): Extension<HttpAuth>, body: Bytes) -> Response {
     let (status, Coded { code, text }) = match serde_json::from_slice(&body) {
-        Ok(request) => match run(&door, request).await {
+        Ok(request) => match run(&http_auth, request).await {
             Ok(reply) => return Json(reply).into_response(),
             Err(refusal) => (StatusCode::CONFLICT, refusal),
         },
@@ -122,10 +122,10 @@ pub async fn serve(Extension(door): Extension<Door>, body: Bytes) -> Response {
     crate::http::refuse(status, code, text)
 }
 
-async fn run(door: &Door, request: Request) -> Result<Reply, Coded> {
+async fn run(http_auth: &HttpAuth, request: Request) -> Result<Reply, Coded> {
     let (answer, reply) = oneshot::channel();
     let done = async {
-        door.1.get()?.send((request, answer)).await.ok()?;
+        http_auth.1.get()?.send((request, answer)).await.ok()?;
         reply.await.ok()
     };
     let why = "this process is starting or stopping, or has no configuration file";

@@ -20,9 +20,9 @@ use std::pin::Pin;
 use anyhow::Context;
 use plimsoll_node::config::RouterConfig;
 use plimsoll_node::explain::MysqlOnly;
-use plimsoll_node::http::Door;
+use plimsoll_node::http::HttpAuth;
 use plimsoll_node::metrics::Exporter;
-use plimsoll_node::renewal::{Doors, Renewals};
+use plimsoll_node::renewal::{ProcessCredentials, Renewals};
 use plimsoll_node::wire::{Identity, PeerRole};
 use plimsoll_replication::report::RouterPorts;
 use tokio::task::JoinSet;
@@ -77,30 +77,37 @@ async fn run_router(
     let http = config.http.clone();
     // Both ports have the credentials of `[http]`.
     let access = query.as_ref().map(|query| &query.access);
-    let door = access.or(http.as_ref().map(|(_, access)| access)).map(Door::open).transpose()?;
-    let doors = Doors { identity, http: door.clone() };
+    let http_auth =
+        access.or(http.as_ref().map(|(_, access)| access)).map(HttpAuth::open).transpose()?;
+    let process_credentials = ProcessCredentials { identity, http: http_auth.clone() };
     let limit = config.connections;
     let front = mysql::Front::bind(config, fleet.clone()).await?;
     let (serving, mut ports) = (stop.child_token(), JoinSet::new());
     let sessions = front.sessions();
     let checks = Box::pin(fleet.clone().check_reachability(move || sessions.count() >= limit));
     tokio::spawn(serving.clone().run_until_cancelled_owned(checks));
-    if let Some(door) = door {
+    if let Some(http_auth) = http_auth {
         let (sessions, exporter) = (front.sessions(), Exporter::install()?);
-        let watched =
-            Watched { fleet: fleet.clone(), sessions, limit, doors: doors.clone(), exporter };
+        let watched = Watched {
+            fleet: fleet.clone(),
+            sessions,
+            limit,
+            process_credentials: process_credentials.clone(),
+            exporter,
+        };
         let routes = watched.routes();
         if let Some((address, _)) = &http {
-            let port = status::Port::bind(address, door.clone()).await.context("router.http")?;
+            let port =
+                status::Port::bind(address, http_auth.clone()).await.context("router.http")?;
             ports.spawn(port.serve(routes.clone(), serving.clone()));
         }
         if let Some(query) = query {
-            let port = query::Api::new(query, fleet.clone()).listen(door, routes).await;
+            let port = query::Api::new(query, fleet.clone()).listen(http_auth, routes).await;
             ports.spawn(port.context("router.query.http")?.serve(serving.clone()));
         }
     }
     info!(address = %front.address()?, "listening for MySQL clients");
-    let following = tokio::spawn(doors.follow(renewals, serving.clone()));
+    let following = tokio::spawn(process_credentials.follow(renewals, serving.clone()));
     let served = postgres.run_until_cancelled(Box::pin(front.serve(stop))).await;
     serving.cancel();
     while let Some(ended) = ports.join_next().await {

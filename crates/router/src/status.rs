@@ -10,9 +10,9 @@ use axum::{Json, Router};
 use metrics::{counter, gauge};
 use plimsoll_node::certificate::CertificateStatus;
 use plimsoll_node::explain::Code;
-use plimsoll_node::http::{BoundedListener, Door};
+use plimsoll_node::http::{BoundedListener, HttpAuth};
 use plimsoll_node::openapi::{Document, Routes};
-use plimsoll_node::renewal::Doors;
+use plimsoll_node::renewal::ProcessCredentials;
 use plimsoll_node::{metrics as names, wire};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -27,7 +27,7 @@ pub struct Watched {
     pub sessions: Arc<Sessions>,
     /// `router.connections`.
     pub limit: usize,
-    pub doors: Doors,
+    pub process_credentials: ProcessCredentials,
     pub exporter: names::Exporter,
 }
 
@@ -62,15 +62,15 @@ pub(crate) fn routes(api: &mut Routes<Arc<Watched>>) {
 /// The port at `router.http`.
 pub struct Port {
     listener: BoundedListener,
-    door: Door,
+    http_auth: HttpAuth,
 }
 
 impl Port {
     /// # Errors
     /// The address is in use, or is not this machine's.
-    pub async fn bind(address: &str, door: Door) -> Result<Port, wire::Error> {
-        match BoundedListener::bind(address, door.clone()).await {
-            Ok(listener) => Ok(Port { listener, door }),
+    pub async fn bind(address: &str, http_auth: HttpAuth) -> Result<Port, wire::Error> {
+        match BoundedListener::bind(address, http_auth.clone()).await {
+            Ok(listener) => Ok(Port { listener, http_auth }),
             Err(source) => Err(wire::Error::Bind { address: address.to_owned(), source }),
         }
     }
@@ -82,7 +82,7 @@ impl Port {
         let routes =
             routes.merge(Routes::collect(&mut Document::new("router"), |api| api.health()));
         let routes = plimsoll_node::http::refuse_unknown_input(routes, &crate::query::describe());
-        let served = plimsoll_node::http::serve(self.listener, self.door, routes, GRACE, stop);
+        let served = plimsoll_node::http::serve(self.listener, self.http_auth, routes, GRACE, stop);
         if let Err(error) = served.await {
             tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "the HTTP server has stopped");
         }
@@ -114,7 +114,7 @@ async fn status(State(watched): State<Arc<Watched>>) -> Json<Status> {
         source: watched.fleet.source().ok().map(|source| source.name.to_string()),
         sessions: watched.sessions.count(),
         servers: watched.fleet.status(),
-        certificates: watched.doors.certificates(),
+        certificates: watched.process_credentials.certificates(),
     })
 }
 
@@ -136,7 +136,7 @@ fn set_gauges(watched: &Watched) {
         set(names::ROUTER_READS, f64::from(server.reads));
         set(names::ROUTER_READ, server.read_seconds);
     }
-    for certificate in watched.doors.certificates() {
+    for certificate in watched.process_credentials.certificates() {
         let left = certificate.seconds_left as f64;
         gauge!(names::CERTIFICATE_EXPIRY, "key" => certificate.key).set(left);
     }

@@ -15,7 +15,7 @@ pub(crate) mod view_cache;
 use std::sync::Arc;
 
 use plimsoll_node::config::AgentConfig;
-use plimsoll_node::renewal::Doors;
+use plimsoll_node::renewal::ProcessCredentials;
 use plimsoll_node::wire::Identity;
 use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::{Handle, View};
@@ -29,7 +29,7 @@ use crate::state::{AppliedWatch, Measured, Shared};
 pub(crate) struct CoordinatorParts {
     pub config: Arc<AgentConfig>,
     pub identity: Identity,
-    pub doors: Doors,
+    pub process_credentials: ProcessCredentials,
     pub log: LogHandle,
     pub link: Handle,
     pub view: watch::Receiver<Option<View>>,

@@ -77,7 +77,7 @@ fn update_report(parts: &CoordinatorParts) {
         let text = "the log's disk is full: free some space, and the agent resumes automatically";
         alarms.push(Coded::new(Code::DISK_FULL, text));
     }
-    alarms.extend(parts.doors.warnings());
+    alarms.extend(parts.process_credentials.warnings());
     let is_promoting = state.role == MemberRole::Source && !state.serving;
     alarms.extend(state.slow_promotion.clone().filter(|_| is_promoting));
     let (protection, reasons) = state.protection().unzip();

@@ -17,7 +17,7 @@ pub(super) async fn metrics(State(parts): State<Parts>) -> Response {
 fn set_gauges(parts: &Parts) {
     set_log(parts);
     set_state(parts, &parts.shared.now());
-    for certificate in parts.doors.certificates() {
+    for certificate in parts.process_credentials.certificates() {
         let left = certificate.seconds_left as f64;
         gauge!(names::CERTIFICATE_EXPIRY, "key" => certificate.key).set(left);
     }

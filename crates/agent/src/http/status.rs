@@ -97,7 +97,7 @@ pub(super) async fn status(State(parts): State<Parts>) -> Json<Status> {
             archived: parts.archived.as_ref().and_then(Archived::through),
             held: parts.held.lock().clone(),
         },
-        certificates: parts.doors.certificates(),
+        certificates: parts.process_credentials.certificates(),
     })
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::metrics::Exporter;
-use plimsoll_node::renewal::Doors;
+use plimsoll_node::renewal::ProcessCredentials;
 use plimsoll_node::wire::{Identity, PeerRole};
 use plimsoll_replication::log::LogService;
 use plimsoll_replication::report::MemberRole;
@@ -73,10 +73,10 @@ pub async fn run(host: Host) -> anyhow::Result<()> {
         stop.clone(),
     ));
     let timekeeping = Timekeeping { server: time, rosters: roster };
-    let doors = Doors { identity: identity.clone(), http: None };
+    let process_credentials = ProcessCredentials { identity: identity.clone(), http: None };
     let parts = Parts::new(
         config,
-        (identity, doors, Exporter::apart()),
+        (identity, process_credentials, Exporter::apart()),
         (log, None),
         (link, view),
         timekeeping,

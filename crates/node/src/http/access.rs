@@ -32,7 +32,7 @@ pub enum Access {
 
 /// What a request must show, as of now. Clones are one door.
 #[derive(Clone)]
-pub struct Door(Arc<RwLock<Arc<Keys>>>, pub(crate) Arc<OnceLock<Jobs>>);
+pub struct HttpAuth(Arc<RwLock<Arc<Keys>>>, pub(crate) Arc<OnceLock<Jobs>>);
 
 /// One state of the door: what was read at the start, or at a renewal.
 pub struct Keys {
@@ -46,19 +46,19 @@ pub struct Keys {
     expiries: Vec<Expiry>,
 }
 
-impl Door {
+impl HttpAuth {
     /// Reads the files.
     ///
     /// # Errors
     /// A file that cannot be used is named; so are certificate and key that do not fit.
-    pub fn open(access: &HttpAccess) -> Result<Door, Error> {
-        Ok(Door(Arc::new(RwLock::new(Arc::new(Keys::load(access)?))), Arc::default()))
+    pub fn open(access: &HttpAccess) -> Result<HttpAuth, Error> {
+        Ok(HttpAuth(Arc::new(RwLock::new(Arc::new(Keys::load(access)?))), Arc::default()))
     }
 
-    /// Reads new tokens and certificates, for [`Door::put`].
+    /// Reads new tokens and certificates, for [`HttpAuth::put`].
     ///
     /// # Errors
-    /// As [`Door::open`]; HTTPS cannot be switched on or off.
+    /// As [`HttpAuth::open`]; HTTPS cannot be switched on or off.
     pub(crate) fn reload(&self, access: &HttpAccess) -> Result<Keys, Error> {
         let keys = Keys::load(access)?;
         let switched = keys.tls.is_some() != self.keys().tls.is_some();

@@ -16,7 +16,7 @@ use tokio::time::{Instant, Sleep};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
-use super::Door;
+use super::HttpAuth;
 use super::own_certificate::OwnCertificates;
 use super::serve::UnderWay;
 
@@ -41,7 +41,7 @@ pub struct BoundedListener {
     listener: TcpListener,
     places: Arc<Semaphore>,
     kept_alive: Arc<Semaphore>,
-    door: Door,
+    http_auth: HttpAuth,
     idle: Duration,
 }
 
@@ -50,13 +50,13 @@ impl BoundedListener {
     ///
     /// # Errors
     /// What the system says.
-    pub async fn bind(address: &str, door: Door) -> io::Result<BoundedListener> {
+    pub async fn bind(address: &str, http_auth: HttpAuth) -> io::Result<BoundedListener> {
         let listener = TcpListener::bind(address).await?;
         rustix::net::listen(&listener, BACKLOG)?;
         let limit = connection_limit();
         let [kept_alive, places] =
             [limit, limit + limit / 8].map(|count| Arc::new(Semaphore::new(count)));
-        Ok(BoundedListener { listener, places, kept_alive, door, idle: IDLE })
+        Ok(BoundedListener { listener, places, kept_alive, http_auth, idle: IDLE })
     }
 
     /// Closes idle connections sooner, for tests.
@@ -108,7 +108,7 @@ impl axum::serve::Listener for BoundedListener {
                     let patience = if kept_alive.is_some() { self.idle } else { EXCESS_IDLE };
                     let under_way = UnderWay::new(kept_alive.is_none());
                     under_way.set_exposed(!is_local);
-                    let stream = match (self.door.tls(), self.door.own_certificates()) {
+                    let stream = match (self.http_auth.tls(), self.http_auth.own_certificates()) {
                         (Some(tls), _) => Stream::Knocking(TlsAcceptor::from(tls).accept(stream)),
                         (None, Some(own)) => Stream::Undecided(Some(stream), own),
                         (None, None) => Stream::Plain(stream),

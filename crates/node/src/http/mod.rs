@@ -25,7 +25,7 @@ mod throttle;
 mod tests;
 
 pub use access::Access;
-pub use access::Door;
+pub use access::HttpAuth;
 pub use client::{Answer, Client, Credentials, Stream, client_tls};
 pub use described::refuse_unknown_input;
 pub use error::Error;

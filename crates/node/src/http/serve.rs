@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::refusal::refuse;
-use super::{Access, BoundedListener, Door, cross_site, read_only};
+use super::{Access, BoundedListener, HttpAuth, cross_site, read_only};
 use crate::explain::{Code, Coded};
 
 /// Health checks, and the dashboard's static files. They say nothing about the cluster.
@@ -119,13 +119,13 @@ impl Connected<IncomingStream<'_, BoundedListener>> for UnderWay {
 /// What ended the serving by itself.
 pub async fn serve(
     listener: BoundedListener,
-    door: Door,
+    http_auth: HttpAuth,
     router: Router,
     last_answers: Duration,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
     let router = router
-        .layer(from_fn_with_state((door, listener.idle()), admit))
+        .layer(from_fn_with_state((http_auth, listener.idle()), admit))
         .layer(from_fn(shed_excess));
     let router = router.into_make_service_with_connect_info::<UnderWay>();
     let graceful = stop.clone().cancelled_owned();
@@ -163,18 +163,18 @@ async fn shed_excess(
 }
 
 async fn admit(
-    State((door, patience)): State<(Door, Duration)>,
+    State((http_auth, patience)): State<(HttpAuth, Duration)>,
     ConnectInfo(under_way): ConnectInfo<UnderWay>,
     mut request: Request,
     next: Next,
 ) -> Response {
     if under_way.0.exposed.load(Ordering::Relaxed)
-        && door.requires_https()
+        && http_auth.requires_https()
         && !is_health_check(request.uri().path())
     {
         return demand_https(&request);
     }
-    let access = match authorize(&door, &request) {
+    let access = match authorize(&http_auth, &request) {
         Ok(access) => access,
         Err(Coded { code, text }) => {
             if code != Code::HTTP_CREDENTIAL {
@@ -186,7 +186,7 @@ async fn admit(
         }
     };
     request.extensions_mut().insert(access);
-    request.extensions_mut().insert(door);
+    request.extensions_mut().insert(http_auth);
     let busy = Arc::new(under_way.one());
     request.extensions_mut().insert(Arc::clone(&busy));
     // Here, so that no handler waits for a body that comes byte by byte, or never.
@@ -240,18 +240,18 @@ fn demand_https(request: &Request) -> Response {
     refuse(StatusCode::FORBIDDEN, Code::HTTPS_REQUIRED, text)
 }
 
-fn authorize(door: &Door, request: &Request) -> Result<Access, Coded> {
+fn authorize(http_auth: &HttpAuth, request: &Request) -> Result<Access, Coded> {
     let path = request.uri().path();
     if is_public(path) {
         return Ok(Access::ReadOnly);
     }
-    let Some((access, proof)) = door.admits(request.headers()) else {
+    let Some((access, proof)) = http_auth.admits(request.headers()) else {
         let text = "missing or wrong HTTP token: send Authorization: Bearer TOKEN with the token in [http] \
          token_file; `plimsoll` subcommands take --token-file or PLIMSOLL_HTTP_TOKEN";
         return Err(Coded::new(Code::HTTP_CREDENTIAL, text));
     };
     let only_reads = read_only::allows(request.method(), path);
-    let trusted = door.trusted_origins();
+    let trusted = http_auth.trusted_origins();
     if let Some(reason) = cross_site::refusal(request.headers(), proof, only_reads, &trusted) {
         return Err(Coded::new(Code::CROSS_SITE, reason));
     }

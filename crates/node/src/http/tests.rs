@@ -66,7 +66,7 @@ fn tokens(tokens: &[&str]) -> HttpAccess {
 /// A served port; ends with the test.
 struct Port {
     at: String,
-    door: Door,
+    http_auth: HttpAuth,
     stop: CancellationToken,
 }
 
@@ -81,8 +81,8 @@ async fn open(access: &HttpAccess) -> Port {
 }
 
 async fn open_with_idle(access: &HttpAccess, idle: Duration) -> Port {
-    let door = Door::open(access).unwrap();
-    let listener = BoundedListener::bind("127.0.0.1:0", door.clone()).await.unwrap();
+    let http_auth = HttpAuth::open(access).unwrap();
+    let listener = BoundedListener::bind("127.0.0.1:0", http_auth.clone()).await.unwrap();
     let listener = listener.with_idle(idle);
     let at = listener.address().unwrap().to_string();
     let long = async move || {
@@ -95,8 +95,8 @@ async fn open_with_idle(access: &HttpAccess, idle: Duration) -> Port {
         .route("/v1/token", get(async || "token"))
         .route("/v1/long", get(long));
     let stop = CancellationToken::new();
-    tokio::spawn(serve(listener, door.clone(), router, Duration::ZERO, stop.clone()));
-    Port { at, door, stop }
+    tokio::spawn(serve(listener, http_auth.clone(), router, Duration::ZERO, stop.clone()));
+    Port { at, http_auth, stop }
 }
 
 /// The status of a plain request with this header.
@@ -179,11 +179,11 @@ async fn tokens_change_while_connections_live() {
     for (tokens_now, old, new) in
         [(&[next, TOKEN][..], true, true), (&[next], false, true), (&[TOKEN], true, false)]
     {
-        port.door.put(port.door.reload(&tokens(tokens_now)).unwrap());
+        port.http_auth.put(port.http_auth.reload(&tokens(tokens_now)).unwrap());
         assert_eq!((allowed(TOKEN).await, allowed(next).await), (old, new), "{tokens_now:?}");
     }
     let authority = Authority::new();
-    assert!(matches!(port.door.reload(&authority.https(None)), Err(Error::TlsSwitched)));
+    assert!(matches!(port.http_auth.reload(&authority.https(None)), Err(Error::TlsSwitched)));
 }
 
 #[tokio::test]
@@ -230,7 +230,7 @@ async fn https_with_a_token_needs_no_certificate_and_takes_a_new_one() {
     let (ca, token_file) = (Path::new("--ca"), Path::new("--token-file"));
     assert_eq!(client(&port.at, &[ca, &old.ca()]).await.unwrap(), 401);
     assert_eq!(client(&port.at, &[ca, &old.ca(), token_file, &token]).await.unwrap(), 200);
-    port.door.put(port.door.reload(&with_token(&new)).unwrap());
+    port.http_auth.put(port.http_auth.reload(&with_token(&new)).unwrap());
     assert!(client(&port.at, &[ca, &old.ca(), token_file, &token]).await.is_err());
     assert_eq!(client(&port.at, &[ca, &new.ca(), token_file, &token]).await.unwrap(), 200);
     std::fs::write(new.folder.path().join("server.pem"), "no certificate").unwrap();
@@ -238,7 +238,7 @@ async fn https_with_a_token_needs_no_certificate_and_takes_a_new_one() {
     if let Some(tls) = &mut broken.tls {
         std::fs::write(&tls.cert, "no certificate").unwrap();
     }
-    assert!(matches!(port.door.reload(&broken), Err(Error::File(_))));
+    assert!(matches!(port.http_auth.reload(&broken), Err(Error::File(_))));
     assert_eq!(client(&port.at, &[ca, &new.ca(), token_file, &token]).await.unwrap(), 200);
 }
 

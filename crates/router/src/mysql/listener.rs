@@ -23,7 +23,7 @@ use super::error::Error;
 use super::login::directory::Directory;
 use super::login::repeats::Repeats;
 use super::login::users::Users;
-use super::login::{Door, Refused};
+use super::login::{LoginAttempt, Refused};
 use super::routing::release_probe;
 use super::session::Session;
 use super::session::catalog::{Catalogs, close_idle};
@@ -178,13 +178,13 @@ async fn enter(
         }
     };
     let (id, from) = (seat.id, from.ip());
-    let door = Door { face: &face, shared, id, from };
+    let attempt = LoginAttempt { face: &face, shared, id, from };
     let connected = Instant::now();
     let status = face.greeting_status(shared).await;
     if connected.elapsed() >= SLOW_GREETING {
         shared.fleet.login_failed("the source takes more than 1 s to answer it".to_owned());
     }
-    let guest = match door.admit(&mut pipe, status).await {
+    let guest = match attempt.admit(&mut pipe, status).await {
         Ok(guest) => guest,
         Err(Refused::Gone(error)) => return Err(error),
         Err(Refused::Told(sequence, error)) => {

@@ -56,7 +56,7 @@ use crate::fleet::{Fleet, Target};
 use plimsoll_mysql::server::Flavor;
 use plimsoll_node::config::QueryConfig;
 use plimsoll_node::explain::Code;
-use plimsoll_node::http::{BoundedListener, Busy, Door, refuse};
+use plimsoll_node::http::{BoundedListener, Busy, HttpAuth, refuse};
 use plimsoll_node::token::Token;
 use plimsoll_node::wire;
 
@@ -104,10 +104,10 @@ impl Api {
     ///
     /// # Errors
     /// What the system says.
-    pub async fn listen(self, door: Door, more: Router) -> Result<Http, wire::Error> {
+    pub async fn listen(self, http_auth: HttpAuth, more: Router) -> Result<Http, wire::Error> {
         let address = self.config.http.clone();
-        match BoundedListener::bind(&address, door.clone()).await {
-            Ok(listener) => Ok(Http { api: self, more, listener, door }),
+        match BoundedListener::bind(&address, http_auth.clone()).await {
+            Ok(listener) => Ok(Http { api: self, more, listener, http_auth }),
             Err(source) => Err(wire::Error::Bind { address, source }),
         }
     }
@@ -152,15 +152,16 @@ pub struct Http {
     api: Api,
     more: Router,
     listener: BoundedListener,
-    door: Door,
+    http_auth: HttpAuth,
 }
 
 impl Http {
     /// Answers until `stop`.
     pub async fn serve(self, stop: CancellationToken) {
-        let Http { api, more, listener, door } = self;
+        let Http { api, more, listener, http_auth } = self;
         let routes = api.routes(more);
-        let served = plimsoll_node::http::serve(listener, door, routes, LAST_ANSWERS, stop.clone());
+        let served =
+            plimsoll_node::http::serve(listener, http_auth, routes, LAST_ANSWERS, stop.clone());
         let (served, ()) = tokio::join!(served, api.tend(stop));
         if let Err(error) = served {
             tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "the HTTP server has stopped");

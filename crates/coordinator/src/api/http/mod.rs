@@ -19,9 +19,9 @@ use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_node::http::{BoundedListener, Door, refuse};
+use plimsoll_node::http::{BoundedListener, HttpAuth, refuse};
 use plimsoll_node::openapi::{Document, Route, Routes};
-use plimsoll_node::renewal::Doors;
+use plimsoll_node::renewal::ProcessCredentials;
 use plimsoll_replication::ship::latest::LatestCommit;
 use serde_json::json;
 use tokio::sync::watch;
@@ -49,7 +49,7 @@ pub(crate) struct Api {
     seats: watch::Receiver<Seat>,
     /// With `coordinator.managed_etcd`.
     peers: Option<Peers>,
-    doors: Doors,
+    process_credentials: ProcessCredentials,
     turn: AtomicUsize,
     latest: LatestCommit,
     policy: Policy,
@@ -63,11 +63,22 @@ impl Api {
         name: String,
         (policy, slow_failover): (Policy, Duration),
         (seats, peers): (watch::Receiver<Seat>, Option<Peers>),
-        doors: Doors,
+        process_credentials: ProcessCredentials,
         history: watch::Receiver<recorder::Current>,
     ) -> Api {
-        let (turn, latest) = (AtomicUsize::new(0), LatestCommit::new(&doors.identity));
-        Api { name, seats, peers, doors, turn, latest, policy, slow_failover, history }
+        let (turn, latest) =
+            (AtomicUsize::new(0), LatestCommit::new(&process_credentials.identity));
+        Api {
+            name,
+            seats,
+            peers,
+            process_credentials,
+            turn,
+            latest,
+            policy,
+            slow_failover,
+            history,
+        }
     }
 }
 
@@ -112,8 +123,8 @@ impl Leading {
     fn status(&self) -> Status {
         let (api, snapshot, reports) = (&self.api, self.core.snapshot(), self.reports.lock());
         let mut status = status(&api.name, Observed::now(&snapshot, &reports), &api.policy);
-        status.certificates = api.doors.certificates();
-        status.alarms.extend(api.doors.warnings());
+        status.certificates = api.process_credentials.certificates();
+        status.alarms.extend(api.process_credentials.warnings());
         status.alarms.extend(slow_failover::alarm(
             &snapshot,
             &reports,
@@ -132,7 +143,7 @@ impl Leading {
 /// Answers until `stop`.
 pub(crate) async fn serve(
     listener: BoundedListener,
-    door: Door,
+    http_auth: HttpAuth,
     api: Api,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
@@ -142,7 +153,7 @@ pub(crate) async fn serve(
         .layer(DefaultBodyLimit::max(BODY_BYTES))
         .with_state(Arc::new(api));
     let router = plimsoll_node::http::refuse_unknown_input(router, &document);
-    plimsoll_node::http::serve(listener, door, router, LAST_ANSWERS, stop).await
+    plimsoll_node::http::serve(listener, http_auth, router, LAST_ANSWERS, stop).await
 }
 
 /// The coordinator's OpenAPI document.

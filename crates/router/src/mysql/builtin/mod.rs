@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use self::parse::{Assignments, KillMode, Request};
 use super::error::Error;
-use super::login::{Door, Refused};
+use super::login::{LoginAttempt, Refused};
 use super::prepared::parameters::Value;
 use super::routing::places::CommandContext;
 use super::routing::replication::Guard;
@@ -233,11 +233,16 @@ impl Session {
     pub(super) async fn change_user(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let shared = self.shared.clone();
         let face = shared.face().await?;
-        let door =
-            Door { face: &face, shared: &shared, id: self.client.id, from: self.client.from };
+        let attempt = LoginAttempt {
+            face: &face,
+            shared: &shared,
+            id: self.client.id,
+            from: self.client.from,
+        };
         let payload = command.payload().get(1..).unwrap_or_default().to_vec();
         let (before, nonce) = (self.client.manner.clone(), self.client.nonce);
-        let mut guest = match door.change(&mut self.client.pipe, &payload, &before, nonce).await {
+        let mut guest = match attempt.change(&mut self.client.pipe, &payload, &before, nonce).await
+        {
             Ok(guest) => guest,
             Err(Refused::Gone(_)) => return Err(Stopped::Gone),
             Err(Refused::Told(sequence, error)) => {

@@ -62,7 +62,7 @@ pub struct Guest {
 }
 
 /// One login.
-pub(super) struct Door<'a> {
+pub(super) struct LoginAttempt<'a> {
     pub face: &'a Face,
     pub shared: &'a Shared,
     /// Of the session.
@@ -70,7 +70,7 @@ pub(super) struct Door<'a> {
     pub from: IpAddr,
 }
 
-impl Door<'_> {
+impl LoginAttempt<'_> {
     /// Greets, and checks who it is. The OK is the caller's to give.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ use plimsoll_node::explain::Code;
 use tokio::time::{Instant, timeout};
 
 use super::users::{Accepted, User};
-use super::{Door, Refused, told};
+use super::{LoginAttempt, Refused, told};
 use crate::mysql::backend::Backend;
 use crate::mysql::error::{CHECKING_LOGIN, Error};
 use crate::mysql::session::catalog::CACHED_FOR;
@@ -30,7 +30,7 @@ const NO_AGENT: Error = Error::Handshake {
     what: "no upgraded agent answers, so the router cannot look the account up; check `plimsoll status`",
 };
 
-impl Door<'_> {
+impl LoginAttempt<'_> {
     /// `proof` is one that was made for the greeting's plugin.
     pub(super) async fn check_server_account(
         &self,
