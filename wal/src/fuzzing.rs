@@ -22,8 +22,8 @@ use crate::verify;
 use crate::write::folder::{self, FLUSHED, IDENTITY, Identity};
 use crate::write::recover::Checker;
 use crate::{
-    ClusterId, Epoch, Error, Frame, FrameHeader, Incarnation, Log, LogOptions, LogReader, Lsn,
-    MAX_FRAME_RECORDS, Parcel, Record, Repairer, Timestamp,
+    ArchiveObject, ClusterId, Epoch, Error, Frame, FrameHeader, Incarnation, Log, LogOptions,
+    LogReader, Lsn, MAX_FRAME_RECORDS, Record, Repairer, Timestamp,
 };
 
 pub use beside::{beginning, index};
@@ -55,7 +55,7 @@ fn read_frame(bytes: &[u8]) {
     }
 }
 
-/// An archived parcel: as it is, and with its cluster, its length and the checksum of its header right.
+/// An archived archive object: as it is, and with its cluster, its length and the checksum of its header right.
 pub fn parcel(bytes: &[u8]) {
     read_parcel(bytes);
     let mut signed = bytes.to_vec();
@@ -65,7 +65,9 @@ pub fn parcel(bytes: &[u8]) {
 }
 
 fn read_parcel(bytes: &[u8]) {
-    let Ok(parcel) = Parcel::read("parcel", Bytes::copy_from_slice(bytes), CLUSTER) else { return };
+    let Ok(parcel) = ArchiveObject::read("parcel", Bytes::copy_from_slice(bytes), CLUSTER) else {
+        return;
+    };
     let mut next = parcel.label().first;
     for frame in parcel.frames(next) {
         let records = frame.and_then(|frame| frame.records()).expect("it was read to its end");

@@ -36,7 +36,7 @@ pub use format::builder::FrameBuilder;
 pub use format::compression::Codec;
 pub use format::context::SourceContext;
 pub use format::frame::{FRAME_TARGET_RAW, Frame, FrameHeader, MAX_FRAME_RAW, MAX_FRAME_RECORDS};
-pub use format::parcel::{Frames, Label, Parcel};
+pub use format::parcel::{ArchiveObject, Frames, Label};
 pub use format::record::{Body, EpochStart, Record, Transaction, TransactionClass};
 pub use ids::epoch::{Epoch, LogPoint};
 pub use ids::gtid::{BadGtid, Gtid};

@@ -85,7 +85,7 @@ async fn archived(flavor: Flavor, kind: Kind, away: Code) -> Result<()> {
     play.end().await
 }
 
-/// An XA transaction in two parcels; gives the token of a place between its XA PREPARE and its XA COMMIT.
+/// An XA transaction in two archive objects; gives the token of a place between its XA PREPARE and its XA COMMIT.
 async fn prepared_and_committed(source: &Server) -> Result<String> {
     let prepare = [
         "CREATE TABLE test.x (id INT PRIMARY KEY)",

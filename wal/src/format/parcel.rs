@@ -1,8 +1,8 @@
-//! A run of frames that stands by itself: what an archive keeps. `FORMAT.md`, "Parcel".
+//! A run of frames that stands by itself: what an archive keeps. `FORMAT.md`, "Archive object".
 //!
 //! In: a log, and where to begin in it. Out: bytes of a bounded size, and from them the frames again,
 //! with all that a log rests on which begins there. Whoever reads one has read it to the end: every
-//! checksum, every record, and that it leads to where its label says. Does not know where parcels
+//! checksum, every record, and that it leads to where its label says. Does not know where archive objects
 //! are kept, nor what is committed: both are its callers'.
 
 use std::path::Path;
@@ -27,7 +27,7 @@ const VERSION: u16 = 1;
 const FIXED: usize = 72;
 const CRC: usize = 4;
 
-/// Where a parcel lies in the log, and what it comes to.
+/// Where an archive object lies in the log, and what it comes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Label {
     /// Its first record.
@@ -42,7 +42,7 @@ pub struct Label {
 
 /// A run of frames of one epoch. Cheap to clone: the bytes are shared.
 #[derive(Debug, Clone)]
-pub struct Parcel {
+pub struct ArchiveObject {
     label: Label,
     before: Option<Beginning>,
     bytes: Bytes,
@@ -87,7 +87,7 @@ impl LogReader {
         raw_bytes: u64,
         level: i32,
         mut go_on: impl FnMut(u64) -> bool,
-    ) -> Result<Option<Parcel>, Error> {
+    ) -> Result<Option<ArchiveObject>, Error> {
         let before = self.before(first)?;
         let front = before.as_ref().map_or_else(Vec::new, Beginning::encode);
         let start = FIXED + front.len() + CRC;
@@ -118,7 +118,7 @@ impl LogReader {
         let label = Label { first, last: last.last(), chain, timestamp };
         let head = head(&label, self.cluster(), out.len() - start, &front);
         out.splice(..start, head);
-        Ok(Some(Parcel { label, before, bytes: out.into(), start }))
+        Ok(Some(ArchiveObject { label, before, bytes: out.into(), start }))
     }
 }
 
@@ -141,7 +141,7 @@ fn head(label: &Label, cluster: ClusterId, frames: usize, front: &[u8]) -> Vec<u
     out
 }
 
-/// Makes the fields right that say whose a parcel is and how long, and the checksum over them; `None`
+/// Makes the fields right that say whose an archive object is and how long, and the checksum over them; `None`
 /// where it is too short for that.
 pub(crate) fn sign(bytes: &mut [u8], cluster: ClusterId) -> Option<()> {
     let end = bytes.len();
@@ -156,21 +156,21 @@ pub(crate) fn sign(bytes: &mut [u8], cluster: ClusterId) -> Option<()> {
     Some(())
 }
 
-impl Parcel {
-    /// Reads and checks a parcel of `cluster` from its first byte to its last; `name` is for errors.
+impl ArchiveObject {
+    /// Reads and checks an archive object of `cluster` from its first byte to its last; `name` is for errors.
     ///
     /// # Errors
     /// [`Error::Damaged`] names the place.
-    pub fn read(name: &str, bytes: Bytes, cluster: ClusterId) -> Result<Parcel, Error> {
+    pub fn read(name: &str, bytes: Bytes, cluster: ClusterId) -> Result<ArchiveObject, Error> {
         let damaged = |offset, fault| Error::damaged(Path::new(name), offset, fault);
-        let parcel = Parcel::open(bytes, cluster).map_err(|fault| damaged(0, fault))?;
+        let parcel = ArchiveObject::open(bytes, cluster).map_err(|fault| damaged(0, fault))?;
         let (at, led) = parcel.walk(cluster);
         led.map_err(|fault| damaged(at as u64, fault))?;
         Ok(parcel)
     }
 
     /// The header alone.
-    fn open(bytes: Bytes, cluster: ClusterId) -> Result<Parcel, Fault> {
+    fn open(bytes: Bytes, cluster: ClusterId) -> Result<ArchiveObject, Fault> {
         let found = bytes.len() as u64;
         let mut input = Input::new(&bytes);
         if input.take(8, "magic").ok() != Some(MAGIC) {
@@ -213,7 +213,7 @@ impl Parcel {
             let found = Lsn::after(previous);
             return Err(Fault::Lsn { expected: label.first, found });
         }
-        Ok(Parcel { label, before, start, bytes })
+        Ok(ArchiveObject { label, before, start, bytes })
     }
 
     /// Reads every frame: they must follow one another, and lead to what the label says. Gives the
@@ -286,7 +286,7 @@ fn fields(mut input: Input<'_>) -> Result<(Label, ClusterId, u64, &[u8]), Bad> {
     Ok((label, cluster, frames, input.take(u64::from(front), "length of the beginning")?))
 }
 
-/// Iterator of [`Parcel::frames`].
+/// Iterator of [`ArchiveObject::frames`].
 #[derive(Debug)]
 pub struct Frames {
     bytes: Bytes,
@@ -336,7 +336,7 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::Refused`]: it does not follow. Others as [`Log::append`].
-    pub fn take(&mut self, parcel: &Parcel) -> Result<(), Error> {
+    pub fn take(&mut self, parcel: &ArchiveObject) -> Result<(), Error> {
         if self.tail().is_none()
             && let Some(before) = parcel.beginning()
         {

@@ -121,7 +121,7 @@ impl LogReader {
         self.shared.read().first_lsn()
     }
 
-    /// The first record from which on a parcel can begin with any frame. That is [`LogReader::first_lsn`], unless
+    /// The first record from which on an archive object can begin with any frame. That is [`LogReader::first_lsn`], unless
     /// an unfinished deletion has left segments whose format description is gone.
     pub fn first_archivable(&self) -> Option<Lsn> {
         self.view(|view| {

@@ -1,7 +1,7 @@
-//! Parcels: a log cut into objects that stand by themselves, and put together again.
+//! Archive objects: a log cut into objects that stand by themselves, and put together again.
 
 use bytes::Bytes;
-use wal::{Body, ClusterId, Error, Fault, Log, Lsn, Parcel, Transaction, verify};
+use wal::{ArchiveObject, Body, ClusterId, Error, Fault, Log, Lsn, Transaction, verify};
 
 use crate::support::*;
 
@@ -22,7 +22,7 @@ fn long(folder: &Folder) -> Log {
 }
 
 /// From record `first` to the end, each of some frames.
-fn packed(log: &Log, first: Lsn) -> Vec<Parcel> {
+fn packed(log: &Log, first: Lsn) -> Vec<ArchiveObject> {
     let (reader, tail) = (log.reader(), log.tail().unwrap().lsn);
     let (mut next, mut parcels) = (first, Vec::new());
     while let Some(parcel) = reader.parcel(next, tail, 5000, 3, |_| true).unwrap() {
@@ -32,8 +32,8 @@ fn packed(log: &Log, first: Lsn) -> Vec<Parcel> {
     parcels
 }
 
-fn read(parcel: &Parcel) -> Parcel {
-    Parcel::read("one", parcel.bytes().clone(), CLUSTER).unwrap()
+fn read(parcel: &ArchiveObject) -> ArchiveObject {
+    ArchiveObject::read("one", parcel.bytes().clone(), CLUSTER).unwrap()
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn a_log_comes_back_from_its_parcels() {
     verify(&other.path).unwrap();
 }
 
-/// From any parcel on, also out of a log whose first segments are gone.
+/// From any archive object on, also out of a log whose first segments are gone.
 #[test]
 fn a_log_may_begin_with_any_parcel() {
     let folder = Folder::fast();
@@ -103,7 +103,7 @@ fn what_does_not_follow_is_refused() {
     let skipped = made.take(&parcels[2]);
     assert!(matches!(skipped, Err(Error::Refused(Fault::Lsn { .. }))), "{skipped:?}");
     let foreign = ClusterId::from_bytes([8; 16]);
-    let found = Parcel::read("one", parcels[0].bytes().clone(), foreign).map(drop);
+    let found = ArchiveObject::read("one", parcels[0].bytes().clone(), foreign).map(drop);
     assert_eq!(damage(found), ("one".to_owned(), 0));
 }
 
@@ -117,11 +117,11 @@ fn every_flipped_byte_and_every_cut_is_found() {
         for at in 0..bytes.len() {
             let mut flipped = bytes.to_vec();
             flipped[at] ^= 0x10;
-            assert!(Parcel::read("one", flipped.into(), CLUSTER).is_err(), "byte {at}");
+            assert!(ArchiveObject::read("one", flipped.into(), CLUSTER).is_err(), "byte {at}");
             let cut = bytes.slice(..at);
-            assert!(Parcel::read("one", cut, CLUSTER).is_err(), "cut at {at}");
+            assert!(ArchiveObject::read("one", cut, CLUSTER).is_err(), "cut at {at}");
         }
         let longer = Bytes::from([&bytes[..], &[0]].concat());
-        assert!(Parcel::read("one", longer, CLUSTER).is_err());
+        assert!(ArchiveObject::read("one", longer, CLUSTER).is_err());
     }
 }

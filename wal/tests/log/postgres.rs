@@ -5,7 +5,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use wal::postgres::{Piece, holds_wal, position};
-use wal::{Body, EpochStart, Find, Frame, Log, Lsn, Parcel, Transaction, TransactionClass, verify};
+use wal::{
+    ArchiveObject, Body, EpochStart, Find, Frame, Log, Lsn, Transaction, TransactionClass, verify,
+};
 
 use crate::repair::mend;
 use crate::support::*;
@@ -182,7 +184,8 @@ fn segments_keep_version_3_through_repair_recompression_truncation_and_the_archi
     let mut copy = restored.create();
     let mut next = lsn(10);
     while let Some(parcel) = log.reader().parcel(next, lsn(93), 5000, 3, |_| true).unwrap() {
-        copy.take(&Parcel::read("object", parcel.bytes().clone(), CLUSTER).unwrap()).unwrap();
+        copy.take(&ArchiveObject::read("object", parcel.bytes().clone(), CLUSTER).unwrap())
+            .unwrap();
         next = parcel.label().last.lsn.next();
     }
     copy.sync().unwrap();

@@ -1,6 +1,6 @@
 //! Puts this member's log into the archive: in the background, giving way to everything else.
 //!
-//! In: sealed segments, what of them is committed, the archive's own names. Out: parcels there; up to
+//! In: sealed segments, what of them is committed, the archive's own names. Out: archive objects there; up to
 //! where this log is known to be archived, on which `retention` rests. Any member may upload. They take
 //! turns by waiting: the first in line at once, each next one a while longer, the source last, since
 //! its machine has the most to do. Whoever is gone is so replaced by the next, without a word between

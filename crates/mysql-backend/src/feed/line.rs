@@ -32,7 +32,7 @@ pub(super) fn format(
     one: &Numbered,
     dialect: Dialect,
 ) -> Result<String, Error> {
-    let Language::Sql(speaker) = language else { return Ok(json(envelope, one)?.to_string()) };
+    let Language::Sql(encoder) = language else { return Ok(json(envelope, one)?.to_string()) };
     let mut line = json!({
         "token": envelope.token, "lsn": envelope.lsn, "timestamp": envelope.timestamp,
         "index": one.index, "last": one.last, "op": "sql",
@@ -42,13 +42,13 @@ pub(super) fn format(
         Change::Statement { text, event, .. } if is_dml(text, event) => {
             line["statement"] = json!(changes::credentials::hide(text, event));
             let comment = format!("not applied: {}", describe(envelope, &excerpt(text)));
-            speaker.not_applied(&comment, event, text, dialect).map_err(unsaid)?
+            encoder.not_applied(&comment, event, text, dialect).map_err(unsaid)?
         }
         // The rows that these undo are left out already.
         Change::Statement { text, .. } if is_rollback_marker(text) => {
-            speaker.comment(&excerpt(text))
+            encoder.comment(&excerpt(text))
         }
-        _ => speaker.say(one, dialect).map_err(unsaid)?,
+        _ => encoder.say(one, dialect).map_err(unsaid)?,
     };
     line["joins"] = json!(said.joins);
     line["sql"] = match std::str::from_utf8(&said.sql) {

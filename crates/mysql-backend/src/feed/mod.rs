@@ -46,7 +46,7 @@ pub use excluded::ExcludedColumns;
 pub use past::{Older, Past};
 pub use pattern::matches;
 pub use pieces::chunked_changes;
-pub use pieces::{Pieces, pieces};
+pub use pieces::{ChunkBuffer, pieces};
 pub use reading::Marks;
 pub use reading::{Feed, Feeds, Language};
 pub use select::{BadTables, Tables};

@@ -1,6 +1,6 @@
 //! Changes that this member's log has no more, out of the archive.
 //!
-//! A small log of their own, in a folder of its own, which the archive fills parcel by parcel and which is
+//! A small log of their own, in a folder of its own, which the archive fills archive object by archive object and which is
 //! trimmed behind the reader: so they are read by the same code as all others.
 
 use std::fs;
@@ -13,7 +13,7 @@ use wal::{Body, Incarnation, Log, LogOptions, LogReader, Lsn};
 
 use super::Error;
 
-/// A parcel or two; what does not fit begins another.
+/// An archive object or two; what does not fit begins another.
 const SEGMENT: LogOptions = LogOptions { segment_bytes: 16 << 20 };
 
 /// Bytes that are taken from the member's own log at a time.
@@ -28,7 +28,7 @@ pub struct Older {
 }
 
 impl Older {
-    /// The parcel that holds `from`, and then more. Blocks its thread.
+    /// The archive object that holds `from`, and then more. Blocks its thread.
     ///
     /// # Errors
     /// Those of [`Past::more`]; no room.
@@ -70,7 +70,7 @@ impl Past {
         self.log.reader()
     }
 
-    /// Fetches the parcel that holds `next`, unless it is here; gives its last record.
+    /// Fetches the archive object that holds `next`, unless it is here; gives its last record.
     ///
     /// # Errors
     /// [`Error::Archive`], [`Error::Log`].

@@ -15,7 +15,7 @@ use super::monitor::Monitor;
 ///
 /// # Errors
 /// [`Error::Log`]; [`Error::NoBeginning`].
-pub fn pieces(reader: &LogReader, first: Option<Lsn>, end: Lsn) -> Result<Pieces, Error> {
+pub fn pieces(reader: &LogReader, first: Option<Lsn>, end: Lsn) -> Result<ChunkBuffer, Error> {
     Ok(open(reader, beginning(reader, first, end, &Monitor::default())?, end)?)
 }
 
@@ -45,19 +45,19 @@ pub(super) fn monitored_changes(
         .map_err(|source| Error::Changes { lsn: end, source })
 }
 
-fn open(reader: &LogReader, first: Lsn, end: Lsn) -> Result<Pieces, wal::Error> {
-    Ok(Pieces { cursor: reader.cursor(first)?, records: VecDeque::new(), next: first, end })
+fn open(reader: &LogReader, first: Lsn, end: Lsn) -> Result<ChunkBuffer, wal::Error> {
+    Ok(ChunkBuffer { cursor: reader.cursor(first)?, records: VecDeque::new(), next: first, end })
 }
 
 /// Iterator of [`pieces`].
-pub struct Pieces {
+pub struct ChunkBuffer {
     cursor: Cursor,
     records: VecDeque<Record>,
     next: Lsn,
     end: Lsn,
 }
 
-impl Iterator for Pieces {
+impl Iterator for ChunkBuffer {
     type Item = Result<Bytes, changes::Error>;
 
     fn next(&mut self) -> Option<Self::Item> {

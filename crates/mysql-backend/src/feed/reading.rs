@@ -29,7 +29,7 @@ use super::numbered::Numbered;
 use super::past::{Older, Past};
 use super::pieces::monitored_changes;
 use super::snapshot::CatchUp;
-use super::sql::Speaker;
+use super::sql::SqlEncoder;
 use super::xa::{Prepared, changes_at, search};
 use super::{Definitions, Error, ExcludedColumns, Filters, Tables};
 
@@ -40,7 +40,7 @@ pub enum Language {
     /// `schemas/change.schema.json`.
     Json,
     /// Statements for another server.
-    Sql(Speaker),
+    Sql(SqlEncoder),
 }
 
 struct Reading {
@@ -153,7 +153,7 @@ impl Reading {
         self.out.send(Ok(Bytes::new()))
     }
 
-    /// Tells one parcel of the past, or goes over to this member's log where that has all that is still
+    /// Tells one archive object of the past, or goes over to this member's log where that has all that is still
     /// needed.
     fn older(&mut self, mut past: Past) -> Result<Result<(), Gone>, Error> {
         if self.stop.is_cancelled() {
@@ -306,7 +306,7 @@ impl Reading {
     }
 
     /// The changes of an XA transaction whose XA PREPARE lies in front of what is read here: looked for
-    /// in the archive, the newest parcel first.
+    /// in the archive, the newest archive object first.
     fn prepared_before(&self, lsn: Lsn, xid: String) -> Result<(Changes, Past), Error> {
         let mut first = self.reader.first_lsn();
         while let (Some(older), Some(last)) = (&self.older, first.and_then(Lsn::previous)) {

@@ -1,13 +1,13 @@
-//! Which parcels there are, by their names alone. [pure]
+//! Which archive objects there are, by their names alone. [pure]
 //!
-//! A name says all that a [`Label`] does, so whoever can list the archive needs nothing else. Parcels
+//! A name says all that a [`Label`] does, so whoever can list the archive needs nothing else. Archive objects
 //! of different uploaders may overlap; they hold the same records then.
 
 use wal::{Epoch, Label, LogPoint, Lsn, Timestamp};
 
 const END: &str = ".parcel";
 
-/// The name of a parcel: in the order of their first records, as text too.
+/// The name of an archive object: in the order of their first records, as text too.
 pub fn name(label: &Label) -> String {
     let Label { first, last, chain, timestamp } = label;
     let (first, lsn, epoch) = (first.get(), last.lsn.get(), last.epoch.get());
@@ -30,7 +30,7 @@ pub fn label(text: &str) -> Option<Label> {
     (name(&label) == text && label.first <= last.lsn).then_some(label)
 }
 
-/// The parcels of an archive.
+/// The archive objects of an archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Catalog(Vec<Label>);
 
@@ -87,7 +87,7 @@ impl Catalog {
         self.0.iter().map(|label| label.last.lsn).max()
     }
 
-    /// The first parcel that holds a record of this time or a later one.
+    /// The first archive object that holds a record of this time or a later one.
     pub fn at(&self, wanted: Timestamp) -> Option<&Label> {
         self.0.iter().find(|label| label.timestamp >= wanted)
     }
@@ -124,7 +124,7 @@ mod tests {
         }
     }
 
-    /// Parcels of two uploaders that did not know of each other, and one that somebody removed.
+    /// Archive objects of two uploaders that did not know of each other, and one that somebody removed.
     #[test]
     fn overlaps_are_no_matter_and_gaps_are_seen() {
         let whole = catalog(&[(1, 10), (11, 20), (11, 15), (16, 30), (31, 40)]);

@@ -8,8 +8,8 @@ use wal::{Log, Lsn};
 
 use super::{Archive, Catalog, Error};
 
-/// Puts the archive's records behind those of `log`, parcel by parcel, through `through` at least (`None`:
-/// all that are there); an empty log begins with the parcel that holds `from`. Flushed behind each, of
+/// Puts the archive's records behind those of `log`, archive object by archive object, through `through` at least (`None`:
+/// all that are there); an empty log begins with the archive object that holds `from`. Flushed behind each, of
 /// which `go_on` is told the last record; it says whether to go on. Blocks its thread.
 ///
 /// # Errors
@@ -38,7 +38,7 @@ pub fn fill(
 }
 
 impl Archive {
-    /// Where a new log begins that is to hold as much as `keep` lets it: with the oldest parcel from
+    /// Where a new log begins that is to hold as much as `keep` lets it: with the oldest archive object from
     /// which on nothing is missing, and that is not too old and not too much. `None`: there is none.
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use wal::{Frame, Lsn};
 
 use super::{Archive, Error};
 
-/// Frames on their way: of one parcel, which they share the memory of, so that the next one is on its
+/// Frames on their way: of one archive object, which they share the memory of, so that the next one is on its
 /// way while they are used.
 const AHEAD: usize = 64;
 
@@ -40,7 +40,7 @@ impl Archive {
         taken
     }
 
-    /// Parcels of two histories must not be mixed (I13).
+    /// Archive objects of two histories must not be mixed (I13).
     fn follows(&self, frame: Frame, chain: &mut Option<u32>) -> Result<Frame, Error> {
         let (before, lsn) = (frame.header().prev_chain, frame.header().first_lsn);
         match chain.replace(frame.header().chain) {

@@ -1,5 +1,5 @@
 //! `manifest.json`: all names in one object, so that opening an archive takes one request and not one for
-//! each thousand parcels. Nothing rests on it: one that is lost or damaged is as none, and one that is
+//! each thousand archive objects. Nothing rests on it: one that is lost or damaged is as none, and one that is
 //! old is read on from where it ends.
 
 use object_store::ObjectStoreExt;
@@ -35,8 +35,8 @@ impl Archive {
         }))
     }
 
-    /// Writes it anew where it has fallen behind `catalog` by more than one in a hundred parcels: so it
-    /// costs a part of what the parcels do, however many there are.
+    /// Writes it anew where it has fallen behind `catalog` by more than one in a hundred archive objects: so it
+    /// costs a part of what the archive objects do, however many there are.
     ///
     /// # Errors
     /// [`Error::Storage`].

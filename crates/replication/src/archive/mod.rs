@@ -1,13 +1,13 @@
 //! (3) The log's past, in object storage: sealed segments go there, and come back.
 //!
-//! In: a member's log and what of it is committed; or a record that a log has no more. Out: parcels
+//! In: a member's log and what of it is committed; or a record that a log has no more. Out: archive objects
 //! (`wal/FORMAT.md`) of one cluster under one prefix, and frames out of them.
 //!
 //! Invariants: only committed records go there, so nothing that is there is ever cut. An object is
 //! never changed: its name says its records and the running checksum behind them, and it is written on the
 //! condition that there is none yet; two members that upload the same do each other no harm. What was
 //! uploaded is read back, and every reader checks all of what it reads. The manifest only saves the
-//! storage from being listed: it is made anew from the names. Memory is bounded by a parcel or two.
+//! storage from being listed: it is made anew from the names. Memory is bounded by an archive object or two.
 //!
 //! Does not: decide what is committed, which member uploads, or what a log may let go (`agent`'s).
 
@@ -30,7 +30,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions};
-use wal::{ClusterId, Label, Lsn, MAX_FRAME_RAW, Parcel, Timestamp};
+use wal::{ArchiveObject, ClusterId, Label, Lsn, MAX_FRAME_RAW, Timestamp};
 
 pub use catalog::Catalog;
 pub use error::Error;
@@ -40,7 +40,7 @@ pub use next::{Due, due, due_in, proven, reached};
 use plimsoll_node::config::{ArchiveConfig, ArchivePlace};
 use plimsoll_node::metrics as names;
 
-/// What a parcel holds, uncompressed: as much is sent at once, and held in memory. A frame that is
+/// What an archive object holds, uncompressed: as much is sent at once, and held in memory. A frame that is
 /// larger by itself goes alone.
 pub const PARCEL_RAW: u64 = 64 << 20;
 
@@ -68,7 +68,7 @@ impl fmt::Debug for Archive {
     }
 }
 
-/// One parcel as the storage lists it.
+/// One archive object as the storage lists it.
 #[derive(Debug, Clone, Copy)]
 struct Listed {
     label: Label,
@@ -158,7 +158,7 @@ impl Archive {
         move |source| Error::Storage { url, what, source: Box::new(source) }
     }
 
-    /// What is there now. Asks only for what came behind all that is known: parcels that somebody
+    /// What is there now. Asks only for what came behind all that is known: archive objects that somebody
     /// removed are missed when they are read, or by [`Archive::look_at_all`].
     ///
     /// # Errors
@@ -186,7 +186,7 @@ impl Archive {
         Ok(catalog)
     }
 
-    /// The parcels behind one, or all.
+    /// The archive objects behind one, or all.
     async fn list(&self, behind: Option<&Label>) -> Result<Vec<Listed>, Error> {
         let store = self.store()?;
         let listing = match behind {
@@ -233,16 +233,16 @@ impl Archive {
         Ok(Some(bytes))
     }
 
-    /// Reads a parcel, and checks it to its last byte.
+    /// Reads an archive object, and checks it to its last byte.
     ///
     /// # Errors
     /// [`Error::Missing`], [`Error::Damaged`], [`Error::Storage`].
-    pub async fn get(&self, label: &Label) -> Result<Parcel, Error> {
+    pub async fn get(&self, label: &Label) -> Result<ArchiveObject, Error> {
         let (url, name) = (self.config.url.clone(), catalog::name(label));
         let Some(bytes) = self.read(&name).await? else { return Err(Error::Missing { url, name }) };
         let cluster = self.cluster;
         let reading = tokio::task::spawn_blocking(move || {
-            let parcel = Parcel::read(&name, bytes, cluster)?;
+            let parcel = ArchiveObject::read(&name, bytes, cluster)?;
             if catalog::name(parcel.label()) == name {
                 return Ok(parcel);
             }
@@ -255,11 +255,11 @@ impl Archive {
         }
     }
 
-    /// The parcel that holds record `lsn`.
+    /// The archive object that holds record `lsn`.
     ///
     /// # Errors
     /// [`Error::Gap`], and those of [`Archive::get`].
-    pub async fn holding(&self, lsn: Lsn) -> Result<Parcel, Error> {
+    pub async fn holding(&self, lsn: Lsn) -> Result<ArchiveObject, Error> {
         let known = self.known().as_ref().and_then(|known| known.holding(lsn).copied());
         if let Some(label) = known {
             match self.get(&label).await {
@@ -296,13 +296,13 @@ impl Archive {
         Err(none())
     }
 
-    /// Puts a parcel there, unless it is there already, and reads it back. `false`: it was there.
+    /// Puts an archive object there, unless it is there already, and reads it back. `false`: it was there.
     ///
     /// # Errors
     /// [`Error::Differs`]: what is there in front of it is another history; [`Error::Damaged`]: it did
     /// not come back as it went. Until it does, at a later attempt, this archive does not list it.
     /// [`Error::Storage`].
-    pub async fn put(&self, parcel: &Parcel) -> Result<bool, Error> {
+    pub async fn put(&self, parcel: &ArchiveObject) -> Result<bool, Error> {
         self.goes_on(parcel)?;
         let name = catalog::name(parcel.label());
         let failed = || self.failed(format!("store {name}"));
@@ -339,7 +339,7 @@ impl Archive {
     }
 
     /// Does it go on from what is known to end in front of it?
-    fn goes_on(&self, parcel: &Parcel) -> Result<(), Error> {
+    fn goes_on(&self, parcel: &ArchiveObject) -> Result<(), Error> {
         let Some(before) = parcel.beginning() else { return Ok(()) };
         let known = self.known();
         let labels = known.iter().flat_map(Catalog::labels);

@@ -32,7 +32,7 @@ pub fn due_in(reader: &LogReader, catalog: &Catalog, committed: Option<Lsn>) -> 
     due(&segments, catalog, committed)
 }
 
-/// The furthest parcel up to whose end the archive has all records since this log's beginning, or which
+/// The furthest archive object up to whose end the archive has all records since this log's beginning, or which
 /// ends right in front of it. Of an archive that is ahead, only what ends with `end` at the latest: up to
 /// there this log is like the others.
 pub fn reached<'a>(

@@ -137,7 +137,7 @@ fn a_log_goes_there_and_comes_back() {
     assert_eq!(made.context(), log.context());
     assert_eq!(epochs(&made, sealed(&reader)).len(), 2);
 
-    // One that is to keep little begins with the newest parcel.
+    // One that is to keep little begins with the newest archive object.
     let little = Keep { bytes: Some(1), ..Keep::default() };
     let from = |keep| place.runtime.block_on(archive.beginning_for(keep)).unwrap();
     assert_eq!(from(Keep::default()), Some(Lsn::FIRST));
@@ -185,7 +185,8 @@ fn two_that_upload_do_each_other_no_harm() {
         parcel.unwrap().unwrap()
     };
     let (one, longer) = (cut(1, 500), cut(1, 2000));
-    let put = |archive: &Archive, parcel: &Parcel| place.runtime.block_on(archive.put(parcel));
+    let put =
+        |archive: &Archive, parcel: &ArchiveObject| place.runtime.block_on(archive.put(parcel));
     assert!(put(&first, &one).unwrap());
     assert!(!put(&second, &one).unwrap());
     assert!(put(&second, &longer).unwrap());

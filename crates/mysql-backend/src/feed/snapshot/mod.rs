@@ -27,7 +27,7 @@ pub use self::cursor::Cursor;
 pub use self::options::Options;
 use super::Warning;
 use super::shape::{TableShape, Types};
-use super::sql::Speaker;
+use super::sql::SqlEncoder;
 use crate::snapshot::{Batch, Catalog, Error, Storage, Table, quoted};
 use crate::verify::Key;
 
@@ -107,7 +107,7 @@ pub struct Lines {
     /// For the next line.
     pub warnings: Vec<Warning>,
     /// For SQL.
-    speaker: Option<Speaker>,
+    encoder: Option<SqlEncoder>,
     /// For SQL: the statements that create the databases and tables.
     definitions: Vec<Vec<u8>>,
 }
@@ -184,7 +184,7 @@ impl Lines {
             cursor,
             warnings: Vec::new(),
             dialect: Dialect { checksum: Checksum::None, mariadb },
-            speaker: options.sql.then(|| Speaker::new(special, true)),
+            encoder: options.sql.then(|| SqlEncoder::new(special, true)),
             definitions,
         };
         Ok((lines, tables))
@@ -210,7 +210,7 @@ impl Lines {
     }
 
     fn mark(&mut self, op: &'static str, sql: &str, joins: bool) -> Vec<u8> {
-        let body = match self.speaker {
+        let body = match self.encoder {
             Some(_) => Body::sql(sql.into(), joins),
             None => {
                 Body::Json { table: None, before: (), after: None, key: Vec::new(), types: None }
@@ -274,7 +274,7 @@ impl Lines {
             {
                 cursor.key = catch_up::key_of(&table.key, &[Some(&row)]).unwrap_or_default();
             }
-            let Some(speaker) = &mut self.speaker else {
+            let Some(encoder) = &mut self.encoder else {
                 reader.shape.apply(&mut row);
                 self.write("insert", Body::row(&reader.shape, Some(&row)), &mut out);
                 continue;
@@ -288,7 +288,7 @@ impl Lines {
                 after: Some(row),
             });
             let said =
-                speaker.say(&Numbered { change, index: self.index, last: false }, self.dialect);
+                encoder.say(&Numbered { change, index: self.index, last: false }, self.dialect);
             self.write(
                 "sql",
                 Body::sql(said.map_err(|why| failed(why.to_string()))?.sql, true),

@@ -54,7 +54,7 @@ pub struct Said {
 }
 
 /// Says one change after another.
-pub struct Speaker {
+pub struct SqlEncoder {
     catalog: Catalog,
     /// Statements that make triggers and scheduled events are left out: the source's own come as rows.
     without_triggers: bool,
@@ -63,10 +63,10 @@ pub struct Speaker {
     flags: u16,
 }
 
-impl Speaker {
+impl SqlEncoder {
     /// For a session as [`SESSION`] makes it.
-    pub fn new(catalog: Catalog, without_triggers: bool) -> Speaker {
-        Speaker { catalog, without_triggers, known: HashMap::new(), flags: 0 }
+    pub fn new(catalog: Catalog, without_triggers: bool) -> SqlEncoder {
+        SqlEncoder { catalog, without_triggers, known: HashMap::new(), flags: 0 }
     }
 
     /// Says the next change.

@@ -33,10 +33,10 @@ fn rows(file: &'static [u8], dialect: Dialect) -> Vec<Numbered> {
     numbered(changes, |_| true).map(|one| one.unwrap()).collect()
 }
 
-fn speaker(listed: &'static [(&str, &str)]) -> Speaker {
+fn encoder(listed: &'static [(&str, &str)]) -> SqlEncoder {
     let listed = listed.iter().map(|(name, kind)| (name.to_string(), kind.to_string()));
     let listed: Vec<_> = listed.collect();
-    Speaker::new(Arc::new(move |_| listed.clone()), false)
+    SqlEncoder::new(Arc::new(move |_| listed.clone()), false)
 }
 
 #[test]
@@ -44,10 +44,10 @@ fn the_corpus_is_said() {
     let mut said = 0;
     for (file, mariadb) in CORPUS {
         let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
-        let mut speaker = speaker(&[]);
+        let mut encoder = encoder(&[]);
         for one in rows(file, dialect) {
             // Some were written without names.
-            let Ok(Said { sql, joins: true }) = speaker.say(&one, dialect) else { continue };
+            let Ok(Said { sql, joins: true }) = encoder.say(&one, dialect) else { continue };
             let sql = String::from_utf8(sql).unwrap();
             let last = sql.lines().rfind(|line| !line.starts_with("SET ")).unwrap();
             let verbs = ["INSERT INTO `", "UPDATE `", "DELETE FROM `"];
@@ -69,8 +69,8 @@ fn special_columns_are_asked_for_once_and_compared_by_the_target() {
         Change::Statement { .. } => None,
     };
     let twice = rows.windows(2).find(|pair| of(&pair[0]) == of(&pair[1])).unwrap();
-    let mut speaker = speaker(&[("g", "generated")]);
-    let mut say = |one| String::from_utf8(speaker.say(one, dialect).unwrap().sql).unwrap();
+    let mut encoder = encoder(&[("g", "generated")]);
+    let mut say = |one| String::from_utf8(encoder.say(one, dialect).unwrap().sql).unwrap();
     let first = say(&twice[0]);
     assert!(first.contains("SELECT 1+COUNT(*)-2*COALESCE(SUM(0 OR COLUMN_NAME='g'"), "{first}");
     assert!(!say(&twice[1]).contains("COUNT(*)"), "once is enough");
@@ -85,7 +85,7 @@ fn a_column_of_an_unknown_kind_has_no_words() {
         Change::Statement { .. } => false,
     };
     let one = rows(file, dialect).into_iter().find(named).unwrap();
-    let Unsaid(what) = speaker(&[("u", "uuid /* old */")]).say(&one, dialect).unwrap_err();
+    let Unsaid(what) = encoder(&[("u", "uuid /* old */")]).say(&one, dialect).unwrap_err();
     assert!(what.contains("uuid /* old */"), "{what}");
 }
 
@@ -119,7 +119,7 @@ fn the_connection_id_is_set_where_it_may_be_needed() {
         ("DROP TABLE temporary", THREAD_SPECIFIC, None),
         ("TRUNCATE t", EventFlags(0), None),
     ] {
-        let sql = speaker(&[]).statement(&query(text, flags), text, MARIADB).unwrap().sql;
+        let sql = encoder(&[]).statement(&query(text, flags), text, MARIADB).unwrap().sql;
         let sql = String::from_utf8(sql).unwrap();
         assert_eq!([always, if_used].into_iter().find(|set| sql.contains(set)), expected, "{sql}");
     }
@@ -129,8 +129,8 @@ fn the_connection_id_is_set_where_it_may_be_needed() {
 fn a_temporary_table_with_a_query_gets_a_placeholder() {
     let text = "CREATE TEMPORARY TABLE d.`t 1` SELECT f()";
     let event = query(text, THREAD_SPECIFIC);
-    assert!(speaker(&[]).statement(&event, text, MARIADB).is_err());
-    let sql = speaker(&[]).not_applied("comment", &event, text, MARIADB).unwrap().sql;
+    assert!(encoder(&[]).statement(&event, text, MARIADB).is_err());
+    let sql = encoder(&[]).not_applied("comment", &event, text, MARIADB).unwrap().sql;
     let sql = String::from_utf8(sql).unwrap();
     assert!(sql.contains("EXISTS d.`t 1` (placeholder INT)") && !sql.contains("f()"), "{sql}");
 }

@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::response::Response;
 use plimsoll_mysql_backend::feed::snapshot::{CatchUp, Options};
-use plimsoll_mysql_backend::feed::sql::Speaker;
+use plimsoll_mysql_backend::feed::sql::SqlEncoder;
 use plimsoll_mysql_backend::feed::{Feed, Filters, Language, Marks};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
@@ -52,7 +52,7 @@ impl Request {
         let Options { tables, sql, convert_charsets, shape, .. } = self.options.clone();
         let language = match sql {
             false => Language::Json,
-            true => Language::Sql(Speaker::new(catalog(parts), self.without_triggers)),
+            true => Language::Sql(SqlEncoder::new(catalog(parts), self.without_triggers)),
         };
         let feeds = parts.feeds.convert_charsets(convert_charsets).shape(shape).catch_up(catch_up);
         let feeds = feeds.definitions(definitions::for_feed(parts)).marks(self.marks);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use plimsoll_mysql::changes::{Change, Changes, Dialect, numbered};
-use plimsoll_mysql_backend::feed::sql::Speaker;
+use plimsoll_mysql_backend::feed::sql::SqlEncoder;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::{Transaction, TransactionClass};
@@ -33,10 +33,10 @@ pub(crate) fn steps(rest: &Rest, special: Special) -> anyhow::Result<Vec<Step>> 
     if let Some(obstacle) = &rest.obstacle {
         return Err(obstacle.clone().into());
     }
-    let (dialect, mut speaker) = (Dialect::of(&rest.format)?, tail_export::speaker(special));
+    let (dialect, mut encoder) = (Dialect::of(&rest.format)?, tail_export::encoder(special));
     let mut steps = Vec::new();
     for transaction in &rest.transactions {
-        add(transaction, dialect, &mut speaker, &mut steps)?;
+        add(transaction, dialect, &mut encoder, &mut steps)?;
     }
     Ok(steps)
 }
@@ -44,7 +44,7 @@ pub(crate) fn steps(rest: &Rest, special: Special) -> anyhow::Result<Vec<Step>> 
 fn add(
     transaction: &Transaction,
     dialect: Dialect,
-    speaker: &mut Speaker,
+    encoder: &mut SqlEncoder,
     steps: &mut Vec<Step>,
 ) -> anyhow::Result<()> {
     let name = transaction.gtid.as_ref().map_or(transaction.start.to_string(), ToString::to_string);
@@ -61,7 +61,7 @@ fn add(
         anyhow::ensure!(whole, "{name} was logged without binlog_row_image=FULL");
         Arc::make_mut(&mut row.table).key.clear();
         let (database, table) = (row.table.database.clone(), row.table.name.clone());
-        let sql = String::from_utf8(speaker.say(&change, dialect)?.sql)?;
+        let sql = String::from_utf8(encoder.say(&change, dialect)?.sql)?;
         steps.push(Step { transaction: name.clone(), database, table, sql });
     }
     Ok(())

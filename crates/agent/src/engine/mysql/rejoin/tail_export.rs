@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use plimsoll_mysql::changes::{self, Change, Changes, Dialect, Numbered, Table, numbered};
-use plimsoll_mysql_backend::feed::sql::{SESSION, Speaker};
+use plimsoll_mysql_backend::feed::sql::{SESSION, SqlEncoder};
 use plimsoll_node::wall_clock::Time;
 use serde_json::json;
 use wal::{Disk, Transaction};
@@ -45,12 +45,12 @@ pub(crate) fn tables(rest: &Rest) -> BTreeSet<(String, String)> {
 }
 
 /// Writes changes of these tables as SQL.
-pub(crate) fn speaker(special: Special) -> Speaker {
+pub(crate) fn encoder(special: Special) -> SqlEncoder {
     let special = move |table: &Table| {
         let key = (table.database.clone(), table.name.clone());
         special.get(&key).cloned().unwrap_or_default()
     };
-    Speaker::new(Arc::new(special), true)
+    SqlEncoder::new(Arc::new(special), true)
 }
 
 /// What can be said in SQL. What cannot is a comment: the events have it.
@@ -65,13 +65,13 @@ fn script(rest: &Rest, special: Special) -> Vec<u8> {
         Ok(dialect) => dialect,
         Err(error) => return [text, comment(&error.to_string())].concat(),
     };
-    let mut speaker = speaker(special);
+    let mut encoder = encoder(special);
     for transaction in &rest.transactions {
         let name = transaction.gtid.as_ref().map_or("no GTID".to_owned(), ToString::to_string);
         let time = Time::from_micros(transaction.commit_micros);
         // Writing to memory cannot fail.
         let _ = writeln!(text, "\n-- {name}, up to {}, {time}\nBEGIN;", transaction.end);
-        if let Err(error) = say(transaction, dialect, &mut speaker, &mut text) {
+        if let Err(error) = say(transaction, dialect, &mut encoder, &mut text) {
             text.extend(comment(&format!("the rest cannot be decoded: {error}")));
         }
         text.extend_from_slice(b"COMMIT;\n");
@@ -82,12 +82,12 @@ fn script(rest: &Rest, special: Special) -> Vec<u8> {
 fn say(
     transaction: &Transaction,
     dialect: Dialect,
-    speaker: &mut Speaker,
+    encoder: &mut SqlEncoder,
     text: &mut Vec<u8>,
 ) -> Result<(), changes::Error> {
     for one in numbered(Changes::of(transaction, dialect)?.verbatim(), |_| true) {
         let one = one?;
-        match speaker.say(&one, dialect) {
+        match encoder.say(&one, dialect) {
             Ok(said) => text.extend_from_slice(&said.sql),
             Err(unsaid) => text.extend(comment(&format!("{unsaid}: {}", plain(&one)))),
         }
