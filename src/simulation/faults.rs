@@ -53,7 +53,7 @@ pub(super) enum Fault {
     /// to survive two.
     Disk(usize),
     /// An operator wants COMMITs to survive the loss of so many members.
-    Rule(usize),
+    QuorumPolicy(usize),
     /// The machine reboots: its server answers OK to the COMMITs that wait, as MySQL does, then the agent ends.
     Shutdown(usize),
     /// Waiting queries are killed at every server, which answers OK as MariaDB does.
@@ -81,7 +81,7 @@ pub(super) fn next(random: &mut Random, layout: Layout, may_lose_disk: bool) -> 
         33..=35 => Fault::Sync(member),
         36 => Fault::Full(member),
         37..=41 if may_lose_disk => Fault::Disk(member),
-        37..=41 => Fault::Rule(random.below(3)),
+        37..=41 => Fault::QuorumPolicy(random.below(3)),
         42..=46 => Fault::OneWay(one, other),
         47..=51 => Fault::Alone(member),
         52..=55 => return (Fault::Shutdown(member), random.millis(5, 40)),

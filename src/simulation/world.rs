@@ -411,7 +411,7 @@ impl World {
                 let member = MemberName::new(name(one)).unwrap();
                 self.desk.want(Wanted::Replaced(member));
             }
-            Fault::Rule(tolerate) => self.desk.want(Wanted::Rule {
+            Fault::QuorumPolicy(tolerate) => self.desk.want(Wanted::QuorumPolicy {
                 tolerate: Some(tolerate),
                 domains: None,
                 weights: Weighing::Stays,
@@ -454,7 +454,7 @@ impl World {
                 self.begin(Fault::Process(one), down);
             }
             Fault::SemiSyncOff(one) => self.at_server(one, |server| server.set_semi_sync(true)),
-            Fault::Rule(_) | Fault::KillQuery => {}
+            Fault::QuorumPolicy(_) | Fault::KillQuery => {}
             Fault::HostClock(one, _) => self.machines[one].clock.set(None),
             Fault::Clock(_) => clock::jump(0),
         }

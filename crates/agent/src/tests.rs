@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_node::cluster::{
-    AckWhen, GrantId, LogFormat, MemberName, QuorumConfig, Rule, Shipper, Voter,
+    AckWhen, GrantId, LogFormat, MemberName, QuorumConfig, QuorumPolicy, Shipper, Voter,
 };
 use plimsoll_node::config::Config;
 use plimsoll_node::explain::{Code, Coded};
@@ -246,8 +246,11 @@ async fn a_deposed_source_that_does_not_know_it_yet_gives_no_read_index() {
             standing: plimsoll_replication::report::VoterStatus::Counts,
             reached: None,
         }];
-        let config =
-            vec![QuorumConfig { generation: 1, rule: Rule::Any { k }, voters: voters.into() }];
+        let config = vec![QuorumConfig {
+            generation: 1,
+            rule: QuorumPolicy::Any { k },
+            voters: voters.into(),
+        }];
         let view = View { shipper: Some(shipper(1)), members, config, ..led_by("s1").unwrap() };
         source.view.send_replace(Some(view));
         source.parts.log.promise(shipper(1)).await.unwrap();

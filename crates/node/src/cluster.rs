@@ -95,7 +95,7 @@ pub struct Shipper {
 /// A build that does not know a variant refuses whatever has it: it would commit on less.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Rule {
+pub enum QuorumPolicy {
     /// `k` members have flushed.
     Any {
         /// Members that must have flushed; `tolerate` + 1.
@@ -126,35 +126,37 @@ pub enum Rule {
     },
 }
 
-impl Rule {
+impl QuorumPolicy {
     /// Members that must have flushed.
     pub fn members(&self) -> usize {
         match self {
-            Rule::Any { k } | Rule::Domains { k, .. } | Rule::Weighted { k, .. } => *k,
+            QuorumPolicy::Any { k }
+            | QuorumPolicy::Domains { k, .. }
+            | QuorumPolicy::Weighted { k, .. } => *k,
         }
     }
 
     /// Failure domains that must have it; 0 where the rule does not ask.
     pub fn domains(&self) -> usize {
         match self {
-            Rule::Any { .. } => 0,
-            Rule::Domains { least, .. } | Rule::Weighted { least, .. } => *least,
+            QuorumPolicy::Any { .. } => 0,
+            QuorumPolicy::Domains { least, .. } | QuorumPolicy::Weighted { least, .. } => *least,
         }
     }
 
     /// The domain that a member adds.
     pub fn domain(&self, member: &MemberName) -> Option<&DomainName> {
         match self {
-            Rule::Any { .. } => None,
-            Rule::Domains { of, .. } | Rule::Weighted { of, .. } => of.get(member),
+            QuorumPolicy::Any { .. } => None,
+            QuorumPolicy::Domains { of, .. } | QuorumPolicy::Weighted { of, .. } => of.get(member),
         }
     }
 
     /// What each member's log weighs, where the rule asks for more than half of it.
     pub fn weights(&self) -> Option<&BTreeMap<MemberName, u32>> {
         match self {
-            Rule::Any { .. } | Rule::Domains { .. } => None,
-            Rule::Weighted { weights, .. } => Some(weights),
+            QuorumPolicy::Any { .. } | QuorumPolicy::Domains { .. } => None,
+            QuorumPolicy::Weighted { weights, .. } => Some(weights),
         }
     }
 
@@ -164,13 +166,13 @@ impl Rule {
     }
 
     /// The same rule, under which every log counts as much as another.
-    pub fn unweighted(&self) -> Rule {
+    pub fn unweighted(&self) -> QuorumPolicy {
         match self {
-            Rule::Weighted { k, least: 0, .. } => Rule::Any { k: *k },
-            Rule::Weighted { k, least, of, .. } => {
-                Rule::Domains { k: *k, least: *least, of: of.clone() }
+            QuorumPolicy::Weighted { k, least: 0, .. } => QuorumPolicy::Any { k: *k },
+            QuorumPolicy::Weighted { k, least, of, .. } => {
+                QuorumPolicy::Domains { k: *k, least: *least, of: of.clone() }
             }
-            Rule::Any { .. } | Rule::Domains { .. } => self.clone(),
+            QuorumPolicy::Any { .. } | QuorumPolicy::Domains { .. } => self.clone(),
         }
     }
 
@@ -187,7 +189,7 @@ pub struct QuorumConfig {
     /// Grows by one with every change of rule or voters.
     pub generation: u64,
     /// The rule.
-    pub rule: Rule,
+    pub rule: QuorumPolicy,
     /// Who counts, each once.
     pub voters: Vec<Voter>,
 }
@@ -198,7 +200,7 @@ impl QuorumConfig {
         self.voters.iter().any(|voter| voter.member == *member)
     }
 
-    /// The same voters under [`Rule::unweighted`].
+    /// The same voters under [`QuorumPolicy::unweighted`].
     pub fn unweighted(&self) -> QuorumConfig {
         QuorumConfig { rule: self.rule.unweighted(), ..self.clone() }
     }
@@ -386,7 +388,7 @@ pub struct Degraded {
 
 impl Degraded {
     /// `rule` asks for no less than the one that was given up.
-    pub fn is_undone_by(&self, rule: &Rule) -> bool {
+    pub fn is_undone_by(&self, rule: &QuorumPolicy) -> bool {
         rule.members() >= self.members && rule.domains() >= self.domains
     }
 }

@@ -3,7 +3,7 @@
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use plimsoll::cluster::{AckWhen, ErrorClass, MemberName, Rule};
+use plimsoll::cluster::{AckWhen, ErrorClass, MemberName, QuorumPolicy};
 use plimsoll::config::{EtcdConfig, Secret};
 use plimsoll::coordinator::engine::{Settings, State};
 use plimsoll::coordinator::store::{Error, EtcdStore, Leader, Lease, Revision, Store};
@@ -72,7 +72,7 @@ impl Node {
 
 fn state(number: u8) -> State {
     let source = MemberName::new("s1").expect("a name");
-    let (rule, ack, members) = (Rule::Any { k: 1 }, AckWhen::Flushed, Vec::new());
+    let (rule, ack, members) = (QuorumPolicy::Any { k: 1 }, AckWhen::Flushed, Vec::new());
     let settings = Settings { source, rule, ack, members, timestamps: 1, shared: false };
     State::new(&settings, ClusterId::from_bytes([number; 16]))
 }

@@ -1,6 +1,6 @@
 //! A joint change of who counts, or of the rule: widen the fence, commit under both, then narrow (I6).
 
-use plimsoll_node::cluster::{AckWhen, MemberName, QuorumConfig, Rule, Shipper, Voter};
+use plimsoll_node::cluster::{AckWhen, MemberName, QuorumConfig, QuorumPolicy, Shipper, Voter};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::quorum::rule;
 use plimsoll_replication::quorum::weights::{self, Weighing};
@@ -19,7 +19,7 @@ pub enum Wanted {
     /// The cluster goes on without this member.
     Removed(MemberName),
     /// Another rule; `None`: that part stays.
-    Rule {
+    QuorumPolicy {
         /// Members that may be lost.
         tolerate: Option<usize>,
         /// Failure domains that must have a transaction.
@@ -153,7 +153,7 @@ impl Engine {
                 self.let_go(&member, config.generation, ready)?;
                 voters.retain(|voter| voter.member != member);
             }
-            Wanted::Rule { tolerate, domains, weights } => {
+            Wanted::QuorumPolicy { tolerate, domains, weights } => {
                 k = tolerate.map_or(k, |tolerate| tolerate.saturating_add(1));
                 least = domains.unwrap_or(least);
                 order = weights.instead_of(order);
@@ -172,15 +172,15 @@ impl Engine {
     }
 
     /// Over these voters, each where it stands now.
-    pub(super) fn rule(&self, k: usize, least: usize, voters: &[Voter]) -> Rule {
+    pub(super) fn rule(&self, k: usize, least: usize, voters: &[Voter]) -> QuorumPolicy {
         if least <= 1 {
-            return Rule::Any { k };
+            return QuorumPolicy::Any { k };
         }
         let place = |voter: &Voter| {
             let member = self.state.member(&voter.member)?;
             Some((member.name.clone(), member.domain.clone()?))
         };
-        Rule::Domains { k, least, of: voters.iter().filter_map(place).collect() }
+        QuorumPolicy::Domains { k, least, of: voters.iter().filter_map(place).collect() }
     }
 
     /// A build that does not know weights cannot read such a rule, and a change has no way back. Members that are

@@ -53,7 +53,7 @@ impl Engine {
         }
         if config.rule.members() < 2 {
             let wanted =
-                Wanted::Rule { tolerate: Some(1), domains: None, weights: Weighing::Stays };
+                Wanted::QuorumPolicy { tolerate: Some(1), domains: None, weights: Weighing::Stays };
             return self.try_change(wanted, ready);
         }
         self.timestamp_servers = FULL;

@@ -14,7 +14,7 @@ mod weakened;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use plimsoll_node::cluster::{AckWhen, DomainName, Grant, LogFormats, QuorumConfig, Rule};
+use plimsoll_node::cluster::{AckWhen, DomainName, Grant, LogFormats, QuorumConfig, QuorumPolicy};
 use plimsoll_replication::log::{Gate, history};
 use plimsoll_replication::quorum::weights::Weighing;
 use plimsoll_replication::quorum::{Reported, Tracker, rule};
@@ -183,8 +183,8 @@ impl World {
         let of = members.iter().filter_map(place).collect();
         // Every third world asks for both racks.
         let rule = match seed % 3 {
-            2 => Rule::Domains { k: 2, least: 2, of },
-            _ => Rule::Any { k: 2 },
+            2 => QuorumPolicy::Domains { k: 2, least: 2, of },
+            _ => QuorumPolicy::Any { k: 2 },
         };
         let (source, ack) = (name(0), AckWhen::Flushed);
         let settings = Settings { source, rule, ack, members, timestamps: 1, shared: false };

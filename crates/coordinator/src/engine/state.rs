@@ -1,7 +1,8 @@
 //! What the coordinator must never forget: plain data, written before any answer that rests on it.
 
 use plimsoll_node::cluster::{
-    AckWhen, Degraded, DomainName, LogFormat, MemberName, QuorumConfig, Rule, Shipper, Voter,
+    AckWhen, Degraded, DomainName, LogFormat, MemberName, QuorumConfig, QuorumPolicy, Shipper,
+    Voter,
 };
 use plimsoll_node::token::GivenUp;
 use plimsoll_replication::report::{Consumer, Knowledge};
@@ -17,7 +18,7 @@ pub struct Settings {
     /// Whose server takes writes.
     pub source: MemberName,
     /// What makes a record committed.
-    pub rule: Rule,
+    pub rule: QuorumPolicy,
     /// What releases COMMIT.
     pub ack: AckWhen,
     /// Everybody.
@@ -72,7 +73,7 @@ pub struct State {
     /// Whose server is the source; only its agent is granted an epoch.
     pub source: MemberName,
     /// The rule of the first configuration.
-    pub rule: Rule,
+    pub rule: QuorumPolicy,
     /// What releases COMMIT.
     pub ack: AckWhen,
     /// Everybody, in the order of the file that the store was made from.
@@ -234,7 +235,7 @@ impl State {
     pub fn ask_all_that_are_left(&mut self) {
         let (Some(degraded), Some(config)) = (&self.degraded, &self.config) else { return };
         let (generation, voters) = (config.generation, degraded.asked.clone());
-        self.fence.push(QuorumConfig { generation, rule: Rule::Any { k: 1 }, voters });
+        self.fence.push(QuorumConfig { generation, rule: QuorumPolicy::Any { k: 1 }, voters });
     }
 
     /// The current shipper's records are committed under everything it may commit under: nothing older

@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use plimsoll_node::cluster::{AckWhen, Grant, LogFormats, QuorumConfig, Rule};
+use plimsoll_node::cluster::{AckWhen, Grant, LogFormats, QuorumConfig, QuorumPolicy};
 use plimsoll_replication::report::{Consumer, LogIdentity, VoterStatus};
 use proptest::prelude::*;
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn};
@@ -46,7 +46,7 @@ fn settings(members: usize, k: usize) -> Settings {
     let timestamps = 3;
     Settings {
         source: name(0),
-        rule: Rule::Any { k },
+        rule: QuorumPolicy::Any { k },
         ack: AckWhen::Flushed,
         members,
         timestamps,

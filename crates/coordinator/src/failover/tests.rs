@@ -6,7 +6,7 @@ mod predictions;
 mod sick_source;
 mod vetoes;
 
-use plimsoll_node::cluster::{AckWhen, GrantId, LogFormats, Rule, Voter};
+use plimsoll_node::cluster::{AckWhen, GrantId, LogFormats, QuorumPolicy, Voter};
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::{
     Commits, Controls, LogIdentity, Mark, Probe, Registration, Report, ServerAddress,
@@ -47,7 +47,7 @@ fn settings() -> Settings {
     };
     Settings {
         source: name("s1"),
-        rule: Rule::Any { k: 2 },
+        rule: QuorumPolicy::Any { k: 2 },
         ack: AckWhen::Flushed,
         members: ["s1", "s2", "s3", "w1"].map(member).to_vec(),
         timestamps: 1,

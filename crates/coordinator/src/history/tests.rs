@@ -1,4 +1,4 @@
-use plimsoll_node::cluster::{AckWhen, MemberName, Rule};
+use plimsoll_node::cluster::{AckWhen, MemberName, QuorumPolicy};
 use plimsoll_replication::report::Controls;
 use wal::ClusterId;
 
@@ -10,7 +10,7 @@ fn name(text: &str) -> MemberName {
 }
 
 fn state(cluster: u8) -> State {
-    let (rule, ack, members) = (Rule::Any { k: 1 }, AckWhen::Flushed, Vec::new());
+    let (rule, ack, members) = (QuorumPolicy::Any { k: 1 }, AckWhen::Flushed, Vec::new());
     let settings =
         Settings { source: name("s1"), rule, ack, members, timestamps: 1, shared: false };
     State::new(&settings, ClusterId::from_bytes([cluster; 16]))

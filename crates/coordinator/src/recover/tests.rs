@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use plimsoll_node::cluster::{
-    AckWhen, GrantId, LogFormat, LogFormats, MemberName, Rule, Shipper, Voter,
+    AckWhen, GrantId, LogFormat, LogFormats, MemberName, QuorumPolicy, Shipper, Voter,
 };
 use plimsoll_replication::quorum::rule;
 use plimsoll_replication::quorum::weights::Weighing;
@@ -27,7 +27,7 @@ fn settings() -> Settings {
         has_server: true,
         domain: None,
     };
-    let (rule, ack) = (Rule::Any { k: 2 }, AckWhen::Flushed);
+    let (rule, ack) = (QuorumPolicy::Any { k: 2 }, AckWhen::Flushed);
     Settings {
         source: name(1),
         rule,
@@ -150,7 +150,8 @@ fn a_change_that_only_the_source_has_heard_of_goes_on() {
         member: name(number),
         incarnation: Incarnation::from_bytes([1; 16]),
     });
-    let wanted = Wanted::Rule { tolerate: Some(2), domains: None, weights: Weighing::Stays };
+    let wanted =
+        Wanted::QuorumPolicy { tolerate: Some(2), domains: None, weights: Weighing::Stays };
     let asks = Event::AsksChange { asker: Asker(0), wanted, ready: ready.collect() };
     let began = known.engine.handle(asks);
     let began = began.iter().any(|command| {

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use crate::status::Voting;
 use plimsoll_node::cluster::{
-    AckWhen, ConsumerName, GrantId, LogFormats, MemberName, Rule, Shipper, Voter,
+    AckWhen, ConsumerName, GrantId, LogFormats, MemberName, QuorumPolicy, Shipper, Voter,
 };
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::quorum::weights::Weighing;
@@ -47,7 +47,7 @@ impl Rig {
         };
         let settings = Settings {
             source: name("s1"),
-            rule: Rule::Any { k: 2 },
+            rule: QuorumPolicy::Any { k: 2 },
             ack: AckWhen::Flushed,
             members: ["s1", "s2", "s3", "w1"].map(member).to_vec(),
             timestamps: 3,
@@ -404,7 +404,8 @@ fn weights_from_before_a_change_of_source_are_named() {
     let order = ["s1", "s2", "s3", "w1"].map(name).to_vec();
     let voter = |member: &MemberName| Voter { member: member.clone(), incarnation: LIFE };
     let ready = order.iter().map(voter).collect();
-    let wanted = Wanted::Rule { tolerate: None, domains: None, weights: Weighing::By(order) };
+    let wanted =
+        Wanted::QuorumPolicy { tolerate: None, domains: None, weights: Weighing::By(order) };
     rig.engine.handle(Event::AsksChange { asker: Asker(1), wanted, ready });
     let old = |rig: &Rig| rig.status().alarms.iter().any(|alarm| alarm.code == Code::WEIGHTS_OLD);
     assert!(!old(&rig));

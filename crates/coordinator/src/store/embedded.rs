@@ -145,11 +145,11 @@ mod tests {
 
     use super::*;
     use crate::engine::Settings;
-    use plimsoll_node::cluster::{AckWhen, MemberName, Rule};
+    use plimsoll_node::cluster::{AckWhen, MemberName, QuorumPolicy};
 
     fn state(cluster: u8) -> State {
         let source = MemberName::new("s1").unwrap();
-        let rule = Rule::Any { k: 1 };
+        let rule = QuorumPolicy::Any { k: 1 };
         let (ack, members) = (AckWhen::Flushed, Vec::new());
         let settings = Settings { source, rule, ack, members, timestamps: 1, shared: false };
         State::new(&settings, ClusterId::from_bytes([cluster; 16]))

@@ -12,7 +12,7 @@ use super::load::{Fault, Files, at};
 use super::raw::{RawCoordinator, RawMember, RawMode};
 use super::units::{DurationText, in_range};
 use super::{AgentConfig, ClusterConfig, EtcdConfig, HttpAccess, address, etcd, http};
-use crate::cluster::{AckWhen, DomainName, MemberName, Rule};
+use crate::cluster::{AckWhen, DomainName, MemberName, QuorumPolicy};
 
 /// The coordinator, and the cluster as it is first made.
 #[derive(Debug, Clone)]
@@ -124,13 +124,13 @@ impl CoordinatorConfig {
     }
 
     /// `tolerate` + 1 members, in as many `domains` as are asked for: never more than there are.
-    pub fn rule(&self) -> Rule {
+    pub fn rule(&self) -> QuorumPolicy {
         let (k, least) = (self.tolerate + 1, self.domains);
         if least <= 1 {
-            return Rule::Any { k };
+            return QuorumPolicy::Any { k };
         }
         let place = |member: &MemberConfig| Some((member.name.clone(), member.domain.clone()?));
-        Rule::Domains { k, least, of: self.members.iter().filter_map(place).collect() }
+        QuorumPolicy::Domains { k, least, of: self.members.iter().filter_map(place).collect() }
     }
 }
 

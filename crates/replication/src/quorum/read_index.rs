@@ -57,7 +57,7 @@ impl ReadIndex {
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_node::cluster::{GrantId, Rule};
+    use plimsoll_node::cluster::{GrantId, QuorumPolicy};
     use wal::{Epoch, Incarnation};
 
     use super::*;
@@ -81,7 +81,8 @@ mod tests {
             (2, voter(3, 1), 1, false),
         ] {
             let voters = [1, 2, 3].map(|name| voter(name, 1)).into();
-            let configs = vec![QuorumConfig { generation: 1, rule: Rule::Any { k }, voters }];
+            let configs =
+                vec![QuorumConfig { generation: 1, rule: QuorumPolicy::Any { k }, voters }];
             let index = ReadIndex {
                 timestamp: 7,
                 shipper: shipper(1),

@@ -8,7 +8,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use plimsoll_node::cluster::{DomainName, ErrorClass, MemberName, QuorumConfig, Rule, Voter};
+use plimsoll_node::cluster::{
+    DomainName, ErrorClass, MemberName, QuorumConfig, QuorumPolicy, Voter,
+};
 use plimsoll_node::explain::Code;
 use wal::Lsn;
 
@@ -105,7 +107,7 @@ pub fn check(config: &QuorumConfig) -> Result<(), Error> {
 }
 
 /// How many of these voters, taken in this order, make a quorum; `None`: all of them make none.
-fn enough<'a>(rule: &Rule, voters: impl IntoIterator<Item = &'a Voter>) -> Option<usize> {
+fn enough<'a>(rule: &QuorumPolicy, voters: impl IntoIterator<Item = &'a Voter>) -> Option<usize> {
     let mut domains: Vec<&DomainName> = Vec::new();
     let mut voters = voters.into_iter();
     let (mut taken, mut weight) = (0, 0);
@@ -312,7 +314,7 @@ pub fn missing_for_fence(config: &QuorumConfig, there: impl Fn(&Voter) -> bool) 
 }
 
 /// The smallest set of `voters` without whom the others do not hold more than half of the weight.
-fn heaviest<'a>(rule: &Rule, voters: &[&'a Voter]) -> Option<Vec<&'a Voter>> {
+fn heaviest<'a>(rule: &QuorumPolicy, voters: &[&'a Voter]) -> Option<Vec<&'a Voter>> {
     rule.weights()?;
     let mut voters = voters.to_vec();
     voters.sort_by_key(|voter| Reverse(rule.weight(&voter.member)));

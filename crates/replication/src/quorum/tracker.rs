@@ -145,7 +145,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use plimsoll_node::cluster::Rule;
+    use plimsoll_node::cluster::QuorumPolicy;
 
     fn voter(number: u8) -> Voter {
         let member = MemberName::new(format!("s{number}")).unwrap();
@@ -154,7 +154,7 @@ mod tests {
 
     fn any(k: usize, voters: &[u8]) -> QuorumConfig {
         let voters = voters.iter().map(|&number| voter(number)).collect();
-        QuorumConfig { generation: 1, rule: Rule::Any { k }, voters }
+        QuorumConfig { generation: 1, rule: QuorumPolicy::Any { k }, voters }
     }
 
     fn lsn(number: u64) -> Lsn {
@@ -228,7 +228,7 @@ mod tests {
         let mut config = any(2, &[1, 2, 3, 4]);
         let weights = config.voters.iter().map(|voter| voter.member.clone()).zip([3, 1, 3, 2]);
         let (weights, of) = (weights.collect(), BTreeMap::new());
-        config.rule = Rule::Weighted { k: 2, weights, least: 0, of };
+        config.rule = QuorumPolicy::Weighted { k: 2, weights, least: 0, of };
         let mut tracker = Tracker::new(vec![config], lsn(6), voter(1).member, AckWhen::Applied);
         tracker.report(voter(1), flushed(9));
         tracker.report(voter(2), Reported { flushed: Lsn::new(9), applied: Lsn::new(9) });

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_node::cluster::{DomainName, MemberName, QuorumConfig, Rule, Voter};
+use plimsoll_node::cluster::{DomainName, MemberName, QuorumConfig, QuorumPolicy, Voter};
 
 use super::rule::commits;
 
@@ -74,7 +74,7 @@ pub enum NoWeights {
 }
 
 /// The members of a rule that weighs them, the heaviest first.
-pub fn order(rule: &Rule) -> Option<Vec<MemberName>> {
+pub fn order(rule: &QuorumPolicy) -> Option<Vec<MemberName>> {
     let mut order: Vec<&MemberName> = rule.weights()?.keys().collect();
     order.sort_by_key(|member| std::cmp::Reverse(rule.weight(member)));
     Some(order.into_iter().cloned().collect())
@@ -86,7 +86,11 @@ pub fn order(rule: &Rule) -> Option<Vec<MemberName>> {
 ///
 /// # Errors
 /// [`NoWeights`].
-pub fn weigh(rule: &Rule, voters: &[Voter], order: &[MemberName]) -> Result<Rule, NoWeights> {
+pub fn weigh(
+    rule: &QuorumPolicy,
+    voters: &[Voter],
+    order: &[MemberName],
+) -> Result<QuorumPolicy, NoWeights> {
     let (k, least) = (rule.members(), rule.domains());
     // Fewer members than domains that must have it never commit.
     let scheme = scheme(voters.len(), k.max(least))?;
@@ -105,7 +109,7 @@ pub fn weigh(rule: &Rule, voters: &[Voter], order: &[MemberName]) -> Result<Rule
     let weights = turns.into_iter().map(|(_, member)| member.clone()).zip(scheme).collect();
     let place = |voter: &Voter| Some((voter.member.clone(), rule.domain(&voter.member)?.clone()));
     let of = voters.iter().filter_map(place).collect();
-    let rule = Rule::Weighted { k, weights, least, of };
+    let rule = QuorumPolicy::Weighted { k, weights, least, of };
     let config = QuorumConfig { generation: 0, rule, voters: voters.to_vec() };
     if let Some(away) = worse(&config, may_be_lost) {
         return Err(NoWeights::Domain { away: away.join(", ") });
@@ -220,7 +224,7 @@ mod tests {
         let names = ["s1", "s2", "s3", "s4", "s5"];
         let voters: Vec<Voter> = names.iter().map(voter).collect();
         let by = ["s4", "s1", "s3", "s2"].map(|text| name(&text));
-        let rule = weigh(&Rule::Any { k: 2 }, &voters, &by).unwrap();
+        let rule = weigh(&QuorumPolicy::Any { k: 2 }, &voters, &by).unwrap();
         let expected = ["s4", "s1", "s3", "s2", "s5"].map(|text| name(&text)).to_vec();
         assert_eq!(order(&rule), Some(expected.clone()));
         assert_eq!(weigh(&rule, &voters, &expected).as_ref(), Ok(&rule));
@@ -240,7 +244,7 @@ mod tests {
         let (voters, order): (Vec<_>, Vec<_>) = (1..=5).map(|one| (voter(one), name(one))).unzip();
         let racks = |racks: [&str; 5]| {
             let racks = racks.map(|rack| DomainName::new(rack).unwrap());
-            Rule::Domains { k: 2, least: 2, of: order.iter().cloned().zip(racks).collect() }
+            QuorumPolicy::Domains { k: 2, least: 2, of: order.iter().cloned().zip(racks).collect() }
         };
         let rule = weigh(&racks(["a", "a", "b", "b", "c"]), &voters, &order).unwrap();
         let weights: Vec<u64> = order.iter().map(|member| rule.weight(member)).collect();
@@ -255,8 +259,8 @@ mod tests {
     #[test]
     fn the_words_of_a_rule_do_not_change() {
         let text = r#"{"weighted":{"k":2,"weights":{"s1":3},"least":0,"of":{}}}"#;
-        let rule: Rule = serde_json::from_str(text).unwrap();
+        let rule: QuorumPolicy = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&rule).unwrap(), text);
-        serde_json::from_str::<Rule>(r#"{"heavier":{"k":2}}"#).unwrap_err();
+        serde_json::from_str::<QuorumPolicy>(r#"{"heavier":{"k":2}}"#).unwrap_err();
     }
 }

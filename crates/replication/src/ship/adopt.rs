@@ -111,7 +111,7 @@ mod tests {
     use wal::{Epoch, Incarnation, Lsn};
 
     use super::*;
-    use plimsoll_node::cluster::{AckWhen, GrantId, QuorumConfig, Rule, Shipper};
+    use plimsoll_node::cluster::{AckWhen, GrantId, QuorumConfig, QuorumPolicy, Shipper};
 
     fn voter(number: u8) -> Voter {
         let member = MemberName::new(format!("s{number}")).unwrap();
@@ -129,7 +129,7 @@ mod tests {
 
     fn any(k: usize, voters: &[u8]) -> QuorumConfig {
         let voters = voters.iter().map(|&number| voter(number)).collect();
-        QuorumConfig { generation: 1, rule: Rule::Any { k }, voters }
+        QuorumConfig { generation: 1, rule: QuorumPolicy::Any { k }, voters }
     }
 
     fn grant(fence: Vec<QuorumConfig>) -> Grant {

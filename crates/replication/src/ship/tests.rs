@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_node::cluster::{
-    AckWhen, Grant, MemberAddress, MemberName, QuorumConfig, Rule, Shipper, Voter,
+    AckWhen, Grant, MemberAddress, MemberName, QuorumConfig, QuorumPolicy, Shipper, Voter,
 };
 use plimsoll_node::config::{ArchiveConfig, ClusterConfig, Secret};
 use plimsoll_node::wire::{Identity, Listener, PeerRole};
@@ -72,7 +72,7 @@ fn voter(member: &Member) -> Voter {
 
 fn grant(by: Shipper, members: &[&Member]) -> Grant {
     let voters = members.iter().map(|member| voter(member)).collect();
-    let config = QuorumConfig { generation: 1, rule: Rule::Any { k: 2 }, voters };
+    let config = QuorumConfig { generation: 1, rule: QuorumPolicy::Any { k: 2 }, voters };
     Grant {
         shipper: by,
         commit: vec![config.clone()],

@@ -143,7 +143,7 @@ mod tests {
     use crate::fleet::names::Names;
     use crate::fleet::topology::Topology;
     use crate::fleet::{Fleet, Need, Seen, State};
-    use plimsoll_node::cluster::{GrantId, MemberName, QuorumConfig, Rule, Shipper, Voter};
+    use plimsoll_node::cluster::{GrantId, MemberName, QuorumConfig, QuorumPolicy, Shipper, Voter};
     use plimsoll_node::freshness::message::{self, ServerFreshness};
     use plimsoll_replication::quorum::read_index::Vote;
 
@@ -219,7 +219,7 @@ mod tests {
             };
             let configs = vec![QuorumConfig {
                 generation: 1,
-                rule: Rule::Any { k: 2 },
+                rule: QuorumPolicy::Any { k: 2 },
                 voters: voters.to_vec(),
             }];
             let index =

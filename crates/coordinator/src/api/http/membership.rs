@@ -188,7 +188,7 @@ async fn set_rule(
             }
         },
     };
-    replacing(api.core.change(Wanted::Rule { tolerate, domains, weights }).await, "nobody")
+    replacing(api.core.change(Wanted::QuorumPolicy { tolerate, domains, weights }).await, "nobody")
 }
 
 async fn degrade(api: Leading) -> Response {

@@ -68,7 +68,7 @@ impl World {
         self.restore_copy();
         (0..self.below(MEMBERS)).for_each(|index| self.register(index));
         let tolerate = Some(1 + self.below(2));
-        self.ask(Wanted::Rule { tolerate, domains: None, weights: Weighing::Stays });
+        self.ask(Wanted::QuorumPolicy { tolerate, domains: None, weights: Weighing::Stays });
         self.ask_grant();
         (0..MEMBERS).for_each(|index| self.register(index));
     }

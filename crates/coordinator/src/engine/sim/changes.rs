@@ -11,7 +11,7 @@ impl World {
 
     /// A member more or less, or another rule: none that a single lost disk would break.
     pub(super) fn change(&mut self, index: usize) {
-        let rule = |tolerate, domains, weights| Wanted::Rule { tolerate, domains, weights };
+        let rule = |tolerate, domains, weights| Wanted::QuorumPolicy { tolerate, domains, weights };
         let wanted = match self.below(6) {
             0 => Wanted::Removed(name(index)),
             1 => rule(Some(1 + self.below(2)), None, Weighing::Stays),

@@ -153,7 +153,11 @@ impl World {
             }
             self.talk(first);
             self.copy = self.copy.take().or(self.stored.clone());
-            self.ask(Wanted::Rule { tolerate: Some(0), domains: None, weights: Weighing::Stays });
+            self.ask(Wanted::QuorumPolicy {
+                tolerate: Some(0),
+                domains: None,
+                weights: Weighing::Stays,
+            });
             self.talk(first);
         }
         let QuorumConfig { rule, .. } = self.engine.state().config.clone().unwrap();
@@ -236,7 +240,11 @@ impl World {
     fn failover_during_a_stricter_rule(&mut self) -> Result<(), String> {
         let first = 0;
         self.commit_alone()?;
-        self.ask(Wanted::Rule { tolerate: Some(1), domains: None, weights: Weighing::Stays });
+        self.ask(Wanted::QuorumPolicy {
+            tolerate: Some(1),
+            domains: None,
+            weights: Weighing::Stays,
+        });
         self.talk(first);
         self.through(first, 0)?;
         self.talk(first);

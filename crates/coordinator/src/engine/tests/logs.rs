@@ -13,7 +13,7 @@ fn a_new_log_counts_where_it_stands_now() {
         member.domain = place(rack);
     }
     let of = settings.members.iter().map(|one| (one.name.clone(), one.domain.clone().unwrap()));
-    settings.rule = Rule::Domains { k: 2, least: 2, of: of.collect() };
+    settings.rule = QuorumPolicy::Domains { k: 2, least: 2, of: of.collect() };
     let mut rig = Rig::of(settings);
     (0..3).for_each(|index| drop(rig.register(index, 1)));
     rig.settings.members[1].domain = place("a");

@@ -15,18 +15,18 @@ pub(super) fn member(index: usize, domain: Option<&str>) -> Member {
 }
 
 pub(super) fn tolerate(count: usize) -> Wanted {
-    Wanted::Rule { tolerate: Some(count), domains: None, weights: Weighing::Stays }
+    Wanted::QuorumPolicy { tolerate: Some(count), domains: None, weights: Weighing::Stays }
 }
 
 fn in_domains(count: usize) -> Wanted {
-    Wanted::Rule { tolerate: None, domains: Some(count), weights: Weighing::Stays }
+    Wanted::QuorumPolicy { tolerate: None, domains: Some(count), weights: Weighing::Stays }
 }
 
 /// By this order; none of them: every log counts the same.
 fn weighed(order: &[usize]) -> Wanted {
     let by = Weighing::By(order.iter().map(|index| name(*index)).collect());
     let weights = if order.is_empty() { Weighing::Equal } else { by };
-    Wanted::Rule { tolerate: None, domains: None, weights }
+    Wanted::QuorumPolicy { tolerate: None, domains: None, weights }
 }
 
 impl Rig {

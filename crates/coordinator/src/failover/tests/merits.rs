@@ -154,7 +154,7 @@ fn weights_follow_the_figures_when_somebody_says_so() {
     assert_eq!(order, ["s1", "s3", "w1", "s2"].map(name), "the source has it first");
     assert_eq!(rig.delays(|delays| delays.misweighed()), None, "nothing weighs");
     let weights = Weighing::By(order.clone());
-    let wanted = Wanted::Rule { tolerate: None, domains: None, weights };
+    let wanted = Wanted::QuorumPolicy { tolerate: None, domains: None, weights };
     let ready = ALL.map(|member| Voter { member: name(member), incarnation: LIFE }).to_vec();
     rig.engine.handle(Event::AsksChange { asker: Asker(1), wanted, ready });
     assert!(rig.engine.state().incoming.is_some());

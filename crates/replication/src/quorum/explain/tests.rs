@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use plimsoll_node::cluster::Rule;
+use plimsoll_node::cluster::QuorumPolicy;
 use wal::Incarnation;
 
 use super::*;
@@ -24,7 +24,8 @@ fn cluster(k: usize, least: usize, members: &[&str]) -> (QuorumConfig, Setting) 
     };
     let of: BTreeMap<_, _> =
         members.iter().map(|one| (one.name.clone(), one.domain.clone().unwrap())).collect();
-    let rule = if least > 1 { Rule::Domains { k, least, of } } else { Rule::Any { k } };
+    let rule =
+        if least > 1 { QuorumPolicy::Domains { k, least, of } } else { QuorumPolicy::Any { k } };
     let voters = members.iter().map(voter).collect();
     let config = QuorumConfig { generation: 1, rule, voters };
     let timestamps = members.iter().rev().take(3).map(|member| member.name.clone()).collect();

@@ -13,7 +13,7 @@ fn voter(member: usize, life: u8) -> Voter {
 
 fn any(k: usize, members: &[usize]) -> QuorumConfig {
     let voters = members.iter().map(|&member| voter(member, 0)).collect();
-    QuorumConfig { generation: 1, rule: Rule::Any { k }, voters }
+    QuorumConfig { generation: 1, rule: QuorumPolicy::Any { k }, voters }
 }
 
 fn lsn(number: u64) -> Lsn {
@@ -122,7 +122,11 @@ fn domains(k: usize, least: usize, members: &[usize], places: &[usize]) -> Quoru
     let QuorumConfig { voters, .. } = any(k, members);
     let place = |place: &usize| DomainName::new(format!("rack-{place}")).unwrap();
     let of = voters.iter().map(|voter| voter.member.clone()).zip(places.iter().map(place));
-    QuorumConfig { generation: 1, rule: Rule::Domains { k, least, of: of.collect() }, voters }
+    QuorumConfig {
+        generation: 1,
+        rule: QuorumPolicy::Domains { k, least, of: of.collect() },
+        voters,
+    }
 }
 
 /// Every way for `n` members to stand in domains, the names of both left aside.
@@ -145,7 +149,7 @@ fn weighing(config: &QuorumConfig, weights: &[u32]) -> QuorumConfig {
         names.clone().filter_map(|name| Some((name.clone(), config.rule.domain(&name)?.clone())));
     let of = of.collect();
     let weights = names.zip(weights.iter().copied()).collect();
-    QuorumConfig { rule: Rule::Weighted { k, weights, least, of }, ..config.clone() }
+    QuorumConfig { rule: QuorumPolicy::Weighted { k, weights, least, of }, ..config.clone() }
 }
 
 /// Every way for `n` members to weigh 0 to 3.
