@@ -116,7 +116,7 @@ pub enum Error {
     },
     /// A file of rejoin in the agent's `data_dir` cannot be written or removed.
     #[error("cannot write to agent.data_dir")]
-    Tenure(#[source] std::io::Error),
+    StateFile(#[source] std::io::Error),
     /// A newer epoch was promised.
     #[error("this source is fenced: {by} has accepted a newer epoch")]
     Fenced {
@@ -163,7 +163,7 @@ impl Error {
             | Error::Prepared { .. }
             | Error::Native { .. } => ErrorClass::Retry,
             Error::Ahead { .. } => ErrorClass::Fatal,
-            Error::Tenure(_) => ErrorClass::Retry,
+            Error::StateFile(_) => ErrorClass::Retry,
             Error::LostItsTail { .. } | Error::OtherServer { .. } => ErrorClass::Fatal,
             Error::StartSet(_) | Error::Runtime(_) | Error::RoleTask => ErrorClass::Fatal,
         }
@@ -188,7 +188,7 @@ impl Error {
             Error::Ahead { .. } => Code::FORMER_AHEAD,
             Error::Prepared { .. } => Code::SWITCHOVER,
             Error::Native { .. } => Code::NATIVE_REFUSED,
-            Error::Tenure(_) => Code::LOG_IO,
+            Error::StateFile(_) => Code::LOG_IO,
             Error::Fenced { .. } => Code::FENCED,
             Error::Restarted => Code::SERVER_RESTARTED,
             Error::BeginsAnew => Code::UNDONE,

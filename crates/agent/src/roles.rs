@@ -24,7 +24,7 @@ pub(crate) async fn play_role(
         if source.as_ref().is_some_and(|source| *source != parts.config.name) {
             parts.attachment.forget()?;
         } else if source.is_some() {
-            parts.seed_requests.drop_unstarted().map_err(Error::Tenure)?;
+            parts.seed_requests.drop_unstarted().map_err(Error::StateFile)?;
         }
         let attachment = *held.borrow_and_update();
         let term = stop.child_token();

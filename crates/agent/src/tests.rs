@@ -200,7 +200,7 @@ async fn a_member_proves_itself_while_the_log_is_busy() {
 async fn a_source_that_was_told_to_start_again_is_not_given_up_meanwhile() {
     let Member { parts, view, _folder } = member();
     view.send_replace(led_by("s1"));
-    let opened = mysql::rejoin::source_marker::Tenure {
+    let opened = mysql::rejoin::source_marker::SourceMarker {
         epoch: Epoch::FIRST,
         server_uuid: "uuid".to_owned(),
     };

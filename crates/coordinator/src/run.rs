@@ -22,7 +22,7 @@ use crate::api::http::{self, Api};
 use crate::api::standby::Standby;
 use crate::failover::policy::Policy;
 use crate::leader::election::Outputs;
-use crate::leader::term::Seat;
+use crate::leader::term::Leadership;
 use crate::managed::{Manager, Peers};
 use crate::store::Configured;
 
@@ -102,13 +102,13 @@ impl Coordinator {
         info!(agents = %agents.local_addr(), http = ?http.address().ok(), "listening");
         let parts = stop.child_token();
         let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
-        let (seat, seats) = watch::channel(Seat::Begins);
+        let (leadership, leaderships) = watch::channel(Leadership::Begins);
         let process_credentials =
             ProcessCredentials { identity: identity.clone(), http: Some(http_auth.clone()) };
         let policy = Policy::of(&config);
         let (recorded, events) = watch::channel(None);
         let (name, slow_failover) = (config.cluster.name.clone(), config.slow_failover);
-        let (outputs, token) = (Outputs { seat, recorded }, parts.clone());
+        let (outputs, token) = (Outputs { leadership, recorded }, parts.clone());
         let peers = match store {
             StoreSource::Fixed(store) => {
                 tasks.spawn(async move { Ok(outputs.campaign(config, store, token).await?) });
@@ -130,7 +130,7 @@ impl Coordinator {
         let api = Api::new(
             name,
             (policy, slow_failover),
-            (seats.clone(), peers.clone()),
+            (leaderships.clone(), peers.clone()),
             process_credentials.clone(),
             events,
         );
@@ -143,7 +143,7 @@ impl Coordinator {
         tasks.spawn(async move { Ok(http::serve(http, http_auth, api, token).await?) });
         let token = parts.clone();
         tasks.spawn(async move {
-            Ok(agents::serve(agents, Standby { identity, seats, peers }, token).await?)
+            Ok(agents::serve(agents, Standby { identity, leaderships, peers }, token).await?)
         });
         let first = tasks.join_next().await;
         parts.cancel();

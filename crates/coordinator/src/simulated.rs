@@ -16,7 +16,7 @@ use crate::api::standby::Standby;
 use crate::engine::{Replacing, State, Wanted};
 use crate::failover::policy::Policy;
 use crate::leader::election::Turns;
-use crate::leader::term::Seat;
+use crate::leader::term::Leadership;
 use crate::observed::cluster::Observed;
 use crate::status::status;
 use crate::store::{
@@ -64,10 +64,10 @@ impl Shelf {
         inside.healthy.take()
     }
 
-    async fn answer_status(self, seats: watch::Receiver<Seat>, policy: Policy) {
+    async fn answer_status(self, leaderships: watch::Receiver<Leadership>, policy: Policy) {
         let mut requests = self.inside().status_requests.subscribe();
         while requests.changed().await.is_ok() {
-            if let Ok(term) = seats.borrow().term() {
+            if let Ok(term) = leaderships.borrow().term() {
                 let status =
                     status("", Observed::now(&term.core.snapshot(), &term.reports.lock()), &policy);
                 tracing::debug!(status.healthy, ?status.alarms, "status");
@@ -108,10 +108,10 @@ impl Desk {
         self.wishes().is_empty()
     }
 
-    async fn ask(self, seats: watch::Receiver<Seat>) {
+    async fn ask(self, leaderships: watch::Receiver<Leadership>) {
         loop {
             sleep(ASKS_EVERY).await;
-            let (wanted, term) = (self.wishes().front().cloned(), seats.borrow().term());
+            let (wanted, term) = (self.wishes().front().cloned(), leaderships.borrow().term());
             let (Some(PendingChange { wanted, begun }), Ok(term)) = (wanted, term) else {
                 continue;
             };
@@ -230,13 +230,13 @@ pub async fn run(config: CoordinatorConfig, shelf: Shelf, desk: Desk) -> anyhow:
     let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
     let listener = Listener::bind(&config.listen, identity.clone()).await?;
     let me = Leader { http: config.http.clone(), listen: config.listen.clone() };
-    let (seat, seats) = watch::channel(Seat::Begins);
+    let (leadership, leaderships) = watch::channel(Leadership::Begins);
     let stop = CancellationToken::new();
-    tokio::spawn(desk.ask(seats.clone()));
-    tokio::spawn(shelf.clone().answer_status(seats.clone(), Policy::of(&config)));
-    let turns = Turns { config, store: Client { shelf, me }, seat };
+    tokio::spawn(desk.ask(leaderships.clone()));
+    tokio::spawn(shelf.clone().answer_status(leaderships.clone(), Policy::of(&config)));
+    let turns = Turns { config, store: Client { shelf, me }, leadership };
     tokio::select! {
-        ended = agents::serve(listener, Standby { identity, seats, peers: None }, stop.clone()) => ended?,
+        ended = agents::serve(listener, Standby { identity, leaderships, peers: None }, stop.clone()) => ended?,
         ended = turns.take(stop.clone()) => ended?,
     }
     Ok(())

@@ -125,12 +125,12 @@ impl AttachmentState {
     fn remove(&self) -> Result<(), Error> {
         match std::fs::remove_file(&self.file) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(Error::Tenure(error));
+                return Err(Error::StateFile(error));
             }
             _ => {}
         }
         let folder = self.file.parent().unwrap_or(&self.file);
-        std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(Error::Tenure)
+        std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(Error::StateFile)
     }
 }
 

@@ -18,7 +18,7 @@ use tracing::info;
 
 use super::standby::Standby;
 use super::{SILENCE, VIEW_EVERY, over, routers};
-use crate::leader::task::{CoreHandle, SharedReports, Tenure};
+use crate::leader::task::{CoreHandle, LeaseDeadline, SharedReports};
 use crate::leader::term::{self, Term};
 use crate::managed::Peers;
 use crate::observed::reports::ConnectionId;
@@ -67,7 +67,7 @@ async fn connection(incoming: Incoming, id: ConnectionId, standby: Standby) {
     if let Some(answers) = standby.peers.as_ref().and_then(Peers::recovery) {
         return Box::pin(recover::collect(connection, answers)).await;
     }
-    let term = match term::settled(standby.seats.clone()).await.term() {
+    let term = match term::settled(standby.leaderships.clone()).await.term() {
         Ok(term) => term,
         Err(why) => return Box::pin(standby.answer(connection, why)).await,
     };
@@ -83,7 +83,7 @@ async fn connection(incoming: Incoming, id: ConnectionId, standby: Standby) {
         return;
     };
     let (sender, receiver) = connection.split();
-    let Term { core, reports, tenure, .. } = &*term;
+    let Term { core, reports, lease_deadline, .. } = &*term;
     let mut session = Session {
         member,
         id,
@@ -94,7 +94,7 @@ async fn connection(incoming: Incoming, id: ConnectionId, standby: Standby) {
         view: core.watch(),
         core: core.clone(),
         reports: reports.clone(),
-        tenure: tenure.clone(),
+        lease_deadline: lease_deadline.clone(),
     };
     let served = session.run(receiver.with_limit(MAX_BODY));
     let why = term.over.run_until_cancelled(served).await.unwrap_or_else(over);
@@ -115,7 +115,7 @@ struct Session {
     core: CoreHandle,
     reports: SharedReports,
     view: watch::Receiver<Arc<Snapshot>>,
-    tenure: Tenure,
+    lease_deadline: LeaseDeadline,
 }
 
 impl Session {
@@ -222,7 +222,7 @@ impl Session {
     }
 
     async fn push_view(&mut self) -> Result<(), String> {
-        if !self.tenure.holds() {
+        if !self.lease_deadline.holds() {
             return Err(over());
         }
         let snapshot = self.view.borrow_and_update().clone();

@@ -58,7 +58,7 @@ async fn exchange(
             }
             Some(Some(message)) => return Ok(format!("message of unknown kind {}", message.kind)),
             Some(None) => return Ok("closed".to_owned()),
-            None if !term.tenure.holds() => return Ok(over()),
+            None if !term.lease_deadline.holds() => return Ok(over()),
             None => {
                 let snapshot = views.borrow_and_update().clone();
                 let body = ViewMessage {

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::SILENCE;
-use crate::leader::term::Seat;
+use crate::leader::term::Leadership;
 use crate::managed::Peers;
 
 /// Peers with an older wire version may not know a redirect.
@@ -19,7 +19,7 @@ const KNOWS_REDIRECTS: u16 = 2;
 #[derive(Clone)]
 pub(crate) struct Standby {
     pub identity: Identity,
-    pub seats: watch::Receiver<Seat>,
+    pub leaderships: watch::Receiver<Leadership>,
     /// With a managed etcd.
     pub peers: Option<Peers>,
 }
@@ -64,7 +64,7 @@ impl Standby {
         if let Some(peers) = &self.peers {
             return Some(peers.redirect());
         }
-        let leader = self.seats.borrow().leader()?.listen.clone();
+        let leader = self.leaderships.borrow().leader()?.listen.clone();
         let is_wildcard =
             leader.parse().is_ok_and(|address: std::net::SocketAddr| address.ip().is_unspecified());
         (peer.version >= KNOWS_REDIRECTS && !is_wildcard)

@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::recorder;
-use super::task::{self, Core, SharedReports, Tenure};
-use super::term::{Seat, Term};
+use super::task::{self, Core, LeaseDeadline, SharedReports};
+use super::term::{Leadership, Term};
 use crate::engine::{Member, Settings};
 use crate::failover::REGISTERS_WITHIN;
 use crate::failover::policy::Policy;
@@ -29,7 +29,7 @@ const STAND_ASIDE: Duration = Duration::from_secs(1);
 
 /// What the ports get from whichever store is in use.
 pub(crate) struct Outputs {
-    pub seat: watch::Sender<Seat>,
+    pub leadership: watch::Sender<Leadership>,
     pub recorded: watch::Sender<recorder::Current>,
 }
 
@@ -41,11 +41,15 @@ impl Outputs {
         store: Configured,
         stop: CancellationToken,
     ) -> Result<(), Error> {
-        let (seat, over) = (self.seat.clone(), stop.child_token());
-        let recording =
-            recorder::record(store.clone(), seat.subscribe(), self.recorded.clone(), over.clone());
+        let (leadership, over) = (self.leadership.clone(), stop.child_token());
+        let recording = recorder::record(
+            store.clone(),
+            leadership.subscribe(),
+            self.recorded.clone(),
+            over.clone(),
+        );
         let turns = async {
-            let ended = Box::pin(Turns { config, store, seat }.take(stop)).await;
+            let ended = Box::pin(Turns { config, store, leadership }.take(stop)).await;
             over.cancel();
             ended
         };
@@ -57,7 +61,7 @@ impl Outputs {
 pub(crate) struct Turns<S> {
     pub config: CoordinatorConfig,
     pub store: S,
-    pub seat: watch::Sender<Seat>,
+    pub leadership: watch::Sender<Leadership>,
 }
 
 impl<S: DocumentStore> Turns<S> {
@@ -88,7 +92,7 @@ impl<S: DocumentStore> Turns<S> {
                     // Its own lease is still there if it could not give that back.
                     has_failed &=
                         leader.listen == self.config.listen && leader.http == self.config.http;
-                    self.sit(Seat::Behind(leader));
+                    self.sit(Leadership::Behind(leader));
                     Ok(())
                 }
                 Err(error) => Err(error),
@@ -97,7 +101,7 @@ impl<S: DocumentStore> Turns<S> {
                 Err(error) if error.class() == ErrorClass::Fatal => break Err(error),
                 // Another one may lead by now: seen at the next look.
                 Err(error) if error.class() == ErrorClass::Fenced => {}
-                Err(error) => self.sit(Seat::Blind(causes(&error))),
+                Err(error) => self.sit(Leadership::Blind(causes(&error))),
                 Ok(()) => {}
             }
             if stop.run_until_cancelled(sleep(LOOK_EVERY)).await.is_none() {
@@ -123,18 +127,18 @@ impl<S: DocumentStore> Turns<S> {
     }
 
     /// Tells it once.
-    fn sit(&self, seat: Seat) {
-        let before = self.seat.borrow().clone();
-        match (&before, &seat) {
-            (Seat::Behind(known), Seat::Behind(leader)) if known == leader => return,
-            (_, Seat::Behind(leader)) => info!(leader = leader.http, "standing by"),
-            (Seat::Blind(_), Seat::Blind(_)) => {}
-            (_, Seat::Blind(why)) => {
+    fn sit(&self, leadership: Leadership) {
+        let before = self.leadership.borrow().clone();
+        match (&before, &leadership) {
+            (Leadership::Behind(known), Leadership::Behind(leader)) if known == leader => return,
+            (_, Leadership::Behind(leader)) => info!(leader = leader.http, "standing by"),
+            (Leadership::Blind(_), Leadership::Blind(_)) => {}
+            (_, Leadership::Blind(why)) => {
                 warn!(code = %Code::ETCD, why, "cannot become the leader: the store is unusable");
             }
             _ => {}
         }
-        self.seat.send_replace(seat);
+        self.leadership.send_replace(leadership);
     }
 
     /// Leads until the lease is lost, the store fails, or `stop`.
@@ -146,12 +150,12 @@ impl<S: DocumentStore> Turns<S> {
         stop: &CancellationToken,
     ) -> Result<(), Error> {
         let config = &self.config;
-        let (renewed, tenure) = watch::channel(until);
-        let (tenure, reports) = (Tenure(tenure), SharedReports::default());
+        let (renewed, lease_deadline) = watch::channel(until);
+        let (lease_deadline, reports) = (LeaseDeadline(lease_deadline), SharedReports::default());
         let parts = task::Parts {
             store: self.store.clone(),
             reports: reports.clone(),
-            tenure: tenure.clone(),
+            lease_deadline: lease_deadline.clone(),
             policy: Policy::of(config),
             on_promoted: config.on_promoted.clone(),
             known: *known,
@@ -169,15 +173,15 @@ impl<S: DocumentStore> Turns<S> {
         let over = stop.child_token();
         let snapshots = handle.watch();
         let (http, began) = (config.http.clone(), Instant::now());
-        let term = Term { core: handle, reports, tenure, over: over.clone(), http, began };
-        self.seat.send_replace(Seat::Leads(Arc::new(term)));
+        let term = Term { core: handle, reports, lease_deadline, over: over.clone(), http, began };
+        self.leadership.send_replace(Leadership::Leads(Arc::new(term)));
         let ended = tokio::select! {
             ended = core.run(stop.clone()) => ended,
             () = self.renew(renewed) => Err(Error::Deposed),
         };
         over.cancel();
         *known = Some(snapshots.borrow().state.knowledge());
-        self.seat.send_replace(Seat::Begins);
+        self.leadership.send_replace(Leadership::Begins);
         if let Err(error) = &ended {
             info!(error = causes(error), "this coordinator is no longer the leader");
         }
@@ -290,14 +294,14 @@ mod tests {
         }
     }
 
-    fn start(content: &Arc<Mutex<Content>>, name: &str) -> watch::Receiver<Seat> {
+    fn start(content: &Arc<Mutex<Content>>, name: &str) -> watch::Receiver<Leadership> {
         let config = crate::tests::config("unused".as_ref(), name, 1);
         let config = CoordinatorConfig { http: name.to_owned(), ..config };
         let store =
             Shared(content.clone(), Leader { http: name.to_owned(), listen: name.to_owned() });
-        let (seat, seats) = watch::channel(Seat::Begins);
-        tokio::spawn(Turns { config, store, seat }.take(CancellationToken::new()));
-        seats
+        let (leadership, leaderships) = watch::channel(Leadership::Begins);
+        tokio::spawn(Turns { config, store, leadership }.take(CancellationToken::new()));
+        leaderships
     }
 
     #[tokio::test(start_paused = true)]

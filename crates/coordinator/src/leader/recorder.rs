@@ -14,7 +14,7 @@ use tracing::warn;
 use crate::engine::Step;
 use crate::history::facts::Facts;
 use crate::history::{History, HistoryEvent};
-use crate::leader::term::{Seat, Term};
+use crate::leader::term::{Leadership, Term};
 use crate::observed::activity;
 use crate::store::Configured;
 
@@ -30,11 +30,11 @@ pub(crate) type Current = Option<History>;
 /// Runs until `stop`.
 pub(crate) async fn record(
     store: Configured,
-    mut seats: watch::Receiver<Seat>,
+    mut leaderships: watch::Receiver<Leadership>,
     current: watch::Sender<Current>,
     stop: CancellationToken,
 ) {
-    while let Some(Some(term)) = stop.run_until_cancelled(next_term(&mut seats)).await {
+    while let Some(Some(term)) = stop.run_until_cancelled(next_term(&mut leaderships)).await {
         let history = async {
             let history = load(&store).await;
             tokio::join!(
@@ -50,14 +50,14 @@ pub(crate) async fn record(
     stop.cancelled().await;
 }
 
-async fn next_term(seats: &mut watch::Receiver<Seat>) -> Option<Arc<Term>> {
+async fn next_term(leaderships: &mut watch::Receiver<Leadership>) -> Option<Arc<Term>> {
     loop {
-        if let Seat::Leads(term) = &*seats.borrow_and_update()
+        if let Leadership::Leads(term) = &*leaderships.borrow_and_update()
             && !term.over.is_cancelled()
         {
             return Some(term.clone());
         }
-        seats.changed().await.ok()?;
+        leaderships.changed().await.ok()?;
     }
 }
 

@@ -39,9 +39,9 @@ const TOO_EARLY: &str = "cannot yet tell what would be lost: COMMITs returned a 
 
 /// How long this coordinator may answer. Looked at before whatever a stopped process would say late.
 #[derive(Debug, Clone)]
-pub(crate) struct Tenure(pub watch::Receiver<Instant>);
+pub(crate) struct LeaseDeadline(pub watch::Receiver<Instant>);
 
-impl Tenure {
+impl LeaseDeadline {
     /// Not beyond the end of the lease.
     pub fn holds(&self) -> bool {
         Instant::now() < *self.0.borrow()
@@ -177,7 +177,7 @@ pub(crate) enum Answering {
 pub(crate) struct Parts<S> {
     pub store: S,
     pub reports: SharedReports,
-    pub tenure: Tenure,
+    pub lease_deadline: LeaseDeadline,
     pub policy: Policy,
     /// Run when a new source is open.
     pub on_promoted: Option<String>,
@@ -197,7 +197,7 @@ pub(crate) struct Core<S> {
     joins: bool,
     controls: Controls,
     store: S,
-    tenure: Tenure,
+    lease_deadline: LeaseDeadline,
     revision: Option<Revision>,
     pub(crate) reports: SharedReports,
     wishes: mpsc::Receiver<LeaderRequest>,
@@ -213,8 +213,17 @@ impl<S: DocumentStore> Core<S> {
         parts: Parts<S>,
         settings: &Settings,
     ) -> Result<(Core<S>, CoreHandle), Error> {
-        let Parts { store, reports, tenure, policy, on_promoted, known, observe, joins, creates } =
-            parts;
+        let Parts {
+            store,
+            reports,
+            lease_deadline,
+            policy,
+            on_promoted,
+            known,
+            observe,
+            joins,
+            creates,
+        } = parts;
         let (revision, document) = store.load_document().await?.unzip();
         let (stored, controls) = document.map(|found| (found.state, found.controls)).unzip();
         let controls = controls.unwrap_or(Controls {
@@ -250,7 +259,7 @@ impl<S: DocumentStore> Core<S> {
             joins,
             controls,
             store,
-            tenure,
+            lease_deadline,
             revision,
             reports,
             wishes,
@@ -484,7 +493,7 @@ impl<S: DocumentStore> Core<S> {
 
     /// A process that was stopped for a while goes on where it was.
     pub(crate) fn check_tenure(&self) -> Result<(), Error> {
-        if self.tenure.holds() { Ok(()) } else { Err(Error::Deposed) }
+        if self.lease_deadline.holds() { Ok(()) } else { Err(Error::Deposed) }
     }
 
     pub(crate) fn publish(&self) {

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::leader::task::{CoreHandle, SharedReports, Tenure};
+use crate::leader::task::{CoreHandle, LeaseDeadline, SharedReports};
 use crate::store::Leader;
 
 /// One time of leading: begun with what the store holds.
@@ -16,7 +16,7 @@ use crate::store::Leader;
 pub(crate) struct Term {
     pub core: CoreHandle,
     pub reports: SharedReports,
-    pub tenure: Tenure,
+    pub lease_deadline: LeaseDeadline,
     /// Cancelled at its end, and with it every connection of an agent.
     pub over: CancellationToken,
     /// `coordinator.http`.
@@ -55,7 +55,7 @@ impl Term {
 
 /// What this coordinator is at the moment.
 #[derive(Debug, Clone)]
-pub(crate) enum Seat {
+pub(crate) enum Leadership {
     /// It decides.
     Leads(Arc<Term>),
     /// It has just started.
@@ -72,30 +72,32 @@ pub(crate) enum Seat {
 const BEGINS_WITHIN: Duration = Duration::from_secs(1);
 
 /// The seat of now; waits a moment where that is about to be known.
-pub(crate) async fn settled(mut seats: watch::Receiver<Seat>) -> Seat {
-    let known = seats.wait_for(|seat| !matches!(seat, Seat::Begins));
+pub(crate) async fn settled(mut leaderships: watch::Receiver<Leadership>) -> Leadership {
+    let known = leaderships.wait_for(|leadership| !matches!(leadership, Leadership::Begins));
     match timeout(BEGINS_WITHIN, known).await {
-        Ok(Ok(seat)) => seat.clone(),
-        _ => Seat::Begins,
+        Ok(Ok(leadership)) => leadership.clone(),
+        _ => Leadership::Begins,
     }
 }
 
-impl Seat {
+impl Leadership {
     /// The present term, or why there is none here.
     pub fn term(&self) -> Result<Arc<Term>, Coded> {
         let text = match self {
-            Seat::Leads(term) if term.tenure.holds() => return Ok(term.clone()),
-            Seat::Leads(_) => "this coordinator is no longer the leader: try again".to_owned(),
-            Seat::Begins => "this coordinator has just started: try again".to_owned(),
-            Seat::Behind(Leader { http, .. }) => {
+            Leadership::Leads(term) if term.lease_deadline.holds() => return Ok(term.clone()),
+            Leadership::Leads(_) => {
+                "this coordinator is no longer the leader: try again".to_owned()
+            }
+            Leadership::Begins => "this coordinator has just started: try again".to_owned(),
+            Leadership::Behind(Leader { http, .. }) => {
                 format!("this coordinator is a standby: send the request to the leader at {http}")
             }
-            Seat::Alone => {
+            Leadership::Alone => {
                 let text = "the leading coordinator does not answer, and the one on this host has no \
                      copy of its store: start Plimsoll on the other hosts";
                 return Err(Coded::new(Code::COORDINATOR_UNREACHABLE, text));
             }
-            Seat::Blind(why) => {
+            Leadership::Blind(why) => {
                 let text = format!(
                     "this coordinator cannot become the leader: {why}. COMMITs and reads \
                      continue; promotions, new epochs and configuration changes wait until a \
@@ -110,7 +112,7 @@ impl Seat {
     /// Where to ask instead.
     pub fn leader(&self) -> Option<&Leader> {
         match self {
-            Seat::Behind(leader) => Some(leader),
+            Leadership::Behind(leader) => Some(leader),
             _ => None,
         }
     }

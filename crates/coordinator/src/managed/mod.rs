@@ -36,7 +36,7 @@ pub use self::peers::SHARED_KEYS;
 pub use self::program::etcd_is_installed;
 use self::transfer::Transfer;
 use crate::leader::election::Outputs;
-use crate::leader::term::Seat;
+use crate::leader::term::Leadership;
 use crate::store::{
     Configured, DocumentStore, EMBEDDED_FILE, EmbeddedStore, EtcdStore, Leader, Lease, Store,
 };
@@ -216,7 +216,7 @@ impl Manager {
             turn.run_until_cancelled(until).await
         };
         let (ended, reason) = tokio::join!(campaigning, watching);
-        self.outputs.seat.send_replace(Seat::Begins);
+        self.outputs.leadership.send_replace(Leadership::Begins);
         self.peers.update(|own| (own.ready, own.roster) = (false, None));
         ended?;
         Ok(reason)
@@ -277,7 +277,7 @@ impl Manager {
         let looking = async {
             let mut duties = Duties::default();
             loop {
-                let term = self.outputs.seat.borrow().term();
+                let term = self.outputs.leadership.borrow().term();
                 if let Ok(term) = &term {
                     due.send_replace(duties.look(term, &self.peers, None).await.start_etcd);
                 }
@@ -334,14 +334,14 @@ impl Manager {
         loop {
             match self.peers.leader() {
                 Some((leader, roster)) => {
-                    self.outputs.seat.send_replace(Seat::Behind(leader.address));
+                    self.outputs.leadership.send_replace(Leadership::Behind(leader.address));
                     let (ours, others): (Vec<_>, Vec<_>) =
                         roster.nodes.into_iter().partition(|node| node.urls.contains(&own.url()));
                     // A node that has run before must not start again without its data.
                     if let Some(node) = ours.into_iter().find(|node| node.name.is_empty()) {
                         let others =
                             others.iter().map(|one| format!("{}={}", one.name, one.urls.concat()));
-                        self.outputs.seat.send_replace(Seat::Begins);
+                        self.outputs.leadership.send_replace(Leadership::Begins);
                         return Node {
                             cluster: roster.cluster,
                             id: node.id,
@@ -350,7 +350,7 @@ impl Manager {
                     }
                 }
                 None if began.elapsed() < HEARD_WITHIN => {}
-                None => drop(self.outputs.seat.send_replace(Seat::Alone)),
+                None => drop(self.outputs.leadership.send_replace(Leadership::Alone)),
             }
             sleep(4 * POLL).await;
         }
@@ -486,11 +486,12 @@ impl Manager {
 
     /// Does the duties of a leader or a standby.
     async fn watch(&self, local: &Local, node: &Node) -> Interruption {
-        let (mut duties, mut seats) = (Duties::default(), self.outputs.seat.subscribe());
+        let (mut duties, mut leaderships) =
+            (Duties::default(), self.outputs.leadership.subscribe());
         while local.seeds == self.seeds() {
-            let seat = seats.borrow_and_update().clone();
-            let term = seat.term();
-            self.peers.update(|own| own.ready = term.is_ok() || seat.leader().is_some());
+            let leadership = leaderships.borrow_and_update().clone();
+            let term = leadership.term();
+            self.peers.update(|own| own.ready = term.is_ok() || leadership.leader().is_some());
             if let Ok(term) = term {
                 if duties.look(&term, &self.peers, Some(&local.store)).await.resign {
                     return Interruption::Resign;
@@ -503,7 +504,7 @@ impl Manager {
                 }
                 self.keep_etcd_leader_off_the_source(&local.store, node).await;
             }
-            drop(timeout(LOOK_EVERY, seats.changed()).await);
+            drop(timeout(LOOK_EVERY, leaderships.changed()).await);
         }
         Interruption::NewSecret
     }

@@ -28,7 +28,7 @@ use super::routing::release_probe;
 use super::session::Session;
 use super::session::catalog::{Catalogs, close_idle};
 use super::session::client::Client;
-use super::session::registry::{Seat, Sessions};
+use super::session::registry::{SessionSlot, Sessions};
 use crate::fleet::Fleet;
 
 /// Who has not said who he is by then is gone: as the servers' own `connect_timeout`.
@@ -151,15 +151,15 @@ async fn serve(
     stream.set_nodelay(true)?;
     let mut pipe = Pipe::new(Box::new(stream));
     let limit = shared.config.connections;
-    let Some(seat) = shared.sessions.enter(limit) else {
+    let Some(slot) = shared.sessions.enter(limit) else {
         pipe.put_packet(0, &Error::Full { limit }.packet_before_greeting());
         return pipe.flush().await;
     };
-    let entering = timeout(LOGIN_WITHIN, enter(shared, pipe, from, &seat));
+    let entering = timeout(LOGIN_WITHIN, enter(shared, pipe, from, &slot));
     let Ok(entered) = entering.await else { return Ok(()) };
     let Some(session) = entered? else { return Ok(()) };
     drop(login);
-    seat.end.run_until_cancelled(Box::pin(session.run())).await.unwrap_or(Ok(()))
+    slot.end.run_until_cancelled(Box::pin(session.run())).await.unwrap_or(Ok(()))
 }
 
 /// Lets a client in; `None` if it was told why not.
@@ -167,7 +167,7 @@ async fn enter(
     shared: &Arc<Shared>,
     mut pipe: Pipe,
     from: SocketAddr,
-    seat: &Seat<'_>,
+    slot: &SessionSlot<'_>,
 ) -> io::Result<Option<Session>> {
     let face = match shared.face().await {
         Ok(face) => face,
@@ -177,7 +177,7 @@ async fn enter(
             return Ok(None);
         }
     };
-    let (id, from) = (seat.id, from.ip());
+    let (id, from) = (slot.id, from.ip());
     let attempt = LoginAttempt { face: &face, shared, id, from };
     let connected = Instant::now();
     let status = face.greeting_status(shared).await;
@@ -198,7 +198,7 @@ async fn enter(
     let sequence = guest.sequence.wrapping_add(1);
     let (message, compression) = (guest.message.clone(), guest.compression);
     let facts = face.facts(&guest.manner);
-    let client = Client::new(pipe, seat, from, guest, shared.fleet.clone());
+    let client = Client::new(pipe, slot, from, guest, shared.fleet.clone());
     let mut session = Session::new(shared.clone(), client, facts, face.status);
     let told = match session.begin(connected.elapsed()).await {
         Ok(()) => table::logged_in(session.status, &message, &session.client.manner),

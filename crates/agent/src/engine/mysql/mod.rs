@@ -50,8 +50,10 @@ pub(super) async fn start_tasks(
 ) -> anyhow::Result<()> {
     parts.rejoin.discarded.load().await?;
     rejoin::saved_tail::restore_alarm(&parts.rejoin).await?;
-    let noting =
-        rejoin::source_marker::Tenure::note_resets(parts.config.clone(), parts.shared.clone());
+    let noting = rejoin::source_marker::SourceMarker::note_resets(
+        parts.config.clone(),
+        parts.shared.clone(),
+    );
     tasks.spawn(stop.clone().run_until_cancelled_owned(noting));
     start_reading_tasks(parts, tasks, stop);
     eligibility::checker::start(&parts.eligibility(), tasks, stop)?;

@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::failover::policy::Policy;
 use crate::leader::recorder;
-use crate::leader::term::{self, Seat, Term};
+use crate::leader::term::{self, Leadership, Term};
 use crate::managed::Peers;
 use crate::observed::cluster::Observed;
 use crate::observed::delays::Delays;
@@ -46,7 +46,7 @@ const STANDBY: (u16, &str) = (503, "This coordinator is not the leader, or is st
 /// What the handlers see.
 pub(crate) struct Api {
     name: String,
-    seats: watch::Receiver<Seat>,
+    leaderships: watch::Receiver<Leadership>,
     /// With `coordinator.managed_etcd`.
     peers: Option<Peers>,
     process_credentials: ProcessCredentials,
@@ -62,7 +62,7 @@ impl Api {
     pub(crate) fn new(
         name: String,
         (policy, slow_failover): (Policy, Duration),
-        (seats, peers): (watch::Receiver<Seat>, Option<Peers>),
+        (leaderships, peers): (watch::Receiver<Leadership>, Option<Peers>),
         process_credentials: ProcessCredentials,
         history: watch::Receiver<recorder::Current>,
     ) -> Api {
@@ -70,7 +70,7 @@ impl Api {
             (AtomicUsize::new(0), LatestCommit::new(&process_credentials.identity));
         Api {
             name,
-            seats,
+            leaderships,
             peers,
             process_credentials,
             turn,
@@ -92,8 +92,8 @@ impl FromRequestParts<Arc<Api>> for Leading {
     type Rejection = Response;
 
     async fn from_request_parts(_: &mut Parts, api: &Arc<Api>) -> Result<Leading, Response> {
-        let seat = term::settled(api.seats.clone()).await;
-        let why = match seat.term() {
+        let leadership = term::settled(api.leaderships.clone()).await;
+        let why = match leadership.term() {
             Ok(term) => {
                 if api.peers.is_some() {
                     term.wait_for_agents().await;
@@ -104,7 +104,7 @@ impl FromRequestParts<Arc<Api>> for Leading {
         };
         let (Coded { code, text }, leader) = match &api.peers {
             Some(peers) => peers.refusal(why),
-            None => (why, seat.leader().map(|leader| leader.http.clone())),
+            None => (why, leadership.leader().map(|leader| leader.http.clone())),
         };
         let body = json!({"error": text, "code": code, "leader": leader});
         Err((StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response())

@@ -10,7 +10,7 @@ use plimsoll_mysql::protocol::server::ok::Wants;
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use tokio::time::Instant;
 
-use super::registry::Seat;
+use super::registry::SessionSlot;
 use super::tracking::EXTRA;
 use crate::fleet::{Fleet, Target};
 use crate::mysql::cancel::{Activity, SessionIds};
@@ -46,10 +46,16 @@ pub struct Client {
 const TOKEN_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
 
 impl Client {
-    pub fn new(pipe: Pipe, seat: &Seat<'_>, from: IpAddr, guest: Guest, fleet: Fleet) -> Client {
+    pub fn new(
+        pipe: Pipe,
+        slot: &SessionSlot<'_>,
+        from: IpAddr,
+        guest: Guest,
+        fleet: Fleet,
+    ) -> Client {
         let Guest { user, manner, nonce, .. } = guest;
-        let (id, wants) = (seat.id, Wants::default());
-        let (activity, ids) = (seat.activity.clone(), SessionIds::new(id));
+        let (id, wants) = (slot.id, Wants::default());
+        let (activity, ids) = (slot.activity.clone(), SessionIds::new(id));
         let mut client = Client {
             pipe,
             id,

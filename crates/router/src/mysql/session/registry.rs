@@ -28,7 +28,7 @@ pub struct Sessions {
 
 /// A session's place, until it is dropped.
 #[derive(Debug)]
-pub struct Seat<'a> {
+pub struct SessionSlot<'a> {
     sessions: &'a Sessions,
     pub id: u32,
     /// Cancelled when somebody kills it.
@@ -51,7 +51,7 @@ impl Sessions {
     }
 
     /// A place for somebody who has not said who he is; `None` if `limit` are there.
-    pub fn enter(&self, limit: usize) -> Option<Seat<'_>> {
+    pub fn enter(&self, limit: usize) -> Option<SessionSlot<'_>> {
         let mut all = self.lock();
         if all.len() >= limit {
             return None;
@@ -64,7 +64,7 @@ impl Sessions {
         };
         let Entry { end, activity, .. } =
             all.entry(id).or_insert(Entry { id, ..Entry::default() }).clone();
-        Some(Seat { sessions: self, id, end, activity })
+        Some(SessionSlot { sessions: self, id, end, activity })
     }
 
     /// How many there are.
@@ -138,7 +138,7 @@ impl Entry {
     }
 }
 
-impl Drop for Seat<'_> {
+impl Drop for SessionSlot<'_> {
     fn drop(&mut self) {
         self.sessions.lock().remove(&self.id);
     }

@@ -14,6 +14,6 @@ pub(crate) fn remove(data_dir: &std::path::Path, name: &str) -> Result<(), crate
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed
             .and_then(|()| std::fs::File::open(data_dir)?.sync_all())
-            .map_err(crate::error::Error::Tenure),
+            .map_err(crate::error::Error::StateFile),
     }
 }

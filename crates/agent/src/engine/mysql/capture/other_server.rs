@@ -37,7 +37,9 @@ impl Repeats {
         let text = Disk::system().read(&data_dir.join(FILE));
         let text = text.map_err(plimsoll_replication::log::Error::Log)?;
         let stored = text.map(|text| serde_json::from_slice::<Repeats>(&text)).transpose();
-        Ok(stored.map_err(|error| Error::Tenure(error.into()))?.filter(|it| it.server_uuid == uuid))
+        Ok(stored
+            .map_err(|error| Error::StateFile(error.into()))?
+            .filter(|it| it.server_uuid == uuid))
     }
 
     /// After a gap, positions and GTIDs may be used again.

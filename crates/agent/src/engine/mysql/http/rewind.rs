@@ -15,7 +15,7 @@ use wal::BinlogPosition;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::demote::{SourceHistory, end_of};
 use crate::engine::mysql::rejoin::evidence::Evidence;
-use crate::engine::mysql::rejoin::source_marker::Tenure;
+use crate::engine::mysql::rejoin::source_marker::SourceMarker;
 
 /// Where to truncate the binlog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -35,19 +35,19 @@ pub struct RewindAnswer {
 
 /// Where the binlog of this member's server must end.
 pub(crate) async fn rewind(State(parts): State<MysqlParts>) -> Response {
-    let tenure = match Tenure::load(&parts.config.data_dir) {
-        Ok(Some(tenure)) => tenure,
+    let marker = match SourceMarker::load(&parts.config.data_dir) {
+        Ok(Some(marker)) => marker,
         Ok(None) => return Json(Rewind { end: None }).into_response(),
         Err(error) => return refuse(StatusCode::INTERNAL_SERVER_ERROR, Code::LOG_IO, error),
     };
     let source = parts.view.borrow().as_ref().map(|view| view.source.clone());
     let visible = parts.log.progress().borrow().visible;
     let history = visible
-        .map(|visible| end_of(parts.log.reader(), tenure.epoch, &tenure.server_uuid, visible));
+        .map(|visible| end_of(parts.log.reader(), marker.epoch, &marker.server_uuid, visible));
     match history.transpose() {
         Ok(Some(SourceHistory::Over(end))) => {
             let rewind = Rewind { end: end.map(|end| end.context.position) };
-            let evidence = Some(Evidence::of_epoch(&parts.rejoin, tenure.epoch));
+            let evidence = Some(Evidence::of_epoch(&parts.rejoin, marker.epoch));
             Json(RewindAnswer { rewind, evidence }).into_response()
         }
         // It goes on as the source: what is on its way is shipped.

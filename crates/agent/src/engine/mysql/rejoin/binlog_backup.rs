@@ -40,7 +40,7 @@ impl BinlogBackup {
     /// For the folder `binlogs-NAME` in `data_dir`. The server keeps its binlog from `needed` on.
     ///
     /// # Errors
-    /// [`Error::Tenure`] if the copy would take more than half of the space that the log has left.
+    /// [`Error::StateFile`] if the copy would take more than half of the space that the log has left.
     pub async fn plan(
         parts: &RejoinParts,
         (server, session): (&AgentServer, &mut Session),
@@ -51,7 +51,7 @@ impl BinlogBackup {
         let names: Vec<String> = rows.iter().map(|row| text(row, 0)).collect();
         let sizes: Vec<u64> = rows.iter().map(|row| text(row, 1).parse().unwrap_or(0)).collect();
         let folder = parts.config.data_dir.join(format!("binlogs-{name}"));
-        private::create_dir(&folder).map_err(Error::Tenure)?;
+        private::create_dir(&folder).map_err(Error::StateFile)?;
         let free = wal::free_bytes(&folder).map_err(plimsoll_replication::log::Error::Log)?;
         let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
         let binlogs = read_directories(&server.connection, session)
@@ -63,7 +63,7 @@ impl BinlogBackup {
             names.iter().position(|name| shares_disk && *name == needed.file).unwrap_or(0);
         match files_to_move(&sizes, movable, free / 2) {
             Some(moved) => Ok(BinlogBackup { folder, names, moved }),
-            None => Err(Error::Tenure(io::Error::other(format!(
+            None => Err(Error::StateFile(io::Error::other(format!(
                 "rejoin must first copy {} MiB of binlogs to {folder:?}, and uses at most half of the free \
                  space there. Make room, replace that folder with a link to a directory on the binlogs' \
                  disk, or back up the older binlogs and run PURGE BINARY LOGS",
@@ -92,7 +92,7 @@ impl BinlogBackup {
                     "the server does not purge {}, so the next binlog's copy has no room; disconnect its readers",
                     names[at]
                 );
-                return Err(Error::Tenure(io::Error::other(why)));
+                return Err(Error::StateFile(io::Error::other(why)));
             }
         }
         Box::pin(copy(parts, server, &folder, &names[moved..], names.len() - moved)).await?;
@@ -147,7 +147,7 @@ async fn copy(
         }
     };
     let (read, written) = (read.await, writing.await.map_err(|_| Error::RoleTask)?);
-    read.and(written.map_err(Error::Tenure))
+    read.and(written.map_err(Error::StateFile))
 }
 
 fn write(folder: &Path, names: &[String], mut events: mpsc::Receiver<Event>) -> io::Result<()> {

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use wal::{Body, Epoch, EpochStart, LogReader, Lsn, SourceContext, Timestamp};
 
 use super::after_power_loss::{replica_may_have_more, source_may_have_more};
-use super::source_marker::Tenure;
+use super::source_marker::SourceMarker;
 use super::undo::undo;
 use super::{RejoinParts, privileged};
 use crate::engine::mysql::capture::reader::{From, Reader, replica_uuid};
@@ -69,7 +69,7 @@ pub(crate) async fn rejoin(
     let Some(Role::Source { epoch, position }) = found.map(|found| found.role) else {
         parts.held_tail.send_replace(None);
         // It may have been rebuilt since it was the source, or never been opened.
-        Tenure::end(&parts.config).map_err(Error::Tenure)?;
+        SourceMarker::end(&parts.config).map_err(Error::StateFile)?;
         if !lost_power {
             return Ok(Rejoined::Unchanged);
         }
@@ -137,7 +137,7 @@ async fn remove_tail(
         let why = format!("it was written after the transactions up to {up_to} were undone");
         return Err(Error::Ahead { end: position.clone(), what: since.to_string(), why });
     }
-    Tenure::end(&parts.config).map_err(Error::Tenure)?;
+    SourceMarker::end(&parts.config).map_err(Error::StateFile)?;
     if undone.is_some() {
         apply::finish_undo(&server.connection).await?;
     }
@@ -156,7 +156,7 @@ pub(crate) async fn or_still_open(
     server: &AgentServer,
     error: Error,
 ) -> Error {
-    let opened = || matches!(Tenure::load(&parts.config.data_dir), Ok(Some(_)));
+    let opened = || matches!(SourceMarker::load(&parts.config.data_dir), Ok(Some(_)));
     if error.code() == Code::SERVER_SILENT
         && opened()
         && let Ok(mut session) = Session::open(&server.connection, CONNECT).await

@@ -157,7 +157,7 @@ impl Discarded {
             let (path, json) = (self.path.clone(), serde_json::to_vec(&new).expect("plain data"));
             let written = blocking(move || Disk::system().replace(&path, &json)).await;
             let written = written.map_err(|_| Error::RoleTask)?;
-            written.map_err(|error| Error::Tenure(std::io::Error::other(error)))?;
+            written.map_err(|error| Error::StateFile(std::io::Error::other(error)))?;
             *stored = new;
             self.announce(&stored);
         }

@@ -131,7 +131,7 @@ impl Evidence {
             let text = serde_json::to_vec(&self)?;
             Disk::system().replace(&folder.join(FILE), &text).map_err(std::io::Error::other)
         });
-        storing.await.map_err(|_| Error::RoleTask)?.map_err(Error::Tenure)
+        storing.await.map_err(|_| Error::RoleTask)?.map_err(Error::StateFile)
     }
 
     /// Removes it durably.

@@ -47,7 +47,7 @@ async fn with_files<T: Send + 'static>(
 ) -> Result<T, Error> {
     let data_dir = parts.config.data_dir.clone();
     let done = spawn_blocking(move || Ok((work(&data_dir)?, list(&data_dir)?))).await;
-    let (result, paths) = done.map_err(|_| Error::RoleTask)?.map_err(Error::Tenure)?;
+    let (result, paths) = done.map_err(|_| Error::RoleTask)?.map_err(Error::StateFile)?;
     let text = |path: &PathBuf| {
         format!(
             "the cluster lacks transactions of this former source for which clients may have received OK. They are saved \

@@ -23,12 +23,12 @@ const RESET: &str = "binlog-was-reset";
 
 /// The server was opened as source, and has not followed since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Tenure {
+pub(crate) struct SourceMarker {
     pub epoch: Epoch,
     pub server_uuid: String,
 }
 
-impl Tenure {
+impl SourceMarker {
     /// Notes it, durably; before the server is opened.
     pub fn begin(&self, config: &AgentConfig) -> Result<(), wal::Error> {
         let text = serde_json::to_vec(self).expect("plain data");
@@ -52,7 +52,7 @@ impl Tenure {
         config.data_dir.join(RESET).exists()
     }
 
-    /// Records that for [`Tenure::had_reset`], until it is dropped.
+    /// Records that for [`SourceMarker::had_reset`], until it is dropped.
     pub async fn note_resets(config: Arc<AgentConfig>, shared: Shared) {
         let mut state = shared.watch();
         while state.wait_for(|now| now.protection_state.was_reset).await.is_ok() {
@@ -69,7 +69,7 @@ impl Tenure {
     }
 
     /// What is noted in an agent's folder.
-    pub fn load(folder: &Path) -> Result<Option<Tenure>, wal::Error> {
+    pub fn load(folder: &Path) -> Result<Option<SourceMarker>, wal::Error> {
         let text = Disk::system().read(&folder.join(FILE))?;
         // One that cannot be read was never finished: then the server was not opened.
         Ok(text.and_then(|text| serde_json::from_slice(&text).ok()))

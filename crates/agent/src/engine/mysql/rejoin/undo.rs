@@ -209,7 +209,7 @@ impl<'a> FormerTail<'a> {
         let (path, rest, special) = (file.clone(), self.rest.clone(), self.special.clone());
         let saving = tokio::task::spawn_blocking(move || tail_export::keep(&path, &rest, special));
         let saved = saving.await.map_err(|_| Error::RoleTask)?;
-        Ok((file, saved.map_err(|error| Error::Tenure(std::io::Error::other(error)))?))
+        Ok((file, saved.map_err(|error| Error::StateFile(std::io::Error::other(error)))?))
     }
 }
 

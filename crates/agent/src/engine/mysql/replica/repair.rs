@@ -18,7 +18,7 @@ use crate::engine::mysql::rejoin::after_power_loss::was_forced;
 use crate::engine::mysql::rejoin::binlog_backup::BinlogBackup;
 use crate::engine::mysql::rejoin::evidence::Evidence;
 use crate::engine::mysql::rejoin::saved_tail;
-use crate::engine::mysql::rejoin::source_marker::Tenure;
+use crate::engine::mysql::rejoin::source_marker::SourceMarker;
 use crate::engine::mysql::seed::basis::Basis;
 use crate::engine::mysql::session::CONNECT;
 use crate::inquiry::{Inquiry, ask_once};
@@ -187,7 +187,7 @@ async fn outdated_source(
     session: &mut Session,
 ) -> anyhow::Result<Next> {
     ensure!(
-        !Tenure::had_reset(&parts.config),
+        !SourceMarker::had_reset(&parts.config),
         "its binlog was reset, so it may have commits that no log has"
     );
     let had_gap =

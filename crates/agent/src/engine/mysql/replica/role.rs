@@ -24,7 +24,7 @@ use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::demote::{Rejoined, or_still_open, rejoin};
 use crate::engine::mysql::rejoin::fence::fence;
-use crate::engine::mysql::rejoin::source_marker::Tenure;
+use crate::engine::mysql::rejoin::source_marker::SourceMarker;
 use crate::engine::mysql::seed::supervise;
 use crate::engine::mysql::session::CONNECT;
 use crate::error::Error;
@@ -232,7 +232,7 @@ fn tell(parts: &MysqlParts, applied: &Applied, told: &mut Option<(ApplierState, 
 
 /// Stops a former source's scheduler as soon as its server answers, even if it cannot rejoin yet.
 async fn stop_at_former_source(parts: MysqlParts, server: ServerConfig) {
-    while matches!(Tenure::load(&parts.config.data_dir), Ok(Some(_))) {
+    while matches!(SourceMarker::load(&parts.config.data_dir), Ok(Some(_))) {
         if let Ok(mut session) = Session::open(&server, CONNECT).await {
             return event_scheduler::switch(&mut session, false).await;
         }

@@ -24,7 +24,7 @@ use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::health::disks::full_disk;
 use crate::engine::mysql::rejoin::demote::closed;
 use crate::engine::mysql::rejoin::fence::fence;
-use crate::engine::mysql::rejoin::source_marker::Tenure;
+use crate::engine::mysql::rejoin::source_marker::SourceMarker;
 use crate::replica::seed_request::Request;
 use crate::state::Topic;
 
@@ -121,7 +121,7 @@ impl Attempt<'_, '_> {
         Box::pin(target.mark(&parts.config.name)).await.map_err(coded)?;
         parts.requests.start(self.request).map_err(unwritable)?;
         parts.rejoin.power.replaced();
-        Tenure::end(&parts.config).map_err(unwritable)?;
+        SourceMarker::end(&parts.config).map_err(unwritable)?;
         parts.basis.send_replace(None);
         parts.rejoin.held_tail.send_replace(None);
         parts.shared.alarm(Topic::Applier, None);
@@ -259,7 +259,9 @@ impl Attempt<'_, '_> {
         found: Found,
     ) -> Result<(), crate::error::Error> {
         let parts = self.parts;
-        if found != Found::Replica && !matches!(Tenure::load(&parts.config.data_dir), Ok(Some(_))) {
+        if found != Found::Replica
+            && !matches!(SourceMarker::load(&parts.config.data_dir), Ok(Some(_)))
+        {
             return Ok(());
         }
         let mut known = read_log(parts.log.reader(), lookup::executed_at_end).await?;
@@ -273,7 +275,7 @@ impl Attempt<'_, '_> {
 
     /// Clients of a former source may still write there, or wait for a COMMIT that must not hear OK (I3).
     async fn fence_former_source(&mut self, target: &mut Target) -> Result<(), Coded> {
-        let was_source = matches!(Tenure::load(&self.parts.config.data_dir), Ok(Some(_)));
+        let was_source = matches!(SourceMarker::load(&self.parts.config.data_dir), Ok(Some(_)));
         if was_source && closed(target.session()).await.is_err() {
             let fenced = fence(&self.parts.rejoin, self.server, self.hook).await;
             fenced.map_err(|why| {

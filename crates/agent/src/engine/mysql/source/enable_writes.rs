@@ -20,7 +20,7 @@ use super::own_read_only;
 use crate::engine::mysql::capture::gap;
 use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
-use crate::engine::mysql::rejoin::source_marker::Tenure;
+use crate::engine::mysql::rejoin::source_marker::SourceMarker;
 use crate::engine::mysql::semi_sync::switch;
 use crate::engine::mysql::session::BINLOG_STATUS_WAIT;
 use crate::error::Error;
@@ -90,7 +90,7 @@ async fn once(
     reaches(counter, ToAckTask::WhenCommitted, last.unwrap_or(Lsn::FIRST)).await?;
     gap::settle(&parts.config.data_dir)?;
     let server_uuid = server::identity(&mut session).await?.uuid;
-    let noted = Tenure { epoch: *epoch, server_uuid }.begin(&parts.config);
+    let noted = SourceMarker { epoch: *epoch, server_uuid }.begin(&parts.config);
     noted.map_err(plimsoll_replication::log::Error::Log)?;
     event_scheduler::take_over(&mut session, &parts.config.data_dir).await?;
     own_read_only::before_promotion(parts, &mut session).await?;

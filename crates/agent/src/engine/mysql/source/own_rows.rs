@@ -14,7 +14,7 @@ use plimsoll_replication::report::Durability;
 use wal::BinlogPosition;
 
 use crate::engine::mysql::parts::MysqlParts;
-use crate::engine::mysql::rejoin::source_marker::Tenure;
+use crate::engine::mysql::rejoin::source_marker::SourceMarker;
 use crate::error::Error;
 
 const EVERY: Duration = Duration::from_secs(1);
@@ -57,11 +57,11 @@ pub(crate) async fn repair(
     start: &BinlogPosition,
     create: bool,
 ) -> Result<bool, Error> {
-    let tenure =
-        Tenure::load(&parts.config.data_dir).map_err(plimsoll_replication::log::Error::Log)?;
+    let marker = SourceMarker::load(&parts.config.data_dir)
+        .map_err(plimsoll_replication::log::Error::Log)?;
     // Until the server is writable, the rows are still those of its previous role.
-    let tenure = tenure.filter(|_| parts.shared.now().serving);
-    let Some(Tenure { epoch, server_uuid }) = tenure else { return Ok(true) };
+    let marker = marker.filter(|_| parts.shared.now().serving);
+    let Some(SourceMarker { epoch, server_uuid }) = marker else { return Ok(true) };
     if create {
         server::create_schema(session).await?;
     }
