@@ -66,7 +66,10 @@ async fn flushes_plugin_and_gtids_wait_for_protection(flavor: Flavor) -> Result<
     })
     .await?;
     db1.run("plimsoll verify").await?.succeeded()?;
+    they_last_until_leave(db1, db2).await
+}
 
+async fn they_last_until_leave(mut db1: Host<'_>, mut db2: Host<'_>) -> Result<()> {
     for host in [&mut db2, &mut db1] {
         host.stop_service().await?;
         host.stop_server(Signal::Kill).await?;

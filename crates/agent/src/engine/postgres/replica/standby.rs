@@ -96,6 +96,25 @@ async fn report_applied(parts: ReplicaParts, server: Server) {
     }
 }
 
+/// Reports whether the standby could be promoted, and whether it is delayed.
+async fn report_fitness(parts: &ReplicaParts, server: &Server, facts: &Facts) {
+    let fit = checks::fit(facts).map_err(|error| error.text);
+    let unfit = fit.and(disk_space::check(server.directories()).await).err();
+    let unfit = unfit.map(|why| Coded::new(Code::NOT_A_SOURCE, why));
+    let delayed = facts.number("recovery_min_apply_delay") >= DELAYED_MILLIS;
+    parts.shared.change(|state| (state.unfit, state.delayed) = (unfit, delayed));
+}
+
+fn not_streaming(blocked: bool) -> Error {
+    let text = if blocked {
+        "the standby cannot reconnect while its replay is paused, delayed or blocked by a query: run SELECT \
+         pg_wal_replay_resume() there, end that query, or wait for recovery_min_apply_delay to pass"
+    } else {
+        "the standby does not stream WAL from its agent yet; if this stays, see the server's log"
+    };
+    Error::new(Kind::Server, text)
+}
+
 /// A paused standby still receives WAL, and a promotion resumes it. But its data only gets older.
 fn report_pause(parts: &ReplicaParts, paused: bool) {
     let text = "the standby's replay is paused, so it shows no new commits: run SELECT pg_wal_replay_resume() there";
@@ -216,11 +235,7 @@ impl Watcher {
                 std::mem::replace(&mut paused, session.is_replay_paused().await?) != paused;
             if pauses || read.is_none_or(|at| at.elapsed() > FACTS_EVERY) {
                 (facts, read) = (Facts::read(&session).await?, Some(Instant::now()));
-                let fit = checks::fit(&facts).map_err(|error| error.text);
-                let unfit = fit.and(disk_space::check(server.directories()).await).err();
-                let unfit = unfit.map(|why| Coded::new(Code::NOT_A_SOURCE, why));
-                let delayed = facts.number("recovery_min_apply_delay") >= DELAYED_MILLIS;
-                parts.shared.change(|state| (state.unfit, state.delayed) = (unfit, delayed));
+                report_fitness(&parts, &server, &facts).await;
                 if paused {
                     checks::limits(&facts, &server.directory.control().await?)?;
                 }
@@ -298,13 +313,7 @@ impl Watcher {
             }
             return Ok(false);
         }
-        let silent = if blocked {
-            "the standby cannot reconnect while its replay is paused, delayed or blocked by a query: run SELECT \
-             pg_wal_replay_resume() there, end that query, or wait for recovery_min_apply_delay to pass"
-        } else {
-            "the standby does not stream WAL from its agent yet; if this stays, see the server's log"
-        };
-        let silent = Error::new(Kind::Server, silent);
+        let silent = not_streaming(blocked);
         match native {
             _ if serving => self.show("following", None),
             None => self.show(
