@@ -17,7 +17,7 @@ const BOTH: &[&str] = &[
     "CONVERT_TZ", "COS", "COT", "COUNT", "CRC32", "CUME_DIST", "CURDATE", "CURRENT_DATE",
     "CURRENT_TIME", "CURRENT_TIMESTAMP", "CURTIME", "DATABASE", "DATE", "DATEDIFF", "DATE_ADD",
     "DATE_FORMAT", "DATE_SUB", "DAY", "DAYNAME", "DAYOFMONTH", "DAYOFWEEK", "DAYOFYEAR",
-    "DEFAULT", "DEGREES", "DENSE_RANK", "ELT", "EXP", "EXPORT_SET", "EXTRACT", "EXTRACTVALUE",
+    "DEGREES", "DENSE_RANK", "ELT", "EXP", "EXPORT_SET", "EXTRACT", "EXTRACTVALUE",
     "FIELD", "FIND_IN_SET", "FIRST_VALUE", "FLOOR", "FORMAT", "FROM_BASE64", "FROM_DAYS",
     "FROM_UNIXTIME", "GET_FORMAT", "GREATEST", "GROUP_CONCAT", "HEX", "HOUR", "IF", "IFNULL",
     "INET6_ATON", "INET6_NTOA", "INET_ATON", "INET_NTOA", "INSERT", "INSTR", "ISNULL", "IS_IPV4",
@@ -89,11 +89,13 @@ const GRAMMAR: &[&str] = &[
 ];
 
 /// Functions that only the session's connection to the source can answer, and what they leave in it.
-const AT_SOURCE: [(&str, Trace); 24] = [
+const AT_SOURCE: [(&str, Trace); 25] = [
     ("BENCHMARK", Trace::None),
     ("CONNECTION_ID", Trace::None),
     ("CURRENT_ROLE", Trace::None),
     ("CURRENT_USER", Trace::None),
+    // A column's default can call any of the others.
+    ("DEFAULT", Trace::None),
     ("GET_LOCK", Trace::Connection),
     ("IS_FREE_LOCK", Trace::None),
     ("IS_USED_LOCK", Trace::None),

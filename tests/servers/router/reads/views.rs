@@ -106,6 +106,14 @@ async fn virtual_columns_count_too(conn: &mut Conn, source: &Server) -> Result<(
         conn.query_drop("COMMIT").await?;
     }
 
+    direct.query_drop("CREATE TABLE g (n INT, c BIGINT DEFAULT (@@server_id))").await?;
+    direct.query_drop("INSERT INTO g (n) VALUES (1)").await?;
+    direct.query_drop("CREATE VIEW over_g AS SELECT DEFAULT(c) id FROM g").await?;
+    for from in ["over_g", "(SELECT DEFAULT(c) id FROM g) x"] {
+        at_replica(conn, "DO 0").await?;
+        ensure!(read(conn, from).await? == read(&mut direct, from).await?, "{from}");
+    }
+
     // Without its virtual column, the table is read at the replica again.
     direct.query_drop("ALTER TABLE e DROP id, ADD id INT; DROP TABLE plain").await?;
     direct.query_drop("CREATE VIEW plain AS SELECT id FROM e WHERE FALSE").await?;
