@@ -94,6 +94,15 @@ async fn a_reader_that_stays_gets_everything(
     insert(&s1, [103]).await?;
     native.follow(&s1).await?;
     native.shows(NEW, &[101, 102, 103]).await?;
+
+    // One that polls is never seen, but it has an account.
+    stays_away(play, native).await?;
+    sql::run(&s1, &["CREATE USER cdc", "GRANT REPLICATION SLAVE ON *.* TO cdc"]).await?;
+    insert(&promote(play, "s2").await?, [104]).await?;
+    follows(play, "s1").await?;
+    compare::caught_up(play).await?;
+    native.follow(&s1).await?;
+    native.shows(NEW, &[101, 102, 103, 104]).await?;
     compare::all_equal(play).await
 }
 

@@ -125,7 +125,7 @@ pub(crate) struct AgentState {
     /// At the source: epochs keep failing, for a cause on this host.
     #[serde(skip)]
     pub cannot_start: bool,
-    /// The server's own binlog had readers when it was last the source.
+    /// The server's own binlog had readers, or an account for one, when it was last the source.
     #[serde(skip)]
     pub had_readers: bool,
     /// Present once the binlog port is open.

@@ -99,6 +99,11 @@ pub(crate) async fn rejoin(
     privileged::disconnect(parts, &mut session, &server.connection.user, before).await?;
     parts.closed_by.store(0, Ordering::Relaxed);
     server::make_replica(&mut session).await?;
+    match server::binlog_readers::account(&mut session, &server.connection).await {
+        Ok(None) => {}
+        Err(error) if !error.is_denial() => return Err(error.into()),
+        _ => parts.discarded.assume_reader().await?,
+    }
     startup::store(&server.connection, Startup::ReadOnly).await?;
     let mut reader = Reader::new(server.clone(), identity.uuid, replica_uuid(&parts.log))
         .with_log(&parts.log, &parts.config.data_dir);

@@ -33,7 +33,7 @@ struct Stored {
     gtids: GtidState,
     /// Who has read the server's binlog lately.
     readers: BTreeSet<String>,
-    /// `readers` was not empty when the server was last the source.
+    /// `readers` was not empty when the server was last the source, or it had an account for one.
     had_readers: bool,
     /// The latest tail. One that is held is found again at each start.
     last_tail: String,
@@ -101,6 +101,11 @@ impl Discarded {
             stored.readers = readers.into_iter().take(NAMED).collect();
         })
         .await
+    }
+
+    /// A former source has an account for a reader, which may connect too briefly to be seen.
+    pub async fn assume_reader(&self) -> Result<(), Error> {
+        self.change(|stored| stored.had_readers = true).await
     }
 
     /// Before the server loses `gtids`. `tail` describes them for the alarm. `as_source`: the server wrote them as the source.
