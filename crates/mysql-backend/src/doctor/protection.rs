@@ -2,7 +2,7 @@
 
 use super::finding::{Finding, Verdict};
 
-const FLUSHES: [&str; 2] = ["sync_binlog", "innodb_flush_log_at_trx_commit"];
+pub(super) const FLUSHES: [&str; 2] = ["sync_binlog", "innodb_flush_log_at_trx_commit"];
 
 /// Whether the finding is about a setting that makes a COMMIT flush.
 pub fn is_flush(finding: &Finding) -> bool {

@@ -27,7 +27,11 @@ pub async fn facts(
 ) -> Result<Facts, Error> {
     let variables = Variables::global(session).await?;
     let status = Variables::semi_sync_status(session).await?;
-    let after_restart = settings::after_restart(session, server, &variables).await?;
+    let mut after_restart = settings::after_restart(session, server, &variables).await?;
+    if server.manage_settings && server.option_file.is_some() {
+        // The server starts read-only while they matter, and its agent sets them before it writes.
+        after_restart.retain(|name, _| !super::protection::FLUSHES.contains(&name.as_str()));
+    }
     let readers = readers::readers(session, &server.user).await?;
     // An observing agent reads the binlog as an asynchronous replica.
     let attached = SemiSync::of(&variables, &status).is_some_and(|now| now.clients > 0);
