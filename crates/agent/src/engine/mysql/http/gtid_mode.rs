@@ -29,9 +29,11 @@ pub(crate) async fn enable(
     State(parts): State<MysqlParts>,
     request: Result<Json<GtidRequest>, JsonRejection>,
 ) -> Response {
-    let Ok(Json(GtidRequest { obstacle })) = request else {
-        let why = r#"send JSON such as {"obstacle": null}, as `plimsoll protect on` does"#;
-        return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why);
+    let obstacle = match request {
+        Ok(Json(request)) => request.obstacle,
+        Err(error) => {
+            return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, error.body_text());
+        }
     };
     if parts.shared.now().protection().is_none_or(|(now, _)| now != Protection::Protected) {
         let why = "this member is not a protected source; run `plimsoll protect on`";
