@@ -188,6 +188,7 @@ async fn writes_do_not_wait_for_many_events(flavor: Flavor) -> Result<()> {
         (0..40).map(|number| event(number, if number < 38 { "" } else { "DISABLE" })).collect();
     sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     sql::run(&source, &events.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    sql::run(&source, &["ALTER DATABASE d COLLATE ascii_bin"]).await?;
     compare::caught_up(&play).await?;
     operator::promotable(&play, "s2").await?;
 
@@ -206,6 +207,10 @@ async fn writes_do_not_wait_for_many_events(flavor: Flavor) -> Result<()> {
         let counts =
             [sql::number(&successor, enabled).await?, sql::number(&source, enabled).await?];
         ensure!(counts == [38, 0], "{counts:?}");
+        let changed =
+            "SELECT COUNT(*) FROM information_schema.EVENTS WHERE DATABASE_COLLATION = 'ascii_bin'";
+        let counts = [sql::number(&successor, changed).await?, sql::number(&source, changed).await?];
+        ensure!(flavor == Flavor::Mysql || counts == [0, 0], "another collation: {counts:?}");
         Ok(())
     })
     .await?;

@@ -42,20 +42,22 @@ pub async fn suspend(session: &mut Session) -> Result<(), Error> {
 
 /// As [`suspend`], without listing the other events, unless this one has been renamed or the server refuses.
 pub async fn suspend_one(session: &mut Session, schema: &str, name: &str) -> Result<(), Error> {
-    let (table, schema_column, name_column) = match session.flavor() {
+    let (table, [schema_column, name_column, collation_column]) = match session.flavor() {
         // Its information_schema reads every event, whatever the condition.
-        Flavor::Mariadb => ("mysql.event", "db", "name"),
-        Flavor::Mysql => ("information_schema.EVENTS", "EVENT_SCHEMA", "EVENT_NAME"),
+        Flavor::Mariadb => ("mysql.event", ["db", "name", "db_collation"]),
+        Flavor::Mysql => {
+            ("information_schema.EVENTS", ["EVENT_SCHEMA", "EVENT_NAME", "DATABASE_COLLATION"])
+        }
     };
     let sql = format!(
         "SELECT {schema_column}, {name_column}, DEFINER, SQL_MODE, CHARACTER_SET_CLIENT, COLLATION_CONNECTION, \
-         STATUS FROM {table} WHERE {schema_column} = {} AND {name_column} = {}",
+         {collation_column}, STATUS FROM {table} WHERE {schema_column} = {} AND {name_column} = {}",
         quote(schema),
         quote(name)
     );
     let done = match session.rows(sql).await {
         Ok(found) => match found.as_slice() {
-            [event] if text(event, 6) != "ENABLED" => Ok(true),
+            [event] if text(event, 7) != "ENABLED" => Ok(true),
             [event] => alter(session, event, &AS_REPLICA).await.map(|()| true),
             _ => Ok(false),
         },
@@ -81,8 +83,8 @@ pub async fn count_suspended(session: &mut Session) -> Result<usize, Error> {
 
 async fn list(session: &mut Session, which: &str) -> Result<Vec<Row>, Error> {
     let sql = format!(
-        "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, SQL_MODE, CHARACTER_SET_CLIENT, COLLATION_CONNECTION \
-         FROM information_schema.EVENTS WHERE {which}"
+        "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, SQL_MODE, CHARACTER_SET_CLIENT, COLLATION_CONNECTION, \
+         DATABASE_COLLATION FROM information_schema.EVENTS WHERE {which}"
     );
     unless_refused(session.rows(sql).await, "*")
 }
@@ -145,6 +147,23 @@ async fn alter(session: &mut Session, event: &Row, spellings: &[&str]) -> Result
             _ => break,
         }
     }
+    if altered.is_ok() && session.flavor() == Flavor::Mariadb {
+        restore_database_collation(session, event).await?;
+    }
     session.execute(session_state::variables()).await?;
     altered
+}
+
+/// ALTER EVENT also stores its database's present collation, which the event's string variables get. MySQL has no table
+/// in which to set the former one again.
+async fn restore_database_collation(session: &mut Session, event: &Row) -> Result<(), Error> {
+    let [schema, name, collation] = [0, 1, 6].map(|at| quote_bytes(text(event, at).as_bytes()));
+    let sql = format!(
+        "UPDATE mysql.event SET db_collation = {collation} WHERE db = {schema} AND name = {name}"
+    );
+    match session.execute(sql).await {
+        // An account that was configured by hand may lack the privilege. The status has changed all the same.
+        Err(error) if error.number().is_none() => Err(error),
+        _ => Ok(()),
+    }
 }
