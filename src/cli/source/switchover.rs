@@ -13,7 +13,7 @@ use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
 use crate::terminal::output::say;
 
-/// How often it is looked at.
+/// How often status is read.
 const EVERY: Duration = Duration::from_millis(50);
 /// A lost connection or a short lock at a new source has ended by then.
 const STALL_LASTS: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ pub struct Args {
     wait: u64,
 }
 
-/// Runs the verb.
+/// Runs the subcommand.
 ///
 /// # Errors
 /// The coordinator does not answer or refuses; the old source cannot be closed; the new one is not open in
@@ -53,10 +53,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Waits until `to` takes writes; it goes on also if the seconds are over.
+/// Waits until `to` takes writes. The change of source continues after a timeout.
 ///
 /// # Errors
-/// It does not in time, or `from` could not be closed.
+/// `to` is blocked or not writable in time, or `from` could not be made read-only.
 pub(in crate::cli) fn opens(
     api: &Api,
     from: &str,
@@ -84,8 +84,8 @@ pub(in crate::cli) fn opens(
             if let Some((why, since)) = blocked.zip(stalled_since)
                 && since.elapsed() >= STALL_LASTS
             {
-                say(format!("{to} is the source, but {why}"))?;
-                return Ok(());
+                let text = format!("{to} is the source, but {why}");
+                return Err(Coded::new(Code::SOURCE_STALLED, text).into());
             }
             if status.source == from && from != to && !status.handing_over {
                 let text = format!("{from} stays the source: {}", refusal(api, status));

@@ -95,7 +95,8 @@ async fn unusual_globals_change_nothing(flavor: Flavor) -> Result<()> {
     let post = async |sql: &str| http::post(&at, "/v1/query", json!({ "sql": sql })).await;
     for (round, (from, to)) in [("s1", "s2"), ("s2", "s1")].into_iter().enumerate() {
         promotable(&play, to).await?;
-        let said = verb(&play, &["switchover", "--to", to]).await?;
+        let failure = verb(&play, &["switchover", "--to", to]).await.err();
+        let said = failure.map(|error| error.to_string()).unwrap_or_default();
         let expected = format!("{to} is the source, but transaction_read_only is on");
         ensure!(said.contains(&expected), "{said}");
         follows(&play, from).await?;
