@@ -88,10 +88,9 @@ fn rewrite_binary(number: u8, body: Bytes) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn released_versions_are_spoken() {
-    for most in [1, 2] {
-        assert_eq!(VERSIONS.common(Versions { least: 1, most }), Some(most));
-    }
+fn the_last_release_has_a_common_version_and_the_first_has_none() {
+    assert_eq!(VERSIONS.common(Versions { least: 1, most: 2 }), Some(2));
+    assert_eq!(VERSIONS.common(Versions { least: 1, most: 1 }), None);
 }
 
 #[test]

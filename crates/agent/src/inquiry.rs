@@ -20,7 +20,7 @@ const ANSWER_MAX: usize = 128 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Inquiry {
-    /// Answered with `null` at once. An older agent closes the connection instead.
+    /// Answered with `null` at once.
     Hello,
     /// To the source. Answer: an `Inventory` with another id than `known`, or `null`.
     Inventory { known: Option<u32> },
@@ -78,7 +78,7 @@ pub(crate) async fn ask_once<T: DeserializeOwned>(
     member: &MemberName,
     inquiry: Inquiry,
 ) -> Option<T> {
-    let ask = async { Peer::connect(view, identity, member).await.ok()??.ask(inquiry).await.ok() };
+    let ask = async { Peer::connect(view, identity, member).await.ok()?.ask(inquiry).await.ok() };
     timeout(CONNECT, Box::pin(ask)).await.ok()?
 }
 
@@ -86,29 +86,20 @@ pub(crate) async fn ask_once<T: DeserializeOwned>(
 pub(crate) struct Peer(Sender, Receiver);
 
 impl Peer {
-    /// `None`: the agent is of an older build, which takes no inquiries.
-    ///
     /// # Errors
     /// Why it cannot be reached.
     pub async fn connect(
         view: &watch::Receiver<Option<View>>,
         identity: &Identity,
         member: &MemberName,
-    ) -> Result<Option<Peer>, String> {
+    ) -> Result<Peer, String> {
         let listen = |view: &View| Some(view.member(member)?.listen.clone());
         let address = view.borrow().as_ref().and_then(listen).ok_or("it is not a member")?;
-        // Twice, because an agent that is stopping closes its connections too.
-        for _ in 0..2 {
-            let connected = wire::connect(&address, identity, PeerRole::Member, CONNECT).await;
-            let (to, from) = connected.map_err(|error| causes(&error))?.split();
-            let mut peer = Peer(to, from.with_limit(ANSWER_MAX));
-            match timeout(CONNECT, peer.exchange(Inquiry::Hello)).await {
-                Ok(Ok(Some(_))) => return Ok(Some(peer)),
-                Ok(_) => {}
-                Err(_) => return Err("it does not answer".to_owned()),
-            }
-        }
-        Ok(None)
+        let connected = wire::connect(&address, identity, PeerRole::Member, CONNECT).await;
+        let (to, from) = connected.map_err(|error| causes(&error))?.split();
+        let mut peer = Peer(to, from.with_limit(ANSWER_MAX));
+        let greeted = timeout(CONNECT, peer.ask::<()>(Inquiry::Hello)).await;
+        greeted.map_err(|_| "it does not answer")?.map(|()| peer)
     }
 
     /// # Errors

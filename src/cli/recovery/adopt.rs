@@ -53,7 +53,6 @@ pub struct Args {
 /// # Errors
 /// The backup has no position, or the log lacks it; an agent does not answer; the applier stops.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    // Agents of the first release know only `at`.
     let request = match (&args.position.at, args.position.origin()?) {
         (Some(at), _) => json!({ "at": at.to_string() }),
         (None, Origin::Backup(backup)) => json!({ "backup": backup }),
@@ -81,11 +80,6 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         Ok(failure) => {
             note(format!("{later}. If it differs, the position or the backup was wrong"));
             return Ok(failure);
-        }
-        // From the source's agent of an earlier release.
-        Err(error) if coded(&error, Code::SYSTEM).code == Code::VERIFY_NO_GTIDS => {
-            note(format!("warning: {error:#}"));
-            note(later);
         }
         Err(error) => return Err(error.context(later)),
     }

@@ -109,7 +109,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         (Command::Retry(_), None) => agents.post(member, "/v1/applier/retry", &()),
         (_, None) => agents.get(member, "/v1/applier"),
     };
-    let status: ApplierStatus = status.map_err(|error| explain_old_agent(error, &target.name))?;
+    let status: ApplierStatus = status?;
     if target.json {
         say(serde_json::to_string(&status)?)?;
     } else {
@@ -163,16 +163,6 @@ fn print(lines: Vec<(&str, String)>) -> std::io::Result<()> {
     lines
         .into_iter()
         .try_for_each(|(label, text)| say(format!("{label:<12} {}", on_one_line(&text))))
-}
-
-fn explain_old_agent(error: anyhow::Error, name: &str) -> anyhow::Error {
-    match error.downcast_ref::<Coded>() {
-        Some(Coded { code: Code::HTTP_REQUEST, text }) if text == "no such path" => {
-            let text = format!("the agent of {name} is too old for this command: upgrade it");
-            Coded::new(Code::HTTP_REQUEST, text).into()
-        }
-        _ => error,
-    }
 }
 
 /// `login@host`, as far as they are known.

@@ -114,7 +114,6 @@ impl<'a> Processes<'a> {
         let body: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
         match (status, body["error"].as_str()) {
             (200, _) => Ok(serde_json::from_value(body)?),
-            (404, _) => Err(refused("it is too old for this; upgrade it").into()),
             (_, why) => Err(refused(clean(why.unwrap_or(&format!("HTTP status {status}")))).into()),
         }
     }

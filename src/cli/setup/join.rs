@@ -387,10 +387,7 @@ impl Join {
             ((&args.host, args.overwrite), "the reply lacks the source's settings");
         Ok(match found {
             Found::Database(database) => {
-                let facts = offer.postgres.as_ref();
-                let old =
-                    || invitation_refused("the coordinator is too old for PostgreSQL: upgrade it");
-                database.check(facts.ok_or_else(old)?, name, address)?;
+                database.check(offer.postgres.as_ref().context(lacking)?, name, address)?;
                 Confirmed::Database(database)
             }
             Found::Mysql(admin) => {

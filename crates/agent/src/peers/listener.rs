@@ -127,7 +127,7 @@ async fn answer(
         let _ = common.spawn(stop.run_until_cancelled_owned(serving)).await;
         return;
     }
-    // A shipper of the first release would count a PostgreSQL replica for `ack = "applied"`.
+    // A PostgreSQL replica cannot be promoted, so it must not count for `ack = "applied"`.
     let nothing = AppliedWatch::default();
     let applied =
         if parts.config.server_connection().is_some() { &parts.applied } else { &nothing }.watch();

@@ -148,9 +148,9 @@ impl Telling {
         let standing = standing(parts, 0);
         let binlog = parts.shared.watch().borrow().binlog_port.clone();
         let description =
-            Description { server: self.at.clone(), commits: Some(commit_mode(parts)), binlog };
+            Description { server: self.at.clone(), commits: commit_mode(parts), binlog };
         let announcement =
-            Announcement { description, pause: Some(pause), votes: true, views: None };
+            Announcement { description, pause, votes: true, views: None };
         self.announce(parts, announcement).await?;
         self.commits(parts).await?;
         if self.said != Some(standing) {

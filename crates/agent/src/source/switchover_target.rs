@@ -16,8 +16,7 @@ const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 /// At the source: the member that is to take over.
 pub(crate) struct Target {
     name: MemberName,
-    /// `None` for an agent of an older build, which cannot be asked.
-    peer: Option<Peer>,
+    peer: Peer,
 }
 
 impl Target {
@@ -49,12 +48,11 @@ impl Target {
     }
 
     async fn ask(&mut self, parts: &SourceParts) -> Readiness {
-        let Some(peer) = &mut self.peer else { return Readiness::Ready };
         let released = parts.shared.ack_state().released.map(|released| released.lsn);
         // Replicas learn late that a heartbeat is committed, and do not need it.
         let last = released.and_then(|lsn| parts.freshness.names.last(lsn));
         let through = last.map(|last| last.lsn).or(released);
-        let answer = peer.ask(Inquiry::Ready { through }).await;
+        let answer = self.peer.ask(Inquiry::Ready { through }).await;
         answer.unwrap_or_else(|why| Readiness::Refused(format!("its agent was asked, but {why}")))
     }
 

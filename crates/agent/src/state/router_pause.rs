@@ -21,7 +21,6 @@ pub(crate) struct RouterPause {
 struct Replies {
     pauses: u64,
     /// By the router's address: the last pause that it has seen, and whether its writes have ended.
-    /// Older routers never reply.
     routers: BTreeMap<String, (u64, bool)>,
 }
 

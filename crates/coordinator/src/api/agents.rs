@@ -154,6 +154,7 @@ impl Session {
         match message.kind {
             REPORT => {
                 let report = Report::decode(&message.body).map_err(|error| error.to_string())?;
+                let report = report.unless_too_old();
                 self.received += 1;
                 let source = report.role == MemberRole::Source;
                 let serving = source && report.serving;

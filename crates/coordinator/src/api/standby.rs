@@ -13,9 +13,6 @@ use super::SILENCE;
 use crate::leader::term::Leadership;
 use crate::managed::Peers;
 
-/// Peers with an older wire version may not know a redirect.
-const KNOWS_REDIRECTS: u16 = 2;
-
 #[derive(Clone)]
 pub(crate) struct Standby {
     pub identity: Identity,
@@ -31,7 +28,7 @@ impl Standby {
         let (sender, receiver) = connection.split();
         let (mut sender, mut receiver) =
             (sender.with_deadline(SILENCE), receiver.with_limit(MAX_BODY));
-        let redirect = self.redirect(&peer);
+        let redirect = self.redirect();
         match &redirect {
             Some(redirect) => drop(sender.send_json(REDIRECT, redirect).await),
             None if peer.role == PeerRole::Router => return,
@@ -60,15 +57,14 @@ impl Standby {
         }
     }
 
-    fn redirect(&self, peer: &Peer) -> Option<Redirect> {
+    fn redirect(&self) -> Option<Redirect> {
         if let Some(peers) = &self.peers {
             return Some(peers.redirect());
         }
         let leader = self.leaderships.borrow().leader()?.listen.clone();
         let is_wildcard =
             leader.parse().is_ok_and(|address: std::net::SocketAddr| address.ip().is_unspecified());
-        (peer.version >= KNOWS_REDIRECTS && !is_wildcard)
-            .then(|| Redirect { leader: Some(leader), coordinators: Vec::new() })
+        (!is_wildcard).then(|| Redirect { leader: Some(leader), coordinators: Vec::new() })
     }
 
     async fn relay(

@@ -162,9 +162,6 @@ impl Engine {
         }
         let mut rule = self.rule(k, least, &voters);
         if let Some(order) = order {
-            if config.rule.weights().is_none() {
-                self.check_knows_weights()?;
-            }
             rule = weights::weigh(&rule, &voters, &order)
                 .map_err(|error| refused(error.to_string()))?;
         }
@@ -181,21 +178,6 @@ impl Engine {
             Some((member.name.clone(), member.domain.clone()?))
         };
         QuorumPolicy::Domains { k, least, of: voters.iter().filter_map(place).collect() }
-    }
-
-    /// A build that does not know weights cannot read such a rule, and a change has no way back. Members that are
-    /// away are asked, too; from then on whoever does not know them is turned away.
-    fn check_knows_weights(&self) -> Result<(), Replacing> {
-        let knows =
-            |member: &&Member| self.registered.get(&member.name).is_some_and(|known| known.weights);
-        let Some(old) = self.state.members.iter().find(|member| !knows(member)) else {
-            return Ok(());
-        };
-        Err(refused(format!(
-            "the agent of {} has not reported support for weighted quorums to this coordinator: \
-             start it with the same Plimsoll version as the other members, or remove the member",
-            old.name
-        )))
     }
 
     /// The log that the member's agent has now.

@@ -36,16 +36,6 @@ impl Engine {
         if let Some(why) = refusal(&self.state, &self.registered, &registration) {
             return refused(asker, why);
         }
-        // Such a rule is in every view and grant. An agent that cannot read them would be heard and do nothing: a source
-        // like that is never followed.
-        let weighs = |config: &QuorumConfig| config.rule.weights().is_some();
-        if !registration.weights && self.state.fence.iter().chain(&self.state.config).any(weighs) {
-            let text = format!(
-                "this cluster uses a weighted quorum, which the agent of {member} does not \
-                 support: start it with the same Plimsoll version as the other members"
-            );
-            return refused(asker, Coded::new(Code::LOG_FORMAT, text));
-        }
         self.note_ahead(&registration);
         if let Some(old) = self.store_is_old() {
             // It asks the next coordinator, which may have the newest store. Where it is stays known, for people.

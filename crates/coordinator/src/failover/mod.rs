@@ -39,8 +39,6 @@ use crate::observed::snapshot::Snapshot;
 
 /// A successor that has its quorum, and makes no progress for so long, is given up for another.
 const STALLED_FOR: Duration = Duration::from_secs(15);
-/// An agent before 0.2.0 reports no progress, and starts its transaction over at each change of source.
-const OLDER_AGENT: Duration = Duration::from_secs(16 * 60);
 
 /// What is to be done.
 #[derive(Debug, Clone, PartialEq)]
@@ -208,9 +206,6 @@ impl Failover {
         let stalled = now.duration_since(self.progress.1);
         let stalled =
             opening.map(|known| Duration::from_micros(wall.abs_diff(known.at)).min(stalled));
-        let limit = entry
-            .and_then(|entry| entry.report.promotion_steps)
-            .map_or(OLDER_AGENT, |_| STALLED_FOR);
         let said = entry.map(|entry| &entry.report).filter(|_| connected);
         let was_up = entry.is_some() || reports.lost_hosts.contains(source);
         let still = now.duration_since(reports.grew().unwrap_or(self.began));
@@ -230,7 +225,7 @@ impl Failover {
             cannot_start: observed
                 .source_report()
                 .is_some_and(|now| now.cannot_start || snapshot.has_lost_log(source)),
-            stuck: stalled.is_some_and(|stalled| stalled > limit)
+            stuck: stalled.is_some_and(|stalled| stalled > STALLED_FOR)
                 && said.is_some_and(|report| !report.serving && report.waiting_for.is_empty()),
         }
     }

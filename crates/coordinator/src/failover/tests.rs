@@ -453,7 +453,7 @@ fn a_successor_is_given_up_only_for_lack_of_progress() {
     assert_eq!(given_up_at(|_| Some(0)), Some(16));
     assert_eq!(given_up_at(|second| Some(second / 10)), None);
     assert_eq!(given_up_at(|second| Some(second.min(100))), Some(116));
-    assert_eq!(given_up_at(|_| None), Some(961), "an older agent");
+    assert_eq!(given_up_at(|_| None), Some(16), "an agent that has just started");
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn not_relaxed(member: &Member, observed: Observed<'_>, flushing: Flushing) -> O
     let is_meant = member.has_server && snapshot.controls.durability == Durability::Quorum;
     (is_meant && !flushing.relaxed).then(|| {
         let refusal = durability::refusal(&member.name, snapshot, &snapshot.controls, reports, now);
-        let other = "it is unprotected or not replicating, or its agent is older than 0.2.0";
+        let other = "it is unprotected or not replicating";
         refusal.map(str::to_owned).or(flushing.obstacle).unwrap_or_else(|| other.to_owned())
     })
 }

@@ -187,7 +187,7 @@ pub struct MemberStatus {
     /// Its agent's measurements, used to rank promotion candidates and to compute quorum weights.
     #[serde(default)]
     pub performance: Performance,
-    /// The Plimsoll version that its agent last reported; `null` before a report, and for an agent older than 0.2.0.
+    /// The Plimsoll version that its agent last reported; `null` before a report.
     #[serde(default)]
     pub version: Option<String>,
     /// GTID of the last transaction in its server (a witness: in its log); `null` before the log has one, and with a PostgreSQL source.
@@ -305,7 +305,7 @@ pub struct SourceChange {
 pub struct RouterStatus {
     /// The address that it connects from.
     pub peer: String,
-    /// Its `router.listen`; `null` for a router older than 0.2.0.
+    /// Its `router.listen`; `null` until the router has sent it.
     pub listen: Option<String>,
     /// Its `router.http`, if it has one.
     pub http: Option<String>,

@@ -54,13 +54,12 @@ pub mod kind {
 pub struct Announcement {
     #[serde(flatten)]
     pub description: Description,
-    /// The number of the switchover for which routers hold back writes, or 0. `None` from an older agent.
-    #[serde(default)]
-    pub pause: Option<u64>,
-    /// It answers [`kind::POLL`]. An older agent would close the connection.
+    /// The number of the switchover for which routers hold back writes, or 0.
+    pub pause: u64,
+    /// It answers [`kind::POLL`], as every agent since 0.3.0 does.
     #[serde(default)]
     pub votes: bool,
-    /// [`super::Shown::views_version`]. `None` from an older agent, which does not list its views.
+    /// [`super::Shown::views_version`]. `None` from an agent of 0.3.0, which does not list its views.
     #[serde(default)]
     pub views: Option<u64>,
 }
@@ -70,9 +69,7 @@ pub struct Announcement {
 pub struct Description {
     #[serde(flatten)]
     pub server: Server,
-    /// `None` from an older agent, which cannot confirm commits.
-    #[serde(default)]
-    pub commits: Option<CommitMode>,
+    pub commits: CommitMode,
     /// Present while the agent's binlog port is open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binlog: Option<BinlogPort>,

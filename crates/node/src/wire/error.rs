@@ -103,7 +103,8 @@ pub enum Error {
     },
     /// No common version.
     #[error(
-        "{peer} supports protocol versions {theirs}, this process {ours}; upgrade the older one"
+        "{peer} supports protocol versions {theirs}, this process {ours}; a rolling upgrade starts from the last \
+         release, so upgrade one release at a time, or stop every process first"
     )]
     Version {
         /// Address.

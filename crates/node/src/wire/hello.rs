@@ -14,7 +14,11 @@ pub(super) const NONCE_LEN: usize = 32;
 pub(super) const PROOF_LEN: usize = 32;
 
 /// What this build speaks.
-pub const VERSIONS: Versions = Versions { least: 1, most: 2 };
+pub const VERSIONS: Versions = Versions { least: 2, most: 2 };
+
+/// For a peer of 0.2.0, which speaks the same wire version as 0.3.0, or of an earlier release.
+pub const UPGRADE_STEP: &str =
+    "upgrade every process to 0.3.0 first, or stop them all before the upgrade";
 
 /// A range of protocol versions, both ends included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 pub use connection::{Connection, Incoming, Listener, connect};
 pub use error::Error;
-pub use hello::{VERSIONS, Versions};
+pub use hello::{UPGRADE_STEP, VERSIONS, Versions};
 pub use identity::{Identity, Peer, PeerRole};
 pub use message::{Message, Receiver, Sender};
 pub use tls::TlsMaterial;

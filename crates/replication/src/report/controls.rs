@@ -20,7 +20,7 @@ pub enum Durability {
     Quorum,
 }
 
-/// The `controls` object of a view and of the coordinator's store. Older builds have none.
+/// The `controls` object of a view and of the coordinator's store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Controls {
@@ -93,7 +93,7 @@ pub struct ViewMessage {
     /// The command line connects as a router to learn this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub coordinator_http: Option<String>,
-    /// To a router: it may send its ports. An older coordinator would close the connection.
+    /// To a router: always true. One of 0.3.0 sends its ports only then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lists_routers: bool,
     /// To a router: clients can commit at the source.

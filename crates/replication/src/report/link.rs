@@ -381,6 +381,10 @@ impl Session<'_> {
         match message.kind {
             VIEW => {
                 let ViewMessage { view, controls, reports, .. } = ViewMessage::decode(message)?;
+                let Some(reports) = reports else {
+                    let why = format!("the coordinator is 0.2.0: {}", wire::UPGRADE_STEP);
+                    return Ok(Some(End::Refused(Code::PEER_VERSION, why)));
+                };
                 if self.is_congested(reports) && link.coordinators.count() > 1 {
                     return Err("reports take seconds to reach the coordinator".to_owned());
                 }
@@ -401,8 +405,8 @@ impl Session<'_> {
     }
 
     /// Whether the leader's knowledge of this member is so old that a relay may do better.
-    fn is_congested(&mut self, arrived: Option<u64>) -> bool {
-        let on_the_way = arrived.map_or(0, |arrived| self.reports.saturating_sub(arrived));
+    fn is_congested(&mut self, arrived: u64) -> bool {
+        let on_the_way = self.reports.saturating_sub(arrived);
         while self.unconfirmed.len() as u64 > on_the_way.min(UNCONFIRMED_MAX) {
             self.unconfirmed.pop_front();
         }

@@ -2,7 +2,8 @@
 
 use plimsoll_node::cluster::{MemberName, Shipper};
 use plimsoll_node::config::Promotion;
-use plimsoll_node::explain::Coded;
+use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::wire::UPGRADE_STEP;
 use serde::{Deserialize, Serialize};
 use wal::LogPoint;
 
@@ -56,9 +57,9 @@ pub struct Report {
     /// Its server was the source before another was, takes no writes, and waits for a shipper to tell how that
     /// ended: it may be the source again, but only where nobody else can be.
     pub former: bool,
-    /// What it measures of itself. Older builds do not say.
+    /// What it measures of itself.
     pub performance: Performance,
-    /// The agent's Plimsoll version. Agents before 0.2.0 send none.
+    /// The agent's Plimsoll version.
     pub version: Option<String>,
     /// At the source, once the agent has looked at its server.
     pub commits: Option<Commits>,
@@ -76,7 +77,7 @@ pub struct Report {
     pub findings: Vec<Coded>,
     /// The lock that keeps the server from taking writes, and its holder.
     pub locked: Option<String>,
-    /// At a writable source. Older agents measure nothing, and send none.
+    /// At a writable source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<SourceHealth>,
     /// At a writable source: not even heartbeats are committed.
@@ -107,7 +108,7 @@ pub struct Report {
     pub rehearsal: Rehearsal,
     /// At a replica, and during its promotion.
     pub applying: Applying,
-    /// Grows while a promotion makes progress. Agents before 0.2.0 send none.
+    /// Grows while a promotion makes progress.
     pub promotion_steps: Option<u64>,
     /// At a MySQL or MariaDB server.
     pub flushing: Flushing,
@@ -132,5 +133,29 @@ impl Report {
     /// A member that has just started.
     pub fn starting(role: MemberRole) -> Report {
         Report { role, state: "starting".to_owned(), ..Report::default() }
+    }
+
+    /// An agent of 0.2.0 serves no reads and is not promoted. Status shows the upgrade step.
+    #[must_use]
+    pub fn unless_too_old(self) -> Report {
+        let Some(old) = self.version.as_ref().filter(|version| version.starts_with("0.2.")) else {
+            return self;
+        };
+        let refusal = Coded::new(Code::PEER_VERSION, format!("its agent is {old}: {UPGRADE_STEP}"));
+        Report { serving: false, unfit: Some(refusal.clone()), alarms: vec![refusal], ..self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_agent_from_before_the_last_release_is_refused() {
+        for (version, is_refused) in [("0.2.0", true), ("0.3.0", false), ("0.20.0", false)] {
+            let version = Some(version.to_owned());
+            let report = Report { version, serving: true, ..Report::default() }.unless_too_old();
+            assert_eq!((report.serving, report.unfit.is_some()), (!is_refused, is_refused));
+        }
     }
 }

@@ -140,7 +140,7 @@ pub struct Registration {
     /// builds do not say.
     #[serde(default)]
     pub known: Option<Knowledge>,
-    /// It knows rules under which logs weigh. Older builds do not say.
+    /// Always true. A coordinator of 0.3.0 needs it for a weighted quorum.
     #[serde(default)]
     pub weights: bool,
 }

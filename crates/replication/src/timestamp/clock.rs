@@ -8,8 +8,6 @@ use plimsoll_node::cluster::MemberName;
 pub(super) use plimsoll_node::cut::CLOCK_COUNTERS;
 use tokio::time::Instant;
 
-use super::server_core::RAISE_MAX;
-
 /// Clocks that differ by at most this many microseconds agree.
 const TOLERANCE: i64 = 250_000;
 /// A clock is reported as wrong from this difference on, and until it agrees again.
@@ -61,28 +59,23 @@ impl Clock {
         u64::try_from(time).ok().filter(|time| CLOCK_COUNTERS.contains(time))
     }
 
-    /// `own` is this host's wall clock at `now`, and `counter` the last one used. `servers` has each timestamp server's
-    /// latest reading; a server of an older release gives none.
+    /// `own` is this host's wall clock at `now`. `servers` has each timestamp server's latest reading, if it has answered.
     pub fn update(
         &mut self,
         (me, own): (&MemberName, i64),
         servers: &[(MemberName, Option<Reading>)],
-        counter: u64,
         now: Instant,
     ) {
         let own_reading = (me, Reading { micros: own, asked: now, answered: now });
         let mut readings: Vec<(&MemberName, Reading)> =
             servers.iter().filter_map(|(member, reading)| Some((member, (*reading)?))).collect();
-        let all_are_new = readings.len() == servers.len();
         readings.retain(|(_, reading)| now < reading.answered + READING_LIFETIME);
         // A single server must not decide alone.
         let votes_too = servers.len() == 1;
         readings.extend(votes_too.then_some(own_reading));
         let majority = (servers.len() + usize::from(votes_too)) / 2 + 1;
         let voters: Vec<Reading> = readings.iter().map(|(_, reading)| *reading).collect();
-        // An older server refuses so large a step, and could then never answer again.
-        let reachable = |time: &i64| all_are_new || time.unsigned_abs() < counter + RAISE_MAX / 2;
-        if let Some(time) = agreed(own, &voters, majority, now).filter(reachable) {
+        if let Some(time) = agreed(own, &voters, majority, now) {
             self.set = Some((time, now));
         }
         let time = self.at(now).map_or(own, u64::cast_signed);
@@ -130,7 +123,7 @@ mod tests {
         let reading = |offset| Reading { micros: NOW + offset, asked: now, answered: now };
         let first = usize::from(servers.len() == 1);
         let servers = (first..).map(name).zip(servers.iter().map(|offset| offset.map(reading)));
-        clock.update((&name(0), NOW + own), &Vec::from_iter(servers), NOW.cast_unsigned(), now);
+        clock.update((&name(0), NOW + own), &Vec::from_iter(servers), now);
         clock.at(now).map(|time| time.cast_signed() - NOW)
     }
 
@@ -176,21 +169,9 @@ mod tests {
         let answered = asked + Duration::from_secs(3);
         let servers =
             [1, 2, 3].map(|one| (name(one), Some(Reading { micros: NOW, asked, answered })));
-        clock.update((&name(0), NOW + 3_000_000), &servers, 0, answered);
+        clock.update((&name(0), NOW + 3_000_000), &servers, answered);
         assert_eq!(clock.at(answered), Some(NOW.cast_unsigned() + 3_000_000));
         assert!(clock.wrong.is_empty());
-    }
-
-    #[test]
-    fn the_first_step_to_the_clock_waits_for_every_server() {
-        let (mut clock, now) = (Clock::default(), Instant::now());
-        let reading = Some(Reading { micros: NOW, asked: now, answered: now });
-        let mut servers = [(name(0), reading), (name(1), reading), (name(2), None)];
-        clock.update((&name(0), NOW), &servers, 5000, now);
-        assert_eq!(clock.at(now), None);
-        servers[2].1 = reading;
-        clock.update((&name(0), NOW), &servers, 5000, now);
-        assert_eq!(clock.at(now), Some(NOW.cast_unsigned()));
     }
 
     #[test]

@@ -71,7 +71,7 @@ pub struct Answer {
     pub request: u64,
     /// Last value of the run.
     pub result: Result<Timestamp, Refusal>,
-    /// With a run, from wire version 2 on: the server's wall clock, in Unix microseconds.
+    /// With a run: the server's wall clock, in Unix microseconds.
     pub clock: Option<i64>,
 }
 
@@ -127,7 +127,7 @@ impl Answer {
             Ok(last) => {
                 bytes[8..16].copy_from_slice(&last.bits().to_le_bytes());
                 bytes[16..].copy_from_slice(&self.clock.unwrap_or(0).to_le_bytes());
-                (TICKED, bytes, if self.clock.is_some() { 24 } else { 16 })
+                (TICKED, bytes, 24)
             }
             Err(refusal) => {
                 bytes[8] = refusal as u8;
@@ -142,10 +142,7 @@ impl Answer {
         let (result, clock) = match (kind, rest) {
             (TICKED, _) => {
                 let (last, clock) = rest.split_first_chunk()?;
-                let clock = match clock {
-                    [] => None,
-                    _ => Some(i64::from_le_bytes(clock.try_into().ok()?)),
-                };
+                let clock = Some(i64::from_le_bytes(clock.try_into().ok()?));
                 (Ok(Timestamp::from_bits(u64::from_le_bytes(*last))?), clock)
             }
             (REFUSED, [byte]) => (Err(Refusal::from_byte(*byte)?), None),
@@ -163,12 +160,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(request: u64, bits: u64, count: u32, id: Option<u8>, clock: Option<i64>) {
+        fn what_is_written_is_read(request: u64, bits: u64, count: u32, id: Option<u8>, clock: i64) {
             let above = Timestamp::from_bits(bits);
             let tick = Tick { request, above, count };
             prop_assert_eq!(Tick::decode(TICK, &tick.encode()), Some(tick));
             for result in above.map(Ok).into_iter().chain([Err(Refusal::OtherConfiguration)]) {
-                let answer = Answer { request, result, clock: clock.filter(|_| result.is_ok()) };
+                let answer = Answer { request, result, clock: result.is_ok().then_some(clock) };
                 let (kind, body, len) = answer.encode();
                 prop_assert_eq!(Answer::decode(kind, &body[..len]), Some(answer));
             }

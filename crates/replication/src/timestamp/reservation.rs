@@ -161,7 +161,7 @@ async fn renew(
         let (servers, requested) = (client.clocks(), Instant::now());
         let end = {
             let State { clock, range, .. } = &mut *shared.state();
-            clock.update((&me, own.wall_clock()), &servers, range.used, requested);
+            clock.update((&me, own.wall_clock()), &servers, requested);
             range.next_end(clock.at(requested))
         };
         if shared.raise(&client, end).await.is_some() {

@@ -27,9 +27,6 @@ const SEND_DEADLINE: Duration = Duration::from_secs(5);
 /// Pause before a write is tried again that the disk had refused (mostly: full).
 const SAVE_PAUSE: Duration = Duration::from_millis(500);
 
-/// The first wire version whose answers carry the server's clock.
-const WITH_CLOCK: u16 = 2;
-
 /// A host's wall clock, in Unix microseconds. The simulation gives each host its own.
 #[derive(Clone)]
 pub struct WallClock(pub Arc<dyn Fn() -> i64 + Send + Sync>);
@@ -241,7 +238,6 @@ impl Shared {
 
     async fn answer(&self, connection: Connection) -> Result<(), Error> {
         let peer = connection.peer().name.clone();
-        let with_clock = connection.peer().version >= WITH_CLOCK;
         let (sender, receiver) = connection.split();
         let mut sender: Sender = sender.with_deadline(SEND_DEADLINE);
         let mut receiver: Receiver = receiver.with_limit(BYTES_MAX);
@@ -251,7 +247,7 @@ impl Shared {
             let tick = Tick::decode(message.kind, &message.body)
                 .ok_or_else(|| Error::Protocol(peer.clone()))?;
             let result = self.issue(welcome.configuration, tick).await;
-            let clock = with_clock.then(&*self.clock.0);
+            let clock = result.is_ok().then(&*self.clock.0);
             let (kind, body, len) = Answer { request: tick.request, result, clock }.encode();
             sender.send(kind, &[&body[..len]]).await?;
         }

@@ -36,7 +36,7 @@ pub(super) enum Ask {
     ServerFreshness(oneshot::Sender<ServerFreshness>),
     /// Close a timestamp; `None`: no shipper here.
     Close(oneshot::Sender<Option<Timestamp>>),
-    /// To whom is your log promised? An older agent is not asked.
+    /// To whom is your log promised?
     Poll(oneshot::Sender<Vote>),
     /// When was it committed? `None`: not in this log.
     Find(Gtid, oneshot::Sender<Option<Timestamp>>),
@@ -54,8 +54,6 @@ pub(super) struct Link {
     pub identity: Identity,
     pub shared: Arc<Shared>,
     pub asks: mpsc::Receiver<Ask>,
-    /// The agent on the present connection has announced that it answers [`Ask::Poll`].
-    pub votes: bool,
 }
 
 enum Waiting {
@@ -68,7 +66,7 @@ enum Waiting {
 #[derive(Default)]
 struct Pause {
     gate: Gate,
-    /// 0 if there is no pause, and `None` from an older agent.
+    /// 0 if there is no pause, and `None` before the first announcement.
     number: Option<u64>,
     /// Ends with the last write.
     draining: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
@@ -123,7 +121,6 @@ impl Link {
         let mut from = from.with_limit(message::LIMIT);
         let mut waiting = BTreeMap::new();
         let mut number = 0;
-        self.votes = false;
         let mut silent_at = Instant::now() + FRESH_FOR;
         let gate = self
             .shared
@@ -156,9 +153,6 @@ impl Link {
                     self.hear(message, &mut waiting, &mut writes)?;
                 }
                 Some(ask) = self.asks.recv() => {
-                    if !self.votes && matches!(ask, Ask::Poll(_)) {
-                        continue;
-                    }
                     number += 1;
                     let sent = send(&mut to, ask, number, &mut waiting).await;
                     sent.map_err(|error| error.to_string())?;
@@ -180,8 +174,10 @@ impl Link {
             kind::SERVER => {
                 let Announcement { description, pause, votes, views } =
                     message.json().map_err(|error| error.to_string())?;
-                writes.announced(pause);
-                self.votes = votes;
+                if !votes {
+                    return Err(format!("the agent is 0.2.0: {}", wire::UPGRADE_STEP));
+                }
+                writes.announced(Some(pause));
                 self.shared.change(|state, _| {
                     state.topology.described(&self.name, &description);
                     if let Some(known) = state.topology.servers.get_mut(&self.name) {

@@ -109,7 +109,7 @@ impl Following {
             if message.kind != VIEW {
                 return Err(format!("message of unknown kind {}", message.kind));
             }
-            let ViewMessage { view, controls, lists_routers, source_works, .. } =
+            let ViewMessage { view, controls, source_works, .. } =
                 ViewMessage::decode(&message)?;
             if view.log_format.is_postgres() {
                 self.postgres.cancel();
@@ -118,9 +118,7 @@ impl Following {
             pause.reset();
             self.shared.reachability.source_works.send_replace(Some(source_works));
             self.ports.problem = self.shared.reachability.report();
-            if lists_routers {
-                to.send_json(ROUTER_PORTS, &self.ports).await.map_err(|error| error.to_string())?;
-            }
+            to.send_json(ROUTER_PORTS, &self.ports).await.map_err(|error| error.to_string())?;
             let source = view.source.clone();
             self.coordinators.learn(&controls);
             for address in controls.servers.values().chain(controls.coordinators.values()) {
@@ -157,7 +155,7 @@ impl Following {
             let term = stop.child_token();
             self.links.insert(name.clone(), (address.clone(), term.clone().drop_guard()));
             let (identity, shared) = (self.identity.clone(), self.shared.clone());
-            tokio::spawn(Link { name, address, identity, shared, asks, votes: false }.run(term));
+            tokio::spawn(Link { name, address, identity, shared, asks }.run(term));
         }
     }
 }

@@ -53,8 +53,7 @@ pub(super) struct Known {
     avoided: Option<(Instant, Duration)>,
     /// Its agent's binlog port, at an address that this router can reach.
     pub binlog: Option<message::BinlogPort>,
-    /// `None` while an older agent is connected, or was last.
-    commits: Option<CommitMode>,
+    commits: CommitMode,
     delay: ApplyDelay,
     pub views: super::views::Cached,
 }
@@ -71,7 +70,7 @@ impl Known {
             returned,
             avoided,
             binlog: None,
-            commits: Some(CommitMode::default()),
+            commits: CommitMode::default(),
             delay: ApplyDelay::default(),
             views: Default::default(),
         }
@@ -106,7 +105,7 @@ impl Known {
     }
 
     fn is_observing(&self) -> bool {
-        self.commits.is_some_and(|mode| mode.observing)
+        self.commits.observing
     }
 
     fn is_replica(&self, now: Instant) -> bool {
@@ -313,10 +312,9 @@ impl Topology {
         }
     }
 
-    /// Whether commits at this member's server must be confirmed, and can be.
+    /// Whether commits at this member's server must be confirmed.
     pub fn confirms_at(&self, name: &MemberName) -> bool {
-        let exempt = |known: &Known| known.commits.is_none() || known.is_observing();
-        self.observed.source() != Some(name) && !self.servers.get(name).is_some_and(exempt)
+        self.observed.source() != Some(name) && !self.servers.get(name).is_some_and(Known::is_observing)
     }
 
     /// The source, if it may be used whatever its agent does.
@@ -333,7 +331,7 @@ impl Topology {
 
     /// Whether the source takes writes that cannot reach the log now.
     pub fn log_is_stalled(&self, now: Instant) -> bool {
-        let stalled = |known: &Known| known.commits.is_some_and(|mode| mode.stalled);
+        let stalled = |known: &Known| known.commits.stalled;
         self.observed.source().is_some() && self.source(now).is_none_or(stalled)
     }
 
@@ -389,7 +387,7 @@ impl Topology {
     pub fn lost(&mut self, name: &MemberName) {
         if let Some(known) = self.servers.get_mut(name) {
             known.said = None;
-            known.commits = known.commits.map(|_| CommitMode::default());
+            known.commits = CommitMode::default();
         }
     }
 

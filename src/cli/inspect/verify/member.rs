@@ -59,7 +59,7 @@ impl Member {
             let path =
                 format!("/v1/verify?tables={}", utf8_percent_encode(&list, NON_ALPHANUMERIC));
             let request = Request { id: self.id.clone(), ask: Ask::Catalog };
-            // An agent before 0.2.0 refuses the parameter, and any agent a very long list.
+            // An agent refuses a very long list.
             if let Ok(catalog) = self.post(&path, &request, WITHIN) {
                 return Ok(catalog);
             }

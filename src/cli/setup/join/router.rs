@@ -102,10 +102,6 @@ async fn ask(join: &Join) -> anyhow::Result<(Request, Offer, Address)> {
     let address = own_address(named, &channel)?;
     let request = join.request(&address)?;
     let offer = channel.ask(&request).await?;
-    anyhow::ensure!(
-        offer.router,
-        invitation_refused("the coordinator is too old for --router: upgrade it")
-    );
     Ok((request, offer, address))
 }
 

@@ -117,7 +117,7 @@ async fn announce_readers(parts: MysqlParts, server: Arc<BinlogServer>) {
             }
             (Some(source), None) => {
                 let peer = Peer::connect(&parts.view, &parts.identity, &source).await;
-                connected = peer.ok().flatten().map(|peer| (source, peer));
+                connected = peer.ok().map(|peer| (source, peer));
             }
         }
     }

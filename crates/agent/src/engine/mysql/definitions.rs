@@ -47,7 +47,7 @@ async fn ask(parts: &MysqlParts, question: &Question) -> Option<Answer> {
     };
     let others = parts.view.borrow().as_ref().map(others).unwrap_or_default();
     for member in others {
-        if let Ok(Some(mut peer)) = Peer::connect(&parts.view, &parts.identity, &member).await
+        if let Ok(mut peer) = Peer::connect(&parts.view, &parts.identity, &member).await
             && let Ok(Some(answer @ Answer { through: Some(_), .. })) =
                 peer.ask(inquiry.clone()).await
         {

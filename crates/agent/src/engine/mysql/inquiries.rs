@@ -37,7 +37,7 @@ pub(crate) async fn ask_server(parts: &MysqlParts, inquiry: Inquiry) -> Result<V
     let Some(server) = parts.config.server() else { return Ok(Value::Null) };
     if let Inquiry::Accounts { user, mut addresses, asker } = inquiry {
         addresses.truncate(ADDRESSES_MAX);
-        // A 0.2.0 router names no address, and needs no list.
+        // Without an address, the router needs no list.
         addresses.extend(asker.filter(|_| !addresses.is_empty()));
         let mut accounts =
             parts.monitor.lookups.read(&server.connection, &user, &addresses).await?;

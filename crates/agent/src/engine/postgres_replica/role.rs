@@ -33,7 +33,7 @@ pub(crate) async fn run(
     let (relay, seen) = Relay::new(log, parts.hold.clone(), parts.shared.readers.clone());
     // It ends with this role's thread.
     tokio::spawn(relay.run(|| false));
-    // For a coordinator of the first release that was not told that this member is a witness.
+    // The coordinator may have this member as one with a server.
     let unfit = Coded::new(Code::WRONG_MEMBER, "a PostgreSQL replica is never promoted");
     parts.shared.change(|state| state.unfit = Some(unfit));
     let status = watch::Sender::new(Status::default());

@@ -123,15 +123,6 @@ async fn max_clock_skew(api: Leading, Query(Skew { value }): Query<Skew>) -> Res
             return refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, text);
         }
     };
-    if let Some(old) =
-        api.status().members.iter().find(|one| one.live && one.version.is_none() && skew.is_some())
-    {
-        let text = format!(
-            "the agent of {} is older than 0.2.0, and would not wait: upgrade it",
-            old.name
-        );
-        return refuse(StatusCode::CONFLICT, Code::CHANGE_REFUSED, text);
-    }
     control(api, move |now| now.max_clock_skew = skew).await
 }
 

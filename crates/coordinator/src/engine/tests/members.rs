@@ -491,34 +491,6 @@ fn weights_stay_in_their_order_when_members_come_and_go() {
     assert!(weights.is_sorted_by(|one, next| one > next), "{weights:?}");
     rig.refuses(Wanted::Removed(name(2)), "--weighted=false");
     assert_eq!(rig.change(weighed(&[]))[1], "started 4");
-
-    let mut old = registration(2, 1, None);
-    old.weights = false;
-    rig.changed(shipper, 4);
-    rig.handle(Event::Registers { asker: Asker(1), registration: old.into() });
-    rig.refuses(weighed(&[0, 1, 2]), "the agent of s3 has not reported support");
-}
-
-/// It could read neither view nor grant: as the source it would be taken for one that lives.
-#[test]
-fn whoever_does_not_know_weights_is_turned_away_while_there_are_some() {
-    let (mut rig, shipper) = shipping();
-    let old = |index| Registration { weights: false, ..registration(index, 1, None) };
-    rig.restart();
-    (0..2).for_each(|index| drop(rig.register(index, 1)));
-    rig.refuses(weighed(&[0, 1, 2]), "the agent of s3 has not reported support");
-    rig.register(2, 1);
-    assert_eq!(rig.change(weighed(&[0, 1, 2]))[1], "started 2");
-    let turned_away = |texts: &[String]| {
-        assert!(texts.len() == 1 && texts[0].contains("does not support: start it"), "{texts:?}");
-    };
-    turned_away(&rig.register_with(old(0)));
-    rig.changed(shipper, 2);
-    turned_away(&rig.register_with(old(2)));
-    assert_eq!(rig.change(weighed(&[]))[1], "started 3");
-    turned_away(&rig.register_with(old(2)));
-    rig.changed(shipper, 3);
-    assert!(rig.register_with(old(2)).contains(&"registered".to_owned()));
 }
 
 /// Two witnesses are among the heaviest: whoever applies is counted all the same.

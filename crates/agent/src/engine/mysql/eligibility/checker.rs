@@ -71,7 +71,7 @@ pub(crate) fn start(
     })?;
     let (sender, requests) = mpsc::channel(QUEUE);
     parts.eligibility.checker.get_or_init(|| sender);
-    let (fetches, fetched) = watch::channel(Fetched::Nothing);
+    let (fetches, fetched) = watch::channel(None);
     let zones = time_zones::follow(parts.clone(), server.connection.clone(), fetched.clone());
     tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(zones)));
     let checker = Checker {
@@ -124,11 +124,7 @@ impl Checker {
             let request = tokio::select! {
                 Some(request) = requests.recv() => Some(request),
                 Ok(()) = fetched.changed(), if self.inventory.is_none() => {
-                    match fetched.borrow_and_update().clone() {
-                        Fetched::Inventory(inventory) => self.inventory = Some(inventory),
-                        Fetched::Unsupported => self.now.findings.start = Start::Settled,
-                        Fetched::Nothing => {}
-                    }
+                    self.inventory.clone_from(&fetched.borrow_and_update());
                     None
                 }
                 () = poll::pause(pause) => None,

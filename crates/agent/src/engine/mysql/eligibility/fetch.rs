@@ -12,17 +12,9 @@ use super::inventory::Inventory;
 use crate::inquiry::{Inquiry, Peer};
 
 const RETRY: Duration = Duration::from_millis(500);
-/// An older agent logs each inquiry as an error.
-const RETRY_UNSUPPORTED: Duration = Duration::from_secs(30);
 
 /// What a replica last got from the source.
-#[derive(Clone)]
-pub(super) enum Fetched {
-    Nothing,
-    /// The source's agent is of an older build.
-    Unsupported,
-    Inventory(Arc<Inventory>),
-}
+pub(super) type Fetched = Option<Arc<Inventory>>;
 
 /// Fetches each new inventory from whichever other member is the source.
 pub(super) async fn fetch_inventories(parts: EligibilityParts, fetched: watch::Sender<Fetched>) {
@@ -52,17 +44,13 @@ async fn fetch_from(
     source: &MemberName,
     fetched: &watch::Sender<Fetched>,
 ) -> Result<(), String> {
-    let Some(mut peer) = Peer::connect(&parts.view, &parts.identity, source).await? else {
-        fetched.send_replace(Fetched::Unsupported);
-        sleep(RETRY_UNSUPPORTED).await;
-        return Ok(());
-    };
+    let mut peer = Peer::connect(&parts.view, &parts.identity, source).await?;
     let mut known = None;
     loop {
         if let Some(inventory) = peer.ask::<Option<Inventory>>(Inquiry::Inventory { known }).await?
         {
             known = Some(inventory.id);
-            fetched.send_replace(Fetched::Inventory(Arc::new(inventory)));
+            fetched.send_replace(Some(Arc::new(inventory)));
         }
     }
 }

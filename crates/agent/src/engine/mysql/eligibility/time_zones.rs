@@ -94,7 +94,7 @@ pub(super) async fn follow(
 ) {
     let (mut checksum, mut tried) = (Checksum::default(), None);
     while fetched.changed().await.is_ok() {
-        let Fetched::Inventory(inventory) = fetched.borrow_and_update().clone() else { continue };
+        let Some(inventory) = fetched.borrow_and_update().clone() else { continue };
         let Some(theirs) = inventory.time_zones.clone() else { continue };
         let own = async { checksum.get(&mut *parts.monitor.slow.lock(&server).await?).await };
         let Ok(Some(own)) = own.await else { continue };
@@ -133,7 +133,7 @@ async fn reconcile(
 ) -> anyhow::Result<()> {
     let source = parts.view.borrow().as_ref().context("no source is known")?.source.clone();
     let peer = Peer::connect(&parts.view, &parts.identity, &source).await;
-    let mut peer = peer.map_err(anyhow::Error::msg)?.context("the source's agent is older")?;
+    let mut peer = peer.map_err(anyhow::Error::msg)?;
     let theirs: Option<AtSource> =
         peer.ask(Inquiry::TimeZones).await.map_err(anyhow::Error::msg)?;
     let theirs = theirs.context("the source cannot read its tables")?;

@@ -23,7 +23,7 @@ use crate::inquiry::{Inquiry, ask_once};
 use crate::state::Topic;
 
 const POLL: Duration = Duration::from_millis(100);
-/// The pause between attempts at recovery doubles up to this. An older agent logs each inquiry as an error.
+/// The pause between attempts at recovery doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Shared by the shipper and the epoch's tasks.

@@ -130,7 +130,7 @@ async fn ask(
     heard: watch::Sender<BTreeMap<MemberName, (Instant, Feedback)>>,
 ) {
     loop {
-        if let Ok(Some(mut peer)) = Peer::connect(&parts.view, &parts.identity, &member).await {
+        if let Ok(mut peer) = Peer::connect(&parts.view, &parts.identity, &member).await {
             while let Ok(feedback) = peer.ask(Inquiry::Feedback).await {
                 heard.send_modify(|heard| {
                     heard.insert(member.clone(), (Instant::now(), feedback));
