@@ -85,7 +85,7 @@ pub(crate) fn in_parallel<T: Sync, R: Send>(all: &[T], work: impl Fn(&T) -> R + 
 
 impl Cluster {
     fn open(text: &str, credentials: &Credentials) -> anyhow::Result<Cluster> {
-        let has_port = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let has_port = plimsoll_node::address::port(text).is_some();
         let api = if has_port && !text.contains('/') {
             let named = [text.to_owned()];
             Api::with(Discovery::new(credentials, "--clusters", &named)?, Some(text.to_owned()))?

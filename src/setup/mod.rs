@@ -98,10 +98,8 @@ pub(crate) fn first_port() -> clap::builder::RangedI64ValueParser<u16> {
 
 impl HostArgs {
     pub(crate) fn member_name(&self) -> Result<MemberName, Usage> {
-        let host = || {
-            let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-            name.trim().split('.').next().unwrap_or_default().to_owned()
-        };
+        let host =
+            || plimsoll_node::address::host_name().split('.').next().unwrap_or_default().to_owned();
         MemberName::new(self.name.clone().unwrap_or_else(host))
             .map_err(|bad| Usage(format!("{bad}; pass another name with --name")))
     }

@@ -350,8 +350,7 @@ pub fn reachable<'a>(server: &'a str, agent: &'a str) -> &'a str {
                 ip.to_canonical().is_loopback() || ip.is_unspecified()
             })
     };
-    let agent = agent.rsplit_once(':').map_or(agent, |(host, _)| host);
-    let agent = agent.trim_start_matches('[').trim_end_matches(']');
+    let agent = crate::address::host(agent);
     if loopback(server) && !loopback(agent) && !agent.is_empty() { agent } else { server }
 }
 

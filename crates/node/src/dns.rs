@@ -72,10 +72,8 @@ pub fn http_agent(config: ureq::config::Config) -> ureq::Agent {
 }
 
 fn split(address: &str) -> io::Result<(&str, u16)> {
-    let parts = address
-        .rsplit_once(':')
-        .and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)));
-    parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "invalid socket address"))
+    crate::address::split(address)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "invalid socket address"))
 }
 
 fn literal(host: &str) -> Option<Vec<SocketAddr>> {

@@ -3,6 +3,7 @@
 //!
 //! Knows no database server. Programs should depend on the `plimsoll` crate, which re-exports the public API.
 
+pub mod address;
 pub mod backoff;
 pub mod blocking;
 pub mod certificate;

@@ -340,10 +340,7 @@ const NUMBERS: std::ops::RangeInclusive<usize> = 3..=7;
 
 /// `postgres://HOST:PORT/DATABASE`.
 fn postgres_url(PostgresServer { host, port, database, .. }: &PostgresServer) -> String {
-    match host.contains(':') {
-        true => format!("postgres://[{host}]:{port}/{database}"),
-        false => format!("postgres://{host}:{port}/{database}"),
-    }
+    format!("postgres://{}/{database}", plimsoll_node::address::join(host, *port))
 }
 
 fn row(member: &MemberStatus, status: &Status) -> [String; COLUMNS] {

@@ -166,8 +166,8 @@ pub(crate) fn address(source: &MemberStatus, given: Option<&str>) -> anyhow::Res
         })?;
         return Ok((reachable(&server.host, &source.listen).to_owned(), server.port));
     };
-    let parts = given.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let parts = plimsoll_node::address::split(given);
     let bad = || Coded::new(Code::CONFIG_ADDRESS, format!("--source {given}: expected HOST:PORT"));
     let (host, port) = parts.ok_or_else(bad)?;
-    Ok((host.trim_matches(['[', ']']).to_owned(), port))
+    Ok((host.to_owned(), port))
 }

@@ -168,9 +168,7 @@ fn print(lines: Vec<(&str, String)>) -> std::io::Result<()> {
 /// `login@host`, as far as they are known.
 fn operator() -> String {
     let login = ["SUDO_USER", "USER", "LOGNAME"].iter().find_map(|name| std::env::var(name).ok());
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
-    let [login, host] = [login, host].map(|part| part.unwrap_or_else(|| "unknown".to_owned()));
-    format!("{login}@{}", host.trim())
+    format!("{}@{}", login.as_deref().unwrap_or("unknown"), plimsoll_node::address::host_name())
 }
 
 fn lines(name: &str, status: &ApplierStatus) -> Vec<(&'static str, String)> {

@@ -201,7 +201,7 @@ fn coordinators(api: &Api, file: &ConfigFile, status: &Status) -> anyhow::Result
 fn routers(status: &Status) -> Result<Vec<Process>, Coded> {
     let routers = status.routers.iter().map(|router| match &router.http {
         Some(http) => {
-            Ok(Process { name: format!("the router of {}", router.peer.rsplit_once(':').map_or("", |(host, _)| host)), http: of_member(http, &router.peer), runs_etcd: false })
+            Ok(Process { name: format!("the router of {}", plimsoll_node::address::host(&router.peer)), http: of_member(http, &router.peer), runs_etcd: false })
         }
         None => Err(refused(format!(
             "the router that connects from {} is too old, or has no router.http; correct that and restart it",

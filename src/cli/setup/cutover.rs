@@ -164,26 +164,15 @@ fn wait_until_quiet(agents: &Agents, source: &MemberStatus, args: &Args) -> anyh
 fn become_witness(path: &Path) -> anyhow::Result<()> {
     let file = ConfigFile::read(path)?;
     let by_hand = "the cutover is done; remove [agent.server] and [agent.binlog] from the configuration yourself";
-    let text = without_server(file.text());
-    anyhow::ensure!(text != file.text(), refused(by_hand));
-    files::edit_config(path, &text).context(refused(by_hand))?;
+    let mut config: toml_edit::DocumentMut = file.text().parse().context(refused(by_hand))?;
+    let agent = config["agent"].as_table_like_mut().context(refused(by_hand))?;
+    agent.remove("server");
+    agent.remove("binlog");
+    files::edit_config(path, &config.to_string()).context(refused(by_hand))?;
     for name in [PASSWORD, REPLICA_PASSWORD] {
         if file.text().starts_with(config_text::HEADER) {
             drop(std::fs::remove_file(path.with_file_name(name)));
         }
     }
     Ok(())
-}
-
-/// Removes the tables that a witness does not have.
-fn without_server(config: &str) -> String {
-    let mut is_kept = true;
-    let keep = |line: &&str| {
-        let code = line.split('#').next().unwrap_or_default().trim();
-        if code.starts_with('[') {
-            is_kept = !["[agent.server]", "[agent.binlog]"].contains(&code);
-        }
-        is_kept
-    };
-    config.split_inclusive('\n').filter(keep).collect()
 }

@@ -9,6 +9,7 @@ use anyhow::Context;
 use plimsoll_coordinator::{SHARED_KEYS, etcd_is_installed};
 use plimsoll_node::config::{AgentConfig, Config, ConfigFile, StoreConfig, role_dir};
 use plimsoll_node::rotation::{Reply, Step};
+use toml_edit::DocumentMut;
 
 use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::Coded;
@@ -99,7 +100,7 @@ fn by_hand(why: &str) -> Coded {
 }
 
 fn port_of(listen: &str) -> u16 {
-    listen.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or_default()
+    plimsoll_node::address::port(listen).unwrap_or_default()
 }
 
 /// A host that can be converted, or has been.
@@ -173,15 +174,9 @@ impl<'a> Plan<'a> {
                 ports.further_table(&self.host(), &directory, "")
             ));
         }
-        let mut lines: Vec<String> = file.text().lines().map(str::to_owned).collect();
-        let is_header = |line: &String| {
-            line.split('#').next().is_some_and(|code| code.trim() == "[coordinator]")
-        };
-        let header = lines.iter().position(is_header);
-        let header = header
-            .ok_or_else(|| by_hand("no line is `[coordinator]`, so set managed_etcd yourself"))?;
+        let mut config: DocumentMut = file.text().parse()?;
         let etcd = self.address.with_port(self.first_port + ETCD_OFFSET);
-        lines.insert(header + 1, format!("managed_etcd = {}", string(&etcd)));
-        Ok(lines.join("\n") + "\n")
+        config["coordinator"]["managed_etcd"] = toml_edit::value(etcd);
+        Ok(config.to_string())
     }
 }

@@ -20,9 +20,9 @@ pub fn dialable(bound: &str) -> String {
 
 /// `http`, with a wildcard replaced by the host of `wire`, another address of the same process.
 pub fn of_member(http: &str, wire: &str) -> String {
-    match (wildcard(http), wire.rsplit_once(':')) {
+    match (wildcard(http), plimsoll_node::address::split(wire)) {
         (Some(bound), Some((host, _))) if wildcard(wire).is_none() => {
-            format!("{host}:{}", bound.port())
+            plimsoll_node::address::join(host, bound.port())
         }
         _ => dialable(http),
     }

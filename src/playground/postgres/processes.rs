@@ -1,33 +1,22 @@
 //! Finds and signals the processes of a data directory. An agent's `pg_ctl` starts servers that are not our children.
 
-use std::fs;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use procfs::process::{Process, Stat, all_processes};
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, waitid, waitpid,
 };
 
-/// What `/proc/PID/stat` says.
-#[derive(Debug, PartialEq, Eq)]
-struct Stat {
-    name: String,
-    parent: u32,
-    session: u32,
+fn process(pid: u32) -> Option<Process> {
+    Process::new(i32::try_from(pid).ok()?).ok()
 }
 
-impl Stat {
-    fn read(pid: u32) -> Option<Stat> {
-        let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        let (name, rest) = text.split_once(" (")?.1.rsplit_once(") ")?;
-        let number = |index| rest.split(' ').nth(index)?.parse().ok();
-        Some(Stat { name: name.to_owned(), parent: number(1)?, session: number(3)? })
-    }
+fn stat(pid: u32) -> Option<Stat> {
+    process(pid)?.stat().ok()
 }
 
 fn pids() -> impl Iterator<Item = u32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+    all_processes().into_iter().flatten().flatten().map(|process| process.pid.cast_unsigned())
 }
 
 fn as_pid(pid: u32) -> Option<Pid> {
@@ -38,21 +27,25 @@ fn as_pid(pid: u32) -> Option<Pid> {
 /// belong to another process.
 pub fn works_on(pid: u32, data: &Path) -> bool {
     const PROGRAMS: [&str; 4] = ["postgres", "pg_ctl", "pg_rewind", "pg_basebackup"];
-    if !Stat::read(pid).is_some_and(|stat| PROGRAMS.contains(&stat.name.as_str())) {
-        return false;
-    }
-    let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    let is_program =
+        |process: &Process| process.stat().is_ok_and(|stat| PROGRAMS.contains(&&*stat.comm));
+    let Some(process) = process(pid).filter(is_program) else { return false };
     // A backend overwrites its arguments.
-    let directory = fs::read_link(format!("/proc/{pid}/cwd"));
-    arguments.split(|byte| *byte == 0).any(|argument| argument == data.as_os_str().as_bytes())
-        || directory.is_ok_and(|its| data.canonicalize().is_ok_and(|ours| ours == its))
+    process
+        .cmdline()
+        .unwrap_or_default()
+        .iter()
+        .any(|argument| data.as_os_str() == argument.as_str())
+        || process.cwd().is_ok_and(|its| data.canonicalize().is_ok_and(|ours| ours == its))
 }
 
 /// Sends a signal to a process and its children.
 pub fn signal_with_children(pid: u32, signal: Signal) {
     // Stopped, a postmaster starts no more backends.
     send(pid, Signal::STOP);
-    for child in pids().filter(|child| Stat::read(*child).is_some_and(|stat| stat.parent == pid)) {
+    for child in
+        pids().filter(|child| stat(*child).is_some_and(|stat| stat.ppid.cast_unsigned() == pid))
+    {
         send(child, signal);
     }
     send(pid, signal);
@@ -78,7 +71,7 @@ pub fn kill_all(data: &Path) -> bool {
 ///
 /// It reads no other process's `stat`, which for thousands of backends would take as long as a failover.
 pub fn orphans(exited: bool) -> Vec<u32> {
-    let session = |pid| Stat::read(pid).map(|stat| stat.session);
+    let session = |pid| stat(pid).map(|stat| stat.session);
     let own = session(std::process::id());
     let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     let is_child = |pid: &u32| {

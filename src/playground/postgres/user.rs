@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use rustix::thread::{CapabilitySet, capabilities};
 
 /// The user and group ID of `nobody`.
 const NOBODY: u32 = 65534;
-const CAP_DAC_READ_SEARCH: u64 = 1 << 2;
 
 /// The command that runs `program`, as the same process.
 ///
@@ -19,7 +19,9 @@ pub fn command(program: &Path) -> Command {
         return Command::new(program);
     }
     // Containers usually lack the narrower one.
-    let capability = if has(CAP_DAC_READ_SEARCH) { "dac_read_search" } else { "dac_override" };
+    let has_narrower = capabilities(None)
+        .is_ok_and(|sets| sets.effective.contains(CapabilitySet::DAC_READ_SEARCH));
+    let capability = if has_narrower { "dac_read_search" } else { "dac_override" };
     let mut command = Command::new("setpriv");
     command.args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")]);
     command.args([format!("--inh-caps=+{capability}"), format!("--ambient-caps=+{capability}")]);
@@ -44,11 +46,4 @@ pub fn give(path: &Path) -> Result<()> {
 
 fn is_root() -> bool {
     rustix::process::geteuid().is_root()
-}
-
-fn has(capability: u64) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let set = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
-    set.and_then(|set| u64::from_str_radix(set.trim(), 16).ok())
-        .is_some_and(|set| set & capability != 0)
 }

@@ -73,7 +73,7 @@ impl Source {
         let logs_column_names = logs_column_names(&mut session).await?;
         let address = match config.socket() {
             Some(socket) => socket.display().to_string(),
-            None => super::host::address::with_port(&config.host, config.port),
+            None => plimsoll_node::address::join(&config.host, config.port),
         };
         let description =
             clean(&format!("{} {} at {address}", session.flavor(), session.version()));

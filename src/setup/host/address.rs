@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, TcpListener, ToSocketAddrs, UdpSocket};
 
+use plimsoll_node::address;
 use plimsoll_node::config::check_address;
 
 use crate::explain::Coded;
@@ -24,7 +25,7 @@ impl Address {
     pub fn named(host: &str) -> Result<Address, Coded> {
         let host = host.trim_matches(['[', ']']);
         let refused = |why: &str| Err(host_refused(format!("--address {host:?} {why}")));
-        if check_address(&with_port(host, 1)).is_err() {
+        if check_address(&address::join(host, 1)).is_err() {
             return refused("is not an IP address or host name; give it without a port");
         }
         let Some(ip) = local_ip(host).filter(|ip| !ip.is_unspecified()) else {
@@ -38,17 +39,14 @@ impl Address {
 
     /// The host in a configured `host:port`, unless that is a wildcard.
     pub fn of_listener(listen: &str) -> Address {
-        let host = listen.rsplit_once(':').map_or("", |(host, _)| host);
-        Address::named(host).unwrap_or_else(|_| Address::detect())
+        Address::named(address::host(listen)).unwrap_or_else(|_| Address::detect())
     }
 
     /// An address of the default route's interface, or else of any interface; IPv4 first.
     pub fn detect() -> Address {
-        let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
-        let default = routes.lines().find_map(|line| {
-            let mut columns = line.split_whitespace();
-            columns.next().filter(|_| columns.next() == Some("00000000"))
-        });
+        let routes = procfs::net::route().unwrap_or_default();
+        let default = routes.iter().find(|route| route.destination.is_unspecified());
+        let default = default.map(|route| route.iface.as_str());
         let interfaces = if_addrs::get_if_addrs().unwrap_or_default().into_iter();
         let best = interfaces
             .filter(|one| !one.is_loopback() && !one.is_link_local())
@@ -57,7 +55,7 @@ impl Address {
     }
 
     pub fn with_port(&self, port: u16) -> String {
-        with_port(&self.host, port)
+        address::join(&self.host, port)
     }
 
     /// Fails unless `count` ports from `first` on are free. `flag` chooses others.
@@ -69,10 +67,6 @@ impl Address {
             })
         })
     }
-}
-
-pub(crate) fn with_port(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 pub(crate) fn resolve(host: &str) -> impl Iterator<Item = IpAddr> + use<> {

@@ -153,8 +153,8 @@ impl Layout {
             *path != self.config && path.extension().is_some_and(|end| end == "toml")
         };
         let has_agent = |path: &PathBuf| {
-            fs::read_to_string(path)
-                .is_ok_and(|text| text.lines().any(|line| line.trim() == "[agent]"))
+            let tables = fs::read_to_string(path).map(|text| text.parse::<toml::Table>());
+            tables.is_ok_and(|tables| tables.is_ok_and(|tables| tables.contains_key("agent")))
         };
         files.filter(is_other).find(has_agent).filter(|_| self.beside_config(SECRET).exists())
     }

@@ -11,13 +11,10 @@ use crate::server::Variables;
 use crate::setup::host::files;
 
 const DIRECTORY: &str = "/run/plimsoll-left";
-/// In /proc/PID/stat, counted from the field after the program's name.
-const START_TIME_FIELD: usize = 19;
 
 fn path(variables: &Variables) -> Option<PathBuf> {
     let pid = option_file::server_pid(variables).ok()?;
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let started = stat.rsplit_once(')')?.1.split_whitespace().nth(START_TIME_FIELD)?;
+    let started = procfs::process::Process::new(pid.try_into().ok()?).ok()?.stat().ok()?.starttime;
     Some(format!("{DIRECTORY}/{pid}-{started}").into())
 }
 

@@ -209,7 +209,8 @@ async fn writes_do_not_wait_for_many_events(flavor: Flavor) -> Result<()> {
         ensure!(counts == [38, 0], "{counts:?}");
         let changed =
             "SELECT COUNT(*) FROM information_schema.EVENTS WHERE DATABASE_COLLATION = 'ascii_bin'";
-        let counts = [sql::number(&successor, changed).await?, sql::number(&source, changed).await?];
+        let counts =
+            [sql::number(&successor, changed).await?, sql::number(&source, changed).await?];
         ensure!(flavor == Flavor::Mysql || counts == [0, 0], "another collation: {counts:?}");
         Ok(())
     })

@@ -1,12 +1,12 @@
 //! Measures what this member would be like as the source: round trips to the others, and how busy the machine is.
 //! What is learned from it is [`plimsoll_replication::performance`]'s.
 
-use std::fs::read_to_string;
 use std::time::Duration;
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::wire::{self, PeerRole};
 use plimsoll_replication::performance::pressure::{Pressure, pressure};
+use procfs::{CpuPressure, Current, IoPressure, LoadAverage};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
@@ -90,9 +90,8 @@ async fn connect_to_all(parts: &CoordinatorParts) -> Vec<MemberName> {
 }
 
 fn pressure_now() -> Option<Pressure> {
-    let read = |path: &str| read_to_string(path).ok();
-    let (cpu, disk) = (read("/proc/pressure/cpu"), read("/proc/pressure/io"));
-    let load = read("/proc/loadavg");
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    pressure(cpu.as_deref(), disk.as_deref(), load.as_deref(), processors)
+    let cpu = CpuPressure::current().ok().map(|cpu| cpu.some.avg10);
+    let disk = IoPressure::current().ok().map(|disk| disk.some.avg10);
+    let load = LoadAverage::current().ok().map(|load| load.one);
+    pressure(cpu, disk, load, std::thread::available_parallelism().map_or(1, usize::from))
 }

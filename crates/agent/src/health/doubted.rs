@@ -36,7 +36,6 @@ pub(crate) async fn probe<F: Future<Output = ()>>(
 
 /// This agent's own account, at another member's server.
 pub(crate) fn at(own: &ServerConfig, address: &str) -> Option<ServerConfig> {
-    let (host, port) = address.rsplit_once(':')?;
-    let host = host.trim_matches(['[', ']']).to_owned();
-    Some(ServerConfig { host, port: port.parse().ok()?, fallback_port: None, ..own.clone() })
+    let (host, port) = plimsoll_node::address::split(address)?;
+    Some(ServerConfig { host: host.to_owned(), port, fallback_port: None, ..own.clone() })
 }

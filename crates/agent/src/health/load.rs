@@ -1,9 +1,9 @@
 //! Tells a busy server from a sick one.
 
-use std::fs::read_to_string;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use procfs::{Current, CurrentSI, KernelStats, LoadAverage};
 use tokio::time::Instant;
 
 /// A disk that moves so many bytes a second is in demand, not broken.
@@ -44,29 +44,9 @@ impl LoadMeter {
 pub(crate) fn run_queue() -> usize {
     // The queue is the whole host's, so a container's CPU limit must not lower this count.
     static PROCESSORS: OnceLock<usize> = OnceLock::new();
-    let read = || read_to_string("/proc/stat").ok().map(|stat| stat.matches("\ncpu").count());
+    let read = || KernelStats::current().ok().map(|stats| stats.cpu_time.len());
     let processors =
         PROCESSORS.get().or_else(|| read().map(|count| PROCESSORS.get_or_init(|| count)));
-    let loadavg = read_to_string("/proc/loadavg").ok();
-    loadavg.zip(processors).map_or(0, |(loadavg, processors)| per_processor(&loadavg, *processors))
-}
-
-fn per_processor(loadavg: &str, processors: usize) -> usize {
-    let runnable = loadavg.split([' ', '/']).nth(3).and_then(|count| count.parse::<usize>().ok());
-    runnable.and_then(|count| count.checked_div(processors)).unwrap_or(0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_runnable_threads_make_a_long_run_queue() {
-        let (busy, hung_disk) = ("0.50 0.20 0.10 70/900 4711\n", "300.00 90.00 40.00 2/900 4711\n");
-        for (loadavg, processors, queue) in
-            [(busy, 4, 17), (busy, 64, 1), (hung_disk, 4, 0), (busy, 0, 0), ("", 4, 0)]
-        {
-            assert_eq!(per_processor(loadavg, processors), queue, "{loadavg}");
-        }
-    }
+    let runnable = LoadAverage::current().map_or(0, |load| load.cur as usize);
+    processors.and_then(|processors| runnable.checked_div(*processors)).unwrap_or(0)
 }

@@ -149,8 +149,7 @@ impl Telling {
         let binlog = parts.shared.watch().borrow().binlog_port.clone();
         let description =
             Description { server: self.at.clone(), commits: commit_mode(parts), binlog };
-        let announcement =
-            Announcement { description, pause, votes: true, views: None };
+        let announcement = Announcement { description, pause, votes: true, views: None };
         self.announce(parts, announcement).await?;
         self.commits(parts).await?;
         if self.said != Some(standing) {

@@ -232,15 +232,15 @@ fn row(table: &Table, value: impl Fn(usize, &Column) -> Option<String>) -> Row {
 /// One column of `SHOW REPLICA STATUS`, in either flavor's words. [pure]
 fn replica_status(column: &Column, status: &ReplicaStatus) -> Option<String> {
     let name = column.name.replace("Slave", "Replica").replace("Master", "Source");
-    let (host, port) = status.source.rsplit_once(':').unwrap_or(("", "0"));
+    let (host, port) = plimsoll_node::address::split(&status.source).unwrap_or_default();
     let value = match name.as_str() {
         "Seconds_Behind_Source" => {
             return status.lag.filter(|_| status.is_applying).map(|lag| lag.as_secs().to_string());
         }
         "SQL_Remaining_Delay" => return None,
         "Replica_IO_State" => "Replicating through Plimsoll",
-        "Source_Host" => host.trim_matches(['[', ']']),
-        "Source_Port" => port,
+        "Source_Host" => host,
+        "Source_Port" => return Some(port.to_string()),
         "Replica_IO_Running" if status.is_receiving => "Yes",
         "Replica_IO_Running" => "Connecting",
         "Replica_SQL_Running" if status.is_applying => "Yes",

@@ -298,8 +298,8 @@ fn coordinators_need_source(observed: Observed<'_>, policy: &Policy) -> bool {
 
 /// `None` for loopback: a cluster on one machine is a trial.
 fn host(address: &str) -> Option<&str> {
-    let host = address.rsplit_once(':')?.0;
-    (!host.starts_with("127.") && !["localhost", "[::1]"].contains(&host)).then_some(host)
+    let (host, _) = plimsoll_node::address::split(address)?;
+    (!plimsoll_node::address::is_loopback(host)).then_some(host)
 }
 
 /// A source that fails before it is writable has taken no write, and is replaced at once.

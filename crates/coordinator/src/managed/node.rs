@@ -131,9 +131,9 @@ impl Directory {
 
     /// Writes new certificates, and returns how the coordinator reaches the node.
     pub fn certify(&self, seeds: &CaSeeds) -> anyhow::Result<EtcdConfig> {
-        let host = self.managed.listen.rsplit_once(':').unwrap_or_default().0;
+        let host = plimsoll_node::address::host(&self.managed.listen);
         let ca = ClusterCa::derive(seeds)?;
-        let issued = ca.issue([host.trim_matches(['[', ']']), "127.0.0.1"].map(str::to_owned))?;
+        let issued = ca.issue([host, "127.0.0.1"].map(str::to_owned))?;
         self.write(AUTHORITIES, ca.roots_pem().as_bytes())?;
         self.write(CERTIFICATE, issued.chain_pem().as_bytes())?;
         self.write(KEY, issued.key_pem().as_bytes())?;

@@ -177,8 +177,7 @@ fn validate_managed_etcd(
     const KEY: &str = "coordinator.managed_etcd";
     let Some(listen) = raw.managed_etcd.clone() else { return Ok(None) };
     at(KEY, address::check(&listen).and_then(|()| address::check_reachable(&listen)))?;
-    let client_port =
-        listen.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok()?.checked_add(1));
+    let client_port = crate::address::port(&listen).and_then(|port| port.checked_add(1));
     let missing = |key, fix| at(key, Err(Problem::Empty(fix)));
     match (client_port, &raw.data_dir, agent) {
         _ if raw.etcd.is_some() => {

@@ -129,9 +129,6 @@ pub(super) fn required(
     Ok(access)
 }
 
-/// By its text: a name other than `localhost` may mean anything tomorrow.
 fn is_loopback(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    crate::address::is_loopback(crate::address::host(address))
 }

@@ -228,7 +228,7 @@ impl Socket {
         #[cfg(feature = "sim")]
         if turmoil::in_simulation() {
             // A simulated host has one address, and is known by its name.
-            let port = address.rsplit_once(':').map_or(address, |(_, port)| port);
+            let port = crate::address::port(address).unwrap_or_default();
             let socket = turmoil::net::TcpListener::bind(format!("0.0.0.0:{port}")).await?;
             let address = socket.local_addr()?;
             return Ok((Socket::Simulated(Simulated(socket)), address));

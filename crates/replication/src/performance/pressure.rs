@@ -12,40 +12,23 @@ pub struct Pressure {
     pub disk: Option<u8>,
 }
 
-/// From `/proc/pressure/cpu`, `/proc/pressure/io`, and where there are none `/proc/loadavg`, on a machine with so
-/// many processors. `None`: nothing is known.
+/// From the kernel's pressure stall percentages, or without them from the load average. `None` if neither is known.
 pub fn pressure(
-    cpu: Option<&str>,
-    disk: Option<&str>,
-    load: Option<&str>,
+    cpu: Option<f32>,
+    disk: Option<f32>,
+    load: Option<f32>,
     processors: usize,
 ) -> Option<Pressure> {
-    if let Some(cpu) = cpu.and_then(some) {
-        return Some(Pressure { cpu, disk: disk.and_then(some) });
+    if let Some(cpu) = cpu {
+        return Some(Pressure { cpu: percent(cpu), disk: disk.map(percent) });
     }
-    let load: f64 = load?.split_whitespace().next()?.parse().ok()?;
-    #[expect(clippy::cast_precision_loss, reason = "no machine has so many")]
-    let processors = processors.max(1) as f64;
-    // Of so many that want to run, so many wait.
-    Some(Pressure { cpu: percent((load - processors) / load * 100.0), disk: None })
+    let waiting = load? - processors.max(1) as f32;
+    Some(Pressure { cpu: percent(waiting / load? * 100.0), disk: None })
 }
 
-/// `some avg10=45.45 avg60=…`, the first line.
-fn some(text: &str) -> Option<u8> {
-    let line = text.lines().find_map(|line| line.strip_prefix("some "))?;
-    let share = line.split_whitespace().find_map(|field| field.strip_prefix("avg10="))?;
-    share.parse().ok().map(percent)
-}
-
-/// What is no number is none.
-fn percent(share: f64) -> u8 {
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "clamped; NaN is 0"
-    )]
-    let percent = share.clamp(0.0, 100.0).round() as u8;
-    percent
+/// NaN gives 0.
+fn percent(share: f32) -> u8 {
+    share.clamp(0.0, 100.0).round() as u8
 }
 
 #[cfg(test)]
@@ -54,18 +37,14 @@ mod tests {
 
     #[test]
     fn pressure_where_the_kernel_tells_it_else_load() {
-        let psi = "some avg10=45.45 avg60=28.28 avg300=30.29 total=1\nfull avg10=9.00 avg60=0.00\n";
-        let io = "some avg10=0.39 avg60=3.85 avg300=9.57 total=2\nfull avg10=0.02\n";
-        let load = Some("6.00 3.14 4.70 4/162 4130\n");
         for (cpu, disk, load, expected) in [
-            (Some(psi), Some(io), load, Some((45, Some(0)))),
-            (Some(psi), None, load, Some((45, None))),
-            (None, None, load, Some((67, None))),
-            (None, Some(io), Some("0.00 0.00"), Some((0, None))),
-            (None, None, Some("1.5"), Some((0, None))),
-            (Some("some avg10=nan"), None, None, Some((0, None))),
-            (Some("some avg10=1e999"), None, None, Some((100, None))),
-            (Some("avg10=3"), None, Some("x"), None),
+            (Some(45.45), Some(0.39), Some(6.0), Some((45, Some(0)))),
+            (Some(45.45), None, Some(6.0), Some((45, None))),
+            (None, None, Some(6.0), Some((67, None))),
+            (None, Some(0.39), Some(0.0), Some((0, None))),
+            (None, None, Some(1.5), Some((0, None))),
+            (Some(f32::NAN), None, None, Some((0, None))),
+            (Some(f32::INFINITY), None, None, Some((100, None))),
             (None, None, None, None),
         ] {
             let found = pressure(cpu, disk, load, 2);

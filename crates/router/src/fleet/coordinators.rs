@@ -109,8 +109,7 @@ impl Following {
             if message.kind != VIEW {
                 return Err(format!("message of unknown kind {}", message.kind));
             }
-            let ViewMessage { view, controls, source_works, .. } =
-                ViewMessage::decode(&message)?;
+            let ViewMessage { view, controls, source_works, .. } = ViewMessage::decode(&message)?;
             if view.log_format.is_postgres() {
                 self.postgres.cancel();
                 return Ok(());

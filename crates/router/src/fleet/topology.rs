@@ -302,19 +302,16 @@ impl Topology {
         self.observed.view(source, controls.observe);
         if self.servers.get(source).is_some_and(|known| known.target.is_none())
             && let Some((host, port)) =
-                controls.servers.get(source).and_then(|at| at.rsplit_once(':'))
-            && let Ok(port) = port.parse()
+                controls.servers.get(source).and_then(|at| plimsoll_node::address::split(at))
         {
-            self.placed(
-                source,
-                &message::Server { host: host.trim_matches(['[', ']']).to_owned(), port },
-            );
+            self.placed(source, &message::Server { host: host.to_owned(), port });
         }
     }
 
     /// Whether commits at this member's server must be confirmed.
     pub fn confirms_at(&self, name: &MemberName) -> bool {
-        self.observed.source() != Some(name) && !self.servers.get(name).is_some_and(Known::is_observing)
+        self.observed.source() != Some(name)
+            && !self.servers.get(name).is_some_and(Known::is_observing)
     }
 
     /// The source, if it may be used whatever its agent does.

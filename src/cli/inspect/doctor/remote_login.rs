@@ -1,7 +1,7 @@
 //! Checks that other members' agents have an account at this server. They log in to see whether a
 //! source whose agent has died still commits.
 
-use std::net::IpAddr;
+use plimsoll_node::address::{host, is_loopback};
 
 use crate::doctor::{Finding, Verdict};
 use crate::explain::Code;
@@ -16,10 +16,7 @@ pub(super) async fn check(session: &mut Session, user: &str, listen: &str) -> Op
 }
 
 fn finding(user: &str, hosts: &[String], listen: &str) -> Option<Finding> {
-    let own = listen.rsplit_once(':').map_or(listen, |(host, _)| host).trim_matches(['[', ']']);
-    let is_loopback = |host: &str| {
-        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
-    };
+    let own = host(listen);
     // An agent that listens on loopback has all other members on its own host.
     if is_loopback(own) || hosts.iter().any(|host| !is_loopback(host) && host != own) {
         return None;

@@ -52,12 +52,7 @@ impl Replica {
             let own = member.server.as_ref().map(|server| (&server.host, server.port));
             let (host, port) =
                 member.postgres.as_ref().map(|server| (&server.host, server.port)).or(own)?;
-            let address = if host.contains(':') {
-                format!("[{host}]:{port}")
-            } else {
-                format!("{host}:{port}")
-            };
-            Some((member, address))
+            Some((member, plimsoll_node::address::join(host, port)))
         });
         let (member, address) =
             found.min_by_key(|(member, _)| member.lag_records).ok_or_else(|| {

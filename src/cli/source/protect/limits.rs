@@ -82,7 +82,7 @@ fn crowded_host<'a>(voters: &[&'a str], tolerate: usize) -> Option<(&'a str, usi
 }
 
 fn same_host(one: &str, other: &str) -> bool {
-    let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_ascii_lowercase());
+    let host = |address: &str| plimsoll_node::address::host(address).to_ascii_lowercase();
     let ips = |address: &str| address.to_socket_addrs().into_iter().flatten().map(|at| at.ip());
     host(one) == host(other) || ips(one).any(|ip| ips(other).any(|other| other == ip))
 }

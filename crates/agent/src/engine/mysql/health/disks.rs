@@ -42,12 +42,8 @@ pub(crate) async fn full_disk(
 
 /// `hostname` is the server's. A local address alone may be a tunnel or a container's port, and a name alone may be `localhost`.
 pub(crate) async fn is_on_this_host(server: &ServerConfig, hostname: Option<&str>) -> bool {
-    own_host_name().is_some_and(|own| hostname == Some(&own))
+    hostname == Some(&plimsoll_node::address::host_name())
         && (server.socket().is_some() || is_own_address(&server.host).await)
-}
-
-fn own_host_name() -> Option<String> {
-    Some(std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim_end().to_owned())
 }
 
 async fn is_own_address(host: &str) -> bool {
