@@ -111,7 +111,7 @@ impl Agents {
 
     fn request<T: DeserializeOwned>(
         member: &MemberStatus,
-        send: impl FnOnce(&str) -> Result<Answer, crate::http::Error>,
+        send: impl FnOnce(&str) -> Result<Answer, plimsoll_node::Error>,
     ) -> anyhow::Result<T> {
         let name = &member.name;
         let http = http_address(member).ok_or_else(|| {

@@ -125,7 +125,7 @@ impl Api {
     fn ask(
         &self,
         is_repeatable: bool,
-        ask: impl Fn(&str) -> Result<Answer, crate::http::Error>,
+        ask: impl Fn(&str) -> Result<Answer, plimsoll_node::Error>,
     ) -> anyhow::Result<String> {
         let address = match self.address() {
             Some(address) => address,
@@ -155,7 +155,7 @@ impl Api {
         }
     }
 
-    fn body(&self, answer: Result<Answer, crate::http::Error>) -> anyhow::Result<String> {
+    fn body(&self, answer: Result<Answer, plimsoll_node::Error>) -> anyhow::Result<String> {
         let unreachable = || {
             let text = format!(
                 "cannot reach {} (check that it is running, and that this is its coordinator.http address; \

@@ -5,15 +5,11 @@ use std::io;
 use std::process::ExitCode;
 
 use plimsoll_coordinator::store;
-use plimsoll_mysql_backend::restore;
 use tokio::task::JoinError;
 
 use crate::cluster::{BadName, causes};
 use crate::explain::{Code, Coded, of_log};
-use crate::{
-    agent, apply, archive, changes, config, doctor, http, log, report, server, ship, stamp, tail,
-    timestamp, token, wire,
-};
+use crate::{apply, changes, config, log, report, server, tail, token, wire};
 
 /// A missing argument for which no default was found. The exit code is 2, as for clap's errors.
 #[derive(Debug)]
@@ -43,23 +39,16 @@ fn code(error: &(dyn Error + 'static)) -> Option<Code> {
     }
     first_of![
         Coded => |error| error.code,
-        agent::Error => agent::Error::code,
+        plimsoll_node::Error => plimsoll_node::Error::code,
         apply::Error => apply::Error::code,
-        archive::Error => archive::Error::code,
         changes::Error => changes::Error::code,
         config::Error => config::Error::code,
-        doctor::Error => doctor::Error::code,
-        http::Error => http::Error::code,
         log::Error => log::Error::code,
         plimsoll_postgres::Error => plimsoll_postgres::Error::code,
         report::Error => report::Error::code,
-        restore::Error => restore::Error::code,
         server::Error => server::Error::code,
-        ship::Error => ship::Error::code,
-        stamp::Error => stamp::Error::code,
         store::Error => store::Error::code,
         tail::Error => tail::Error::code,
-        timestamp::Error => timestamp::Error::code,
         token::Error => token::Error::code,
         wire::Error => wire::Error::code,
         wal::Error => of_log,

@@ -11,6 +11,8 @@
 //! Decides nothing about data: who may append is `log`'s, what is committed `quorum`'s, what is
 //! acknowledged `ack`'s.
 
+use plimsoll_node::Error;
+
 mod coordinator;
 mod engine;
 mod error;
@@ -61,7 +63,6 @@ pub use engine::postgres::leave::{is_detached_standby, restore_postgres};
 pub use engine::postgres::replica::slots::missing::MissingSlot;
 pub use engine::postgres::restart::{Limit, RestartOutlook};
 pub use engine::postgres::stored::was_primary;
-pub use error::Error;
 pub use inquiry::{Inquiry, Readiness};
 pub use replica::seed_request::{SeedOptions, request_seed};
 

@@ -1,9 +1,10 @@
 //! Runs the role that the coordinator assigns, and switches to the next one when that changes.
 
+use plimsoll_node::Error;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::{Engine, native};
-use crate::error::Error;
+use crate::error;
 use crate::parts::Parts;
 use crate::state::Attachment;
 
@@ -15,7 +16,7 @@ pub(crate) async fn play_role(
 ) -> Result<(), Error> {
     if parts.config.server_connection().is_none() {
         // It can never be the source.
-        return engine.start_role(false, stop).await.unwrap_or(Err(Error::RoleTask));
+        return engine.start_role(false, stop).await.unwrap_or(Err(Error::task_failed()));
     }
     let mut view = parts.view.clone();
     let mut held = parts.attachment.watch();
@@ -24,7 +25,7 @@ pub(crate) async fn play_role(
         if source.as_ref().is_some_and(|source| *source != parts.config.name) {
             parts.attachment.forget()?;
         } else if source.is_some() {
-            parts.seed_requests.drop_unstarted().map_err(Error::StateFile)?;
+            parts.seed_requests.drop_unstarted().map_err(error::state_file)?;
         }
         let attachment = *held.borrow_and_update();
         let term = stop.child_token();
@@ -52,11 +53,11 @@ pub(crate) async fn play_role(
             () = moved => true,
             Ok(()) = held.changed() => false,
             // A role ends by itself only where this member cannot go on.
-            ended = &mut playing => return ended.unwrap_or(Err(Error::RoleTask)),
+            ended = &mut playing => return ended.unwrap_or(Err(Error::task_failed())),
         };
         term.cancel();
         // With its thread every task of it has ended: nobody tells anything of it any more.
-        playing.await.unwrap_or(Err(Error::RoleTask))?;
+        playing.await.unwrap_or(Err(Error::task_failed()))?;
         engine.clear_role(source_changed).await;
         parts.clear_role();
         if stop.is_cancelled() {

@@ -98,7 +98,20 @@ fn led_by(source: &str) -> Option<View> {
     })
 }
 
-/// As an epoch tells it in its time.
+const OF_THE_PROCESS: [Topic; 10] = [
+    Topic::Log,
+    Topic::Room,
+    Topic::Archive,
+    Topic::Filters,
+    Topic::Eligibility,
+    Topic::Discarded,
+    Topic::BinlogReaders,
+    Topic::BinlogServer,
+    Topic::Slots,
+    Topic::SavedTail,
+];
+
+/// Sets the state of a running epoch, and every alarm.
 fn tell_as_source(parts: &Parts) {
     let released = Released {
         epoch: Epoch::FIRST,
@@ -113,9 +126,9 @@ fn tell_as_source(parts: &Parts) {
     }
     parts.shared.change(|state| {
         state.serving = true;
-        state.waiting_for = vec![MemberName::new("s2").unwrap()];
-        state.peers.insert(MemberName::new("s2").unwrap(), "away".to_owned());
-        (state.protection_state.attached, state.protection_state.looked) = (true, true);
+        state.in_epoch.waiting_for = vec![MemberName::new("s2").unwrap()];
+        state.in_epoch.peers.insert(MemberName::new("s2").unwrap(), "away".to_owned());
+        (state.in_epoch.protection.attached, state.in_epoch.protection.looked) = (true, true);
     });
 }
 
@@ -138,7 +151,7 @@ async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
     };
     let now = state.wait_for(replica).await.unwrap().clone();
     let alarms: Vec<Topic> = now.alarms.keys().copied().collect();
-    let expected = [Topic::Applier, Topic::Log, Topic::Room, Topic::Archive, Topic::Filters];
+    let expected = [&[Topic::Applier][..], &OF_THE_PROCESS].concat();
     assert_eq!(alarms, expected, "its server is away; the log is as it was");
     assert_ne!(now.alarms[&Topic::Applier].text, "as it was");
     assert_eq!((now.serving, now.waiting_for.len(), now.peers.len()), (false, 0, 0));
@@ -158,11 +171,10 @@ async fn what_an_epoch_has_told_is_gone_while_none_follows() {
     shared.clear_epoch();
     let now = shared.now();
     let alarms: Vec<Topic> = now.alarms.keys().copied().collect();
-    assert_eq!(
-        alarms,
-        [Topic::Source, Topic::Applier, Topic::Log, Topic::Room, Topic::Archive, Topic::Filters],
-        "an epoch raises none"
-    );
+    let of_the_role = [Topic::Source, Topic::Applier, Topic::Blocked, Topic::ApplyLoad];
+    let mut expected = [&of_the_role[..], &OF_THE_PROCESS].concat();
+    expected.sort();
+    assert_eq!(alarms, expected, "an epoch raises none");
     assert_eq!(now.protection().unwrap().0, Protection::Unprotected);
     assert_eq!((now.serving, now.waiting_for.len(), now.peers.len()), (false, 0, 0));
     assert_eq!(shared.ack_state().released, None, "no tokens");
@@ -209,11 +221,11 @@ async fn a_source_that_was_told_to_start_again_is_not_given_up_meanwhile() {
     let watching = mysql::health::port_check::watch(server.connection, parts.shared.clone());
     let watching = tokio::spawn(watching);
     parts.shared.suspect();
-    parts.shared.watch().wait_for(|state| state.gone).await.unwrap();
+    parts.shared.watch().wait_for(|state| state.in_role.gone).await.unwrap();
     let state = mysql::parts::MysqlParts::new(parts.clone(), &CancellationToken::new());
     mysql::http::rewind::rewind(axum::extract::State(state)).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert!(!parts.shared.now().gone, "its port still refuses");
+    assert!(!parts.shared.now().in_role.gone, "its port still refuses");
     watching.abort();
 }
 

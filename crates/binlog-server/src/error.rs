@@ -5,7 +5,7 @@ use std::io;
 use bytes::BytesMut;
 use plimsoll_mysql::protocol::server::table::error_packet;
 use plimsoll_mysql::{binlog, protocol, server};
-use plimsoll_mysql_backend::{apply, feed, verify};
+use plimsoll_mysql_backend::{apply, feed};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::archive;
@@ -133,11 +133,11 @@ impl From<binlog::Error> for Error {
     }
 }
 
-impl From<archive::Error> for Error {
-    fn from(error: archive::Error) -> Error {
-        match error {
-            archive::Error::Gap { .. } => Error::purged(),
-            error => Error::unavailable("cannot read the archive", &error),
+impl From<plimsoll_node::Error> for Error {
+    fn from(error: plimsoll_node::Error) -> Error {
+        match error.is::<archive::Gap>() {
+            true => Error::purged(),
+            false => Error::unavailable("the agent cannot read its server, log or archive", &error),
         }
     }
 }
@@ -172,7 +172,7 @@ macro_rules! from_agents_query {
     )*};
 }
 
-from_agents_query!(server::Error, apply::Error, verify::Error);
+from_agents_query!(server::Error, apply::Error);
 
 impl From<tokio::task::JoinError> for Error {
     fn from(_: tokio::task::JoinError) -> Error {

@@ -53,9 +53,7 @@ impl Member {
         let same =
             tokio::task::spawn_blocking(move || Ok(first == last || same_data(&log, first, last)?));
         let same = same.await.map_err(|error| Coded::new(Code::DEFECT, error.to_string()))?;
-        same.map_err(|error: plimsoll_mysql_backend::verify::Error| {
-            Coded::new(error.code(), causes(&error)).into()
-        })
+        same.map_err(|error: plimsoll_node::Error| error.coded().into())
     }
 
     /// Whether a replica at `applied` has fewer transactions than the snapshot, the same, or more.

@@ -1,7 +1,7 @@
 //! What every Plimsoll process is made of: configuration, error codes, tokens, metrics, and the
 //! authenticated connections (wire protocol and HTTP) between processes.
 //!
-//! Knows no database server. Programs should depend on the `plimsoll` crate, which re-exports the public API.
+//! Knows no database server.
 
 pub mod address;
 pub mod backoff;
@@ -12,6 +12,7 @@ pub mod cluster_ca;
 pub mod crypto;
 pub mod dns;
 pub mod descriptors;
+mod error;
 pub mod explain;
 pub mod poll;
 pub mod config;
@@ -34,3 +35,5 @@ pub mod freshness;
 pub mod hook;
 #[cfg(feature = "sim")]
 pub mod simulation;
+
+pub use error::Error;

@@ -12,13 +12,14 @@ use std::time::SystemTime;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::Error;
 use crate::certificate::{CertificateStatus, Expiry};
 use crate::cluster::causes;
 use crate::config::Config;
 use crate::explain::{Code, Coded};
-use crate::http::{self, HttpAuth};
+use crate::http::HttpAuth;
 use crate::rotation::{self, Editor, Reply, Request};
-use crate::wire::{self, Identity};
+use crate::wire::Identity;
 
 /// The newest configuration that was read after the start.
 #[derive(Debug, Clone)]
@@ -52,14 +53,6 @@ pub struct ProcessCredentials {
     pub identity: Identity,
     /// Of its HTTP port; a timestamp server has none.
     pub http: Option<HttpAuth>,
-}
-
-#[derive(Debug, thiserror::Error)]
-enum Error {
-    #[error(transparent)]
-    Wire(#[from] wire::Error),
-    #[error(transparent)]
-    Http(#[from] http::Error),
 }
 
 impl ProcessCredentials {

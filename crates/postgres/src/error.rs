@@ -170,3 +170,5 @@ pub(super) async fn within<T>(
     let late = |_| Error::new(Kind::Timeout, format!("no answer within {} s", limit.as_secs()));
     tokio::time::timeout(limit, work).await.map_err(late)?
 }
+
+plimsoll_node::wrap_errors!(Error);

@@ -18,8 +18,7 @@ use crate::apply::skip::ApplierStatus;
 use crate::cli::inspect::verify;
 use crate::client::agents::Agents;
 use crate::client::api::CoordinatorAddress;
-use crate::explain::{Code, Coded};
-use crate::terminal::failure::coded;
+use crate::explain::Coded;
 use crate::terminal::output::{note, say};
 
 /// The agent walks its whole log to find the place.

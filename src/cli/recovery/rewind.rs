@@ -120,7 +120,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 fn answer_of<T: DeserializeOwned>(
     agent: &str,
-    answer: Result<Answer, crate::http::Error>,
+    answer: Result<Answer, plimsoll_node::Error>,
 ) -> anyhow::Result<T> {
     let Answer { status, text } = answer.with_context(|| {
         let text = format!("cannot reach the agent at {agent} (check that it is running)");

@@ -14,7 +14,7 @@ use toml_edit::DocumentMut;
 use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::Coded;
 use crate::setup::host::address::Address;
-use crate::setup::host::config_text::{Host, string};
+use crate::setup::host::config_text::Host;
 pub(crate) use crate::setup::host::coordinator_table::DEFAULT_PORT;
 use crate::setup::host::coordinator_table::{NO_ETCD, Ports};
 use crate::setup::host::files;

@@ -103,15 +103,15 @@ fn update_report(parts: &CoordinatorParts) {
         commit,
         matched_committed: matched,
         serving,
-        waiting_for: state.waiting_for,
+        waiting_for: state.in_epoch.waiting_for,
         state: hold.map_or(state.phase, str::to_owned),
         alarms,
         protection,
         reasons: reasons.unwrap_or_default(),
-        gone: state.gone || state.stuck,
-        unfit: state.unfit.or(filters),
-        reaches: state.reaches,
-        former: state.former,
+        gone: state.in_role.gone || state.in_epoch.stuck,
+        unfit: state.in_role.unfit.or(filters),
+        reaches: state.reaches_source,
+        former: state.in_role.is_former_source,
         performance,
         totals,
         promotion: parts.config.promotion,
@@ -124,12 +124,16 @@ fn update_report(parts: &CoordinatorParts) {
         seeding: state.seeding,
         postgres: state.postgres,
         log_stalled,
-        dump_lost: writable && !state.protection_state.attached,
-        commits: if state.bypassed { Some(Commits::Asynchronous) } else { state.commits },
-        health: state.health.filter(|_| writable && !state.gone),
-        cannot_start: state.cannot_start,
-        event_scheduler: state.event_scheduler,
-        released: state.release_mark,
+        dump_lost: writable && !state.in_epoch.protection.attached,
+        commits: if state.in_role.bypassed {
+            Some(Commits::Asynchronous)
+        } else {
+            state.in_role.commits
+        },
+        health: state.in_epoch.health.filter(|_| writable && !state.in_role.gone),
+        cannot_start: state.in_role.cannot_start,
+        event_scheduler: state.in_role.event_scheduler,
+        released: state.in_role.release_mark,
         ..before
     };
     parts.link.update(|report| *report = updated(std::mem::take(report)));

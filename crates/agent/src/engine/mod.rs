@@ -15,6 +15,7 @@ mod thread;
 
 use std::sync::Arc;
 
+use plimsoll_node::Error;
 use plimsoll_node::config::{AgentServer, PostgresConfig, ServerConfig};
 use plimsoll_replication::report::MemberRole;
 use tokio::task::JoinHandle;
@@ -25,7 +26,6 @@ use self::mysql::parts::MysqlParts;
 use self::mysql::source::confirm::Confirming;
 use self::native::NativeParts;
 use self::thread::on_own_thread;
-use crate::error::Error;
 use crate::health::rehearsal;
 use crate::parts::Parts;
 

@@ -13,7 +13,7 @@ pub(crate) async fn reach(parts: HealthParts, stop: CancellationToken) {
     loop {
         let doubted = view.borrow_and_update().as_ref().and_then(|view| view.doubted.clone());
         let Some(address) = doubted else {
-            parts.shared.change(|state| state.reaches = None);
+            parts.shared.change(|state| state.reaches_source = None);
             since = None;
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -24,7 +24,7 @@ pub(crate) async fn reach(parts: HealthParts, stop: CancellationToken) {
         let postgres = view.borrow().as_ref().is_some_and(|view| view.log_format.is_postgres());
         let reached =
             if postgres { port_is_open(&address).await } else { reachable(&address).await };
-        parts.shared.change(|state| state.reaches = Some(reached));
+        parts.shared.change(|state| state.reaches_source = Some(reached));
         let pause = probe_pause(since.get_or_insert_with(Instant::now).elapsed());
         tokio::select! {
             () = stop.cancelled() => return,

@@ -3,13 +3,13 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_replication::report::ServerFault;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::load::{Load, run_queue};
 use super::verdict::{Evidence, FAILED_AFTER, Finding, PERIOD, TICK, Tick};
-use crate::error::Failure;
 use crate::state::{AgentState, Shared};
 
 /// After a finding, so that its end is noticed soon.
@@ -33,7 +33,7 @@ pub(crate) trait Probe: Send {
 }
 
 /// Runs until it is dropped with its epoch.
-pub(crate) async fn watch(shared: Shared, probe: impl Probe) -> Result<(), Failure> {
+pub(crate) async fn watch(shared: Shared, probe: impl Probe) -> Result<(), Error> {
     let (evidence, load) = (watch::Sender::default(), watch::Sender::default());
     // So that the first report of a writable server says that it is unchecked.
     publish(&shared, &evidence.borrow());
@@ -47,8 +47,12 @@ pub(crate) async fn watch(shared: Shared, probe: impl Probe) -> Result<(), Failu
 /// The evidence ends with its epoch. A server that was at fault then has failed if no new epoch gets it writable soon.
 pub(crate) async fn watch_between_epochs(shared: Shared) {
     let is_sick = |state: &AgentState| {
-        !state.overloaded
-            && state.health.as_ref().is_some_and(|health| health.fault != ServerFault::None)
+        !state.in_role.overloaded
+            && state
+                .in_epoch
+                .health
+                .as_ref()
+                .is_some_and(|health| health.fault != ServerFault::None)
     };
     let mut state = shared.watch();
     while state.wait_for(is_sick).await.is_ok()
@@ -56,7 +60,9 @@ pub(crate) async fn watch_between_epochs(shared: Shared) {
     {
         let mut patience = FAILED_AFTER;
         while timeout(patience, state.wait_for(|state| state.serving)).await.is_err() {
-            shared.change(|state| state.cannot_start |= !state.serving && state.goes_on.is_none());
+            shared.change(|state| {
+                state.in_role.cannot_start |= !state.serving && state.in_role.restarted_at.is_none()
+            });
             patience = TICK;
         }
     }
@@ -115,7 +121,7 @@ async fn report(
         evidence.send_modify(|evidence| evidence.delayed(due.elapsed()));
         let now = shared.ack_state().clone();
         let (received_at, received) = now.received.unzip();
-        let bypassed_at = shared.watch().borrow().protection_state.bypassed_at();
+        let bypassed_at = shared.watch().borrow().in_epoch.protection.bypassed_at();
         let tick = Tick {
             client_commit: now.totals.transactions > before.totals.transactions,
             changes: now.received != before.received,
@@ -133,15 +139,15 @@ async fn report(
 fn publish(shared: &Shared, evidence: &Evidence) {
     let health = evidence.verdict();
     shared.change(|state| {
-        let before = state.health.take().unwrap_or_default();
+        let before = state.in_epoch.health.take().unwrap_or_default();
         if (before.problem.is_some(), before.fault) != (health.problem.is_some(), health.fault) {
             tracing::info!(problem = health.problem, fault = ?health.fault, "the source's health has changed");
         }
-        state.stuck = health.fault == ServerFault::Failed;
-        state.overloaded = evidence.is_overloaded() && !state.stuck;
-        state.refuses_writes = matches!(evidence.finding(), Some(Finding::ReadOnly(_)));
+        state.in_epoch.stuck = health.fault == ServerFault::Failed;
+        state.in_role.overloaded = evidence.is_overloaded() && !state.in_epoch.stuck;
+        state.in_epoch.refuses_writes = matches!(evidence.finding(), Some(Finding::ReadOnly(_)));
         state.locked = health.problem.clone().filter(|_| matches!(evidence.finding(), Some(Finding::Blocked(_))));
-        state.health = Some(health);
+        state.in_epoch.health = Some(health);
     });
 }
 
@@ -160,15 +166,15 @@ mod tests {
         ] {
             let shared = Shared::of("s1");
             shared.change(|state| {
-                state.overloaded = overloaded;
-                (state.serving, state.health) =
+                state.in_role.overloaded = overloaded;
+                (state.serving, state.in_epoch.health) =
                     (true, Some(SourceHealth { fault, ..SourceHealth::default() }))
             });
             tokio::spawn(watch_between_epochs(shared.clone()));
             tokio::time::sleep(TICK).await;
             shared.clear_epoch();
             tokio::time::sleep(FAILED_AFTER + TICK).await;
-            assert_eq!(shared.now().cannot_start, must_return);
+            assert_eq!(shared.now().in_role.cannot_start, must_return);
         }
     }
 }

@@ -42,10 +42,13 @@ pub(crate) async fn watch<F: Future<Output = Port>>(shared: &Shared, check_port:
             let hangs = silent.is_some_and(|since| since.elapsed() >= SILENT_FOR);
             shared.change(|state| {
                 let refused = port == Port::Refuses;
-                state.goes_on =
-                    state.goes_on.filter(|since| refused && since.elapsed() < STARTS_WITHIN);
+                state.in_role.restarted_at = state
+                    .in_role
+                    .restarted_at
+                    .filter(|since| refused && since.elapsed() < STARTS_WITHIN);
                 // One that hangs may go on. Where its COMMITs wait for nobody, there would be two sources.
-                state.gone = refused && state.goes_on.is_none() || hangs && !state.migrating;
+                state.in_role.gone = refused && state.in_role.restarted_at.is_none()
+                    || hangs && !state.in_role.migrating;
             });
             if port == Port::Answers {
                 break;
@@ -76,11 +79,11 @@ mod tests {
     async fn a_hanging_source_is_not_given_up_during_a_migration_whatever_its_alarms_say() {
         for migrating in [false, true] {
             let shared = Shared::of("s1");
-            shared.change(|state| state.migrating = migrating);
+            shared.change(|state| state.in_role.migrating = migrating);
             shared.suspect();
             let watching = watch(&shared, || std::future::ready(Port::Silent));
             tokio::time::timeout(2 * SILENT_FOR, watching).await.unwrap_err();
-            assert_eq!(shared.now().gone, !migrating);
+            assert_eq!(shared.now().in_role.gone, !migrating);
         }
     }
 }

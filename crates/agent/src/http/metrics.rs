@@ -54,13 +54,13 @@ fn set_state(parts: &Parts, state: &AgentState) {
         gauge!(names::LAG).set(lag.as_secs_f64());
     }
     gauge!(names::ALARMS).set(state.alarms.len() as f64);
-    for topic in Topic::ALL.into_iter().chain(Topic::OF_CHECKS) {
+    for topic in Topic::ALL {
         let on = flag(state.alarms.contains_key(&topic));
         gauge!(names::ALARM, "topic" => topic.name()).set(on);
     }
     let view = parts.view.borrow().clone();
     for member in view.iter().flat_map(|view| &view.members) {
-        let waiting = flag(state.waiting_for.contains(&member.member));
+        let waiting = flag(state.in_epoch.waiting_for.contains(&member.member));
         let name = member.member.to_string();
         gauge!(names::QUORUM_WAITS_FOR, "member" => name).set(waiting);
     }

@@ -140,23 +140,24 @@ pub(super) async fn role(
         _ if is_removed(&parts) => Some("it was removed from the cluster, and gets no changes"),
         MemberRole::Replica if parts.measured.is_silent() => Some("its server does not answer"),
         MemberRole::Replica if state.delayed => Some("it has recovery_min_apply_delay"),
-        MemberRole::Replica if state.replay_paused && lags(PAUSED_LAG_MAX) => {
+        MemberRole::Replica if state.in_role.replay_paused && lags(PAUSED_LAG_MAX) => {
             Some("its replay is paused")
         }
         MemberRole::Replica if max_lag.is_some_and(lags) => Some("it lags by more than max_lag"),
         _ => None,
     };
     // One that was cut off does not know of its successor, but nothing is committed there any more.
-    let alive =
-        state.role != MemberRole::Source || state.observing || parts.shared.ack_state().is_fresh();
+    let alive = state.role != MemberRole::Source
+        || state.in_role.observing
+        || parts.shared.ack_state().is_fresh();
     let right = state.role == is.unwrap_or(MemberRole::Source)
-        && (state.serves_reads() || state.observing && state.writable)
+        && (state.serves_reads() || state.in_role.observing && state.in_role.writable)
         && stale.is_none()
-        && !state.gone
-        && !state.stuck
-        && !state.refuses_writes
-        && !state.shuts_down
-        && state.drains_until.is_none_or(|until| until < tokio::time::Instant::now());
+        && !state.in_role.gone
+        && !state.in_epoch.stuck
+        && !state.in_epoch.refuses_writes
+        && !state.in_role.shuts_down
+        && state.in_role.drains_until.is_none_or(|until| until < tokio::time::Instant::now());
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(RoleCheck { role: state.role, state: state.phase, stale })).into_response()
 }

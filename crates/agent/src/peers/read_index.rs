@@ -104,7 +104,7 @@ fn unconfirmed(parts: &PeerParts) -> Option<read_index::ReadIndex> {
         let view = view.as_ref().filter(|view| view.shipper == Some(shipper))?;
         (view.config.clone(), Vec::from_iter(view.shortened.iter().map(|one| one.member.clone())))
     };
-    excluded.extend(parts.shared.watch().borrow().peers.keys().cloned());
+    excluded.extend(parts.shared.watch().borrow().in_epoch.peers.keys().cloned());
     Some(read_index::ReadIndex { timestamp, shipper, configs, excluded })
 }
 

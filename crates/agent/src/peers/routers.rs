@@ -257,7 +257,10 @@ fn committed(parts: &PeerParts) -> Option<Timestamp> {
 fn commit_mode(parts: &PeerParts) -> CommitMode {
     let state = parts.shared.watch();
     let state = state.borrow();
-    CommitMode { observing: state.observing, stalled: !state.waiting_for.is_empty() }
+    CommitMode {
+        observing: state.in_role.observing,
+        stalled: !state.in_epoch.waiting_for.is_empty(),
+    }
 }
 
 /// What this member's server is and shows now.

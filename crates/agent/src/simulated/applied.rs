@@ -1,10 +1,10 @@
 //! Reads the log for the simulated server.
 
+use plimsoll_node::Error;
 use plimsoll_replication::log::LogHandle;
 use wal::{Body, Lsn, Record};
 
 use super::events::number;
-use crate::error::Error;
 
 /// What a log has, as far as it was read.
 #[derive(Default)]
@@ -21,7 +21,7 @@ impl Applied {
         if next > up_to {
             return Ok(());
         }
-        let read = |error| Error::from(plimsoll_replication::ship::Error::Read(error));
+        let read = |error| Error::from(Error::from(error));
         let mut cursor = log.reader().cursor(next).map_err(read)?;
         while let Some(frame) = cursor.next_frame(up_to).map_err(read)? {
             for record in frame.records().map_err(read)? {

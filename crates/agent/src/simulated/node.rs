@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use plimsoll_node::Error;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::metrics::Exporter;
 use plimsoll_node::renewal::ProcessCredentials;
@@ -25,7 +26,6 @@ use crate::coordinator::report::tell_coordinator;
 use crate::coordinator::timestamp_roster::{self, Timekeeping};
 use crate::engine::Engine;
 use crate::engine::reach::reach;
-use crate::error::Error;
 use crate::parts::Parts;
 use crate::peers::listener;
 use crate::source::role;
@@ -120,10 +120,10 @@ async fn play(parts: Parts, server: Option<Server>, stop: CancellationToken) -> 
             Some(_) => tokio::spawn(follow(of, at, until)),
         };
         while view.borrow().as_ref().map(|view| view.source.clone()) == source {
-            view.changed().await.map_err(|_| Error::RoleTask)?;
+            view.changed().await.map_err(|_| Error::task_failed())?;
         }
         term.cancel();
-        playing.await.unwrap_or(Err(Error::RoleTask))?;
+        playing.await.unwrap_or(Err(Error::task_failed()))?;
         parts.clear_role();
     }
 }
@@ -141,7 +141,7 @@ async fn follow(parts: Parts, server: Server, stop: CancellationToken) -> Result
             applied.read(&parts.log, now)?;
             let decided =
                 server.source_epoch().is_none_or(|source_epoch| applied.epoch > source_epoch);
-            parts.shared.change(|state| state.former = !decided);
+            parts.shared.change(|state| state.in_role.is_former_source = !decided);
             if let Some(last) = applied.last.as_ref().filter(|_| decided) {
                 server.apply(&applied.numbers);
                 parts.applied.set(Some((last.lsn, last.timestamp)));

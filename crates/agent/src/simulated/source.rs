@@ -1,6 +1,7 @@
 //! The source interface for the simulated server, which speaks the binlog protocol and no SQL.
 
 use plimsoll_mysql::tail::{StartAt, Tail, Tailed};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::Shipper;
 use plimsoll_replication::log::LogState;
 use plimsoll_replication::report::{Commits, MemberRole};
@@ -14,7 +15,6 @@ use super::server::Server;
 use crate::engine::mysql::capture::reader::{From, Reader, replica_uuid};
 use crate::engine::mysql::capture::resume::{Resume, resume};
 use crate::engine::mysql::source::dump::{Dump, connection, last_transaction};
-use crate::error::{Error, Failure};
 use crate::source::SourceParts;
 use crate::source::interface::{Connection, Resumed, Source, Task};
 use crate::source::progress::{Progress, begun};
@@ -34,13 +34,13 @@ impl Simulated {
 impl Source for Simulated {
     type Stream = Tail;
 
-    async fn prepare(&mut self) -> Result<(), Failure> {
+    async fn prepare(&mut self) -> Result<(), Error> {
         // Semi-sync that is off goes unreported, so that failovers leave tails for rejoin to judge.
-        self.parts.shared.change(|state| state.commits = Some(Commits::Protected));
+        self.parts.shared.change(|state| state.in_role.commits = Some(Commits::Protected));
         Ok(())
     }
 
-    async fn resume(&mut self, log: &LogState, _: &CancellationToken) -> Result<Resumed, Failure> {
+    async fn resume(&mut self, log: &LogState, _: &CancellationToken) -> Result<Resumed, Error> {
         let (parts, server, context) = (&self.parts, &self.server, log.context.as_ref());
         let was_replica = context.is_some_and(|context| {
             *context.server_uuid != *server.uuid || server.source_epoch().is_none()
@@ -63,7 +63,7 @@ impl Source for Simulated {
             end_crc: context.filter(|_| !was_replica).and_then(|context| context.end_crc),
             format_description: events::format_description(),
         };
-        let config = parts.config.server().cloned().ok_or(Error::RoleTask)?;
+        let config = parts.config.server().cloned().ok_or(Error::task_failed())?;
         let reader = Reader::new(config, server.uuid.to_string(), replica_uuid(&parts.log));
         self.dump = Some(Dump::new(
             &parts.shared,
@@ -96,14 +96,14 @@ impl Source for Simulated {
     ) -> Task<Connection<Tail>> {
         let next = self.dump.as_mut().map(Dump::next_connection);
         Box::pin(async move {
-            let (mut reader, from) = next.ok_or(Error::RoleTask)?;
-            released.await.map_err(|_| Error::RoleTask)?;
+            let (mut reader, from) = next.ok_or(Error::task_failed())?;
+            released.await.map_err(|_| Error::task_failed())?;
             let opened = reader.open(&from).await?;
             Ok(connection(&reader, opened))
         })
     }
 
-    fn connected(&self, tail: Result<&Tail, &Failure>) {
+    fn connected(&self, tail: Result<&Tail, &Error>) {
         self.dump.iter().for_each(|dump| dump.connected(tail));
     }
 
@@ -121,7 +121,7 @@ impl Source for Simulated {
         vec![Box::pin(async move {
             progress.committed(&server.end()).await?;
             server.open(shipper.epoch.get());
-            shared.change(|state| (state.serving, state.cannot_start) = (true, false));
+            shared.change(|state| (state.serving, state.in_role.cannot_start) = (true, false));
             shared.phase(MemberRole::Source, "shipping");
             Ok(())
         })]

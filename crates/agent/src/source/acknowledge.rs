@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{QuorumConfig, Shipper, Voter, causes};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::Shown;
@@ -22,14 +23,14 @@ use wal::{BinlogPosition, Epoch, Lsn, Timestamp};
 
 use super::SourceParts;
 use super::commit_wait::CommitWait;
-use crate::error::{Error, Failure};
+use crate::error;
 use crate::state::{AppliedWatch, Released, Shared, Topic};
 
 /// COMMITs that wait this long for the quorum raise an alarm.
 const QUORUM_STALL_ALARM: Duration = Duration::from_secs(1);
 
 /// The sending of an ACK.
-pub(crate) type Sending<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + Send + 'a>>;
+pub(crate) type Sending<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 
 /// The half of the replication connection that sends ACKs.
 pub(crate) trait Ack: Send {
@@ -74,8 +75,8 @@ pub(crate) async fn reaches(
     lsn: Lsn,
 ) -> Result<(), Error> {
     let (done, reached) = oneshot::channel();
-    ack_task.send(when(lsn, done)).await.map_err(|_| Error::RoleTask)?;
-    reached.await.map_err(|_| Error::RoleTask)
+    ack_task.send(when(lsn, done)).await.map_err(|_| Error::task_failed())?;
+    reached.await.map_err(|_| Error::task_failed())
 }
 
 pub(crate) struct AckTask {
@@ -231,18 +232,18 @@ impl AckTask {
             PeerEvent::Fenced { member, promised } => {
                 tracing::warn!(code = %Code::FENCED, peer = %member, epoch = %promised.epoch,
                     "fenced by a newer epoch");
-                return Err(Error::Fenced { by: member.to_string() });
+                return Err(error::fenced(member));
             }
             PeerEvent::State { member, trouble } => self.shared.change(|state| {
                 match trouble {
-                    Some(trouble) => state.peers.insert(member, trouble),
-                    None => state.peers.remove(&member),
+                    Some(trouble) => state.in_epoch.peers.insert(member, trouble),
+                    None => state.in_epoch.peers.remove(&member),
                 };
             }),
             PeerEvent::Damaged { member, trouble } => {
                 self.shared.damage_met();
                 self.shared.change(|state| {
-                    state.peers.insert(member, trouble);
+                    state.in_epoch.peers.insert(member, trouble);
                 });
             }
             PeerEvent::Broken(error) => return Err(error.into()),
@@ -252,7 +253,7 @@ impl AckTask {
 
     fn flushed(&mut self, progress: &Progress) -> Result<(), Error> {
         if progress.promised != Some(self.shipper) {
-            return Err(Error::Fenced { by: self.me.member.to_string() });
+            return Err(error::fenced(&self.me.member));
         }
         let flushed = progress.reportable.map(|point| point.lsn);
         self.tracker.report(self.me.clone(), Reported { flushed, applied: None });
@@ -351,7 +352,7 @@ impl AckTask {
         self.shared.change(|state| {
             // Otherwise it lists the timestamp servers that do not answer.
             if !state.alarms.contains_key(&Topic::Timestamps) {
-                state.waiting_for = names;
+                state.in_epoch.waiting_for = names;
             }
         });
         tail

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use wal::BinlogPosition;
 
 use super::progress::Progress;
-use crate::error::Failure;
 use crate::state::CatchUp;
 
 /// After a failed query.
@@ -19,9 +19,9 @@ pub(crate) async fn serve<S, F>(
     requests: CatchUp,
     progress: Progress,
     read_end: impl Fn(Option<S>) -> F,
-) -> Result<(), Failure>
+) -> Result<(), Error>
 where
-    F: Future<Output = Result<(S, BinlogPosition), Failure>>,
+    F: Future<Output = Result<(S, BinlogPosition), Error>>,
 {
     let (mut asked, mut session) = (requests.asked.subscribe(), None);
     loop {

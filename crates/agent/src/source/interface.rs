@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::Shipper;
 use plimsoll_replication::log::LogState;
 use tokio::sync::oneshot;
@@ -10,20 +11,19 @@ use wal::{BinlogPosition, Body, EpochStart, Lsn};
 
 use super::acknowledge::Ack;
 use super::progress::Progress;
-use crate::error::Failure;
 
 /// Work that runs beside the epoch. An error ends the epoch.
-pub(crate) type Task<T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send>>;
+pub(crate) type Task<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
 /// The server's changes in commit order: its binlog, or its WAL.
 pub(crate) trait Stream: Send + 'static {
     type Item: Send;
 
     /// Cancel-safe.
-    fn next(&mut self) -> impl Future<Output = Result<Self::Item, Failure>> + Send;
+    fn next(&mut self) -> impl Future<Output = Result<Self::Item, Error>> + Send;
 
     /// What has arrived already.
-    fn try_next(&mut self) -> Result<Option<Self::Item>, Failure>;
+    fn try_next(&mut self) -> Result<Option<Self::Item>, Error>;
 
     /// Where the last item ends.
     fn position(&self) -> &BinlogPosition;
@@ -48,14 +48,14 @@ pub(crate) trait Source: Send + Sync + 'static {
     type Stream: Stream;
 
     /// Before an epoch is asked for: checks the server, and finds out whether its COMMITs wait. Never makes them wait.
-    fn prepare(&mut self) -> impl Future<Output = Result<(), Failure>> + Send;
+    fn prepare(&mut self) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// Finds where the adopted log ends at the server (I17). `term` ends with the epoch.
     fn resume(
         &mut self,
         log: &LogState,
         term: &CancellationToken,
-    ) -> impl Future<Output = Result<Resumed, Failure>> + Send;
+    ) -> impl Future<Output = Result<Resumed, Error>> + Send;
 
     /// A record that must directly follow the EpochStart.
     fn second_record(&mut self) -> Option<Body> {
@@ -77,7 +77,7 @@ pub(crate) trait Source: Send + Sync + 'static {
     ) -> Task<Connection<Self::Stream>>;
 
     /// Notes a new stream, or why one was lost.
-    fn connected(&self, stream: Result<&Self::Stream, &Failure>);
+    fn connected(&self, stream: Result<&Self::Stream, &Error>);
 
     /// Whether the stream must be opened again, after `plimsoll protect on` or `off`.
     fn must_reconnect(&self) -> bool {

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use plimsoll_node::Error;
 use tokio::sync::{Notify, mpsc, watch};
 use wal::{BinlogPosition, Lsn};
 
 use super::acknowledge::{ToAckTask, reaches};
-use crate::error::Error;
 
 /// How far the stream has been read, and the last record that was shipped.
 pub(crate) type Reached = Option<(BinlogPosition, Lsn)>;
@@ -32,7 +32,7 @@ impl Progress {
     pub async fn shipped(&self, end: &BinlogPosition) -> Result<Lsn, Error> {
         let mut reached = self.watch();
         let found = reached.wait_for(|now| now.as_ref().is_some_and(|(at, _)| at >= end)).await;
-        found.ok().and_then(|found| Some(found.as_ref()?.1)).ok_or(Error::RoleTask)
+        found.ok().and_then(|found| Some(found.as_ref()?.1)).ok_or(Error::task_failed())
     }
 
     /// Waits until everything up to `end` is committed.
@@ -54,7 +54,7 @@ pub(crate) async fn begun(
     start: Lsn,
     committed: tokio::sync::oneshot::Receiver<()>,
 ) -> Result<(), Error> {
-    committed.await.map_err(|_| Error::RoleTask)?;
+    committed.await.map_err(|_| Error::task_failed())?;
     let mut progress = log.progress();
     let flushed = progress.wait_for(|now| now.flushed.is_some_and(|point| point.lsn >= start));
     flushed.await.map_err(|_| plimsoll_replication::log::Error::Stopped)?;

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, causes};
+use plimsoll_node::explain::Code;
 use plimsoll_node::explain::Coded;
 use plimsoll_replication::report;
 
-use crate::error::Error;
+use crate::error;
 use crate::state::{Shared, Topic};
 
 /// Pauses while the coordinator does not answer.
@@ -35,7 +37,7 @@ where
         };
         match error.class() {
             ErrorClass::Fenced => {
-                return Err(Error::Fenced { by: "the coordinator".to_owned() });
+                return Err(error::fenced("the coordinator"));
             }
             ErrorClass::Fatal => {
                 let alarm = Coded::new(error.code(), causes(&error));
@@ -80,6 +82,6 @@ mod tests {
     async fn a_newer_epoch_ends_the_epoch() {
         let shared = Shared::of("s1");
         let told = persist(&shared, Topic::Completion, async || Err(Answer::Fenced)).await;
-        assert!(matches!(told, Err(Error::Fenced { .. })));
+        assert!(matches!(&told, Err(error) if error.code() == Code::FENCED));
     }
 }

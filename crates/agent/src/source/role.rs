@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{AckWhen, ErrorClass, Grant, Voter, causes};
 use plimsoll_node::explain::{Code, Coded};
@@ -23,7 +24,7 @@ use super::SourceParts;
 use super::epoch::run::{self, Begun};
 use super::interface::Source;
 use crate::coordinator::timestamp_roster::Timekeeping;
-use crate::error::{Error, Failure};
+use crate::error;
 use crate::health::commits::watch_between_epochs;
 use crate::state::{Attachment, Topic};
 
@@ -71,7 +72,7 @@ pub(crate) async fn run(
         let text = causes(&error);
         failing_since = is_local(&error).then(|| failing_since.unwrap_or_else(Instant::now));
         let cannot_start = failing_since.is_some_and(|since| since.elapsed() >= GIVE_UP);
-        parts.shared.change(|state| state.cannot_start = cannot_start);
+        parts.shared.change(|state| state.in_role.cannot_start = cannot_start);
         parts.shared.suspect();
         if error.code() == Code::LOG_DAMAGED {
             parts.shared.damage_met();
@@ -82,7 +83,7 @@ pub(crate) async fn run(
                 tracing::warn!(code = %error.code(), error = text, "the epoch has ended; starting a new one")
             }
             _ => {
-                let what = match parts.shared.now().commits {
+                let what = match parts.shared.now().in_role.commits {
                     Some(Commits::Asynchronous) => "nothing is replicated",
                     Some(_) => "COMMITs wait",
                     None => "nothing is replicated, and COMMITs wait if the source is protected",
@@ -92,9 +93,7 @@ pub(crate) async fn run(
             }
         }
         parts.shared.clear_epoch();
-        if let Failure::Agent(error) = error
-            && matches!(&error, Error::Log(error) | Error::Ship(ship::Error::Log(error)) if error.class() == ErrorClass::Fatal)
-        {
+        if error.is::<plimsoll_replication::log::Error>() && error.class() == ErrorClass::Fatal {
             return Err(error);
         }
         parts.shared.phase(MemberRole::Source, "waiting to start again");
@@ -106,12 +105,12 @@ pub(crate) async fn run(
 }
 
 /// Whether the cause is this member's own server, configuration or disk, and will not pass by itself.
-fn is_local(error: &Failure) -> bool {
-    match error {
-        Failure::Agent(Error::Coordinator(_) | Error::Timestamp(_)) => false,
-        Failure::Agent(Error::NotASource { .. }) => true,
-        _ => error.class() == ErrorClass::Fatal || error.code() == Code::DISK_FULL,
-    }
+fn is_local(error: &Error) -> bool {
+    let is_remote = error.is::<plimsoll_replication::report::Error>()
+        || error.is::<plimsoll_replication::timestamp::Backwards>();
+    let persists = error.class() == ErrorClass::Fatal
+        || [Code::NOT_A_SOURCE, Code::DISK_FULL].contains(&error.code());
+    persists && !is_remote
 }
 
 /// One epoch, from the first connection to its end.
@@ -120,7 +119,7 @@ async fn run_epoch(
     source: &mut impl Source,
     timestamps: &Arc<TimestampClient>,
     stop: &CancellationToken,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     parts.shared.phase(MemberRole::Source, "connecting to the server");
     source.prepare().await?;
     parts.shared.phase(MemberRole::Source, "waiting for an epoch");
@@ -138,7 +137,7 @@ async fn run_epoch(
     let term = stop.child_token();
     let resumed = source.resume(&adopted_log, &term).await?;
     let migration = migration_alarm(parts);
-    parts.shared.change(|state| state.migrating = migration.is_some());
+    parts.shared.change(|state| state.in_role.migrating = migration.is_some());
     parts.shared.alarm(Topic::Source, migration);
     let ended =
         Box::pin(run::run(parts, source, timestamps, Begun { grant, adopted_log, resumed }, term))
@@ -152,8 +151,7 @@ fn migration_alarm(parts: &SourceParts) -> Option<Coded> {
     let text = "an attach or detach has not finished, so the source is replicated but its COMMITs \
                 wait for no quorum: run `plimsoll attach` to protect them again, or `plimsoll \
                 detach` to return to native replication";
-    let is_due =
-        parts.attachment.now() == Attachment::Migrating && !parts.shared.now().acknowledges;
+    let is_due = parts.attachment.now() == Attachment::Migrating && !parts.shared.acknowledges();
     is_due.then(|| Coded::new(Code::HANDED_BACK, text))
 }
 
@@ -177,7 +175,7 @@ async fn adopt(parts: &SourceParts, grant: &Grant) -> Result<LogState, Error> {
         };
         let Some(chosen) = chosen else {
             if given_up(parts, grant) {
-                return Err(Error::RuleGivenUp);
+                return Err(error::policy_replaced());
             }
             show_missing(parts, &fencing);
             continue;
@@ -238,6 +236,6 @@ fn show_missing(parts: &SourceParts, fencing: &Fencing) {
         format!("the new epoch waits for more members to accept it; missing: {}", names.join(", "));
     parts.shared.alarm(Topic::Quorum, Some(Coded::new(Code::EPOCH_WAITS, text)));
     parts.shared.change(|state| {
-        state.waiting_for = missing.into_iter().map(|(member, _)| member).collect();
+        state.in_epoch.waiting_for = missing.into_iter().map(|(member, _)| member).collect();
     });
 }

@@ -30,7 +30,7 @@ pub(crate) async fn run(
 }
 
 pub(crate) fn protects(state: &AgentState) -> bool {
-    state.commits == Some(Commits::Protected) && !state.gone
+    state.in_role.commits == Some(Commits::Protected) && !state.in_role.gone
 }
 
 async fn prepare(parts: &SourceParts, of_engine: impl Future<Output = ()>) {

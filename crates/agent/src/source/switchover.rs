@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{Shipper, causes};
 use plimsoll_replication::report;
 
 use super::SourceParts;
 use super::switchover_target::Target;
-use crate::error::{Error, Failure};
+use crate::error;
 
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -17,12 +18,12 @@ pub(crate) trait Writes: Sync {
     const NOT_CLOSED: &str = "it could not be made read-only";
 
     /// Runs first, while the server still takes writes. An error refuses the switchover.
-    fn check(&self) -> impl Future<Output = Result<(), Failure>> + Send {
+    fn check(&self) -> impl Future<Output = Result<(), Error>> + Send {
         async { Ok(()) }
     }
 
     /// Returns when the server takes no writes, and all that it took are acknowledged.
-    fn close(&self) -> impl Future<Output = Result<(), Failure>> + Send;
+    fn close(&self) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// Returns if the closed server becomes writable, as by `plimsoll release` while no coordinator answers.
     fn reopened(&self) -> impl Future<Output = ()> + Send;
@@ -60,7 +61,7 @@ pub(crate) async fn hand_over(
         match answer {
             Ok(()) => return Ok(why_not.is_none()),
             Err(report::Error::Fenced) => {
-                return Err(Error::Fenced { by: "the coordinator".to_owned() });
+                return Err(error::fenced("the coordinator"));
             }
             Err(report::Error::NoAnswer { .. }) => tokio::time::sleep(PAUSE).await,
             Err(error) => {

@@ -58,23 +58,16 @@ pub(crate) enum Topic {
     SavedTail,
 }
 
-impl Topic {
-    /// Raised by the checks of a replica and of binlog readers.
-    pub const OF_CHECKS: [Topic; 8] = [
-        Topic::ApplyLoad,
-        Topic::SavedTail,
-        Topic::Eligibility,
-        Topic::Blocked,
-        Topic::Discarded,
-        Topic::BinlogReaders,
-        Topic::BinlogServer,
-        Topic::Slots,
-    ];
+/// When the task that raises an alarm ends, and the alarm with it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lifetime {
+    Epoch,
+    Role,
+    Process,
+}
 
-    /// All others.
-    pub const ALL: [Topic; 16] = [
-        Topic::LostSlots,
-        Topic::Gtids,
+impl Topic {
+    pub const ALL: [Topic; 24] = [
         Topic::Protection,
         Topic::Source,
         Topic::Binlog,
@@ -89,24 +82,43 @@ impl Topic {
         Topic::Room,
         Topic::Archive,
         Topic::Filters,
-    ];
-
-    /// Of the log, and the filters: whoever raises them goes on through every role.
-    pub const OF_THE_LOG: [Topic; 4] = [Topic::Log, Topic::Room, Topic::Archive, Topic::Filters];
-
-    /// Who raises them, and would clear them, lives no longer than an epoch.
-    pub const OF_AN_EPOCH: [Topic; 10] = [
-        Topic::LostSlots,
+        Topic::Eligibility,
+        Topic::Blocked,
+        Topic::ApplyLoad,
+        Topic::SavedTail,
         Topic::Gtids,
-        Topic::Protection,
-        Topic::Binlog,
-        Topic::Quorum,
-        Topic::Completion,
-        Topic::Change,
-        Topic::Timestamps,
-        Topic::Clock,
-        Topic::OwnLog,
+        Topic::Discarded,
+        Topic::BinlogReaders,
+        Topic::BinlogServer,
+        Topic::Slots,
+        Topic::LostSlots,
     ];
+
+    pub(super) fn lifetime(self) -> Lifetime {
+        match self {
+            Topic::Protection
+            | Topic::Binlog
+            | Topic::Quorum
+            | Topic::Timestamps
+            | Topic::Clock
+            | Topic::Completion
+            | Topic::Change
+            | Topic::OwnLog
+            | Topic::Gtids
+            | Topic::LostSlots => Lifetime::Epoch,
+            Topic::Source | Topic::Applier | Topic::Blocked | Topic::ApplyLoad => Lifetime::Role,
+            Topic::Log
+            | Topic::Room
+            | Topic::Archive
+            | Topic::Filters
+            | Topic::Eligibility
+            | Topic::SavedTail
+            | Topic::Discarded
+            | Topic::BinlogReaders
+            | Topic::BinlogServer
+            | Topic::Slots => Lifetime::Process,
+        }
+    }
 
     /// As in `/v1/status`.
     pub fn name(self) -> &'static str {

@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use plimsoll_node::Error;
 use plimsoll_node::config::AgentConfig;
 use tokio::sync::{Mutex, MutexGuard, watch};
 use wal::Disk;
 
-use crate::error::Error;
+use crate::error;
 
 /// Beside the log of a source whose COMMITs do not wait for the quorum.
 const FILE: &str = "native";
@@ -125,12 +126,12 @@ impl AttachmentState {
     fn remove(&self) -> Result<(), Error> {
         match std::fs::remove_file(&self.file) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(Error::StateFile(error));
+                return Err(error::state_file(error));
             }
             _ => {}
         }
         let folder = self.file.parent().unwrap_or(&self.file);
-        std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(Error::StateFile)
+        std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(error::state_file)
     }
 }
 

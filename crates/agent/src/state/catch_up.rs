@@ -41,7 +41,7 @@ impl CatchUp {
             return Ok(());
         }
         self.wait_always().await;
-        self.shared.watch().borrow().writes_elsewhere.map_or(Ok(()), Err)
+        self.shared.watch().borrow().in_role.writes_elsewhere.map_or(Ok(()), Err)
     }
 
     /// As [`CatchUp::wait`], but asks the server even under protection.

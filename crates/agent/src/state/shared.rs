@@ -10,11 +10,10 @@ use plimsoll_replication::report::{Applying, Commits, MemberRole};
 use tokio::sync::{Notify, watch};
 
 use super::acknowledged::AckState;
-use super::alarm::Topic;
-use super::eligibility::Decision;
+use super::alarm::{Lifetime, Topic};
 use super::readers::Readers;
 use super::router_pause::RouterPause;
-use super::status::{AgentState, ProtectionState};
+use super::status::{AgentState, EpochState, ProtectionState, RoleState};
 
 /// The phase of a member that does not know its role yet.
 const UNDECIDED: &str = "waiting for the coordinator";
@@ -66,50 +65,7 @@ impl Shared {
     }
 
     fn of_member(name: MemberName, role: MemberRole) -> Shared {
-        let state = watch::Sender::new(AgentState {
-            name,
-            role,
-            phase: UNDECIDED.to_owned(),
-            alarms: BTreeMap::new(),
-            granted: None,
-            waiting_for: Vec::new(),
-            peers: BTreeMap::new(),
-            serving: false,
-            gone: false,
-            stuck: false,
-            overloaded: false,
-            health: None,
-            refuses_writes: false,
-            shuts_down: false,
-            recovering: None,
-            drains_until: None,
-            delayed: false,
-            replay_paused: false,
-            unfit: None,
-            seeding: None,
-            postgres: None,
-            eligibility: Decision::default(),
-            locked: None,
-            slow_promotion: None,
-            reaches: None,
-            former: false,
-            goes_on: None,
-            protection_state: ProtectionState::default(),
-            observing: false,
-            bypassed: false,
-            event_scheduler: None,
-            writable: false,
-            writes_elsewhere: None,
-            external: false,
-            commits: None,
-            acknowledges: true,
-            passive_stream: false,
-            release_mark: None,
-            migrating: false,
-            cannot_start: false,
-            had_readers: false,
-            binlog_port: None,
-        });
+        let state = watch::Sender::new(AgentState::new(name, role, UNDECIDED.to_owned()));
         let (ack_state, damage, suspicion, readers) = Default::default();
         Shared {
             state,
@@ -137,12 +93,17 @@ impl Shared {
 
     /// Whether the source's clients may have received OK for transactions that the log lacks.
     pub fn is_asynchronous(&self) -> bool {
-        self.state.borrow().commits == Some(Commits::Asynchronous)
+        self.state.borrow().in_role.commits == Some(Commits::Asynchronous)
     }
 
     /// As [`Shared::is_asynchronous`], or semi-sync is on and bypassed.
     pub fn server_may_be_ahead(&self) -> bool {
-        self.is_asynchronous() || self.state.borrow().bypassed
+        self.is_asynchronous() || self.state.borrow().in_role.bypassed
+    }
+
+    /// Whether the source's shipper is to connect as a semi-synchronous replica.
+    pub fn acknowledges(&self) -> bool {
+        !self.state.borrow().in_role.reads_without_acks
     }
 
     /// Locks the state of the ACKs.
@@ -198,23 +159,17 @@ impl Shared {
 
     /// Changes what is known of the source's protection.
     pub fn protect(&self, change: impl FnOnce(&mut ProtectionState)) {
-        self.change(|state| change(&mut state.protection_state));
+        self.change(|state| change(&mut state.in_epoch.protection));
     }
 
     /// Clears the state of the epoch that has ended.
     pub fn clear_epoch(&self) {
         self.ack_state().released = None;
         self.ack_state().received = None;
-        for topic in Topic::OF_AN_EPOCH {
-            self.alarm(topic, None);
-        }
+        self.clear_alarms(Lifetime::Epoch);
         self.change(|state| {
-            state.serving = false;
-            state.protection_state = ProtectionState::default();
-            (state.locked, state.recovering) = (None, None);
-            (state.health, state.stuck, state.refuses_writes) = (None, false, false);
-            state.waiting_for.clear();
-            state.peers.clear();
+            state.in_epoch = EpochState::default();
+            (state.serving, state.locked) = (false, None);
         });
         // Only now: a router resumes when a source is serving without a pause.
         self.router_pause.end();
@@ -224,20 +179,15 @@ impl Shared {
     pub fn clear_role(&self) {
         self.clear_epoch();
         *self.ack_state() = AckState::default();
-        self.alarm(Topic::Blocked, None);
-        self.alarm(Topic::ApplyLoad, None);
-        for topic in Topic::ALL.iter().filter(|topic| !Topic::OF_THE_LOG.contains(topic)) {
-            self.alarm(*topic, None);
-        }
-        self.change(|state| {
-            (state.gone, state.unfit, state.replay_paused) = (false, None, false);
-            (state.former, state.goes_on) = (false, None);
-            (state.event_scheduler, state.drains_until) = (None, None);
-            (state.observing, state.commits, state.acknowledges) = (false, None, true);
-            (state.bypassed, state.shuts_down, state.migrating) = (false, false, false);
-            (state.release_mark, state.cannot_start, state.writable) = (None, false, false);
-        });
+        self.clear_alarms(Lifetime::Role);
+        self.change(|state| state.in_role = RoleState::default());
         self.phase(MemberRole::Replica, UNDECIDED);
+    }
+
+    fn clear_alarms(&self, lifetime: Lifetime) {
+        for topic in Topic::ALL.into_iter().filter(|topic| topic.lifetime() == lifetime) {
+            self.alarm(topic, None);
+        }
     }
 
     /// Raises or clears the alarm of a topic; each change is logged once.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::Keep;
+use plimsoll_node::explain::Code;
 use plimsoll_replication::archive::{self, Archive};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -38,7 +39,10 @@ pub(crate) async fn fill(
                 None
             }
             Err(_) => {
-                tell(&archive::Error::Silent { url: archive.url().to_owned() });
+                tell(&Error::retry(
+                    Code::ARCHIVE_AWAY,
+                    format!("the archive {} is not responding", archive.url()),
+                ));
                 None
             }
         },
@@ -78,7 +82,7 @@ fn run(
     match filled {
         Ok(()) => {}
         // The log has stopped: what it holds is known when it is opened again.
-        Err(archive::Error::Log(error @ (wal::Error::Sync { .. } | wal::Error::Poisoned(_)))) => {
+        Err(error) if error.code() == Code::LOG_SYNC => {
             return Err(error).context("filling the log from the archive");
         }
         Err(error) => tell(&error),
@@ -89,7 +93,7 @@ fn run(
     Ok(log)
 }
 
-fn tell(error: &archive::Error) {
+fn tell(error: &plimsoll_node::Error) {
     tracing::warn!(code = %error.code(), error = causes(error),
         "cannot fill the new log from the archive; the source sends the rest");
 }

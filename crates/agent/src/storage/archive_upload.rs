@@ -9,12 +9,11 @@
 
 use std::time::{Duration, Instant};
 
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{LogFormat, MemberName, causes};
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::archive::{
-    Catalog, Due, Error, LEVEL, PARCEL_RAW, due_in, proven, reached,
-};
+use plimsoll_replication::archive::{Catalog, Due, LEVEL, PARCEL_RAW, due_in, proven, reached};
 use plimsoll_replication::report::View;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -90,7 +89,11 @@ impl Uploading {
                     None
                 }
                 // Removed, or cut off by an adoption, while it was read: the next round sees that.
-                Err(Error::Log(wal::Error::Gone { .. } | wal::Error::Cut(_))) => continue,
+                Err(error)
+                    if let Some(wal::Error::Gone { .. } | wal::Error::Cut(_)) = error.cause() =>
+                {
+                    continue;
+                }
                 Err(error) => {
                     wait = pause.pause();
                     let text = format!("the log cannot be archived: {}", causes(&error));

@@ -69,7 +69,7 @@ pub(crate) fn at_start(config: &AgentConfig) -> anyhow::Result<()> {
 /// What is corrupt, if that is why the agent cannot start.
 fn corrupt(error: &anyhow::Error) -> Option<&'static str> {
     error.chain().find_map(|cause| {
-        if let Some(timestamp::Error::StateDamaged { .. }) = cause.downcast_ref() {
+        if cause.downcast_ref().map(plimsoll_node::Error::code) == Some(Code::TIMESTAMP_STATE) {
             return Some(TIMESTAMPS);
         }
         let code =

@@ -145,9 +145,8 @@ impl Session<'_> {
                 let rows = self.backend.rows("SHOW STATUS WHERE Variable_name IN ('Binlog_snapshot_file', 'Binlog_snapshot_position')").await?;
                 let value =
                     |index: usize| rows.get(index).map(|row| text(row, 1)).unwrap_or_default();
-                let offset = value(1)
-                    .parse()
-                    .map_err(|_| verify::Error::Answer("Binlog_snapshot_position"))?;
+                let offset =
+                    value(1).parse().map_err(|_| verify::unexpected("Binlog_snapshot_position"))?;
                 (done, self.source_at(BinlogPosition::new(value(0), offset)).await?.lsn)
             }
             // MySQL does not tell a snapshot's position, so this one may be earlier.

@@ -194,7 +194,7 @@ pub enum Error {
     Deposed,
     /// Certificates, or the key, for etcd.
     #[error("coordinator.etcd")]
-    Client(#[source] Box<plimsoll_node::http::Error>),
+    Client(#[source] Box<plimsoll_node::Error>),
     /// No node of it answers as it should.
     #[error("etcd: cannot {doing}: {why}")]
     Etcd {

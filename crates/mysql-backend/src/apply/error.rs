@@ -365,3 +365,5 @@ impl Error {
 fn epoch_text(epoch: Option<Epoch>) -> String {
     epoch.map_or("?".to_owned(), |epoch| epoch.to_string())
 }
+
+plimsoll_node::wrap_errors!(Error);

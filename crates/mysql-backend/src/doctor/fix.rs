@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use plimsoll_mysql::server::Session;
+use plimsoll_node::Error;
+use plimsoll_node::explain::Code;
 
-use super::Error;
 use super::finding::{Finding, Fix};
 
 /// `gtid_mode=ON` is refused until the transactions without a GTID have ended.
@@ -43,10 +44,16 @@ pub async fn run(session: &mut Session, statements: &[&str]) -> Result<(), Error
 async fn run_one(session: &mut Session, statement: &str) -> Result<(), Error> {
     let waiting = super::waiting::stalled(session).await?;
     if waiting > 0 {
-        return Err(Error::Waiting { waiting });
+        return Err(Error::retry(
+            Code::COMMITS_WAIT_MEANWHILE,
+            format!(
+                "{waiting} COMMITs wait for the quorum at this server, and changing some settings would \
+                 let them return without it: restore the quorum first, then try again"
+            ),
+        ));
     }
     let done = session.execute(statement).await;
-    done.map(drop).map_err(|source| Error::Refused { statement: statement.to_owned(), source })
+    done.map(drop).map_err(|source| Error::from(source).context(statement))
 }
 
 /// The text of an option file with every line that a finding asks for; `None` if there is none.

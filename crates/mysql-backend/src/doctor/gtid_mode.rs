@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::version::numbers;
 use plimsoll_mysql::server::{Session, binlog_readers};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::fix::run;
-use super::{Error, Role, facts};
+use super::{Role, facts};
 use crate::gtids::mode::{self, ENFORCE};
 
 /// The obstacle where a binlog has a reader.

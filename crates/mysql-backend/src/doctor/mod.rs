@@ -17,7 +17,6 @@
 mod checks;
 mod connection_limit;
 mod connections;
-mod error;
 mod examine;
 mod external;
 mod facts;
@@ -37,7 +36,6 @@ pub use checks::replica_binlog;
 pub use checks::{Examined, all, members, quick};
 pub use connection_limit::connection_limit;
 pub use connections::FormatChange;
-pub use error::Error;
 pub use examine::examine;
 pub use external::{binlog_filter as external_binlog_filter, examine_external, missing_to_see_all};
 pub use facts::{Account, AfterRestart, Facts, Inventory, Listing, Reader, Role};

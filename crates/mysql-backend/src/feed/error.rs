@@ -16,7 +16,7 @@ pub enum Error {
     Log(#[from] wal::Error),
     /// What this log has no more does not come from the archive either.
     #[error(transparent)]
-    Archive(#[from] archive::Error),
+    Archive(#[from] plimsoll_node::Error),
     /// A record whose changes cannot be told.
     #[error("LSN {lsn}")]
     Changes {
@@ -66,6 +66,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(super) fn is_archive_gap(&self) -> bool {
+        matches!(self, Error::Archive(error) if error.is::<archive::Gap>())
+    }
+
     /// Whether it is worth asking again.
     pub fn class(&self) -> ErrorClass {
         match self {

@@ -117,9 +117,7 @@ impl Past {
         let mut next = first;
         loop {
             let through = match self.more(runtime, next) {
-                Err(gap @ Error::Archive(archive::Error::Gap { .. })) => {
-                    self.join(local, Some(visible))?.ok_or(gap)?
-                }
+                Err(gap) if gap.is_archive_gap() => self.join(local, Some(visible))?.ok_or(gap)?,
                 through => through?,
             };
             let mut cursor = self.reader().cursor(next)?;

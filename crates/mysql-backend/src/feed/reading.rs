@@ -165,7 +165,7 @@ impl Reading {
         let more = match is_local(needed) {
             true => None,
             false => match past.more(&self.out.runtime, self.next) {
-                Err(Error::Archive(archive::Error::Gap { .. })) if is_local(self.next) => {
+                Err(error) if error.is_archive_gap() && is_local(self.next) => {
                     // The rest of a large transaction joins its first pieces. An XA transaction that was
                     // prepared long ago may never end: it is looked for when it does.
                     let joins = self.run.is_some_and(|run| !is_local(run));
@@ -314,7 +314,7 @@ impl Reading {
                 return Err(STOPPING);
             }
             let mut past = match older.open(last) {
-                Err(Error::Archive(archive::Error::Gap { .. })) => break,
+                Err(error) if error.is_archive_gap() => break,
                 past => past?,
             };
             let reader = past.reader();

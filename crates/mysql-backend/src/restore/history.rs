@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use plimsoll_mysql::binlog::{GtidSet, GtidState};
+use plimsoll_node::Error;
 use plimsoll_node::explain::MysqlOnly;
 use plimsoll_replication::archive::{self, Archive, Catalog};
 use plimsoll_replication::log::{PromiseFile, commit_point};
@@ -15,7 +16,7 @@ use wal::{Body, ClusterId, Disk, Incarnation, Label, Log, LogOptions, LogReader,
 
 use super::server::Start;
 use super::target::refused;
-use super::{Error, Point, Target};
+use super::{Point, Target};
 use crate::apply::position::locate::Position;
 use crate::gtids::lookup::{back, executed_at};
 use crate::gtids::record::MAX_DISTANCE;

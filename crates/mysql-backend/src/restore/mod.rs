@@ -11,6 +11,7 @@ mod target;
 use std::path::Path;
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded, of_log};
 use plimsoll_node::freshness::Shown;
@@ -32,33 +33,6 @@ use crate::apply::{self, Applied, Applier, ApplierOptions, ApplierState, Exit, L
 
 /// A server that stays away for this long ends the restore.
 const GIVE_UP: Duration = Duration::from_secs(30);
-
-/// Why a restore did not start or finish.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error(transparent)]
-    Refused(#[from] Coded),
-    #[error(transparent)]
-    Server(#[from] plimsoll_mysql::server::Error),
-    #[error(transparent)]
-    Apply(#[from] apply::Error),
-    #[error("cannot read the log")]
-    Log(#[from] wal::Error),
-    #[error(transparent)]
-    Archive(#[from] archive::Error),
-}
-
-impl Error {
-    pub fn code(&self) -> Code {
-        match self {
-            Error::Refused(refused) => refused.code,
-            Error::Server(error) => error.code(),
-            Error::Apply(error) => error.code(),
-            Error::Log(error) => of_log(error),
-            Error::Archive(error) => error.code(),
-        }
-    }
-}
 
 /// Where the restored server's position comes from.
 #[derive(Debug, Clone)]

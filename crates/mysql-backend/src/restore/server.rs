@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Flavor, Session, Variables, quote, scheduled_events, text};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
 use wal::{Body, ClusterId, LogReader, Lsn};
 
-use super::{Entry, Error, Finished, Origin};
+use super::{Entry, Finished, Origin};
 use crate::apply::position::backup::{Backup, Owner};
 use crate::apply::position::checkpoint::unless_missing;
 use crate::apply::position::locate::Position;

@@ -5,14 +5,13 @@ use std::str::FromStr;
 
 use plimsoll_mysql::changes::statement::excerpt;
 use plimsoll_mysql::changes::{Change, Changes, Dialect, credentials};
+use plimsoll_node::Error;
 use plimsoll_node::cut::Cut;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::token::{self, Token};
 use plimsoll_node::token_list;
 use plimsoll_node::wall_clock::Time;
 use wal::{Body, ClusterId, Find, Gtid, LogReader, Lsn, Record, TransactionClass};
-
-use super::Error;
 
 /// A point in the cluster's history.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use plimsoll_mysql::server;
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
 
-use crate::{apply, verify};
+use crate::apply;
 
 /// A database, table, column, routine, trigger, event or sequence is gone, or a table is newer than the snapshot.
 const CHANGED: [u16; 8] = [1049, 1054, 1146, 1305, 1360, 1412, 1539, 4091];
@@ -28,7 +28,7 @@ pub enum Error {
     Checkpoint(#[from] apply::Error),
     /// The snapshot's position.
     #[error(transparent)]
-    Position(#[from] verify::Error),
+    Position(#[from] plimsoll_node::Error),
     /// The log.
     #[error("cannot read the log")]
     Log(#[from] wal::Error),
@@ -75,8 +75,8 @@ impl Error {
         match self {
             Error::Server(source)
             | Error::Statement { source, .. }
-            | Error::Checkpoint(apply::Error::Server(source))
-            | Error::Position(verify::Error::Server(source)) => of_server(source),
+            | Error::Checkpoint(apply::Error::Server(source)) => of_server(source),
+            Error::Position(error) if let Some(source) = error.cause() => of_server(source),
             Error::Changed(_) | Error::Written(_) => Code::SEED_CHANGED,
             Error::HasData(_) => Code::SEED_HAS_DATA,
             Error::Refused(_) => Code::SEED_REFUSED,

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use plimsoll_mysql::server::version::is_mysql_5_7;
 use plimsoll_mysql::server::{Flavor, Session, quote};
+use plimsoll_node::Error;
 
-use super::Error;
 use super::column::quoted;
+use super::error;
 use super::key::{KeyColumn, KeyKind};
 use super::message::{Catalog, Column, Object, ObjectKind, Table, TableName};
 use crate::doctor::missing_to_see_all;
@@ -165,8 +166,8 @@ async fn definition(session: &mut Session, listed: &Listed) -> Result<String, Er
     let found = session.row(sql).await;
     // Metadata locks are let go one by one, as for rows.
     session.execute("ROLLBACK TO SAVEPOINT plimsoll_verify").await?;
-    let row = found.map_err(|error| Error::about(format!("table {name}"), error))?;
-    let text = row.into_iter().nth(1).flatten().ok_or(Error::Answer("SHOW CREATE"))?;
+    let row = found.map_err(|error| error::about(format!("table {name}"), error))?;
+    let text = row.into_iter().nth(1).flatten().ok_or(error::unexpected("SHOW CREATE"))?;
     Ok(without_counter(&String::from_utf8_lossy(&text)))
 }
 
@@ -247,7 +248,7 @@ fn chosen(indexes: &Indexes, columns: &[Typed]) -> (Vec<KeyColumn>, bool) {
 }
 
 async fn texts(session: &mut Session, sql: &str) -> Result<Vec<Vec<String>>, Error> {
-    let found = session.rows(sql).await.map_err(|error| Error::about("the catalog", error))?;
+    let found = session.rows(sql).await.map_err(|error| error::about("the catalog", error))?;
     let text =
         |value: Option<Vec<u8>>| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
     Ok(found.into_iter().map(|row| row.into_iter().map(text).collect()).collect())

@@ -2,11 +2,12 @@
 
 use std::fmt;
 
+use plimsoll_node::Error;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Error;
 use super::column::quoted;
+use super::error;
 
 /// The values of a key's columns: numbers, dates and words as the server prints them, strings as the
 /// hexadecimal form of their bytes.
@@ -74,7 +75,7 @@ impl KeyKind {
             KeyKind::Binary => all(|byte| byte.is_ascii_hexdigit()),
         };
         if !known {
-            return Err(Error::BadKey);
+            return Err(error::bad_key());
         }
         Ok(match self {
             KeyKind::Number => value.to_owned(),
@@ -113,7 +114,7 @@ pub(crate) fn condition(key: &[KeyColumn], range: &Range) -> Result<String, Erro
 /// `(a,b) > (x,y)` spelled out, so that the servers use the index: `a>=x AND (a>x OR (a=x AND b>y))`.
 fn bounded(key: &[KeyColumn], bound: &Key, (strict, last): (char, &str)) -> Result<String, Error> {
     if key.len() != bound.len() || key.is_empty() {
-        return Err(Error::BadKey);
+        return Err(error::bad_key());
     }
     let mut text = String::new();
     for (index, (column, value)) in key.iter().zip(bound).enumerate().rev() {
@@ -211,7 +212,10 @@ mod tests {
             (KeyKind::Binary, "00'"),
         ];
         for (kind, value) in bad {
-            assert!(matches!(kind.literal(value), Err(Error::BadKey)), "{kind:?} {value}");
+            assert!(
+                matches!(kind.literal(value), Err(error) if error.to_string().contains("key range")),
+                "{kind:?} {value}"
+            );
         }
         let short = Range { after: Some(vec![]), through: None };
         assert!(condition(&columns(&[KeyKind::Number]), &short).is_err());

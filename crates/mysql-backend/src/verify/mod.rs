@@ -35,7 +35,7 @@ pub mod xa_commit;
 
 pub use across_versions::fuzz_definition;
 pub use compare::{ObjectDifference, Presence, compare, unseen};
-pub use error::Error;
+pub use error::{Changed, no_position, unexpected};
 pub use key::{Key, KeyColumn, KeyKind, Range, Shown, shown};
 pub use locate::{Difference, Reader, RowDifference, locate};
 pub use message::{

@@ -1,9 +1,8 @@
 //! Which record of the log a snapshot at the source shows.
 
 use plimsoll_mysql::binlog::MysqlGtidSet;
+use plimsoll_node::Error;
 use wal::{BinlogPosition, Body, Cursor, Frame, Gtid, LogReader, Lsn, Record};
-
-use super::Error;
 
 /// Records that are looked at first, from the log's end; doubled until the place is among them.
 const LOOK: u64 = 512;

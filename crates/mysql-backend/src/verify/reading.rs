@@ -4,10 +4,13 @@ use std::collections::HashMap;
 
 use plimsoll_mysql::server::version::is_mysql_5_7;
 use plimsoll_mysql::server::{Flavor, Row, Session};
+use plimsoll_node::Error;
 use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::Code;
 
+use super::error;
 use super::message::{Catalog, Chunk, RowPrint, Table, TableName};
-use super::{Error, Range, catalog, select};
+use super::{Range, catalog, select};
 use crate::snapshot::kept_locks::KeptLocks;
 use crate::verify::column::quoted;
 
@@ -124,7 +127,7 @@ impl Reading {
     pub async fn rows(&mut self, table: &TableName, range: &Range) -> Result<Vec<RowPrint>, Error> {
         let table = self.table(table)?;
         if table.key.is_empty() {
-            return Err(Error::BadKey);
+            return Err(error::bad_key());
         }
         let sql = select::rows(&table, range)?;
         let found = self.rows_of(&table, sql).await?;
@@ -137,7 +140,12 @@ impl Reading {
     }
 
     fn table(&self, name: &TableName) -> Result<Table, Error> {
-        self.tables.get(name).cloned().ok_or_else(|| Error::NoTable(name.clone()))
+        self.tables.get(name).cloned().ok_or_else(|| {
+            Error::fatal(
+                Code::HTTP_REQUEST,
+                format!("there is no table {name} in the snapshot's catalog"),
+            )
+        })
     }
 
     async fn rows_of(&mut self, table: &Table, sql: String) -> Result<Vec<Row>, Error> {
@@ -145,7 +153,7 @@ impl Reading {
         self.kept_locks.iter().try_for_each(|locks| locks.add(&name))?;
         let found = self.session.rows(sql).await;
         self.let_go().await?;
-        found.map_err(|error| Error::about(format!("table {}", table.name), error))
+        found.map_err(|error| error::about(format!("table {}", table.name), error))
     }
 
     async fn let_go(&mut self) -> Result<(), Error> {

@@ -1,7 +1,10 @@
 //! The statements that read a table. [pure]
 
-use super::Error;
+use plimsoll_node::Error;
+use plimsoll_node::explain::Code;
+
 use super::column::{encoded, quoted};
+use super::error;
 use super::key::{Key, Range, condition, order, selected};
 use super::message::{Chunk, Table, TableName};
 
@@ -56,16 +59,19 @@ pub(super) fn chunk(
     through: Option<Key>,
 ) -> Result<Chunk, Error> {
     const WHAT: &str = "a checksum";
-    let rows: u64 = rows.parse().map_err(|_| Error::Answer(WHAT))?;
+    let rows: u64 = rows.parse().map_err(|_| error::unexpected(WHAT))?;
     let sum = sum.unwrap_or("0");
     let (counted, digest) = match sum.len().checked_sub(UNIT_ZEROS) {
-        Some(cut) if cut > 0 => sum.split_at_checked(cut).ok_or(Error::Answer(WHAT))?,
+        Some(cut) if cut > 0 => sum.split_at_checked(cut).ok_or(error::unexpected(WHAT))?,
         _ => ("0", sum),
     };
-    let counted: u64 = counted.parse().map_err(|_| Error::Answer(WHAT))?;
+    let counted: u64 = counted.parse().map_err(|_| error::unexpected(WHAT))?;
     if counted != rows {
         let undigested = rows.saturating_sub(counted);
-        return Err(Error::Undigested { table: table.name.clone(), undigested });
+        return Err(Error::fatal(
+            Code::VERIFY_NOT_PROVEN,
+            format!("{}: the server could not checksum {undigested} rows", table.name),
+        ));
     }
     Ok(Chunk { rows, digest: digest.trim_start_matches('0').to_owned(), through })
 }
@@ -112,8 +118,10 @@ mod tests {
         let good = chunk(&table(), ("2", Some(&sum)), None).unwrap();
         assert_eq!((good.rows, good.digest.as_str()), (2, "1209752697733451320278178"));
         let bad = chunk(&table(), ("3", Some(&sum)), None).unwrap_err();
-        assert!(matches!(bad, Error::Undigested { undigested: 1, .. }), "{bad}");
-        assert!(matches!(chunk(&table(), ("1", None), None), Err(Error::Undigested { .. })));
+        assert!(bad.to_string().contains("could not checksum 1 rows"), "{bad}");
+        assert!(
+            matches!(chunk(&table(), ("1", None), None), Err(error) if error.to_string().contains("could not checksum"))
+        );
         assert_eq!(chunk(&table(), ("0", None), None).unwrap().rows, 0);
         assert!(chunk(&table(), ("x", None), None).is_err());
     }

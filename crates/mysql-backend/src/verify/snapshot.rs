@@ -7,9 +7,11 @@
 use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Flavor, Session, quote};
+use plimsoll_node::Error;
+use plimsoll_node::explain::Code;
 use wal::{BinlogPosition, Gtid};
 
-use super::Error;
+use super::error;
 use super::place::Place;
 
 /// For how long at most COMMITs are held up so that MySQL comes to rest.
@@ -47,7 +49,7 @@ pub async fn open_mariadb(session: &mut Session) -> Result<BinlogPosition, Error
     let offset = value("Binlog_snapshot_position").and_then(|offset| offset.parse().ok());
     match (file, offset) {
         (Some(file), Some(offset)) => Ok(BinlogPosition::new(file, offset)),
-        _ => Err(Error::Answer("Binlog_snapshot_position")),
+        _ => Err(error::unexpected("Binlog_snapshot_position")),
     }
 }
 
@@ -82,7 +84,13 @@ pub async fn check_mysql(session: &mut Session) -> Result<(), Error> {
     let gtid_mode = session.value("SELECT @@GLOBAL.gtid_mode").await?.unwrap_or_default();
     let ordered = session.value("SELECT @@GLOBAL.binlog_order_commits").await?.unwrap_or_default();
     if gtid_mode != "ON" || ordered != "1" {
-        return Err(Error::NoGtids { gtid_mode, ordered });
+        return Err(Error::fatal(
+            Code::VERIFY_NO_GTIDS,
+            format!(
+                "verification needs gtid_mode=ON and binlog_order_commits=ON at the source to find a \
+             snapshot's position; it has gtid_mode={gtid_mode} and binlog_order_commits={ordered}"
+            ),
+        ));
     }
     Ok(())
 }

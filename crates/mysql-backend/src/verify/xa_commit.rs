@@ -7,9 +7,11 @@ use std::collections::BTreeSet;
 
 use plimsoll_mysql::binlog::{Checksum, MariadbGtidEvent, events, xid_text};
 use plimsoll_mysql::server::Session;
+use plimsoll_node::Error;
 use wal::{BinlogPosition, Body, LogReader, Lsn, Record, Transaction, TransactionClass};
 
-use super::{Error, snapshot};
+use super::error;
+use super::snapshot;
 use crate::apply::prepared_xids;
 
 /// How many of the log's last records are searched. An older XA COMMIT has long reached InnoDB.
@@ -48,7 +50,7 @@ impl Unfinished {
         }
         let reader = reader.clone();
         let search = tokio::task::spawn_blocking(move || self.search(&reader, &up_to));
-        search.await.map_err(|_| Error::Answer("reading the log"))?
+        search.await.map_err(|_| error::unexpected("reading the log"))?
     }
 
     fn search(&self, reader: &LogReader, up_to: &BinlogPosition) -> Result<bool, Error> {

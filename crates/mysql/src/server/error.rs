@@ -301,6 +301,8 @@ impl Error {
     }
 }
 
+plimsoll_node::wrap_errors!(Error);
+
 #[cfg(test)]
 mod tests {
     use super::*;

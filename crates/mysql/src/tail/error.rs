@@ -197,3 +197,5 @@ impl DumpRefusal {
         }
     }
 }
+
+plimsoll_node::wrap_errors!(Error);

@@ -1,6 +1,5 @@
 //! Who may use the HTTP API of agent and coordinator.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 use super::error::Problem;

@@ -13,11 +13,13 @@ use rustls::server::WebPkiClientVerifier;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::Error;
 use super::cross_site::Proof;
+use super::error;
 use super::own_certificate::OwnCertificates;
+use crate::Error;
 use crate::certificate::{self, Expiry};
 use crate::config::{Encryption, HttpAccess, HttpTls, Origin, Secret};
+use crate::explain::Code;
 use crate::rotation::Jobs;
 
 /// What the request's credentials allow.
@@ -62,7 +64,14 @@ impl HttpAuth {
     pub(crate) fn reload(&self, access: &HttpAccess) -> Result<Keys, Error> {
         let keys = Keys::load(access)?;
         let switched = keys.tls.is_some() != self.keys().tls.is_some();
-        if switched { Err(Error::TlsSwitched) } else { Ok(keys) }
+        if switched {
+            Err(Error::fatal(
+                Code::TLS_FILES,
+                "[http] tls was added or removed: that needs a restart",
+            ))
+        } else {
+            Ok(keys)
+        }
     }
 
     /// From now on these. Connections that are there live on, each request is held to the new tokens.
@@ -142,19 +151,19 @@ fn server_config(tls: &HttpTls) -> Result<ServerConfig, Error> {
     let provider = crate::crypto::provider();
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
-        .map_err(Error::Tls)?;
+        .map_err(error::tls)?;
     let builder = match &tls.client_ca {
         None => builder.with_no_client_auth(),
         Some(ca) => {
             let roots = Arc::new(certificate::authorities(ca)?);
             let clients = WebPkiClientVerifier::builder_with_provider(roots, provider)
                 .build()
-                .map_err(Error::ClientAuthority)?;
+                .map_err(error::client_authority)?;
             builder.with_client_cert_verifier(clients)
         }
     };
     let (chain, key) = (certificate::chain(&tls.cert)?, certificate::key(&tls.key)?);
-    let mut config = builder.with_single_cert(chain, key).map_err(Error::Tls)?;
+    let mut config = builder.with_single_cert(chain, key).map_err(error::tls)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(config)
 }
@@ -169,7 +178,9 @@ struct Tokens {
 impl Tokens {
     fn new(tokens: &[Secret]) -> Result<Tokens, Error> {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
-        let key = key.map_err(|_| Error::Random)?;
+        let key = key.map_err(|_| {
+            Error::fatal(Code::SYSTEM, "cannot get random bytes from the operating system")
+        })?;
         let tag = |token: &Secret| hmac::sign(&key, token.reveal().as_bytes());
         let tags = tokens.iter().map(tag).collect();
         Ok(Tokens { key, tags })

@@ -7,9 +7,11 @@ use rustls::pki_types::CertificateDer;
 use serde::Serialize;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
-use super::Error;
+use super::error;
+use crate::Error;
 use crate::cluster_ca::ClusterCa;
 use crate::config::{Config, HttpAccess, Secret};
+use crate::explain::Code;
 use crate::{certificate, text_file};
 
 /// The definitions of many tables are long (`plimsoll verify`); nothing else is.
@@ -136,7 +138,7 @@ impl Client {
         }
         let answer = request.call().map_err(|source| {
             let url = url.clone();
-            Error::Request { url, source: Box::new(source) }
+            error::no_answer(&url, source)
         })?;
         Ok((answer.status().as_u16(), Box::new(answer.into_body().into_reader())))
     }
@@ -186,7 +188,7 @@ fn answer(
     url: &str,
     answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
 ) -> Result<Answer, Error> {
-    let failed = |source| Error::Request { url: url.to_owned(), source: Box::new(source) };
+    let failed = |source| error::no_answer(url, source);
     let mut answer = answer.map_err(failed)?;
     let body = answer.body_mut().with_config().limit(ANSWER_MAX);
     let text = body.read_to_string().map_err(failed)?;
@@ -198,7 +200,7 @@ fn environment_token(given: &Credentials) -> Result<Option<Secret>, Error> {
         return read_token(file).map(Some);
     }
     if let Ok(text) = std::env::var("PLIMSOLL_HTTP_TOKEN") {
-        let token = first_token(&text).ok_or(Error::Token("PLIMSOLL_HTTP_TOKEN".to_owned()))?;
+        let token = first_token(&text).ok_or(error::token("PLIMSOLL_HTTP_TOKEN"))?;
         return Ok(Some(token));
     }
     let file = std::env::var_os("PLIMSOLL_HTTP_TOKEN_FILE");
@@ -207,8 +209,8 @@ fn environment_token(given: &Credentials) -> Result<Option<Secret>, Error> {
 
 fn read_token(file: &Path) -> Result<Secret, Error> {
     let name = file.display();
-    let text = text_file::read(file).map_err(|error| Error::Token(format!("{name} ({error})")))?;
-    first_token(&text).ok_or_else(|| Error::Token(name.to_string()))
+    let text = text_file::read(file).map_err(|error| error::token(format!("{name} ({error})")))?;
+    first_token(&text).ok_or_else(|| error::token(name))
 }
 
 /// The first line that is not blank: the one that is accepted everywhere while tokens are being changed.
@@ -225,13 +227,18 @@ fn tls(given: &Credentials, access: &HttpAccess) -> Result<Option<TlsConfig>, Er
         return Ok(Some(tls_config(trusting(ClusterCa::derive(ca)?.roots()), None)));
     }
     let ca = given.ca.as_ref().or(configured.and_then(|tls| tls.ca.as_ref()));
-    let ca = ca.ok_or(Error::NoAuthority)?;
+    let ca = ca.ok_or(error::no_authority())?;
     let own = match (&given.cert, &given.key) {
         (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
         (None, None) => configured
             .filter(|tls| tls.client_ca.is_some())
             .map(|tls| (tls.cert.as_path(), tls.key.as_path())),
-        _ => return Err(Error::HalfCertificate),
+        _ => {
+            return Err(Error::fatal(
+                Code::HTTP_CREDENTIAL,
+                "--cert and --key must be given together",
+            ));
+        }
     };
     client_tls(Some(ca), own).map(Some)
 }

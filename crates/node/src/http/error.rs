@@ -1,83 +1,54 @@
-//! What keeps an HTTP port or a client from being made, or a request from being answered.
+//! Errors of an HTTP port or client.
 
-use crate::certificate;
+use std::fmt::Display;
+
 use crate::cluster::ErrorClass;
-use crate::cluster_ca;
 use crate::explain::Code;
+use crate::{Error, certificate, cluster_ca, config};
 
-/// An HTTP port or client that cannot be, or an answer that did not come.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A PEM file.
-    #[error(transparent)]
-    File(#[from] certificate::Error),
-    /// Certificate and key, or the authority, are refused by the TLS library.
-    #[error("HTTPS: the certificate, key and CA do not match; check [http] tls")]
-    Tls(#[source] rustls::Error),
-    /// The clients' authority cannot be used.
-    #[error("HTTPS: cannot use the CA in client_ca")]
-    ClientAuthority(#[source] rustls::server::VerifierBuilderError),
-    /// HTTPS was switched on or off in the file of a running process.
-    #[error("[http] tls was added or removed: that needs a restart")]
-    TlsSwitched,
-    /// Randomness for the comparison of tokens.
-    #[error("cannot get random bytes from the operating system")]
-    Random,
-    /// A token for the command line.
-    #[error(
-        "cannot read a token from {0}; it must hold a token of printable ASCII, without spaces"
-    )]
-    Token(String),
-    /// A verb that is to use HTTPS knows no authority.
-    #[error(
+pub fn tls(error: rustls::Error) -> Error {
+    let text = "HTTPS: the certificate, key and CA do not match; check [http] tls";
+    Error::fatal(Code::TLS_FILES, text).because(error)
+}
+
+pub(super) fn client_authority(error: rustls::server::VerifierBuilderError) -> Error {
+    Error::fatal(Code::TLS_FILES, "HTTPS: cannot use the CA in client_ca").because(error)
+}
+
+pub(super) fn token(origin: impl Display) -> Error {
+    let rule = "it must hold a token of printable ASCII, without spaces";
+    Error::fatal(Code::HTTP_CREDENTIAL, format!("cannot read a token from {origin}; {rule}"))
+}
+
+pub(super) fn no_authority() -> Error {
+    Error::fatal(
+        Code::HTTP_CREDENTIAL,
         "no CA is available for HTTPS; pass --ca FILE, make the cluster secret readable, or with [http] tls \
-         set its ca (or client_ca)"
-    )]
-    NoAuthority,
-    /// One of a pair.
-    #[error("--cert and --key must be given together")]
-    HalfCertificate,
-    /// `--config` names a file that cannot be used.
-    #[error(transparent)]
-    Config(#[from] crate::config::Error),
-    /// No answer.
-    #[error("no answer from {url}")]
-    Request {
-        /// What was asked.
-        url: String,
-        /// The library's words.
-        #[source]
-        source: Box<ureq::Error>,
-    },
+         set its ca (or client_ca)",
+    )
+}
+
+pub(super) fn no_answer(url: &str, error: ureq::Error) -> Error {
+    Error::retry(Code::PEER_UNREACHABLE, format!("no answer from {url}")).because(error)
+}
+
+impl From<certificate::Error> for Error {
+    fn from(error: certificate::Error) -> Error {
+        Error::wrap(ErrorClass::Fatal, error.code(), error)
+    }
+}
+
+impl From<config::Error> for Error {
+    fn from(error: config::Error) -> Error {
+        Error::wrap(ErrorClass::Fatal, error.code(), error)
+    }
 }
 
 impl From<cluster_ca::Error> for Error {
     fn from(error: cluster_ca::Error) -> Error {
         match error {
-            cluster_ca::Error::NoSecret => Error::NoAuthority,
-            other => Error::Tls(rustls::Error::General(other.to_string())),
-        }
-    }
-}
-
-impl Error {
-    /// Its page.
-    pub fn code(&self) -> Code {
-        match self {
-            Error::File(error) => error.code(),
-            Error::Tls(_) | Error::ClientAuthority(_) | Error::TlsSwitched => Code::TLS_FILES,
-            Error::Random => Code::SYSTEM,
-            Error::Token(_) | Error::NoAuthority | Error::HalfCertificate => Code::HTTP_CREDENTIAL,
-            Error::Config(error) => error.code(),
-            Error::Request { .. } => Code::PEER_UNREACHABLE,
-        }
-    }
-
-    /// What is configured wrongly does not repair itself; a peer may come back.
-    pub fn class(&self) -> ErrorClass {
-        match self {
-            Error::Request { .. } => ErrorClass::Retry,
-            _ => ErrorClass::Fatal,
+            cluster_ca::Error::NoSecret => no_authority(),
+            other => tls(rustls::Error::General(other.to_string())),
         }
     }
 }

@@ -28,7 +28,7 @@ pub use access::Access;
 pub use access::HttpAuth;
 pub use client::{Answer, Client, Credentials, Stream, client_tls};
 pub use described::refuse_unknown_input;
-pub use error::Error;
+pub use error::tls as tls_error;
 pub use listener::BoundedListener;
 pub use refusal::{Refusal, refuse};
 pub use serve::{Busy, serve};

@@ -11,8 +11,10 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::Error;
 use crate::config::HttpAccess;
 use crate::config::{HttpTls, Secret};
+use crate::explain::Code;
 
 const TOKEN: &str = "a-token-of-the-tests";
 const WITHIN: Duration = Duration::from_secs(10);
@@ -183,7 +185,9 @@ async fn tokens_change_while_connections_live() {
         assert_eq!((allowed(TOKEN).await, allowed(next).await), (old, new), "{tokens_now:?}");
     }
     let authority = Authority::new();
-    assert!(matches!(port.http_auth.reload(&authority.https(None)), Err(Error::TlsSwitched)));
+    assert!(
+        matches!(port.http_auth.reload(&authority.https(None)), Err(error) if error.to_string().contains("needs a restart"))
+    );
 }
 
 #[tokio::test]
@@ -196,7 +200,9 @@ async fn a_client_takes_its_token_from_a_file() {
     assert_eq!(client(&port.at, &[flag, &file]).await.unwrap(), 200);
     assert_eq!(client(&port.at, &[]).await.unwrap(), 401);
     std::fs::write(&file, "\n").unwrap();
-    assert!(matches!(client(&port.at, &[flag, &file]).await, Err(Error::Token(_))));
+    assert!(
+        matches!(client(&port.at, &[flag, &file]).await, Err(error) if error.to_string().contains("cannot read a token"))
+    );
 }
 
 #[tokio::test]
@@ -209,11 +215,18 @@ async fn mutual_tls_wants_a_certificate_of_its_authority() {
     let shown = [ca, &ours.ca(), cert, &own_cert, key, &own_key];
     assert_eq!(client(&port.at, &shown).await.unwrap(), 200);
     let without = client(&port.at, &[ca, &ours.ca()]).await;
-    assert!(matches!(without, Err(Error::Request { .. })), "{without:?}");
+    assert!(
+        matches!(&without, Err(error) if error.code() == Code::PEER_UNREACHABLE),
+        "{without:?}"
+    );
     let foreign = [ca, &ours.ca(), cert, &foreign_cert, key, &foreign_key];
-    assert!(matches!(client(&port.at, &foreign).await, Err(Error::Request { .. })));
+    assert!(
+        matches!(client(&port.at, &foreign).await, Err(error) if error.code() == Code::PEER_UNREACHABLE)
+    );
     let fooled = [ca, &theirs.ca(), cert, &own_cert, key, &own_key];
-    assert!(matches!(client(&port.at, &fooled).await, Err(Error::Request { .. })));
+    assert!(
+        matches!(client(&port.at, &fooled).await, Err(error) if error.code() == Code::PEER_UNREACHABLE)
+    );
     assert!(client(&port.at, &[]).await.is_err(), "plain HTTP");
 }
 
@@ -238,7 +251,9 @@ async fn https_with_a_token_needs_no_certificate_and_takes_a_new_one() {
     if let Some(tls) = &mut broken.tls {
         std::fs::write(&tls.cert, "no certificate").unwrap();
     }
-    assert!(matches!(port.http_auth.reload(&broken), Err(Error::File(_))));
+    assert!(
+        matches!(port.http_auth.reload(&broken), Err(error) if error.is::<crate::certificate::Error>())
+    );
     assert_eq!(client(&port.at, &[ca, &new.ca(), token_file, &token]).await.unwrap(), 200);
 }
 

@@ -2,11 +2,12 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use plimsoll_node::Error;
 use plimsoll_node::config::Keep;
 use tokio::runtime::Handle;
 use wal::{Log, Lsn};
 
-use super::{Archive, Catalog, Error};
+use super::{Archive, Catalog};
 
 /// Puts the archive's records behind those of `log`, archive object by archive object, through `through` at least (`None`:
 /// all that are there); an empty log begins with the archive object that holds `from`. Flushed behind each, of

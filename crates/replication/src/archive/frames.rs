@@ -1,9 +1,11 @@
 //! Records out of the archive, in order, for whoever lacks them.
 
+use plimsoll_node::Error;
 use tokio::sync::mpsc;
 use wal::{Frame, Lsn};
 
-use super::{Archive, Error};
+use super::Archive;
+use super::error;
 
 /// Frames on their way: of one archive object, which they share the memory of, so that the next one is on its
 /// way while they are used.
@@ -23,7 +25,7 @@ impl Archive {
                     // Nobody listens any more if this fails.
                     Err(error) => return drop(frames.send(Err(error)).await),
                 };
-                let wanted = parcel.frames(next).map(|frame| frame.map_err(Error::Log));
+                let wanted = parcel.frames(next).map(|frame| frame.map_err(Error::from));
                 let beyond = |frame: &Result<Frame, Error>| {
                     frame.as_ref().is_ok_and(|frame| frame.header().first_lsn > through)
                 };
@@ -44,9 +46,7 @@ impl Archive {
     fn follows(&self, frame: Frame, chain: &mut Option<u32>) -> Result<Frame, Error> {
         let (before, lsn) = (frame.header().prev_chain, frame.header().first_lsn);
         match chain.replace(frame.header().chain) {
-            Some(chain) if chain != before => {
-                Err(Error::Differs { url: self.url().to_owned(), lsn })
-            }
+            Some(chain) if chain != before => Err(error::diverged(self.url(), lsn)),
             _ => Ok(frame),
         }
     }

@@ -3,9 +3,10 @@
 //! old is read on from where it ends.
 
 use object_store::ObjectStoreExt;
+use plimsoll_node::Error;
 use serde::{Deserialize, Serialize};
 
-use super::{Archive, Catalog, Error, catalog};
+use super::{Archive, Catalog, catalog};
 
 const NAME: &str = "manifest.json";
 const FORMAT: u32 = 1;

@@ -1,9 +1,10 @@
 //! A damaged segment of a log, written anew from the archive (I13).
 
+use plimsoll_node::Error;
 use tokio::task::spawn_blocking;
 use wal::{Damage, RepairedSegment};
 
-use super::{Archive, Error};
+use super::Archive;
 
 impl Archive {
     /// Writes the segment's records anew. What comes back has no name yet.

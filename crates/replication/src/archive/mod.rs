@@ -11,6 +11,9 @@
 //!
 //! Does not: decide what is committed, which member uploads, or what a log may let go (`agent`'s).
 
+use plimsoll_node::Error;
+use plimsoll_node::explain::Code;
+
 mod catalog;
 mod error;
 mod fill;
@@ -33,7 +36,7 @@ use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions};
 use wal::{ArchiveObject, ClusterId, Label, Lsn, MAX_FRAME_RAW, Timestamp};
 
 pub use catalog::Catalog;
-pub use error::Error;
+pub use error::Gap;
 pub use fill::fill;
 pub use next::{Due, due, due_in, proven, reached};
 
@@ -101,19 +104,12 @@ impl Archive {
     fn store_for_writing(&self) -> Result<Arc<dyn ObjectStore>, Error> {
         let store = self.store()?;
         if let ArchivePlace::Folder(root) = &self.config.place {
-            plimsoll_node::private::create_dir(&root.join(self.folder.as_ref())).map_err(
-                |source| {
-                    let (url, what) = (self.config.url.clone(), "create its directory".to_owned());
-                    Error::Storage {
-                        url,
-                        what,
-                        source: Box::new(object_store::Error::Generic {
-                            store: "file",
-                            source: source.into(),
-                        }),
-                    }
-                },
-            )?;
+            plimsoll_node::private::create_dir(&root.join(self.folder.as_ref()))
+                .map_err(|error| object_store::Error::Generic {
+                    store: "file",
+                    source: error.into(),
+                })
+                .map_err(self.failed("create its directory"))?;
         }
         Ok(store)
     }
@@ -125,11 +121,8 @@ impl Archive {
     pub async fn clusters(config: &ArchiveConfig) -> Result<Vec<ClusterId>, Error> {
         let prefix = Path::from(config.prefix.as_str());
         let listed = place::open(config)?.list_with_delimiter(Some(&prefix)).await;
-        let listed = listed.map_err(|source| Error::Storage {
-            url: config.url.clone(),
-            what: "list its clusters".to_owned(),
-            source: Box::new(source),
-        })?;
+        let listed =
+            listed.map_err(|source| error::storage(&config.url, "list its clusters", source))?;
         let folders = listed.common_prefixes.iter();
         Ok(folders.filter_map(|folder| folder.filename()?.parse().ok()).collect())
     }
@@ -155,7 +148,7 @@ impl Archive {
 
     fn failed(&self, what: impl Into<String>) -> impl FnOnce(object_store::Error) -> Error {
         let (url, what) = (self.config.url.clone(), what.into());
-        move |source| Error::Storage { url, what, source: Box::new(source) }
+        move |source| error::storage(&url, &what, source)
     }
 
     /// What is there now. Asks only for what came behind all that is known: archive objects that somebody
@@ -226,7 +219,7 @@ impl Archive {
             let (what, found) = ("object", found.meta.size);
             let fault = wal::Fault::Bounds { what, found };
             let source = wal::Error::Damaged { segment: name.to_owned(), offset: 0, fault };
-            return Err(Error::Damaged { url: self.config.url.clone(), source });
+            return Err(error::corrupt(&self.config.url, source));
         }
         let bytes = found.bytes().await.map_err(failed())?;
         metrics::counter!(names::ARCHIVE_READ).increment(bytes.len() as u64);
@@ -239,7 +232,12 @@ impl Archive {
     /// [`Error::Missing`], [`Error::Damaged`], [`Error::Storage`].
     pub async fn get(&self, label: &Label) -> Result<ArchiveObject, Error> {
         let (url, name) = (self.config.url.clone(), catalog::name(label));
-        let Some(bytes) = self.read(&name).await? else { return Err(Error::Missing { url, name }) };
+        let Some(bytes) = self.read(&name).await? else {
+            return Err(Error::retry(
+                Code::ARCHIVE_GAP,
+                format!("the archive {url} no longer has the object {name}"),
+            ));
+        };
         let cluster = self.cluster;
         let reading = tokio::task::spawn_blocking(move || {
             let parcel = ArchiveObject::read(&name, bytes, cluster)?;
@@ -250,7 +248,7 @@ impl Archive {
             Err(wal::Error::Damaged { segment: name, offset: 0, fault })
         });
         match reading.await {
-            Ok(read) => read.map_err(|source| Error::Damaged { url, source }),
+            Ok(read) => read.map_err(|source| error::corrupt(&url, source)),
             Err(broken) => Err(self.failed("complete a read")(broken.into())),
         }
     }
@@ -264,14 +262,14 @@ impl Archive {
         if let Some(label) = known {
             match self.get(&label).await {
                 // Removed since it was listed.
-                Err(Error::Missing { .. }) => {}
+                Err(error) if error.code() == Code::ARCHIVE_GAP => {}
                 got => return got,
             }
         }
         let catalog = self.look_at_all().await?;
         match catalog.holding(lsn) {
             Some(label) => self.get(label).await,
-            None => Err(Error::Gap { url: self.config.url.clone(), lsn }),
+            None => Err(Gap { url: self.config.url.clone(), lsn }.into()),
         }
     }
 
@@ -281,7 +279,12 @@ impl Archive {
     /// [`Error::NoSuchTime`], and those of [`Archive::holding`].
     pub async fn find(&self, wanted: Timestamp) -> Result<(Lsn, Timestamp), Error> {
         let label = self.look().await?.at(wanted).copied();
-        let none = || Error::NoSuchTime { url: self.config.url.clone(), timestamp: wanted };
+        let none = || {
+            Error::fatal(
+                Code::ARCHIVE_GAP,
+                format!("the archive {} has no record at timestamp {wanted}", self.config.url),
+            )
+        };
         let parcel = self.holding(label.ok_or_else(none)?.first).await?;
         for frame in parcel.frames(parcel.label().first) {
             let frame = frame?;
@@ -324,7 +327,7 @@ impl Archive {
         };
         match self.get(parcel.label()).await {
             Ok(_) => {}
-            Err(Error::Damaged { .. }) if !new => {
+            Err(error) if error.code() == Code::ARCHIVE_DAMAGED && !new => {
                 put(PutMode::Overwrite).await.map_err(failed())?;
                 self.get(parcel.label()).await?;
             }
@@ -346,7 +349,7 @@ impl Archive {
         let mut ending = labels.filter(|label| label.last.lsn == before.last().lsn);
         let differs = |label: &Label| (label.last, label.chain) != (before.last(), before.chain());
         match ending.any(differs) {
-            true => Err(Error::Differs { url: self.config.url.clone(), lsn: before.last().lsn }),
+            true => Err(error::diverged(&self.config.url, before.last().lsn)),
             false => Ok(()),
         }
     }

@@ -1,8 +1,10 @@
 //! What of a log is to be archived, and what of it is. [pure, but for one frame that is read]
 
+use plimsoll_node::Error;
 use wal::{Label, LogReader, Lsn, SegmentInfo};
 
-use super::{Archive, Catalog, Error};
+use super::error;
+use super::{Archive, Catalog};
 
 /// Records that are due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +68,6 @@ pub fn proven(
     match ours {
         None => Ok(None),
         Some(ours) if ours == (label.last, label.chain) => Ok(Some(lsn)),
-        Some(_) => Err(Error::Differs { url: archive.url().to_owned(), lsn }),
+        Some(_) => Err(error::diverged(archive.url(), lsn)),
     }
 }

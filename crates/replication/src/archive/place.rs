@@ -9,11 +9,12 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::{ObjectStore, RetryConfig};
+use plimsoll_node::Error;
 use plimsoll_node::certificate;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{ArchiveConfig, ArchivePlace};
+use plimsoll_node::explain::Code;
 
-use super::Error;
 use super::requests::Requests;
 
 /// Names the authorities that a storage of one's own is trusted by, as its own tools take it.
@@ -26,7 +27,12 @@ fn retry() -> RetryConfig {
 
 /// Opens it, without asking it anything yet.
 pub(super) fn open(config: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, Error> {
-    let refused = |problem: String| Error::Config { url: config.url.clone(), problem };
+    let refused = |problem: String| {
+        Error::retry(
+            Code::ARCHIVE_CONFIG,
+            format!("the archive {} cannot be used: {problem}", config.url),
+        )
+    };
     // The three builders have the same methods, and no trait for them.
     macro_rules! build {
         ($builder:expr) => {{

@@ -98,3 +98,5 @@ impl Error {
         }
     }
 }
+
+plimsoll_node::wrap_errors!(Error);

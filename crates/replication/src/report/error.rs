@@ -58,3 +58,5 @@ impl Error {
         }
     }
 }
+
+plimsoll_node::wrap_errors!(Error);

@@ -3,16 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{Grant, MemberAddress, MemberName, Shipper, causes};
+use plimsoll_node::explain::Code;
 use plimsoll_node::wire::{self, Connection, Identity, Receiver, Sender};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::adopt::{self, Fence};
+use super::error;
 use super::message::{Ask, MemberLog, kind};
-use super::{Error, sender};
+use super::sender;
 
 /// Reaching a member, and its answer: a promise is two fsyncs at most.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -32,11 +35,14 @@ pub(super) async fn connect(
 ) -> Result<Connection, Error> {
     let connection = wire::connect(&member.listen, identity, sender::PEER, CONNECT)
         .await
-        .map_err(|source| Error::Wire { member: member.member.clone(), source })?;
+        .map_err(|source| error::connection(&member.member, source))?;
     let answered = &connection.peer().name;
     if answered != member.member.as_str() {
         let answered = answered.clone();
-        return Err(Error::WrongMember { member: member.member.clone(), answered });
+        return Err(Error::reconnect(
+            Code::MEMBER_NAME,
+            format!("the member at {}'s address identifies itself as {answered:?}", member.member),
+        ));
     }
     Ok(connection)
 }
@@ -51,15 +57,15 @@ pub(super) async fn ask(
     asked: Ask,
 ) -> Result<MemberLog, Error> {
     let name = &member.member;
-    let wire = |source| Error::Wire { member: name.clone(), source };
+    let wire = |source| error::connection(name, source);
     to.send_json(question, &asked).await.map_err(wire)?;
-    let silent = |_| Error::Silent { member: name.clone(), seconds: ANSWER.as_secs() };
+    let silent = |_| error::silent(name, ANSWER.as_secs());
     let message = timeout(ANSWER, from.next()).await.map_err(silent)?.map_err(wire)?;
-    let message = message.ok_or_else(|| Error::Closed { member: name.clone() })?;
+    let message = message.ok_or_else(|| error::closed(name))?;
     if message.kind == kind::REFUSED {
         return Err(sender::refusal(name, &message));
     }
-    let bad = |reason| Error::BadMessage { member: name.clone(), kind: message.kind, reason };
+    let bad = |reason| error::invalid_message(name, message.kind, reason);
     if message.kind != answer {
         return Err(bad(format!("expected {answer}")));
     }
@@ -126,7 +132,7 @@ impl Fencing {
                 // A log that does not count may yet be put right: it is asked again.
                 let last = match &answer {
                     Ok(standing) => adopt::counts(&grant, standing).is_ok(),
-                    Err(error) => matches!(error, Error::Fenced { .. }),
+                    Err(error) => error.is::<error::Fenced>(),
                 };
                 if answers.send((member.member.clone(), answer)).await.is_err() || last {
                     return;
@@ -165,7 +171,7 @@ impl Fencing {
             let Some((member, answer)) = self.answers.recv().await else { continue };
             match answer {
                 Ok(standing) => self.take(standing),
-                Err(error @ Error::Fenced { .. }) => return Err(error),
+                Err(error) if error.is::<error::Fenced>() => return Err(error),
                 Err(error) => {
                     let trouble = causes(&error);
                     if self.troubles.insert(member.clone(), trouble.clone()) != Some(trouble) {

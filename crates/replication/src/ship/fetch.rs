@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{MemberAddress, MemberName, Shipper};
+use plimsoll_node::explain::Code;
 use plimsoll_node::wire::{Identity, Message, Receiver};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use wal::{Beginning, Epoch, Frame, LogPoint, Lsn};
 
+use super::error;
 use super::message::{Fetch, LIMIT, MemberLog, kind};
-use super::{Error, fence, sender};
+use super::{fence, sender};
 use crate::archive::{self, Archive};
 use crate::log::{Append, LogHandle, Refusal, history};
 
@@ -36,7 +39,7 @@ pub async fn adopt(
         return Ok(());
     };
     let Some(member) = from else {
-        return Err(Error::Incomplete { member: chosen.voter.member.clone(), tail, got: own.tail });
+        return Err(error::incomplete(&chosen.voter.member, tail, own.tail));
     };
     let missing = Missing { behind: common, to: tail.lsn, of: None };
     receive(log, shipper, missing, member, archive, identity).await?;
@@ -44,7 +47,7 @@ pub async fn adopt(
     if got == Some(tail) {
         return Ok(());
     }
-    Err(Error::Incomplete { member: member.member.clone(), tail, got })
+    Err(error::incomplete(&member.member, tail, got))
 }
 
 /// Records that this log lacks.
@@ -75,13 +78,11 @@ pub(super) async fn receive(
     identity: &Identity,
 ) -> Result<(), Error> {
     let received = from_member(log, shipper, missing, member, identity).await;
-    match (received, archive) {
-        (Err(Error::Trimmed { member: name, first }), Some(archive)) => {
-            missing.behind = from_archive(log, shipper, missing, archive, (&name, first)).await?;
-            from_member(log, shipper, missing, member, identity).await
-        }
-        (received, _) => received,
-    }
+    let trimmed = received.as_ref().err().and_then(Error::cause::<error::Trimmed>);
+    let Some((trimmed, archive)) = trimmed.zip(archive) else { return received };
+    let start = (&trimmed.member, trimmed.first);
+    missing.behind = from_archive(log, shipper, missing, archive, start).await?;
+    from_member(log, shipper, missing, member, identity).await
 }
 
 async fn from_member(
@@ -92,8 +93,8 @@ async fn from_member(
     identity: &Identity,
 ) -> Result<(), Error> {
     let name = &member.member;
-    let wire = |source| Error::Wire { member: name.clone(), source };
-    let bad = |kind, reason| Error::BadMessage { member: name.clone(), kind, reason };
+    let wire = |source| error::connection(name, source);
+    let bad = |kind, reason| error::invalid_message(name, kind, reason);
     let (mut to, from) = fence::connect(member, identity).await?.split();
     let mut fetching = Fetching::new(from.with_limit(LIMIT), name.clone());
     let mut appending = Appending::new(log, shipper, missing.behind);
@@ -134,7 +135,7 @@ async fn from_archive(
     archive: &Archive,
     (member, first): (&MemberName, Lsn),
 ) -> Result<Option<LogPoint>, Error> {
-    let trimmed = || Error::Trimmed { member: member.clone(), first };
+    let trimmed = || Error::from(error::Trimmed { member: member.clone(), first });
     let from = Lsn::after(missing.behind.map(|point| point.lsn));
     let through = first.previous().ok_or_else(trimmed)?.min(missing.to);
     let mut appending = Appending::new(log, shipper, missing.behind);
@@ -142,11 +143,10 @@ async fn from_archive(
     while let Some(frame) = frames.recv().await {
         match frame {
             Ok(frame) if missing.allows(&frame) => appending.take(frame).await?,
-            Ok(_) | Err(archive::Error::Gap { .. }) => return Err(trimmed()),
-            Err(source) => {
-                let (member, source) = (member.clone(), Box::new(source));
-                return Err(Error::Past { member, first, source });
+            Err(cause) if !cause.is::<archive::Gap>() => {
+                return Err(error::trimmed_and_not_archived(member, first, cause));
             }
+            _ => return Err(trimmed()),
         }
     }
     appending.end().await
@@ -217,7 +217,10 @@ impl Fetching {
             let allowed = self.silence + Duration::from_micros(bytes as u64);
             let Some(left) = allowed.checked_sub(self.waited) else {
                 let (member, seconds) = (self.member.clone(), self.waited.as_secs());
-                return Err(Error::Slow { member, bytes, seconds });
+                return Err(Error::reconnect(
+                    Code::MEMBER_SILENT,
+                    format!("member {member} sent only {bytes} bytes of its log in {seconds} s"),
+                ));
             };
             let began = Instant::now();
             let next = timeout(left.min(self.silence), self.from.next()).await;
@@ -231,24 +234,25 @@ impl Fetching {
                     self.bytes += message.body.len();
                     return Ok(message);
                 }
-                Ok(Ok(None)) => return Err(Error::Closed { member: member() }),
-                Ok(Err(source)) => return Err(Error::Wire { member: member(), source }),
+                Ok(Ok(None)) => return Err(error::closed(&member())),
+                Ok(Err(source)) => return Err(error::connection(&member(), source)),
                 // Something came, or its time was over earlier than a silence's.
                 Err(_) if self.from.received() > arriving || left < self.silence => {}
                 Err(_) => {
                     let seconds = began.elapsed().as_secs();
-                    return Err(Error::Silent { member: member(), seconds });
+                    return Err(error::silent(&member(), seconds));
                 }
             }
         }
     }
 
     fn refused(&self, message: &Message) -> Error {
-        match sender::refusal(&self.member, message) {
-            Error::Log(crate::log::Error::Refused(Refusal::Removed { first })) => {
-                Error::Trimmed { member: self.member.clone(), first }
+        let refusal = sender::refusal(&self.member, message);
+        match refusal.cause() {
+            Some(&crate::log::Error::Refused(Refusal::Removed { first })) => {
+                error::Trimmed { member: self.member.clone(), first }.into()
             }
-            other => other,
+            _ => refusal,
         }
     }
 }
@@ -291,7 +295,9 @@ mod tests {
     async fn a_member_that_sends_a_byte_now_and_then_is_lost() {
         let mut fetching = fed(1);
         let lost = timeout(20 * SHORT, fetching.next()).await.expect("within its deadline");
-        assert!(matches!(lost, Err(Error::Slow { bytes, .. }) if bytes < 100), "{lost:?}");
+        let text = lost.unwrap_err().to_string();
+        let bytes = text.split_once("sent only ").and_then(|(_, rest)| rest.split(' ').next());
+        assert!(bytes.unwrap().parse::<u64>().unwrap() < 100, "{text}");
     }
 
     #[tokio::test]
@@ -299,6 +305,6 @@ mod tests {
         let mut fetching = fed(2 << 20);
         fetching.next().await.unwrap();
         let lost = timeout(20 * SHORT, fetching.next()).await.expect("within its deadline");
-        assert!(matches!(lost, Err(Error::Silent { .. })), "{lost:?}");
+        assert!(lost.unwrap_err().to_string().contains("has not answered"));
     }
 }

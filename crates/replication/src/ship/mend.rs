@@ -1,13 +1,15 @@
 //! A damaged segment of this member's log, written anew from another member's (I13).
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{MemberAddress, MemberName};
 use plimsoll_node::wire::{Connection, Identity};
 use tokio::task::spawn_blocking;
 use wal::{Damage, Frame, RepairedSegment};
 
+use super::error;
+use super::fence;
 use super::fetch::Fetching;
 use super::message::{Fetch, LIMIT, kind};
-use super::{Error, fence};
 use crate::log;
 
 /// Asks `member` for the records of a damaged segment. What comes back has no name yet.
@@ -31,13 +33,13 @@ pub async fn receive(
     name: &MemberName,
     damage: Damage,
 ) -> Result<RepairedSegment, Error> {
-    let not_mended = |source| Error::NotMended { member: name.clone(), source };
+    let not_mended = |source| error::not_repaired(name, source);
     let (mut to, from) = connection.split();
     let mut fetching = Fetching::new(from.with_limit(LIMIT), name.clone());
     let (first, last) = damage.records();
     let wanted = Fetch { from: first, to: last, begin: false };
     let sent = to.send_json(kind::FETCH, &wanted).await;
-    sent.map_err(|source| Error::Wire { member: name.clone(), source })?;
+    sent.map_err(|source| error::connection(name, source))?;
     let mut repair = damage.begin().map_err(not_mended)?;
     loop {
         let message = fetching.next().await?;
@@ -49,7 +51,7 @@ pub async fn receive(
             kind::FETCHED => break,
             other => {
                 let reason = "expected frames".to_owned();
-                return Err(Error::BadMessage { member: name.clone(), kind: other, reason });
+                return Err(error::invalid_message(name, other, reason));
             }
         }
     }

@@ -31,6 +31,5 @@ mod window;
 #[cfg(test)]
 mod tests;
 
-pub use error::Error;
 pub use own::{OwnLog, OwnLogChange};
 pub use window::Window;

@@ -13,6 +13,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, MemberAddress, causes};
 use tokio::sync::{mpsc, watch};
@@ -20,7 +21,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use wal::{Frame, LogPoint, Lsn};
 
-use super::Error;
 use super::fetch::{self, Missing};
 use super::sender::SenderContext;
 use crate::log::{self, Append, Progress, Refusal};
@@ -85,7 +85,7 @@ impl OwnLog {
         }
         let append = append(&self.context, before, vec![frame], &self.refusals);
         match timeout(HANGS, self.context.log.append(append)).await {
-            Ok(taken) => taken.map(|()| OwnLogChange::Same).map_err(Error::Log),
+            Ok(taken) => taken.map(|()| OwnLogChange::Same).map_err(Error::from),
             Err(_) => Ok(self.put_aside(hangs())),
         }
     }
@@ -184,7 +184,7 @@ async fn catch_up(context: SenderContext, others: Arc<[MemberAddress]>) -> Resul
             Ok(true) => return Ok(()),
             Ok(false) => pause.reset(),
             Err(error) if error.class() == ErrorClass::Fenced => return Err(error),
-            Err(Error::Log(log::Error::Stopped)) => return Err(log::Error::Stopped.into()),
+            Err(error) if let Some(log::Error::Stopped) = error.cause() => return Err(error),
             Err(error) => {
                 tracing::debug!(
                     error = causes(&error),

@@ -1,12 +1,13 @@
 //! What a member lacks and this log has no more, out of the archive.
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::MemberName;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use wal::{Frame, LogReader, Lsn};
 
-use super::Error;
-use crate::archive::{self, Archive, proven};
+use super::error;
+use crate::archive::{Archive, proven};
 use crate::log;
 
 /// Can the archive give a member what it needs, up to `first`, with which the log of `reader` begins?
@@ -16,11 +17,8 @@ pub async fn goes_back(
     member: &MemberName,
     (needed, first): (Lsn, Lsn),
 ) -> Result<(), Error> {
-    let removed = || Error::Removed { member: member.clone(), needed, first };
-    let lacks = |source| {
-        let source = Box::new(source);
-        Error::Archive { member: member.clone(), needed, source }
-    };
+    let removed = || error::removed(member, needed, first);
+    let lacks = |source| error::only_archived(member, needed, source);
     let archive = archive.ok_or_else(removed)?.clone();
     let catalog = archive.look().await.map_err(lacks)?;
     if catalog.begins(first) > needed {
@@ -38,8 +36,8 @@ pub async fn goes_back(
 /// hearing and telling meanwhile.
 #[derive(Debug, Default)]
 pub struct Past {
-    coming: Option<mpsc::Receiver<Result<Frame, archive::Error>>>,
-    here: Option<Result<Frame, archive::Error>>,
+    coming: Option<mpsc::Receiver<Result<Frame, Error>>>,
+    here: Option<Result<Frame, Error>>,
 }
 
 impl Past {
@@ -72,9 +70,6 @@ impl Past {
             self.coming = first.previous().map(|through| archive.frames(needed, through));
         }
         let here = self.here.take().or_else(|| self.coming.as_mut()?.try_recv().ok());
-        here.transpose().map_err(|source| {
-            let source = Box::new(source);
-            Error::Archive { member: member.clone(), needed, source }
-        })
+        here.transpose().map_err(|source| error::only_archived(member, needed, source))
     }
 }

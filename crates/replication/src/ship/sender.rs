@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::blocking::blocking;
 use plimsoll_node::cluster::{
@@ -18,9 +19,10 @@ use tokio_util::sync::CancellationToken;
 use wal::{Frame, LogPoint, Lsn};
 
 use super::commit_delay::{self, CommitDelay};
+use super::error;
 use super::message::{self, AppendHead, Ask, MESSAGE_BYTES, MemberLog, Report, kind};
 use super::past::{self, Past};
-use super::{Error, Window, adopt};
+use super::{Window, adopt};
 use crate::archive::Archive;
 use crate::log::{self, LogHandle, Refusal, history};
 use crate::quorum::Reported;
@@ -131,15 +133,14 @@ pub async fn keep(
         let Err(error) = ended;
         let member = member.member.clone();
         tracing::debug!(peer = %member, error = %causes(&error), "sender paused");
-        let event = match error {
-            Error::Fenced { promised, .. } => PeerEvent::Fenced { member, promised },
-            error @ Error::Read(wal::Error::Damaged { .. }) => {
-                PeerEvent::Damaged { member, trouble: causes(&error) }
-            }
-            error @ (Error::Read(_) | Error::Log(_)) if error.class() == ErrorClass::Fatal => {
-                PeerEvent::Broken(error)
-            }
-            error => PeerEvent::State { member, trouble: Some(causes(&error)) },
+        let event = if let Some(&error::Fenced { promised, .. }) = error.cause() {
+            PeerEvent::Fenced { member, promised }
+        } else if let Some(wal::Error::Damaged { .. }) = error.cause() {
+            PeerEvent::Damaged { member, trouble: causes(&error) }
+        } else if error.class() == ErrorClass::Fatal {
+            PeerEvent::Broken(error)
+        } else {
+            PeerEvent::State { member, trouble: Some(causes(&error)) }
         };
         if context.events.send(event).await.is_err() {
             return;
@@ -177,7 +178,7 @@ struct Sender<'a> {
 
 impl Sender<'_> {
     fn wire(&self, source: wire::Error) -> Error {
-        Error::Wire { member: self.member.member.clone(), source }
+        error::connection(&self.member.member, source)
     }
 
     async fn session(&mut self, pause: &mut Backoff) -> Result<Never, Error> {
@@ -469,15 +470,15 @@ impl Sender<'_> {
     }
 
     fn bad(&self, kind: u8, reason: String) -> Error {
-        Error::BadMessage { member: self.member.member.clone(), kind, reason }
+        error::invalid_message(&self.member.member, kind, reason)
     }
 
     fn closed(&self) -> Error {
-        Error::Closed { member: self.member.member.clone() }
+        error::closed(&self.member.member)
     }
 
     fn silent(&self) -> Error {
-        Error::Silent { member: self.member.member.clone(), seconds: SILENCE.as_secs() }
+        error::silent(&self.member.member, SILENCE.as_secs())
     }
 }
 
@@ -485,11 +486,9 @@ impl Sender<'_> {
 pub(super) fn refusal(member: &MemberName, message: &Message) -> Error {
     let member = member.clone();
     match serde_json::from_slice::<Refusal>(&message.body) {
-        Ok(Refusal::Fenced { promised }) => Error::Fenced { member, promised },
-        Ok(refusal) => Error::Log(crate::log::Error::Refused(refusal)),
-        Err(error) => {
-            Error::BadMessage { member, kind: message::kind::REFUSED, reason: error.to_string() }
-        }
+        Ok(Refusal::Fenced { promised }) => error::Fenced { member, promised }.into(),
+        Ok(refusal) => Error::from(crate::log::Error::Refused(refusal)),
+        Err(error) => error::invalid_message(&member, message::kind::REFUSED, error),
     }
 }
 

@@ -1,12 +1,13 @@
 //! A member's side of one connection.
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{MemberName, Shipper, Voter};
 use plimsoll_node::poll;
 use plimsoll_node::wire::{self, Connection, Message};
 use tokio::sync::{mpsc, watch};
 use wal::{Beginning, Lsn, Timestamp};
 
-use super::Error;
+use super::error;
 use super::message::{self, Ask, Fetch, MemberLog, Report, kind};
 use super::sender::{KEEP_ALIVE, patience};
 use crate::log::{Append, LogHandle, Progress, Refusal};
@@ -104,11 +105,11 @@ struct Serving {
 
 impl Serving {
     fn wire(&self, source: wire::Error) -> Error {
-        Error::Wire { member: self.peer.clone(), source }
+        error::connection(&self.peer, source)
     }
 
-    fn bad(&self, kind: u8, reason: impl ToString) -> Error {
-        Error::BadMessage { member: self.peer.clone(), kind, reason: reason.to_string() }
+    fn bad(&self, kind: u8, reason: impl std::fmt::Display) -> Error {
+        error::invalid_message(&self.peer, kind, reason)
     }
 
     async fn handle(&mut self, message: Message) -> Result<(), Error> {
@@ -184,7 +185,7 @@ impl Serving {
     async fn fetch(&mut self, fetch: Fetch) -> Result<(), Error> {
         match self.give(fetch).await {
             // Also where they went while they were read.
-            Err(Error::Read(wal::Error::Gone { first })) => {
+            Err(error) if let Some(&wal::Error::Gone { first }) = error.cause() => {
                 self.refuse(Refusal::Removed { first }).await
             }
             given => given,

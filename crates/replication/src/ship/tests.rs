@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{
     AckWhen, Grant, MemberAddress, MemberName, QuorumConfig, QuorumPolicy, Shipper, Voter,
 };
@@ -16,7 +17,7 @@ use wal::{LogPoint, Lsn};
 use super::fence::Fencing;
 use super::message::MemberLog;
 use super::sender::{self, PeerEvent, SenderContext};
-use super::{Error, Window, fetch, serve};
+use super::{Window, fetch, serve};
 use crate::archive::{Archive, LEVEL, PARCEL_RAW};
 use crate::log::fixtures::{End, frame, origin, shipper, start};
 use crate::log::{Append, LogHandle};
@@ -292,7 +293,7 @@ async fn what_the_chosen_log_has_no_more_comes_from_the_archive() {
     };
     for archive in [None, Some(&archive)] {
         let lost = adopt(archive).await;
-        assert!(matches!(lost, Err(Error::Trimmed { .. })), "{lost:?}");
+        assert!(lost.as_ref().is_err_and(Error::is::<super::error::Trimmed>), "{lost:?}");
     }
     archive.put(&parcel).await.unwrap();
     adopt(Some(&archive)).await.unwrap();

@@ -8,48 +8,14 @@
 //!
 //! Does not take timestamps, write or send.
 
-use plimsoll_node::cluster::ErrorClass;
-use plimsoll_node::explain::{Code, of_log};
+use plimsoll_node::Error;
+use plimsoll_node::explain::Code;
 use wal::{
     BinlogPosition, Body, Codec, Epoch, FRAME_TARGET_RAW, Frame, FrameBuilder, LogPoint, Lsn,
     Timestamp,
 };
 
 use crate::ack::Shipped;
-
-/// What can go wrong while stamping.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A record that no frame can hold.
-    #[error("cannot encode a record into a frame")]
-    Frame(#[from] wal::Error),
-    /// The timestamp service gave a time that is not after the last one (I10): nothing is logged.
-    #[error(
-        "the timestamp service returned {got} after {last}: a timestamp server was seeded too low \
-         or lost its state; see `plimsoll timestamp`"
-    )]
-    Backwards {
-        /// The log's last timestamp.
-        last: Timestamp,
-        /// What came.
-        got: Timestamp,
-    },
-}
-
-impl Error {
-    /// What the supervisor does.
-    pub fn class(&self) -> ErrorClass {
-        ErrorClass::Fatal
-    }
-
-    /// Its page.
-    pub fn code(&self) -> Code {
-        match self {
-            Error::Frame(error) => of_log(error),
-            Error::Backwards { .. } => Code::TIME_BACKWARDS,
-        }
-    }
-}
 
 /// A sealed frame, and what the acknowledger has to know of it.
 #[derive(Debug, Clone)]
@@ -105,7 +71,11 @@ impl Stamper {
         let mut frames = Vec::new();
         for (body, timestamp) in bodies.into_iter().zip(timestamps) {
             if let Some(last) = self.last.filter(|&last| last >= timestamp) {
-                return Err(Error::Backwards { last, got: timestamp });
+                let text = format!(
+                    "the timestamp service returned {timestamp} after {last}: a timestamp server was seeded too low \
+                     or lost its state; see `plimsoll timestamp`"
+                );
+                return Err(Error::fatal(Code::TIME_BACKWARDS, text));
             }
             self.last = Some(timestamp);
             let (body, alone) = complete(body, timestamp);
@@ -242,6 +212,6 @@ mod tests {
     #[test]
     fn a_timestamp_that_does_not_grow_is_refused() {
         let refused = stamper().stamp(vec![transaction(500, 10)], stamps(9..10));
-        assert!(matches!(refused, Err(Error::Backwards { .. })));
+        assert!(matches!(&refused, Err(error) if error.code() == Code::TIME_BACKWARDS));
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::Code;
 use plimsoll_node::wire::{Identity, PeerRole};
@@ -12,9 +13,10 @@ use tokio::time::Instant;
 use wal::Timestamp;
 
 use super::clock::Reading;
+use super::error;
 use super::link::QUEUE;
 use super::panel::Panel;
-use super::{Error, RUN_COUNT_MAX, Roster, RunOfTimestamps, Server};
+use super::{RUN_COUNT_MAX, Roster, RunOfTimestamps, Server};
 
 /// Takes at once; more wait. Below a link's queue, so that no request is ever turned away.
 const TAKES_MAX: usize = 64;
@@ -72,7 +74,12 @@ impl TimestampClient {
     /// person.
     pub async fn take(&self, count: u32) -> Result<RunOfTimestamps, Error> {
         if count == 0 || count > RUN_COUNT_MAX {
-            return Err(Error::RunCount(count));
+            return Err(Error::fatal(
+                Code::DEFECT,
+                format!(
+                    "{count} timestamps were requested; the count must be 1 to {RUN_COUNT_MAX}"
+                ),
+            ));
         }
         self.take_above(None, count).await
     }
@@ -102,7 +109,7 @@ impl TimestampClient {
         let taken = tokio::time::timeout_at(deadline, taking).await;
         let (run, floor) = taken.map_err(|_| self.unavailable())?;
         if Some(run.first()) <= floor {
-            return Err(Error::Backwards);
+            return Err(error::Backwards.into());
         }
         let mut last = self.last();
         *last = (*last).max(Some(run.last()));
@@ -131,10 +138,15 @@ impl TimestampClient {
     fn unavailable(&self) -> Error {
         let waited = self.deadline;
         match &*self.panel.borrow() {
-            None => Error::NoServers { waited },
+            None => Error::retry(
+                Code::NO_TIMESTAMP,
+                format!(
+                    "no timestamp in {waited:?}: the coordinator has not yet sent the list of timestamp servers"
+                ),
+            ),
             Some(panel) => {
                 let (needed, servers, silent) = panel.silent();
-                Error::Unavailable { waited, needed, servers, silent }
+                error::Unavailable { waited, needed, servers, silent }.into()
             }
         }
     }

@@ -1,163 +1,88 @@
-//! Why there is no timestamp, or no timestamp server.
+//! Errors of timestamp servers and their clients.
 
 use std::fmt;
-use std::io;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{ErrorClass, MemberName, causes};
 use plimsoll_node::explain::Code;
-use plimsoll_node::wire;
 
-use super::RUN_COUNT_MAX;
 use super::message::Refusal;
 
-/// What can go wrong with timestamps.
+/// Too few servers answered in time.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A run of no or too many timestamps was asked for.
-    #[error("{0} timestamps were requested; the count must be 1 to {RUN_COUNT_MAX}")]
-    RunCount(u32),
-    /// Too few servers answered in time.
-    #[error(
-        "no timestamp in {waited:?}: {needed} of {servers} timestamp servers must answer{}",
-        Listed(silent)
-    )]
-    Unavailable {
-        /// What was waited.
-        waited: Duration,
-        /// M.
-        needed: usize,
-        /// N.
-        servers: usize,
-        /// Those that do not answer, and why.
-        silent: Vec<SilentServer>,
-    },
-    /// Nobody has said yet who the servers are.
-    #[error(
-        "no timestamp in {waited:?}: the coordinator has not yet sent the list of timestamp servers"
-    )]
-    NoServers {
-        /// What was waited.
-        waited: Duration,
-    },
-    /// A server's run does not follow what was returned before (I10): some server lost its state.
-    #[error(
-        "the timestamp service went back before a timestamp that it had issued: a timestamp \
-         server was started with an older copy of its state. Stop its agent and remove \
-         timestamp.state there"
-    )]
-    Backwards,
-    /// The connection to a server.
-    #[error(transparent)]
-    Wire(#[from] wire::Error),
-    /// The other side speaks, but not this protocol.
-    #[error("timestamp protocol violation by {0}")]
-    Protocol(String),
-    /// A server did not answer, but its connection stands.
-    #[error("no answer in {0:?}")]
-    Silent(Duration),
-    /// A server said no.
-    #[error(transparent)]
-    Refused(#[from] Refusal),
-    /// Another life of a server's state than the one that was counted in.
-    #[error(
-        "its timestamp server has lost its state; run `plimsoll timestamp replace` for its member"
-    )]
-    LostState,
-    /// One of the two has not heard yet who the servers are now.
-    #[error(
-        "it does not serve this client's timestamp server configuration {client} (its newest is {server}); a change \
-         is in progress, or one of them has not yet received the coordinator's update"
-    )]
-    OtherConfiguration {
-        /// The newest that the server knows of.
-        server: u64,
-        /// The newest that the client knows of.
-        client: u64,
-    },
-    /// The system gives no thread.
-    #[error("cannot start the timestamp server's thread")]
-    Thread {
-        /// What the system said.
-        #[source]
-        source: io::Error,
-    },
-    /// The state's folder or file cannot be worked with. Nothing of it is lost.
-    #[error("{}: cannot {action}", path.display())]
-    State {
-        /// File or folder.
-        path: PathBuf,
-        /// What was tried.
-        action: &'static str,
-        /// What the system said.
-        #[source]
-        source: io::Error,
-    },
-    /// A write was not confirmed by the disk. Whether it is there, only a restart can tell.
-    #[error("{}: the disk did not confirm a write; the timestamp server is stopping", path.display())]
-    Sync {
-        /// File or folder.
-        path: PathBuf,
-        /// What the system said.
-        #[source]
-        source: io::Error,
-    },
-    /// Not what was written.
-    #[error(
-        "{}: {what}. Remove the file, start the agent, and run `plimsoll timestamp replace` for this \
-         member", path.display()
-    )]
-    StateDamaged {
-        /// The file.
-        path: PathBuf,
-        /// How it shows.
-        what: &'static str,
-    },
+#[error(
+    "no timestamp in {waited:?}: {needed} of {servers} timestamp servers must answer{}",
+    Listed(silent)
+)]
+pub struct Unavailable {
+    pub waited: Duration,
+    pub needed: usize,
+    pub servers: usize,
+    pub silent: Vec<SilentServer>,
 }
 
-impl Error {
-    /// What to do about it.
-    pub fn class(&self) -> ErrorClass {
-        match self {
-            Error::Unavailable { .. }
-            | Error::NoServers { .. }
-            | Error::Refused(_)
-            | Error::State { .. } => ErrorClass::Retry,
-            Error::Silent(_)
-            | Error::Protocol(_)
-            | Error::LostState
-            | Error::OtherConfiguration { .. } => ErrorClass::Reconnect,
-            Error::Wire(error) => error.class(),
-            Error::RunCount(_)
-            | Error::Backwards
-            | Error::Sync { .. }
-            | Error::StateDamaged { .. }
-            | Error::Thread { .. } => ErrorClass::Fatal,
-        }
+impl From<Unavailable> for Error {
+    fn from(unavailable: Unavailable) -> Error {
+        Error::wrap(ErrorClass::Retry, Code::NO_TIMESTAMP, unavailable)
     }
+}
 
-    /// Its page.
-    pub fn code(&self) -> Code {
-        match self {
-            Error::RunCount(_) => Code::DEFECT,
-            Error::Unavailable { .. } | Error::NoServers { .. } | Error::Silent(_) => {
-                Code::NO_TIMESTAMP
-            }
-            Error::Backwards => Code::TIME_BACKWARDS,
-            Error::Wire(error) => error.code(),
-            Error::Refused(Refusal::NotDurable) => Code::TIMESTAMP_DISK,
-            Error::Refused(Refusal::OtherConfiguration)
-            | Error::OtherConfiguration { .. }
-            | Error::LostState => Code::TIMESTAMP_NOT_COUNTED,
-            Error::Protocol(_) | Error::Refused(_) => Code::TIMESTAMP_PROTOCOL,
-            Error::State { .. } => Code::TIMESTAMP_DISK,
-            Error::Sync { .. } => Code::TIMESTAMP_SYNC,
-            Error::StateDamaged { .. } => Code::TIMESTAMP_STATE,
-            Error::Thread { .. } => Code::SYSTEM,
-        }
+/// A violation of I10.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the timestamp service went back before a timestamp that it had issued: a timestamp \
+     server was started with an older copy of its state. Stop its agent and remove \
+     timestamp.state there"
+)]
+pub struct Backwards;
+
+impl From<Backwards> for Error {
+    fn from(backwards: Backwards) -> Error {
+        Error::wrap(ErrorClass::Fatal, Code::TIME_BACKWARDS, backwards)
     }
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Error {
+        let code = match refusal {
+            Refusal::NotDurable => Code::TIMESTAMP_DISK,
+            Refusal::OtherConfiguration => Code::TIMESTAMP_NOT_COUNTED,
+            _ => Code::TIMESTAMP_PROTOCOL,
+        };
+        Error::wrap(ErrorClass::Retry, code, refusal)
+    }
+}
+
+pub(super) fn protocol(peer: &str) -> Error {
+    Error::reconnect(Code::TIMESTAMP_PROTOCOL, format!("timestamp protocol violation by {peer}"))
+}
+
+pub(super) fn silent(waited: Duration) -> Error {
+    Error::reconnect(Code::NO_TIMESTAMP, format!("no answer in {waited:?}"))
+}
+
+pub(super) fn lost_state() -> Error {
+    let text =
+        "its timestamp server has lost its state; run `plimsoll timestamp replace` for its member";
+    Error::reconnect(Code::TIMESTAMP_NOT_COUNTED, text)
+}
+
+/// The arguments are the newest configurations that the two know.
+pub(super) fn other_configuration(server: u64, client: u64) -> Error {
+    let text = format!(
+        "it does not serve this client's timestamp server configuration {client} (its newest is {server}); a change \
+         is in progress, or one of them has not yet received the coordinator's update"
+    );
+    Error::reconnect(Code::TIMESTAMP_NOT_COUNTED, text)
+}
+
+pub(super) fn corrupt_state(path: &Path, problem: &str) -> Error {
+    let fix =
+        "Remove the file, start the agent, and run `plimsoll timestamp replace` for this member";
+    Error::fatal(Code::TIMESTAMP_STATE, format!("{}: {problem}. {fix}", path.display()))
 }
 
 /// A timestamp server that does not answer.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{MemberName, causes};
 use plimsoll_node::wire::{self, Identity, Message, PeerRole, Receiver, Sender};
@@ -14,9 +15,10 @@ use wal::Timestamp;
 
 use super::client_core::Ask;
 use super::clock::Reading;
+use super::error;
 use super::message::{Answer, BYTES_MAX, Refusal, TICK, Tick, Welcome};
 use super::panel::Taking;
-use super::{Error, Place, Server, SilentServer};
+use super::{Place, Server, SilentServer};
 
 /// Requests that wait for this link. Each session has at most one at a time, and sessions are bounded
 /// to fewer; a full queue counts as no answer.
@@ -155,7 +157,7 @@ impl Link {
         let mut sender = sender.with_deadline(SEND_DEADLINE);
         let mut receiver = receiver.with_limit(BYTES_MAX);
         let welcome = tokio::time::timeout(ANSWER_DEADLINE, receiver.next()).await;
-        let welcome = welcome.map_err(|_| Error::Silent(ANSWER_DEADLINE))??;
+        let welcome = welcome.map_err(|_| error::silent(ANSWER_DEADLINE))??;
         let Message { kind, body } = welcome.ok_or_else(|| self.closed())?;
         self.met(Welcome::decode(kind, &body).ok_or_else(|| self.protocol())?)?;
         self.serve(&mut sender, &mut receiver).await
@@ -170,7 +172,7 @@ impl Link {
             self.status.note_clock(Some(own.wall_clock()), asked);
             let issuing = own.issue(self.number, Tick { request: 0, above, count });
             let issued = tokio::time::timeout(ANSWER_DEADLINE, issuing).await;
-            match issued.map_err(|_| Error::Silent(ANSWER_DEADLINE))? {
+            match issued.map_err(|_| error::silent(ANSWER_DEADLINE))? {
                 Ok(last) => request.answered(last),
                 Err(refusal) => self.refused(refusal)?,
             }
@@ -194,10 +196,10 @@ impl Link {
     /// One life of one server, in one configuration: what is known of it rests on that.
     fn check(&self, Welcome { configuration, id, instance }: Welcome) -> Result<(), Error> {
         if instance != self.place.instance {
-            return Err(Error::LostState);
+            return Err(error::lost_state());
         }
         if configuration != self.number || id != Some(self.place.id) {
-            return Err(Error::OtherConfiguration { server: configuration, client: self.number });
+            return Err(error::other_configuration(configuration, self.number));
         }
         Ok(())
     }
@@ -228,7 +230,7 @@ impl Link {
     }
 
     fn protocol(&self) -> Error {
-        Error::Protocol(self.place.address.clone())
+        error::protocol(&self.place.address)
     }
 
     /// Answers come in the order of the requests.
@@ -284,7 +286,7 @@ impl Pending {
     fn look(&mut self) -> Result<(), Error> {
         let oldest = self.requests.front().map(|(_, sent, _)| *sent + ANSWER_DEADLINE);
         match oldest {
-            Some(late) if late <= Instant::now() => return Err(Error::Silent(ANSWER_DEADLINE)),
+            Some(late) if late <= Instant::now() => return Err(error::silent(ANSWER_DEADLINE)),
             Some(late) => self.look.as_mut().reset(late),
             None => self.looking = false,
         }

@@ -38,7 +38,7 @@ pub use client::TimestampClient;
 pub use configuration::{
     Change, Configuration, Place, Replaced, Roster, Seat, Succession, TimestampState,
 };
-pub use error::{Error, SilentServer};
+pub use error::{Backwards, SilentServer, Unavailable};
 pub use message::Refusal;
 pub use reservation::Reservation;
 pub use run::RunOfTimestamps;

@@ -7,6 +7,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::poll;
 use tokio::sync::Notify;
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 use wal::{Epoch, Timestamp};
 
 use super::clock::Clock;
-use super::{Error, Server, TimestampClient};
+use super::{Server, TimestampClient};
 
 /// A source that is cut off from the timestamp servers stops after this, even if it keeps a commit quorum.
 const LIFETIME: Duration = Duration::from_secs(2);

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::blocking::blocking;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::explain::Code;
@@ -15,10 +16,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 use wal::{Disk, Incarnation, Timestamp};
 
+use super::error;
 use super::message::{Answer, BYTES_MAX, Refusal, Tick, WELCOME, Welcome};
 use super::server_core::{NotIssued, ServerCore};
 use super::state::State;
-use super::{Error, Succession, TimestampState};
+use super::{Succession, TimestampState};
 
 /// Clients at once. A cluster has a few dozen; each costs a task and some kilobytes.
 const CLIENTS_MAX: usize = 512;
@@ -84,7 +86,9 @@ impl Server {
         folder: &Path,
         stop: CancellationToken,
     ) -> Result<(Server, oneshot::Receiver<Result<(), Error>>), Error> {
-        let thread = |source| Error::Thread { source };
+        let thread = |source| {
+            Error::fatal(Code::SYSTEM, "cannot start the timestamp server's thread").because(source)
+        };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(thread)?;
         let offset = test_clock_offset(folder);
@@ -244,8 +248,8 @@ impl Shared {
         let welcome = self.welcome();
         sender.send(WELCOME, &[&welcome.encode()]).await?;
         while let Some(message) = receiver.next().await? {
-            let tick = Tick::decode(message.kind, &message.body)
-                .ok_or_else(|| Error::Protocol(peer.clone()))?;
+            let tick =
+                Tick::decode(message.kind, &message.body).ok_or_else(|| error::protocol(&peer))?;
             let result = self.issue(welcome.configuration, tick).await;
             let clock = result.is_ok().then(&*self.clock.0);
             let (kind, body, len) = Answer { request: tick.request, result, clock }.encode();

@@ -4,12 +4,13 @@
 //! u8, that id u8, zero (6), limit u64, CRC32 of all before it (4). 52 bytes. Written beside, fsynced,
 //! renamed, the folder fsynced.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
+use plimsoll_node::Error;
+use plimsoll_node::explain::Code;
 use wal::{Disk, Incarnation};
 
-use super::Error;
+use super::error;
 use super::server_core::Kept;
 
 const MAGIC: [u8; 8] = *b"PLMTIME2";
@@ -31,7 +32,7 @@ impl State {
         let (disk, path) = (disk.clone(), folder.join(FILE));
         let unread = |error| failed(&path, "read", error);
         if let Some(bytes) = disk.read(&path).map_err(unread)? {
-            let damaged = |what| Error::StateDamaged { path: path.clone(), what };
+            let damaged = |what| error::corrupt_state(&path, what);
             let (instance, kept) = decode(&bytes).map_err(damaged)?;
             return Ok((State { disk, path, instance }, kept));
         }
@@ -45,8 +46,7 @@ impl State {
         self.instance
     }
 
-    /// Makes `kept` durable. After an error the old or the new one is on disk; only [`Error::State`]
-    /// may be tried again.
+    /// Makes `kept` durable. After an error the old or the new one is on disk; a fatal error must not be retried.
     pub fn save(&self, kept: Kept) -> Result<(), Error> {
         let saved = self.disk.replace(&self.path, &encode(self.instance, kept));
         saved.map_err(|error| failed(&self.path, "write", error))
@@ -54,10 +54,18 @@ impl State {
 }
 
 fn failed(path: &Path, action: &'static str, error: wal::Error) -> Error {
-    let path = path.to_owned();
+    let path = path.display();
     match error {
-        wal::Error::Sync { source, .. } => Error::Sync { path, source },
-        other => Error::State { path, action, source: io::Error::other(other) },
+        // Only a restart can tell whether the write is there.
+        wal::Error::Sync { source, .. } => {
+            let text = format!(
+                "{path}: the disk did not confirm a write; the timestamp server is stopping"
+            );
+            Error::fatal(Code::TIMESTAMP_SYNC, text).because(source)
+        }
+        other => {
+            Error::retry(Code::TIMESTAMP_DISK, format!("{path}: cannot {action}")).because(other)
+        }
     }
 }
 
@@ -139,10 +147,18 @@ mod tests {
             let mut bytes = good.clone();
             bytes[at] ^= 0x10;
             let opened = with(&bytes);
-            assert!(matches!(opened, Err(Error::StateDamaged { .. })), "{at}: {opened:?}");
-            assert!(matches!(with(&good[..at]), Err(Error::StateDamaged { .. })), "{at}");
+            assert!(
+                matches!(&opened, Err(error) if error.code() == Code::TIMESTAMP_STATE),
+                "{at}: {opened:?}"
+            );
+            assert!(
+                matches!(with(&good[..at]), Err(error) if error.code() == Code::TIMESTAMP_STATE),
+                "{at}"
+            );
         }
-        assert!(matches!(with(&[&good[..], b"x"].concat()), Err(Error::StateDamaged { .. })));
+        assert!(
+            matches!(with(&[&good[..], b"x"].concat()), Err(error) if error.code() == Code::TIMESTAMP_STATE)
+        );
         assert!(with(&good).is_ok());
     }
 }

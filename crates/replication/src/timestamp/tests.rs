@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{ErrorClass, MemberName};
 use plimsoll_node::config::{ClusterConfig, Secret};
+use plimsoll_node::explain::Code;
 use plimsoll_node::wall_clock::Time;
 use plimsoll_node::wire::{Identity, Listener, PeerRole, Receiver, Sender, connect};
 use tokio::sync::{oneshot, watch};
@@ -14,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use wal::{Epoch, Timestamp};
 
 use super::message::{Answer, Refusal, TICK, Tick, Welcome};
-use super::{Error, Place, Replaced, Reservation, Roster, Server, Succession, TimestampClient};
+use super::{Place, Replaced, Reservation, Roster, Server, Succession, TimestampClient};
 
 fn me(role: PeerRole) -> Identity {
     let cluster = ClusterConfig {
@@ -313,7 +315,7 @@ async fn reservations_ascend_never_overlap_and_end_without_servers() {
     cluster.stop(0).await;
     cluster.stop(1).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert!(matches!(new.take(1).await, Err(Error::Unavailable { .. })));
+    assert!(matches!(new.take(1).await, Err(error) if error.is::<super::Unavailable>()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -367,11 +369,16 @@ async fn nonsense_is_refused() {
     let (rosters, roster) = watch::channel(None);
     let client = TimestampClient::new(roster, None, &me(PeerRole::Member));
     let client = client.with_deadline(Duration::from_millis(100));
-    assert!(matches!(client.take(0).await, Err(Error::RunCount(0))));
-    assert!(matches!(client.take(u32::MAX).await, Err(Error::RunCount(_))));
-    assert!(matches!(client.take(1).await, Err(Error::NoServers { .. })));
+    assert!(matches!(client.take(0).await, Err(error) if error.code() == Code::DEFECT));
+    assert!(matches!(client.take(u32::MAX).await, Err(error) if error.code() == Code::DEFECT));
+    assert!(
+        matches!(client.take(1).await, Err(error) if error.to_string().contains("has not yet sent the list"))
+    );
     rosters.send_replace(Some(Roster { number: 1, servers: Vec::new() }));
-    assert!(matches!(client.take(1).await, Err(Error::NoServers { .. })), "of nobody");
+    assert!(
+        matches!(client.take(1).await, Err(error) if error.to_string().contains("has not yet sent the list")),
+        "of nobody"
+    );
 }
 
 /// A connection without the client's care.

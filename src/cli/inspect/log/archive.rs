@@ -180,7 +180,9 @@ pub(super) fn fetch(args: &Fetch) -> anyhow::Result<()> {
     let from = match (args.from, catalog.last()) {
         (Some(from), _) => from,
         (None, Some(last)) => catalog.begins(last.next()),
-        (None, None) => return Err(archive::Error::Gap { url: config.url, lsn: Lsn::FIRST }.into()),
+        (None, None) => {
+            return Err(archive::Gap { url: config.url, lsn: Lsn::FIRST }.into().into());
+        }
     };
     archive::fill((runtime.handle(), &archive), &mut log, from, args.through, |_| true)?;
     Ok(())

@@ -13,7 +13,7 @@ use crate::setup::host::config_text;
 use crate::setup::host::files::{JOIN_KEY, Layout, SECRET, TOKEN, create_role_dir, edit_config};
 use crate::setup::host::inherited::Inherited;
 use crate::setup::invitations::channel::{Channel, Offer, Request};
-use crate::setup::{block_on, host_refused, invitation_refused};
+use crate::setup::{block_on, host_refused};
 use crate::terminal::output::say_lines;
 
 const RELOAD: &str = "`systemctl reload plimsoll`, or with SIGHUP to `plimsoll up`";

@@ -6,6 +6,7 @@ use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_mysql::server::Upstream;
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
@@ -18,7 +19,6 @@ use crate::engine::native::request::{Ask, Done};
 use crate::engine::postgres::native::{primary, standby};
 use crate::engine::postgres::server::Server;
 use crate::engine::{Backend, Engine};
-use crate::error::{Error, Failure};
 
 /// `POST /v1/native`.
 pub(super) async fn native(
@@ -35,13 +35,13 @@ pub(super) async fn native(
     }
     // What has begun comes to its end, also where nobody waits for it any more.
     let done = tokio::spawn(async move { Box::pin(answer(&engine, ask)).await });
-    match done.await.unwrap_or(Err(Error::RoleTask.into())) {
+    match done.await.unwrap_or(Err(Error::task_failed().into())) {
         Ok(answer) => answer,
         Err(error) => refuse(StatusCode::CONFLICT, error.code(), causes(&error)),
     }
 }
 
-async fn answer(engine: &Engine, ask: Ask) -> Result<Response, Failure> {
+async fn answer(engine: &Engine, ask: Ask) -> Result<Response, Error> {
     let parts = &engine.native();
     let mut step = parts.attachment.turn.lock().await;
     *step += 1;
@@ -59,12 +59,12 @@ async fn answer(engine: &Engine, ask: Ask) -> Result<Response, Failure> {
             "this step does not fit {name}, for which the source is {source}: \
              retry when no failover or switchover is running"
         );
-        return Err(Error::Native { why }.into());
+        return Err(Error::retry(Code::NATIVE_REFUSED, why).into());
     }
     match &engine.backend {
         Backend::Postgres(server) => Box::pin(of_postgres(parts, server, ask, leads)).await,
         Backend::Mysql(server) => Ok(Box::pin(of_mysql(parts, server, ask, leads, *step)).await?),
-        Backend::Witness | Backend::PostgresReplica(_) => Err(Error::RoleTask.into()),
+        Backend::Witness | Backend::PostgresReplica(_) => Err(Error::task_failed().into()),
     }
 }
 
@@ -92,7 +92,7 @@ async fn of_postgres(
     server: &Server,
     ask: Ask,
     leads: bool,
-) -> Result<Response, Failure> {
+) -> Result<Response, Error> {
     let done = match ask {
         Ask::Place => return Ok(Json(primary::place(parts, server).await?).into_response()),
         Ask::Release => primary::release(parts, server).await?,

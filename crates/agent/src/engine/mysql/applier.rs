@@ -1,6 +1,7 @@
 //! Configures the applier, and runs it up to a given record.
 
 use plimsoll_mysql_backend::apply::{Applied, Applier, ApplierOptions, Exit, Limits, Seen};
+use plimsoll_node::Error;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::freshness::Shown;
 use plimsoll_replication::log::LogHandle;
@@ -9,7 +10,6 @@ use tokio_util::sync::CancellationToken;
 use wal::Lsn;
 
 use super::replica_binlog::logs_applied;
-use crate::error::Error;
 use crate::state::Shared;
 
 /// How this member's server is applied to.
@@ -41,9 +41,9 @@ pub(crate) async fn apply_through(
     tokio::select! {
         exit = &mut applying => match exit {
             Exit::Failed(error) => return Err(error.into()),
-            Exit::Stopped => return Err(Error::RoleTask),
+            Exit::Stopped => return Err(Error::task_failed()),
         },
-        reached = reached => drop(reached.map_err(|_| Error::RoleTask)?),
+        reached = reached => drop(reached.map_err(|_| Error::task_failed())?),
     }
     stop.cancel();
     applying.await;

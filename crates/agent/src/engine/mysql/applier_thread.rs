@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use plimsoll_mysql_backend::apply::{Applied, Applier, ApplierState, Exit, Seen};
 use plimsoll_mysql_backend::power_loss::PowerWatch;
 use plimsoll_mysql_backend::views::Views;
+use plimsoll_node::Error;
 use plimsoll_node::cluster::AckWhen;
 use plimsoll_node::config::AgentServer;
 use plimsoll_replication::report::Applying;
@@ -21,7 +22,6 @@ use wal::Lsn;
 use super::applier::applier_options;
 use super::queued_ddl;
 use crate::engine::thread::on_own_thread;
-use crate::error::Error;
 use crate::parts::Parts;
 use crate::replica::relay::{LogProgress, Relay};
 
@@ -157,7 +157,7 @@ impl Running {
     /// Fails if the thread has panicked.
     async fn exit(&self) -> Result<Exit, Error> {
         self.ended.cancelled().await;
-        lock(&self.exit).take().ok_or(Error::RoleTask)
+        lock(&self.exit).take().ok_or(Error::task_failed())
     }
 
     /// Passes each change to `listener`, until the applier exits or until `stop`, which leaves it running.
@@ -181,7 +181,7 @@ impl Running {
         }
         match self.exit().await? {
             Exit::Failed(error) => Err(error.into()),
-            Exit::Stopped => Err(Error::RoleTask),
+            Exit::Stopped => Err(Error::task_failed()),
         }
     }
 }

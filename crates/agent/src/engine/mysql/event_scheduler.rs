@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Session, Variables, scheduled_events};
 use plimsoll_mysql_backend::apply::{self, Role};
+use plimsoll_node::Error;
 use plimsoll_node::blocking::blocking;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
@@ -17,7 +18,6 @@ use plimsoll_replication::report::Handle;
 use wal::Disk;
 
 use crate::engine::mysql::session::CONNECT;
-use crate::error::Error;
 use crate::state::Shared;
 
 const FILE: &str = "event-scheduler.json";
@@ -89,7 +89,7 @@ pub(crate) async fn make_writable(
     link: &Handle,
     session: &mut Session,
 ) -> Result<(), server::Error> {
-    let ran = shared.now().event_scheduler.or(link.controls().event_scheduler);
+    let ran = shared.now().in_role.event_scheduler.or(link.controls().event_scheduler);
     let starts = ran == Some(true) && server::is_read_only(session).await?;
     server::set_read_only(session, false).await?;
     if starts {

@@ -1,12 +1,12 @@
 //! The requests and answers of `POST /v1/native`.
 
 pub(crate) use plimsoll_mysql::server::Upstream;
+use plimsoll_node::Error;
 use plimsoll_node::cluster::MemberName;
+use plimsoll_node::explain::Code;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::{BinlogPosition, Lsn};
-
-use crate::error::Error;
 
 /// A step of `plimsoll detach` or `plimsoll attach`.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
@@ -57,5 +57,5 @@ pub struct Done {
 }
 
 pub(crate) fn refused<T>(why: impl Into<String>) -> Result<T, Error> {
-    Err(Error::Native { why: why.into() })
+    Err(Error::retry(Code::NATIVE_REFUSED, why.into()))
 }

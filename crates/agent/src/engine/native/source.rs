@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::AckWhen;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::MemberRole;
@@ -10,7 +11,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::NativeParts;
 use super::request::refused;
-use crate::error::Error;
 use crate::state::{Attachment, Mode, Topic};
 
 const LOOK: Duration = Duration::from_millis(20);
@@ -57,7 +57,7 @@ pub(crate) fn begin_anew(parts: &NativeParts, attachment: Attachment) -> Result<
 /// The result of `hold`, in words.
 pub(crate) fn held(parts: &NativeParts) -> String {
     let name = &parts.config.name;
-    let mark = parts.shared.now().release_mark;
+    let mark = parts.shared.now().in_role.release_mark;
     if Mode::of(name, &parts.link.controls(), mark, parts.attachment.now()) == Mode::Observe {
         return format!(
             "{name} is in observe mode: its COMMITs wait for the quorum after `plimsoll protect on`"

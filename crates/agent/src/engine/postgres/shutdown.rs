@@ -86,7 +86,7 @@ pub(crate) async fn unblock(shared: Shared, server: Server) {
         } else if rounds > 1 {
             let awaited = directory.configured(AWAITED_SLOTS).await;
             let (own, logical) = (
-                shared.now().protection_state.attached,
+                shared.now().in_epoch.protection.attached,
                 awaited.is_some_and(|list| awaits_agent(&list)),
             );
             if own || logical {

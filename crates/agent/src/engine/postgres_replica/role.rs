@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use plimsoll_mysql_to_postgres::apply::{Applier, Inputs, Locate, Status, Tables};
 use plimsoll_mysql_to_postgres::store;
+use plimsoll_node::Error;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::PostgresConfig;
 use plimsoll_node::explain::{Code, Coded, MysqlOnly};
@@ -14,7 +15,6 @@ use plimsoll_replication::report::{MemberRole, PostgresServer, Seeding, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::error::Error;
 use crate::replica::ReplicaParts;
 use crate::replica::relay::{LogProgress, Relay};
 use crate::replica::seed_request::Request;
@@ -35,7 +35,7 @@ pub(crate) async fn run(
     tokio::spawn(relay.run(|| false));
     // The coordinator may have this member as one with a server.
     let unfit = Coded::new(Code::WRONG_MEMBER, "a PostgreSQL replica is never promoted");
-    parts.shared.change(|state| state.unfit = Some(unfit));
+    parts.shared.change(|state| state.in_role.unfit = Some(unfit));
     let status = watch::Sender::new(Status::default());
     let mut view = parts.view.clone();
     let ships_wal =

@@ -1,18 +1,18 @@
 //! Opens the server's stream during an epoch, and opens it again when it is lost.
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::ErrorClass;
 use tokio::sync::oneshot;
 use wal::Lsn;
 
 use super::context::EpochContext;
-use crate::error::{Error, Failure};
 use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::{Connection, Source, Stream};
 use crate::state::ProtectionState;
 
 impl<S: Source> EpochContext<'_, S> {
     /// Reconnects to the same server process, at the end of the log.
-    pub(super) async fn stream_lost(&mut self, error: Failure) -> Result<(), Failure> {
+    pub(super) async fn stream_lost(&mut self, error: Error) -> Result<(), Error> {
         self.intake.detach();
         self.parts.shared.suspect();
         self.parts.shared.protect(|protection_state| protection_state.attached = false);

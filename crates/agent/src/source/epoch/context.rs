@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{Grant, QuorumConfig};
 use plimsoll_replication::ship::{OwnLog, Window};
 use plimsoll_replication::stamp::Stamper;
@@ -13,21 +14,20 @@ use wal::{BinlogPosition, Lsn};
 
 use super::read_ahead::Intake;
 use super::senders::Senders;
-use crate::error::{Error, Failure};
 use crate::source::SourceParts;
 use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::{Connection, Source};
 use crate::source::progress::{Progress, Reached};
 
 /// A task of the epoch, if it runs.
-pub(super) type Running<T> = Option<JoinHandle<Result<T, Failure>>>;
+pub(super) type Running<T> = Option<JoinHandle<Result<T, Error>>>;
 
 /// Its result. Waits for ever while there is no task. Cancel-safe.
-pub(super) async fn finished<T>(running: &mut Running<T>) -> Result<T, Failure> {
+pub(super) async fn finished<T>(running: &mut Running<T>) -> Result<T, Error> {
     let Some(task) = running else { return std::future::pending().await };
     let result = task.await;
     *running = None;
-    result.map_err(|_| Error::RoleTask)?
+    result.map_err(|_| Error::task_failed())?
 }
 
 pub(super) struct EpochContext<'a, S: Source> {
@@ -59,7 +59,7 @@ pub(super) struct EpochContext<'a, S: Source> {
     /// The stream's position and the last shipped record, for [`Progress`].
     pub reached: watch::Sender<Reached>,
     /// Further tasks of the epoch, such as making the server writable. An error in one ends the epoch.
-    pub tasks: JoinSet<Result<(), Failure>>,
+    pub tasks: JoinSet<Result<(), Error>>,
 }
 
 impl<S: Source> EpochContext<'_, S> {
@@ -73,7 +73,7 @@ impl<S: Source> EpochContext<'_, S> {
 
     pub(super) async fn send(&self, message: ToAckTask) -> Result<(), Error> {
         // The ACK task ends only with an error of its own, which `run` reports.
-        self.to_ack_task.send(message).await.map_err(|_| Error::RoleTask)
+        self.to_ack_task.send(message).await.map_err(|_| Error::task_failed())
     }
 
     pub(super) async fn when_committed(&self, lsn: Lsn) -> Result<oneshot::Receiver<()>, Error> {

@@ -1,5 +1,6 @@
 //! Changes the members or the quorum policy during an epoch (I6).
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{MemberAddress, QuorumConfig, Voter};
 use plimsoll_replication::quorum::rule::missing_for_fence;
 use plimsoll_replication::report::{MemberView, View};
@@ -7,7 +8,7 @@ use tokio::sync::oneshot;
 use wal::Body;
 
 use super::context::EpochContext;
-use crate::error::Error;
+use crate::error;
 use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::Source;
 use crate::source::retry::persist;
@@ -38,9 +39,9 @@ impl<S: Source> EpochContext<'_, S> {
             return Ok(());
         }
         if !self.configs.iter().any(|config| view.config.contains(config)) {
-            return Err(Error::RuleGivenUp);
+            return Err(error::policy_replaced());
         }
-        let troubled = self.parts.shared.now().peers;
+        let troubled = self.parts.shared.now().in_epoch.peers;
         let there = |voter: &Voter| {
             let known = view.member(&voter.member).and_then(|known| known.incarnation);
             let counts = known == Some(voter.incarnation) && !view.shortened.contains(voter);
@@ -48,7 +49,7 @@ impl<S: Source> EpochContext<'_, S> {
         };
         let fenced = view.config.iter().all(|config| missing_for_fence(config, there).is_none());
         if fenced && view.epoch > Some(self.grant.shipper.epoch) {
-            return Err(Error::Fenced { by: "the coordinator".to_owned() });
+            return Err(error::fenced("the coordinator"));
         }
         Ok(())
     }
@@ -63,7 +64,7 @@ impl<S: Source> EpochContext<'_, S> {
         let (done, in_use) = oneshot::channel();
         self.send(ToAckTask::Configs(configs, done)).await?;
         // The record comes after that. Reports take another channel, and could commit it under the old policy alone.
-        in_use.await.map_err(|_| Error::RoleTask)?;
+        in_use.await.map_err(|_| Error::task_failed())?;
         let record = serde_json::to_vec(&new).expect("a configuration is plain data");
         let lsn = self.ship(vec![Body::Membership(record.into())]).await?;
         let committed = self.when_committed(lsn).await?;
@@ -76,7 +77,7 @@ impl<S: Source> EpochContext<'_, S> {
             }
             let generation = new.generation;
             let over = ToAckTask::Configs(vec![new], oneshot::channel().0);
-            to_ack_task.send(over).await.map_err(|_| Error::RoleTask)?;
+            to_ack_task.send(over).await.map_err(|_| Error::task_failed())?;
             tracing::info!(generation, %lsn, "the change is committed under both configurations");
             Ok(persist(&shared, Topic::Change, || link.config_committed(shipper, generation))
                 .await?)

@@ -6,7 +6,8 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 
-use crate::error::Failure;
+use plimsoll_node::Error;
+
 use crate::source::interface::Stream;
 
 /// Room for the next batch, and some of the one after it. The last transaction may exceed it.
@@ -18,7 +19,7 @@ pub(super) struct Intake<S: Stream> {
     ahead: VecDeque<S::Item>,
     bytes: usize,
     /// The error that ended the stream while it was read ahead.
-    lost: Option<Failure>,
+    lost: Option<Error>,
 }
 
 impl<S: Stream> Default for Intake<S> {
@@ -39,7 +40,7 @@ impl<S: Stream> Intake<S> {
     }
 
     /// The next item. Waits for ever without a stream. Cancel-safe.
-    pub async fn next(&mut self) -> Result<S::Item, Failure> {
+    pub async fn next(&mut self) -> Result<S::Item, Error> {
         if let Some(item) = self.take_ahead() {
             return Ok(item);
         }
@@ -65,7 +66,7 @@ impl<S: Stream> Intake<S> {
         Some(item)
     }
 
-    fn lose(&mut self, error: Failure) -> Option<S::Item> {
+    fn lose(&mut self, error: Error) -> Option<S::Item> {
         self.stream = None;
         self.lost = Some(error);
         None

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{Grant, MemberAddress, Voter};
 use plimsoll_node::poll;
 use plimsoll_replication::log::LogState;
@@ -24,7 +25,6 @@ use wal::{Body, EpochStart, Lsn};
 use super::context::{EpochContext, finished};
 use super::read_ahead::Intake;
 use super::senders::Senders;
-use crate::error::{Error, Failure};
 use crate::source::SourceParts;
 use crate::source::acknowledge::AckTask;
 use crate::source::interface::{Resumed, Source};
@@ -57,7 +57,7 @@ pub(crate) async fn run(
     timestamps: &Arc<TimestampClient>,
     Begun { grant, adopted_log, resumed: Resumed { start, was_replica } }: Begun,
     term: CancellationToken,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     let me = Voter { member: parts.config.name.clone(), incarnation: parts.log.incarnation() };
     let first = Lsn::after(adopted_log.tail.map(|tail| tail.lsn));
     let tracker = Tracker::new(grant.commit.clone(), first, me.member.clone(), grant.ack);
@@ -101,7 +101,7 @@ pub(crate) async fn run(
     let ended = tokio::select! {
         ended = running.run(start, was_replica) => ended,
         done = &mut ack_handle => {
-            ack_result = Some(done.unwrap_or(Err(Error::RoleTask)));
+            ack_result = Some(done.unwrap_or(Err(Error::task_failed())));
             Ok(())
         }
         () = term.cancelled() => Ok(()),
@@ -142,18 +142,18 @@ fn stamper(grant: &Grant, adopted_log: &LogState) -> Stamper {
 async fn cause(
     ack_result: Option<Result<(), Error>>,
     ack_handle: JoinHandle<Result<(), Error>>,
-    ended: Result<(), Failure>,
-) -> Result<(), Failure> {
+    ended: Result<(), Error>,
+) -> Result<(), Error> {
     let ack_result = match ack_result {
         Some(ack_result) => ack_result,
-        None => ack_handle.await.unwrap_or(Err(Error::RoleTask)),
+        None => ack_handle.await.unwrap_or(Err(Error::task_failed())),
     };
     ack_result?;
     ended
 }
 
 impl<S: Source> EpochContext<'_, S> {
-    async fn run(&mut self, start: EpochStart, was_replica: bool) -> Result<(), Failure> {
+    async fn run(&mut self, start: EpochStart, was_replica: bool) -> Result<(), Error> {
         let position = start.position.clone();
         self.begin_freshness();
         let mut controls = self.parts.link.watch_controls();
@@ -193,7 +193,7 @@ impl<S: Source> EpochContext<'_, S> {
                 opened = finished(&mut self.opening) => self.opened(opened?).await?,
                 turn = self.own_log.turn() => self.on_own_log_change(turn?).await?,
                 drained = finished(&mut self.draining) => self.drained(drained?).await?,
-                Some(done) = self.tasks.join_next() => done.map_err(|_| Error::RoleTask)??,
+                Some(done) = self.tasks.join_next() => done.map_err(|_| Error::task_failed())??,
                 Ok(()) = view.changed() => {
                     let view = view.borrow_and_update().clone();
                     self.follow_handover(view.as_ref());

@@ -1,5 +1,6 @@
 //! Stamps transactions and heartbeats, and hands them to the log and the senders.
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::LogFormat;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::ship::OwnLogChange;
@@ -10,7 +11,6 @@ use wal::{Body, Codec, Lsn, Timestamp};
 
 use super::context::EpochContext;
 use super::timestamps;
-use crate::error::Error;
 use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::{Source, Stream};
 use crate::state::Topic;
@@ -113,7 +113,7 @@ impl<S: Source> EpochContext<'_, S> {
         bodies: Vec<Body>,
         timestamps: Vec<Timestamp>,
     ) -> Result<Vec<Stamped>, Error> {
-        let mut stamper = self.stamper.take().ok_or(Error::RoleTask)?;
+        let mut stamper = self.stamper.take().ok_or(Error::task_failed())?;
         let bulk = bodies.iter().map(stamp::size).sum::<usize>() > BATCH_BYTES;
         let codec = if bulk { self.bulk_codec() } else { Codec::Lz4 };
         let stamping = move || {
@@ -124,7 +124,7 @@ impl<S: Source> EpochContext<'_, S> {
         let (stamper, stamped) = match bulk {
             true => {
                 let stamping = self.intake.beside(spawn_blocking(stamping));
-                stamping.await.map_err(|_| Error::RoleTask)?
+                stamping.await.map_err(|_| Error::task_failed())?
             }
             false => stamping(),
         };
@@ -150,7 +150,7 @@ impl<S: Source> EpochContext<'_, S> {
 
     pub(super) async fn heartbeat(&mut self) -> Result<(), Error> {
         // The stamper fills in the timestamp that it closes.
-        let closed = Timestamp::from_bits(1).ok_or(Error::RoleTask)?;
+        let closed = Timestamp::from_bits(1).ok_or(Error::task_failed())?;
         self.ship(vec![Body::Heartbeat { closed }]).await.map(drop)
     }
 }

@@ -1,10 +1,10 @@
 //! The beginning of an epoch: at a server that stays the source, and at a promoted replica.
 
+use plimsoll_node::Error;
 use plimsoll_replication::report::{MemberRole, View};
 use wal::{BinlogPosition, Lsn};
 
 use super::context::EpochContext;
-use crate::error::Error;
 use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::Source;
 

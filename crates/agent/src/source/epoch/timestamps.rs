@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, MemberName, causes};
 use plimsoll_node::explain::{Code, Coded};
@@ -10,7 +11,6 @@ use plimsoll_replication::timestamp;
 use wal::{Body, LogPoint, Lsn, Timestamp};
 
 use super::context::EpochContext;
-use crate::error::Error;
 use crate::source::acknowledge::{Closing, ToAckTask};
 use crate::source::interface::Source;
 use crate::state::Topic;
@@ -66,7 +66,7 @@ impl<S: Source> EpochContext<'_, S> {
                 Ok(timestamps) => {
                     if alarmed {
                         self.parts.shared.alarm(Topic::Timestamps, None);
-                        self.parts.shared.change(|state| state.waiting_for.clear());
+                        self.parts.shared.change(|state| state.in_epoch.waiting_for.clear());
                     }
                     return Ok(timestamps);
                 }
@@ -79,9 +79,9 @@ impl<S: Source> EpochContext<'_, S> {
             let text = format!("COMMITs wait: no timestamps: {}", causes(&error));
             let alarm = Coded::new(error.code(), text);
             self.parts.shared.alarm(Topic::Timestamps, Some(alarm));
-            if let timestamp::Error::Unavailable { silent, .. } = error {
-                let silent = silent.into_iter().map(|server| server.member).collect();
-                self.parts.shared.change(|state| state.waiting_for = silent);
+            if let Some(timestamp::Unavailable { silent, .. }) = error.cause() {
+                let silent = silent.iter().map(|server| server.member.clone()).collect();
+                self.parts.shared.change(|state| state.in_epoch.waiting_for = silent);
             }
             pause.wait().await;
         }

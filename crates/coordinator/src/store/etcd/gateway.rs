@@ -52,7 +52,7 @@ struct Authenticated {
 impl Gateway {
     /// # Errors
     /// A PEM file that cannot be used.
-    pub fn new(config: &EtcdConfig) -> Result<Gateway, plimsoll_node::http::Error> {
+    pub fn new(config: &EtcdConfig) -> Result<Gateway, plimsoll_node::Error> {
         let own = config.own.as_ref().map(|(cert, key)| (cert.as_path(), key.as_path()));
         let agent = ureq::Agent::config_builder()
             .tls_config(client_tls(config.ca.as_deref(), own)?)

@@ -11,14 +11,16 @@ use std::sync::Arc;
 
 use plimsoll_mysql::changes::Change;
 use plimsoll_mysql::server::{self, Session, text};
+use plimsoll_node::Error;
 use wal::{BinlogPosition, LogReader, Lsn};
 
 use self::history::History;
 use self::probe::{Probe, Probes};
 use super::snapshot::OPEN;
-use super::{Error, Place, UpTo, place};
+use super::{Place, UpTo, place};
 use crate::feed::Committed;
 use crate::gtids::lookup::{back, records, transaction};
+use crate::verify::error;
 
 /// A window with more changed rows is given up (I14).
 const ROWS_MAX: usize = 20_000;
@@ -50,7 +52,7 @@ pub async fn open(session: &mut Session) -> Result<Option<Window>, Error> {
     let after = server::binlog_end(session).await?;
     let anonymous: usize = text(&anonymous, 1)
         .parse()
-        .map_err(|_| Error::Answer("Ongoing_anonymous_transaction_count"))?;
+        .map_err(|_| error::unexpected("Ongoing_anonymous_transaction_count"))?;
     let window =
         Window { before, committing: anonymous + text(&row, 0).matches('#').count(), after };
     let is_exact = window.committing == 0 && window.before == window.after;
@@ -113,7 +115,7 @@ async fn blocking<T: Send + 'static>(
     let log = log.clone();
     tokio::task::spawn_blocking(move || read(&log))
         .await
-        .map_err(|_| Error::Answer("reading the log"))?
+        .map_err(|_| error::unexpected("reading the log"))?
 }
 
 /// Which of the records from `base` to `last` is the last one in the snapshot.

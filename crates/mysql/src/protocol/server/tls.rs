@@ -37,7 +37,7 @@ impl Tls {
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(chain, key)
-            .map_err(plimsoll_node::http::Error::Tls)?;
+            .map_err(plimsoll_node::http::tls_error)?;
         Ok(Tls { acceptor: TlsAcceptor::from(Arc::new(config)), fingerprint })
     }
 

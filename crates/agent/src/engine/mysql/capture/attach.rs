@@ -8,6 +8,7 @@ use std::time::Duration;
 use plimsoll_mysql::server::external::expect_server;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql::tail::{AckSender, Tail};
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use tokio::sync::oneshot;
@@ -15,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::reader::{From, Reader};
 use crate::engine::mysql::session::CONNECT;
-use crate::error::Error;
+use crate::error;
 
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -31,25 +32,25 @@ pub(crate) async fn open_tail(
 ) -> Result<(Tail, AckSender), Error> {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     tokio::select! {
-        () = term.cancelled() => return Err(Error::RoleTask),
+        () = term.cancelled() => return Err(Error::task_failed()),
         released = released => if released.is_err() {
-            return Err(Error::RoleTask);
+            return Err(Error::task_failed());
         },
     }
     loop {
         control.ping().await.map_err(|error| match error {
             server::Error::Deadline { .. } => error.into(),
-            _ => Error::Restarted,
+            _ => error::restarted(),
         })?;
         if control.is_external() {
             // The old server may still answer `control` after its address has moved.
             let mut new = Session::open(&reader.server.connection, CONNECT).await?;
             // Its own error would count as a reason for a resync.
-            expect_server(&mut new, &reader.uuid).await.map_err(|_| Error::Restarted)?;
+            expect_server(&mut new, &reader.uuid).await.map_err(|_| error::restarted())?;
             new.close().await;
         }
         let opened = tokio::select! {
-            () = term.cancelled() => return Err(Error::RoleTask),
+            () = term.cancelled() => return Err(Error::task_failed()),
             opened = reader.open(&from) => opened,
         };
         match opened {

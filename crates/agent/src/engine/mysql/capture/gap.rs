@@ -4,10 +4,9 @@
 
 use std::path::Path;
 
+use plimsoll_node::Error;
 use plimsoll_node::explain::Code;
 use wal::{Disk, Lsn, SourceContext};
-
-use crate::error::Error;
 
 const FILE: &str = "resync-after.json";
 

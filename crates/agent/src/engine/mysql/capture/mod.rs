@@ -1,5 +1,7 @@
 //! Reads the source's binlog as a replica does, from exactly where the log ends (I17).
 
+use crate::error;
+
 pub(crate) mod attach;
 pub(crate) mod gap;
 pub(crate) mod gtid_baseline;
@@ -14,6 +16,6 @@ pub(crate) fn remove(data_dir: &std::path::Path, name: &str) -> Result<(), crate
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed
             .and_then(|()| std::fs::File::open(data_dir)?.sync_all())
-            .map_err(crate::error::Error::StateFile),
+            .map_err(error::state_file),
     }
 }

@@ -10,13 +10,14 @@ use plimsoll_mysql::server::external::Writes;
 use plimsoll_mysql::server::{self, Flavor, Session};
 use plimsoll_mysql::tail::Tailed;
 use plimsoll_mysql_backend::gtids::{self, record::ExecutedSet};
+use plimsoll_node::Error;
 use plimsoll_node::explain::{Code, Coded};
 use serde::{Deserialize, Serialize};
 use wal::{BinlogPosition, Disk, Gtid};
 
 use super::gtid_baseline::server_gtids;
 use super::reader::Reader;
-use crate::error::{Error, Failure};
+use crate::error;
 
 const FILE: &str = "repeated-gtids.json";
 
@@ -38,7 +39,7 @@ impl Repeats {
         let text = text.map_err(plimsoll_replication::log::Error::Log)?;
         let stored = text.map(|text| serde_json::from_slice::<Repeats>(&text)).transpose();
         Ok(stored
-            .map_err(|error| Error::StateFile(error.into()))?
+            .map_err(|error| error::state_file(error.into()))?
             .filter(|it| it.server_uuid == uuid))
     }
 
@@ -84,7 +85,7 @@ pub(crate) async fn replicated(session: &mut Session) -> Result<GtidState, serve
 pub(crate) async fn check_nothing_unlogged(
     session: &mut Session,
     logged: &GtidState,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     if Writes::read(session).await?.logs_replicated {
         return Ok(());
     }
@@ -103,11 +104,7 @@ pub(crate) async fn check_nothing_unlogged(
         "the source has transactions that are neither in the log nor in its binlog: {missing}. It has purged \
          them, or has applied them as a replica without log_slave_updates"
     );
-    if missing.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure::Discontinuous(Coded::new(Code::BINLOG_PURGED, text)))
-    }
+    if missing.is_empty() { Ok(()) } else { Err(Error::fatal(Code::BINLOG_PURGED, text)) }
 }
 
 /// Where the log continues in the binlog of `reader`'s server. `logged` is the log's set, if each transaction has a GTID.
@@ -119,10 +116,10 @@ pub(crate) async fn find_start(
     session: &mut Session,
     logged: Option<ExecutedSet>,
     data_dir: &Path,
-) -> Result<BinlogPosition, Failure> {
+) -> Result<BinlogPosition, Error> {
     let refused = |why: String| {
         let text = format!("the source's address leads to another server, {}, {why}", reader.uuid);
-        Failure::Discontinuous(Coded::new(Code::OTHER_SERVER, text))
+        Error::fatal(Code::OTHER_SERVER, text)
     };
     let logged = logged.filter(|set| !set.recovering);
     let Some((ExecutedSet { gtids: ours, .. }, mut theirs)) =

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::server::Session;
+use plimsoll_node::Error;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_replication::log::LogHandle;
 use wal::{Gtid, LogReader, Lsn};
 
 use super::gtid_baseline::{Baseline, server_gtids};
 use crate::engine::mysql::session::CONNECT;
-use crate::error::Error;
 
 /// Why purged files cannot be skipped.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -96,10 +96,7 @@ impl ShippedLog {
             let trimmed = lsn.map(Lsn::next) < self.reader.first_lsn();
             Ok(Evidence { last, baseline, logged, trimmed, now })
         });
-        Ok(read
-            .await
-            .map_err(|_| Error::RoleTask)?
-            .map_err(plimsoll_replication::ship::Error::Read)?)
+        Ok(read.await.map_err(|_| Error::task_failed())?.map_err(Error::from)?)
     }
 }
 

@@ -8,6 +8,7 @@ use plimsoll_mysql::binlog::{FormatDescription, GtidSet};
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql::tail::{self, AckSender, DumpRefusal, StartAt, Tail, TailOptions, Tailed};
 use plimsoll_mysql_backend::apply::Obstacle;
+use plimsoll_node::Error;
 use plimsoll_node::config::{AgentServer, StartAt as ConfiguredStart};
 use plimsoll_replication::log::LogHandle;
 use uuid::Uuid;
@@ -15,7 +16,7 @@ use wal::{BinlogPosition, SourceContext, Transaction};
 
 use super::purge::{Refusal, ShippedLog};
 use super::resume::{Known, Resume, file_start};
-use crate::error::Error;
+use crate::error;
 
 /// Reading the last logged transaction once more, or a piece of it.
 const VERIFY: Duration = Duration::from_secs(60);
@@ -283,7 +284,7 @@ impl Reader {
         let from = From { start: StartAt::Position(end.clone()), known: None };
         let mut reader = Reader { log: None, ..self.clone() };
         match reader.rest(&from).await {
-            Err(Error::Tail(error)) if is_gone(&error) => Ok(None),
+            Err(error) if error.cause().is_some_and(is_gone) => Ok(None),
             rest => rest.map(|rest| Some(rest).filter(|rest| !rest.is_empty())),
         }
     }
@@ -295,16 +296,16 @@ impl Reader {
         from: &mut From,
         semi_sync: bool,
     ) -> Result<(Tail, AckSender), Error> {
-        let missing = match self.connect(from, semi_sync).await {
-            Err(Error::Tail(error)) if error.refusal() == Some(DumpRefusal::FileMissing) => error,
-            // The last logged transaction cannot be read again for the comparison; later ones can.
-            Err(Error::Tail(error)) if error.is_gtid_mode_mismatch() => {
-                let known = from.known.take().ok_or(error)?;
-                from.start = StartAt::Position(known.end);
-                return self.connect(from, semi_sync).await;
-            }
-            other => return other,
+        let missing: tail::Error = match self.connect(from, semi_sync).await {
+            Ok(connected) => return Ok(connected),
+            Err(error) => error.into_cause()?,
         };
+        if missing.refusal() != Some(DumpRefusal::FileMissing) {
+            // The last logged transaction cannot be read again for the comparison; later ones can.
+            let known = from.known.take_if(|_| missing.is_gtid_mode_mismatch()).ok_or(missing)?;
+            from.start = StartAt::Position(known.end);
+            return self.connect(from, semi_sync).await;
+        }
         let (Some(log), StartAt::Position(wanted)) = (self.log.clone(), &from.start) else {
             return Err(self.refused(from, missing));
         };
@@ -337,8 +338,11 @@ impl Reader {
     /// Starts a dump and checks what `from` knows. A missing file is left to the caller to judge.
     async fn connect(&mut self, from: &From, semi_sync: bool) -> Result<(Tail, AckSender), Error> {
         let (mut tail, ack) = match self.dump(&from.start, semi_sync).await {
-            Err(Error::Tail(error)) if error.refusal() != Some(DumpRefusal::FileMissing) => {
-                return Err(self.refused(from, error));
+            Err(error)
+                if error.cause().and_then(tail::Error::refusal)
+                    != Some(DumpRefusal::FileMissing) =>
+            {
+                return Err(self.refused(from, error.into_cause()?));
             }
             dumped => dumped?,
         };
@@ -352,7 +356,7 @@ impl Reader {
     fn refused(&self, from: &From, error: tail::Error) -> Error {
         match from.known.as_ref().filter(|_| is_gone(&error)) {
             Some(known) => known.lost(&self.uuid, format!("the server says: {error}")),
-            None => Error::Tail(error),
+            None => Error::from(error),
         }
     }
 
@@ -392,7 +396,7 @@ impl Reader {
             connected = Box::pin(Tail::open_at(self.options(start, semi_sync), self.sender)).await;
         }
         if connected.as_ref().is_err_and(tail::Error::is_other_server) {
-            return Err(Error::Restarted);
+            return Err(error::restarted());
         }
         let (mut tail, ack) = connected?;
         tail.capture();

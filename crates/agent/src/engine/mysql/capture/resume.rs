@@ -4,9 +4,11 @@
 //! logged transaction is read once more and compared, because a RESET reuses names. Where the
 //! binlog has rotated since, the header of the new file is compared instead: the old one may be purged.
 
+use plimsoll_node::Error;
+use plimsoll_node::explain::Code;
 use wal::{BinlogPosition, Gtid, SourceContext, Transaction};
 
-use crate::error::Error;
+use crate::error;
 
 /// Where to start, and what must be found there.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +55,13 @@ pub(crate) fn resume(
     };
     if context.server_uuid != here {
         let logged = context.server_uuid.clone();
-        return Err(Error::OtherServer { logged, here: here.to_owned() });
+        return Err(Error::fatal(
+            Code::OTHER_SERVER,
+            format!(
+                "the log was captured from server {logged}, but this agent's server is {here}, which was \
+             never a replica of it and cannot become the source"
+            ),
+        ));
     }
     let end = context.position.clone();
     Ok(match last {
@@ -111,7 +119,13 @@ impl Known {
     /// As the error that refuses the server.
     pub(crate) fn lost(&self, server: &str, found: String) -> Error {
         let gtid = self.gtid.as_ref().map_or(String::new(), |gtid| format!(" ({gtid})"));
-        Error::LostItsTail { server: server.to_owned(), position: self.end.clone(), gtid, found }
+        error::LostTransactions {
+            server: server.to_owned(),
+            position: self.end.clone(),
+            gtid,
+            found,
+        }
+        .into()
     }
 }
 
@@ -175,7 +189,9 @@ mod tests {
 
     #[test]
     fn another_server_is_refused_and_an_empty_log_starts_as_configured() {
-        assert!(matches!(resume(Some(&context()), None, "uuid-2"), Err(Error::OtherServer { .. })));
+        assert!(
+            matches!(resume(Some(&context()), None, "uuid-2"), Err(error) if error.code() == Code::OTHER_SERVER)
+        );
         assert!(matches!(resume(None, None, "uuid-2"), Ok(Resume::First)));
     }
 }

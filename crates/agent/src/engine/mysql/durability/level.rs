@@ -22,8 +22,8 @@ pub(super) fn wanted(
     replica_binlog: bool,
 ) -> Level {
     let permitted = controls.is_some_and(|now| !now.observe && now.relaxed.contains(&state.name));
-    let protected = state.commits == Some(Commits::Protected)
-        && state.release_mark.is_none()
+    let protected = state.in_role.commits == Some(Commits::Protected)
+        && state.in_role.release_mark.is_none()
         && state.protection().is_some_and(|(now, _)| now == Protection::Protected);
     match state.role {
         _ if !permitted || !state.serves_reads() => Level::Full,
@@ -68,11 +68,13 @@ mod tests {
         assert_eq!(wanted(&source, Some(&controls), false), Level::Marked);
         let faults: [fn(&mut AgentState); 6] = [
             |state| state.serving = false,
-            |state| state.protection_state.attached = false,
-            |state| state.protection_state.reasons = vec![Coded::new(Code::UNPROTECTED_OFF, "off")],
-            |state| state.commits = Some(Commits::Asynchronous),
-            |state| state.commits = Some(Commits::AgentStopped),
-            |state| state.release_mark = Some("now".to_owned()),
+            |state| state.in_epoch.protection.attached = false,
+            |state| {
+                state.in_epoch.protection.reasons = vec![Coded::new(Code::UNPROTECTED_OFF, "off")]
+            },
+            |state| state.in_role.commits = Some(Commits::Asynchronous),
+            |state| state.in_role.commits = Some(Commits::AgentStopped),
+            |state| state.in_role.release_mark = Some("now".to_owned()),
         ];
         for (number, fault) in faults.into_iter().enumerate() {
             let mut state = source.clone();

@@ -8,6 +8,7 @@ use anyhow::Context;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::apply::skip::history::{self, SkippedTransaction};
 use plimsoll_mysql_backend::restore;
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::poll;
@@ -29,7 +30,6 @@ use super::handle::{Event, Request};
 use super::inventory::{Inventory, Listing, NEAR, Object, Objects};
 use super::time_zones;
 use crate::engine::mysql::replica_binlog::logs_applied;
-use crate::error::Error;
 use crate::state::Topic;
 
 const FILE: &str = "eligibility.json";
@@ -276,7 +276,9 @@ impl Checker {
         }
         match self.check_binlog(&mut session).await {
             // Such a server cannot be the source, which `promotion_check` reports.
-            Err(Error::Server(server::Error::NoBinlog | server::Error::Privilege { .. })) => {}
+            Err(error)
+                if let Some(server::Error::NoBinlog | server::Error::Privilege { .. }) =
+                    error.cause() => {}
             checked => checked?,
         }
         self.check_objects(&mut session).await?;
@@ -344,9 +346,7 @@ impl Checker {
             let through = after.max(inventory.through.lsn).plus(NEAR);
             let through = log.written().map_or(through, |written| written.lsn.min(through));
             let ddl = spawn_blocking(move || Ddl::in_log(&log, from, through)).await;
-            let ddl = ddl
-                .map_err(|_| Error::RoleTask)?
-                .map_err(plimsoll_replication::ship::Error::Read)?;
+            let ddl = ddl.map_err(|_| Error::task_failed())?.map_err(Error::from)?;
             missing.retain(|object| !ddl.may_change(object));
         }
         self.now.findings.compared(&inventory.objects, missing);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Session, text};
 use plimsoll_mysql_backend::snapshot::unreadable_views;
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use tokio::time::{sleep, timeout};
@@ -16,7 +17,6 @@ use super::handle::Eligibility;
 use super::inventory::{Inventory, Listing, Object, Objects};
 use super::time_zones::Checksum;
 use crate::engine::mysql::monitor::{Monitor, Turn};
-use crate::error::Error;
 use crate::state::{CatchUp, Shared};
 
 /// After an inventory could not be taken.
@@ -36,7 +36,7 @@ pub(crate) struct PublishParts {
 pub(crate) async fn publish(parts: PublishParts, server: ServerConfig) -> Result<(), Error> {
     parts.eligibility.published.send_replace(None);
     let mut state = parts.shared.watch();
-    state.wait_for(|state| state.serving).await.map(drop).map_err(|_| Error::RoleTask)?;
+    state.wait_for(|state| state.serving).await.map(drop).map_err(|_| Error::task_failed())?;
     // The epoch may have started far back in the binlog.
     parts.catch_up.wait_always().await;
     loop {

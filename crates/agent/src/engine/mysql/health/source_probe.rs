@@ -63,7 +63,9 @@ async fn probe(parts: &HealthParts, own: &ServerConfig, address: String) {
         report(match read(&source, &mut session).await {
             Ok((_, true)) => Probe::Unguarded,
             Ok((gate, false)) => history.judge(&gate, Instant::now()),
-            Err(server::Error::Deadline { .. }) if parts.shared.now().reaches == Some(true) => {
+            Err(server::Error::Deadline { .. })
+                if parts.shared.now().reaches_source == Some(true) =>
+            {
                 Probe::Frozen
             }
             Err(error) => {

@@ -178,7 +178,7 @@ async fn earliest(parts: &MysqlParts) -> Result<Option<Lsn>, Refused> {
     }
 }
 
-fn not_archived(error: archive::Error) -> Refused {
+fn not_archived(error: plimsoll_node::Error) -> Refused {
     Refused::new(StatusCode::SERVICE_UNAVAILABLE, error.code(), causes(&error))
 }
 

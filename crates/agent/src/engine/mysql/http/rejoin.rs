@@ -5,6 +5,7 @@ use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::refuse;
@@ -15,7 +16,6 @@ use crate::engine::mysql::rejoin::binlog_readers::record_tail;
 use crate::engine::mysql::rejoin::evidence::Evidence;
 use crate::engine::mysql::rejoin::held_tail::{PAGE, Request, Summary};
 use crate::engine::mysql::rejoin::saved_tail;
-use crate::error::Error;
 
 pub(crate) async fn answer(
     State(parts): State<MysqlParts>,

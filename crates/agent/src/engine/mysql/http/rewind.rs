@@ -53,8 +53,8 @@ pub(crate) async fn rewind(State(parts): State<MysqlParts>) -> Response {
         // It goes on as the source: what is on its way is shipped.
         Ok(_) if source.as_ref() == Some(&parts.config.name) => {
             parts.shared.change(|state| {
-                if std::mem::take(&mut state.gone) {
-                    state.goes_on = Some(Instant::now());
+                if std::mem::take(&mut state.in_role.gone) {
+                    state.in_role.restarted_at = Some(Instant::now());
                 }
             });
             Json(Rewind { end: None }).into_response()

@@ -7,9 +7,11 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_mysql_backend::verify::{
-    Ask, Error, Held, Nothing, Reading, Refusal, Request, Rows, Snapshot, TableName,
+    Ask, Held, Nothing, Reading, Refusal, Request, Rows, Snapshot, TableName,
 };
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{ErrorClass, causes};
+use plimsoll_node::explain::Code;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, de};
 use serde_json::value::RawValue;
@@ -74,7 +76,7 @@ pub(crate) async fn verify(
     match Box::pin(answer(&parts.verify(), &id, ask, &only)).await {
         Ok(answer) => answer,
         Err(error) => {
-            let again = matches!(error, Error::Changed { .. });
+            let again = error.is::<plimsoll_mysql_backend::verify::Changed>();
             let status = match error.class() {
                 ErrorClass::Retry | ErrorClass::Reconnect => StatusCode::SERVICE_UNAVAILABLE,
                 _ => StatusCode::CONFLICT,
@@ -107,7 +109,12 @@ async fn answer(parts: &VerifyParts, id: &str, ask: Ask, only: &Only) -> Result<
         Ask::Catalog | Ask::Chunk { .. } | Ask::Rows { .. } => {
             let slot = parts.verifications.renew(id, member)?;
             let mut slot = slot.lock().await;
-            let no_snapshot = || Error::NoSnapshot { member: member.to_owned() };
+            let no_snapshot = || {
+                Error::fatal(
+                    Code::VERIFY_LEASE_OVER,
+                    format!("no snapshot is open for this verification at {member}"),
+                )
+            };
             let mut reading = slot.take().ok_or_else(no_snapshot)?;
             let answer = read(&mut reading, ask, only).await;
             let lost = matches!(&answer, Err(error) if error.class() == ErrorClass::Reconnect);

@@ -7,11 +7,11 @@ use mysql_common::proto::MySerialize;
 use plimsoll_mysql::protocol::login::{Connection, Manner};
 use plimsoll_mysql::protocol::server::command::QUIT;
 use plimsoll_mysql::server::{self, Flavor, Session, Upstream};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
+use plimsoll_node::explain::Code;
 use plimsoll_node::server_tls::mode_at;
-
-use crate::error::Error;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -35,7 +35,10 @@ pub(crate) async fn can_replicate(own: &ServerConfig, upstream: &Upstream) -> Re
         Ok(Err(problem)) => problem,
         Err(_) => format!("no answer within {} s", TIMEOUT.as_secs()),
     };
-    Err(Error::Native { why: format!("user {user:?} cannot replicate from {address}: {problem}") })
+    Err(Error::retry(
+        Code::NATIVE_REFUSED,
+        format!("user {user:?} cannot replicate from {address}: {problem}"),
+    ))
 }
 
 /// Whether native replication is to use TLS. It cannot leave that to the source's offer.
@@ -45,7 +48,10 @@ pub(super) async fn uses_tls(own: &ServerConfig, upstream: &Upstream) -> Result<
     }
     let login = tokio::time::timeout(TIMEOUT, log_in(own, upstream)).await;
     let mut connection = login.unwrap_or_else(|_| Err("no answer".to_owned())).map_err(|why| {
-        Error::Native { why: format!("cannot log in at {}: {why}", upstream.address()) }
+        Error::retry(
+            Code::NATIVE_REFUSED,
+            format!("cannot log in at {}: {why}", upstream.address()),
+        )
     })?;
     drop(connection.command("closing the connection", &[QUIT]).await);
     Ok(connection.is_encrypted)

@@ -1,6 +1,7 @@
 //! When a native replica may be attached: never while the source's COMMITs need its semi-sync ACKs (I18).
 
 use plimsoll_mysql::server::{self, CommitGate, Session, Variables};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{AgentServer, ServerConfig};
 use plimsoll_node::explain::Code;
@@ -10,7 +11,6 @@ use crate::engine::mysql::health::source_probe;
 use crate::engine::mysql::session::CONNECT;
 use crate::engine::native::NativeParts;
 use crate::engine::native::request::refused;
-use crate::error::Error;
 use crate::health::doubted::at;
 
 const REPLICA_STATUS: [&str; 2] = ["rpl_semi_sync_replica_status", "rpl_semi_sync_slave_status"];

@@ -5,8 +5,10 @@ use std::time::Duration;
 use plimsoll_mysql::binlog::GtidSet;
 use plimsoll_mysql::server::{self, Flavor, Native, Session, Upstream};
 use plimsoll_mysql_backend::apply::{self, At, Rest};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::AgentServer;
+use plimsoll_node::explain::Code;
 use tokio::time::{Instant, sleep, timeout};
 use wal::{Body, LogReader, Lsn, Timestamp};
 
@@ -14,7 +16,6 @@ use crate::engine::mysql::applier::apply_through;
 use crate::engine::mysql::session::prepared;
 use crate::engine::native::NativeParts;
 use crate::engine::native::request::{Place, refused};
-use crate::error::Error;
 use crate::state::KeptOff;
 
 /// A replica that is further behind is late anyway.
@@ -73,7 +74,7 @@ pub(crate) async fn follow(
     let (_off, lsn) = end_applier(parts, server, &mut session).await?;
     let reader = parts.log.reader().clone();
     let place = tokio::task::spawn_blocking(move || at(&reader, from, lsn)).await;
-    let place = place.map_err(|_| Error::RoleTask)??;
+    let place = place.map_err(|_| Error::task_failed())??;
     let named = !place.gtids.is_empty();
     if named {
         server::stand_at(&mut session, &place.gtids).await?;
@@ -122,9 +123,12 @@ async fn end_applier<'a>(
 /// What the source had at record `lsn`, from what it had `from` there on.
 fn at(reader: &LogReader, from: Place, lsn: Option<Lsn>) -> Result<Place, Error> {
     let Some(lsn) = lsn.filter(|lsn| *lsn > from.lsn) else { return Ok(from) };
-    let unread = |error| Error::from(plimsoll_replication::ship::Error::Read(error));
+    let unread = |error| Error::from(Error::from(error));
     let mut place = Place { lsn, ..from.clone() };
-    let mut gtids: GtidSet = place.gtids.parse().map_err(Error::StartSet)?;
+    let mut gtids: GtidSet = place
+        .gtids
+        .parse()
+        .map_err(|error| Error::fatal(Code::CONFIG_VALUE, "agent.server.start").because(error))?;
     let mut cursor = reader.cursor(from.lsn.next()).map_err(unread)?;
     while let Some(frame) = cursor.next_frame(lsn).map_err(unread)? {
         let records = frame.records().map_err(unread)?;
@@ -218,8 +222,8 @@ pub(super) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
         if runs {
             session.execute("START REPLICA").await?;
         }
-        let passes =
-            matches!(&error, Error::Apply(apply::Error::NoSuchPlace { .. }) | Error::Native { .. });
+        let passes = error.code() == Code::NATIVE_REFUSED
+            || matches!(error.cause(), Some(apply::Error::NoSuchPlace { .. }));
         if !runs || !passes || Instant::now() >= until {
             return Err(error);
         }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use plimsoll_mysql::server::startup::Startup;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::verify::{self, UpTo};
+use plimsoll_node::Error;
 use plimsoll_node::config::AgentServer;
+use plimsoll_node::explain::Code;
 use tokio::time::{Instant, sleep};
 use wal::BinlogPosition;
 
@@ -13,7 +15,6 @@ use crate::engine::mysql::startup;
 use crate::engine::native::NativeParts;
 use crate::engine::native::request::{Place, refused};
 use crate::engine::native::source::{appliers, begin_anew, held, is_shipped};
-use crate::error::Error;
 use crate::state::Attachment;
 
 /// One statement.
@@ -64,8 +65,8 @@ async fn record_at(parts: &NativeParts, end: &BinlogPosition) -> Result<Option<w
     while Instant::now() < until {
         let (reader, up_to) = (parts.log.reader().clone(), UpTo::Position(end.clone()));
         let found = tokio::task::spawn_blocking(move || verify::place(&reader, &up_to, None)).await;
-        let found = found.map_err(|_| Error::RoleTask)?;
-        let found = found.map_err(|error| Error::Native { why: error.to_string() })?;
+        let found = found.map_err(|_| Error::task_failed())?;
+        let found = found.map_err(|error| Error::retry(Code::NATIVE_REFUSED, error.to_string()))?;
         if let Some(found) = found.filter(|found| found.end == *end) {
             return Ok(Some(found.lsn));
         }
@@ -114,7 +115,7 @@ async fn waits(session: &mut Session) -> Result<bool, Error> {
 pub(crate) async fn leave(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     release(parts, server).await?;
     if parts.attachment.now() != Attachment::Detached {
-        let scheduler_was_off = parts.shared.now().event_scheduler == Some(false);
+        let scheduler_was_off = parts.shared.now().in_role.event_scheduler == Some(false);
         startup::store(&server.connection, Startup::AsConfigured { scheduler_was_off }).await?;
         parts.attachment.take(Attachment::Detached)?;
     }

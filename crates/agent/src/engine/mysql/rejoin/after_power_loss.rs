@@ -2,13 +2,14 @@
 
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql::tail::DumpRefusal;
+use plimsoll_node::Error;
 use plimsoll_node::config::AgentServer;
 use wal::{BinlogPosition, Epoch, Lsn, Timestamp};
 
 use super::RejoinParts;
 use super::undo::give_up;
 use crate::engine::mysql::capture::reader::Rest;
-use crate::error::Error;
+use crate::error;
 
 /// `applied` is its checkpoint.
 pub(super) async fn replica_may_have_more(
@@ -33,12 +34,10 @@ pub(super) async fn source_may_have_more(
         Ok(rest) if rest.is_empty() => {}
         Ok(rest) => give_up(parts, server, (epoch, end), rest).await?,
         // The binlog ends before the log does, or within an event.
-        Err(Error::LostItsTail { .. }) => {}
-        Err(Error::Tail(error))
-            if matches!(
-                error.refusal(),
-                Some(DumpRefusal::BeyondEnd | DumpRefusal::NotAnEvent)
-            ) => {}
+        Err(error) if error.is::<error::LostTransactions>() => {}
+        Err(error)
+            if let Some(DumpRefusal::BeyondEnd | DumpRefusal::NotAnEvent) =
+                error.cause().and_then(plimsoll_mysql::tail::Error::refusal) => {}
         Err(error) => return Err(error),
     }
     Ok(was_forced(parts, epoch) || was_released(session).await?)

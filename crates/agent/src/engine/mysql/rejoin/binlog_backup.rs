@@ -12,6 +12,7 @@ use plimsoll_mysql::binlog::{Event, EventKind};
 use plimsoll_mysql::server::{self, Session, text};
 use plimsoll_mysql::tail::copy::RawDump;
 use plimsoll_mysql::tail::{StartAt, TailOptions};
+use plimsoll_node::Error;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::private;
 use tokio::sync::mpsc;
@@ -21,7 +22,7 @@ use super::RejoinParts;
 use super::tail_export::MAGIC;
 use crate::engine::mysql::capture::reader::replica_uuid;
 use crate::engine::mysql::health::disks::read_directories;
-use crate::error::Error;
+use crate::error;
 
 /// Events between the dump and the disk (I14).
 const QUEUE: usize = 16;
@@ -51,7 +52,7 @@ impl BinlogBackup {
         let names: Vec<String> = rows.iter().map(|row| text(row, 0)).collect();
         let sizes: Vec<u64> = rows.iter().map(|row| text(row, 1).parse().unwrap_or(0)).collect();
         let folder = parts.config.data_dir.join(format!("binlogs-{name}"));
-        private::create_dir(&folder).map_err(Error::StateFile)?;
+        private::create_dir(&folder).map_err(error::state_file)?;
         let free = wal::free_bytes(&folder).map_err(plimsoll_replication::log::Error::Log)?;
         let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
         let binlogs = read_directories(&server.connection, session)
@@ -63,7 +64,7 @@ impl BinlogBackup {
             names.iter().position(|name| shares_disk && *name == needed.file).unwrap_or(0);
         match files_to_move(&sizes, movable, free / 2) {
             Some(moved) => Ok(BinlogBackup { folder, names, moved }),
-            None => Err(Error::StateFile(io::Error::other(format!(
+            None => Err(error::state_file(io::Error::other(format!(
                 "rejoin must first copy {} MiB of binlogs to {folder:?}, and uses at most half of the free \
                  space there. Make room, replace that folder with a link to a directory on the binlogs' \
                  disk, or back up the older binlogs and run PURGE BINARY LOGS",
@@ -92,7 +93,7 @@ impl BinlogBackup {
                     "the server does not purge {}, so the next binlog's copy has no room; disconnect its readers",
                     names[at]
                 );
-                return Err(Error::StateFile(io::Error::other(why)));
+                return Err(error::state_file(io::Error::other(why)));
             }
         }
         Box::pin(copy(parts, server, &folder, &names[moved..], names.len() - moved)).await?;
@@ -146,8 +147,8 @@ async fn copy(
             }
         }
     };
-    let (read, written) = (read.await, writing.await.map_err(|_| Error::RoleTask)?);
-    read.and(written.map_err(Error::StateFile))
+    let (read, written) = (read.await, writing.await.map_err(|_| Error::task_failed())?);
+    read.and(written.map_err(error::state_file))
 }
 
 fn write(folder: &Path, names: &[String], mut events: mpsc::Receiver<Event>) -> io::Result<()> {

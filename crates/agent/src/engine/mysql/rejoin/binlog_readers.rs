@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::server::binlog_readers;
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::{Code, Coded};
@@ -16,7 +17,6 @@ use wal::Gtid;
 use super::RejoinParts;
 use super::discarded::list;
 use crate::engine::mysql::replica_binlog::logs_applied;
-use crate::error::Error;
 use crate::inquiry::{Inquiry, ask_once};
 use crate::state::Topic;
 

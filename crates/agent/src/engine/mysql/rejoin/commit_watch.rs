@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::committed::Committed;
 use plimsoll_mysql::server::{self, CommitGate, Session, Variables};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
@@ -22,7 +23,6 @@ use super::RejoinParts;
 use super::dead_mans_switch::Switch;
 use super::evidence::Evidence;
 use crate::engine::mysql::monitor::skip_slow_log;
-use crate::error::Error;
 use crate::state::AgentState;
 
 pub(crate) const PERIOD: Duration = Duration::from_millis(200);
@@ -34,7 +34,7 @@ const STALLED: u32 = 2;
 const UNWATCHED: &str = "the server ran on while its agent was not watching";
 
 fn takes_writes(state: &AgentState) -> bool {
-    state.role == MemberRole::Source && (state.protection_state.attached || state.serving)
+    state.role == MemberRole::Source && (state.in_epoch.protection.attached || state.serving)
 }
 
 /// Watches whenever this member is the source, until `stop`.
@@ -63,7 +63,7 @@ async fn watch(
     server: &ServerConfig,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
-    if parts.shared.now().observing {
+    if parts.shared.now().in_role.observing {
         return Evidence::Missing("the cluster was in observe mode".into()).store(parts).await;
     }
     // Not the monitor's session: the server must see this one fall silent when the evidence cannot be stored.
@@ -83,7 +83,7 @@ async fn watch(
         biased;
         ended = tripped => ended.is_err_and(|error| is_down(&error)),
         ended = sample(parts, &mut sampler, &switch, &mut sampled) => {
-            matches!(ended, Err(Error::Server(error)) if is_down(&error))
+            ended.is_err_and(|error| error.cause().is_some_and(is_down))
         }
         () = async { drop(state.wait_for(|now| !takes_writes(now) || now.observing).await) } => true,
         () = stop.cancelled() => false,
@@ -160,10 +160,10 @@ impl Sample {
         // The samples tell these more exactly than the guard.
         let sampled = [Code::UNPROTECTED_UNKNOWN, Code::UNPROTECTED_PASSED];
         let sound =
-            state.protection_state.reasons.iter().all(|reason| sampled.contains(&reason.code));
+            state.in_epoch.protection.reasons.iter().all(|reason| sampled.contains(&reason.code));
         Sample {
             waits: sound && get("status") == Some("ON"),
-            attached: state.protection_state.attached,
+            attached: state.in_epoch.protection.attached,
             replicas: count("clients"),
             waiting: count("wait_sessions"),
             acknowledged: count("yes_tx"),

@@ -13,6 +13,7 @@ use plimsoll_mysql::tail::StartAt;
 use plimsoll_mysql_backend::apply::backup::Owner;
 use plimsoll_mysql_backend::apply::{self, Role};
 use plimsoll_mysql_backend::power_loss::Mark;
+use plimsoll_node::Error;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
 use tokio::sync::watch;
@@ -25,7 +26,7 @@ use super::{RejoinParts, privileged};
 use crate::engine::mysql::capture::reader::{From, Reader, replica_uuid};
 use crate::engine::mysql::session::{CONNECT, prepared};
 use crate::engine::mysql::startup;
-use crate::error::Error;
+use crate::error;
 
 /// Where a server's last epoch ended.
 #[derive(Debug, Clone, PartialEq)]
@@ -69,7 +70,7 @@ pub(crate) async fn rejoin(
     let Some(Role::Source { epoch, position }) = found.map(|found| found.role) else {
         parts.held_tail.send_replace(None);
         // It may have been rebuilt since it was the source, or never been opened.
-        SourceMarker::end(&parts.config).map_err(Error::StateFile)?;
+        SourceMarker::end(&parts.config).map_err(error::state_file)?;
         if !lost_power {
             return Ok(Rejoined::Unchanged);
         }
@@ -81,15 +82,15 @@ pub(crate) async fn rejoin(
     {
         // A restored backup of the source brings that server's checkpoint along.
         let example = format!("a copy of {}", owner.member);
-        return Err(Error::Apply(apply::Error::Unplaced { example }));
+        return Err(Error::from(apply::Error::Unplaced { example }));
     }
     closed(&mut session).await?;
     let identity = server::identity(&mut session).await?;
-    let unknown = || Error::Apply(apply::Error::former_source(epoch, &position));
+    let unknown = || Error::from(apply::Error::former_source(epoch, &position));
     let began = epoch.ok_or_else(unknown)?;
-    parts.shared.change(|state| state.former = !lost_power);
+    parts.shared.change(|state| state.in_role.is_former_source = !lost_power);
     let end = ended(parts, began, &identity.uuid, decided).await;
-    parts.shared.change(|state| state.former = false);
+    parts.shared.change(|state| state.in_role.is_former_source = false);
     let end = end?.ok_or_else(unknown)?;
     let position = &end.context.position;
     // It may have been opened while that was decided; and its own events must not write any more.
@@ -132,7 +133,7 @@ async fn remove_tail(
             && !apply::park_prepared(&mut session, parts.log.reader(), end.last.0).await?
         {
             let why = "only XA COMMIT or XA ROLLBACK on this server can end it".to_owned();
-            return Err(Error::Ahead { end: position.clone(), what, why });
+            return Err(error::ahead(&position, &what, &why));
         }
     }
     let undone = apply::undone_up_to(&mut session).await?;
@@ -140,9 +141,9 @@ async fn remove_tail(
         && let Some(since) = reader.since(up_to).await?
     {
         let why = format!("it was written after the transactions up to {up_to} were undone");
-        return Err(Error::Ahead { end: position.clone(), what: since.to_string(), why });
+        return Err(error::ahead(&position, &since.to_string(), &why));
     }
-    SourceMarker::end(&parts.config).map_err(Error::StateFile)?;
+    SourceMarker::end(&parts.config).map_err(error::state_file)?;
     if undone.is_some() {
         apply::finish_undo(&server.connection).await?;
     }
@@ -165,7 +166,8 @@ pub(crate) async fn or_still_open(
     if error.code() == Code::SERVER_SILENT
         && opened()
         && let Ok(mut session) = Session::open(&server.connection, CONNECT).await
-        && let Err(open @ Error::StillOpen { .. }) = closed(&mut session).await
+        && let Err(open) = closed(&mut session).await
+        && open.code() == Code::FORMER_OPEN
     {
         return open;
     }
@@ -179,7 +181,7 @@ pub(crate) async fn closed(session: &mut Session) -> Result<(), Error> {
     let idle = waiting == 0 || i32::try_from(waiting).is_err();
     match idle && server::is_read_only(session).await? {
         true => Ok(()),
-        false => Err(Error::StillOpen { waiting }),
+        false => Err(error::still_open(waiting)),
     }
 }
 
@@ -230,14 +232,14 @@ pub(crate) fn end_of(
         if first > visible {
             break;
         }
-        let record = reader.record_at(first).map_err(plimsoll_replication::ship::Error::Read)?;
+        let record = reader.record_at(first).map_err(Error::from)?;
         // A log that begins behind it does not say whose it was.
         let Some(record) = record else { return Ok(SourceHistory::Over(None)) };
         let Body::EpochStart(EpochStart { server_uuid, .. }) = record.body else { continue };
         if server_uuid == uuid {
             continue;
         }
-        let last = reader.record_at(before.lsn).map_err(plimsoll_replication::ship::Error::Read)?;
+        let last = reader.record_at(before.lsn).map_err(Error::from)?;
         let context = reader.context_before(next.epoch).filter(|known| known.server_uuid == uuid);
         let end = last.zip(context);
         return Ok(SourceHistory::Over(
@@ -251,7 +253,7 @@ pub(crate) fn end_of(
 fn behind(reader: &LogReader, context: &SourceContext) -> Result<From, Error> {
     let here = || From { start: StartAt::Position(context.position.clone()), known: None };
     let Some((lsn, _)) = &context.last_transaction else { return Ok(here()) };
-    let record = reader.record_at(*lsn).map_err(plimsoll_replication::ship::Error::Read)?;
+    let record = reader.record_at(*lsn).map_err(Error::from)?;
     Ok(match record.map(|record| record.body) {
         Some(Body::Transaction(last) | Body::ChunkEnd(last)) => From::log_end(context, &last),
         _ => here(),

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_mysql::binlog::GtidState;
+use plimsoll_node::Error;
 use plimsoll_node::blocking::blocking;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wall_clock::Time;
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use wal::Disk;
 
-use crate::error::Error;
+use crate::error;
 use crate::state::{Shared, Topic};
 
 const FILE: &str = "discarded-gtids.json";
@@ -161,8 +162,8 @@ impl Discarded {
         if new != *stored {
             let (path, json) = (self.path.clone(), serde_json::to_vec(&new).expect("plain data"));
             let written = blocking(move || Disk::system().replace(&path, &json)).await;
-            let written = written.map_err(|_| Error::RoleTask)?;
-            written.map_err(|error| Error::StateFile(std::io::Error::other(error)))?;
+            let written = written.map_err(|_| Error::task_failed())?;
+            written.map_err(|error| error::state_file(std::io::Error::other(error)))?;
             *stored = new;
             self.announce(&stored);
         }

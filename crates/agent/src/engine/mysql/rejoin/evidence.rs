@@ -8,12 +8,13 @@ use std::sync::{Mutex, PoisonError};
 
 use plimsoll_mysql::binlog::commit::{Commit, could_all_wait};
 use plimsoll_mysql::server::committed::Committed;
+use plimsoll_node::Error;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::{BinlogPosition, Disk, Epoch};
 
 use super::RejoinParts;
-use crate::error::Error;
+use crate::error;
 
 const FILE: &str = "tail-evidence.json";
 
@@ -131,7 +132,7 @@ impl Evidence {
             let text = serde_json::to_vec(&self)?;
             Disk::system().replace(&folder.join(FILE), &text).map_err(std::io::Error::other)
         });
-        storing.await.map_err(|_| Error::RoleTask)?.map_err(Error::StateFile)
+        storing.await.map_err(|_| Error::task_failed())?.map_err(error::state_file)
     }
 
     /// Removes it durably.

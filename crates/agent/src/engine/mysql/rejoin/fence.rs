@@ -19,6 +19,7 @@ use plimsoll_mysql::server::committed::Committed;
 use plimsoll_mysql::server::read_lock::ReadLock;
 use plimsoll_mysql::server::{self, Flavor, Session, text};
 use plimsoll_mysql::{protocol, tail};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{AgentServer, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
@@ -29,7 +30,6 @@ use super::RejoinParts;
 use super::evidence::Evidence;
 use crate::engine::mysql::health::disks::full_disk;
 use crate::engine::mysql::session::CONNECT;
-use crate::error::Error;
 use crate::state::Topic;
 
 const POLL: Duration = Duration::from_millis(10);
@@ -201,7 +201,7 @@ impl Fence {
         let late = server::Error::Deadline { what: "the global read lock".into(), waited: DRAIN };
         let locked = tokio::time::timeout(DRAIN, &mut self.lock).await.map_err(|_| late)?;
         self.awaits_lock = false;
-        Ok(locked.map_err(|_| Error::RoleTask)?.map_err(tail::Error::from)?)
+        Ok(locked.map_err(|_| Error::task_failed())?.map_err(tail::Error::from)?)
     }
 
     /// Lets the COMMITs of the disconnected clients finish.

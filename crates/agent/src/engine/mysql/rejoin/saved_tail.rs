@@ -5,13 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use plimsoll_node::Error;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::task::spawn_blocking;
 use wal::Disk;
 
 use super::RejoinParts;
 use super::held_tail::{Summary, Tail};
-use crate::error::Error;
+use crate::error;
 use crate::state::Topic;
 
 /// In place of the SQL file's extension.
@@ -47,7 +48,7 @@ async fn with_files<T: Send + 'static>(
 ) -> Result<T, Error> {
     let data_dir = parts.config.data_dir.clone();
     let done = spawn_blocking(move || Ok((work(&data_dir)?, list(&data_dir)?))).await;
-    let (result, paths) = done.map_err(|_| Error::RoleTask)?.map_err(Error::StateFile)?;
+    let (result, paths) = done.map_err(|_| Error::task_failed())?.map_err(error::state_file)?;
     let text = |path: &PathBuf| {
         format!(
             "the cluster lacks transactions of this former source for which clients may have received OK. They are saved \

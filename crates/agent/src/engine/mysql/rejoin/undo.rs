@@ -12,6 +12,7 @@ use plimsoll_mysql::server::committed::crashed_after;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::apply::{self, Obstacle, Undo};
 use plimsoll_mysql_backend::power_loss;
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
@@ -24,7 +25,7 @@ use super::tail_export::{self, Special};
 use super::{RejoinParts, binlog_readers, dead_mans_switch, replay};
 use crate::engine::mysql::capture::reader::Rest;
 use crate::engine::mysql::session::{listed, prepared};
-use crate::error::Error;
+use crate::error;
 
 /// A question about foreign keys goes through all tables of a MariaDB.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -89,7 +90,7 @@ impl<'a> FormerTail<'a> {
         // In the binlog, but not in the tables yet.
         let waiting = server::semi_sync(&mut session).await?.map_or(0, |now| now.waiting);
         if waiting > 0 {
-            return Err(Error::StillOpen { waiting });
+            return Err(error::still_open(waiting));
         }
         let binlog_end = server::binlog_end(&mut session).await?;
         let mut special = Special::new();
@@ -177,7 +178,7 @@ impl<'a> FormerTail<'a> {
         let (file, sql) = self.save("held").await?;
         let (rest, special) = (self.rest.clone(), self.special.clone());
         let steps = tokio::task::spawn_blocking(move || replay::steps(&rest, special));
-        let steps = steps.await.map_err(|_| Error::RoleTask)?;
+        let steps = steps.await.map_err(|_| Error::task_failed())?;
         let summary = Summary {
             id: format!("{} {} {}", self.parts.log.cluster(), self.epoch, self.up_to()),
             from: self.end.clone(),
@@ -200,7 +201,7 @@ impl<'a> FormerTail<'a> {
                 .is_some(),
         };
         self.parts.held_tail.send_replace(Some(Arc::new(held)));
-        Ok(Error::Ahead { end: self.end.clone(), what: self.rest.to_string(), why })
+        Ok(error::ahead(&self.end, &self.rest.to_string(), &why))
     }
 
     /// Returns the SQL file and its content.
@@ -208,16 +209,15 @@ impl<'a> FormerTail<'a> {
         let file = self.parts.config.data_dir.join(format!("{state}-of-epoch-{}.sql", self.epoch));
         let (path, rest, special) = (file.clone(), self.rest.clone(), self.special.clone());
         let saving = tokio::task::spawn_blocking(move || tail_export::keep(&path, &rest, special));
-        let saved = saving.await.map_err(|_| Error::RoleTask)?;
-        Ok((file, saved.map_err(|error| Error::StateFile(std::io::Error::other(error)))?))
+        let saved = saving.await.map_err(|_| Error::task_failed())?;
+        Ok((file, saved.map_err(|error| error::state_file(std::io::Error::other(error)))?))
     }
 }
 
 /// The first of `gtids` that the log has.
 async fn acknowledged(log: LogReader, gtids: &[Gtid]) -> Result<Option<Gtid>, Error> {
     let names = tokio::task::spawn_blocking(move || log.names()).await;
-    let names =
-        names.map_err(|_| Error::RoleTask)?.map_err(plimsoll_replication::ship::Error::Read)?;
+    let names = names.map_err(|_| Error::task_failed())?.map_err(Error::from)?;
     let known = |gtid: &&Gtid| names.iter().any(|(first, last)| is_between(first, last, gtid));
     Ok(gtids.iter().find(known).cloned())
 }

@@ -45,7 +45,7 @@ async fn poll(parts: &MysqlParts, server: &ServerConfig) -> Result<Infallible, s
         if checked.is_none() {
             let unfit = unfit(&mut session, server).await?;
             gtids::mode::follow_source(&mut session, server).await?;
-            parts.shared.change(|state| state.unfit = unfit);
+            parts.shared.change(|state| state.in_role.unfit = unfit);
             checked = Some((Instant::now(), session.login()));
         }
         drop(session);

@@ -8,6 +8,7 @@ use plimsoll_mysql::server::Session;
 use plimsoll_mysql_backend::apply::skip::Stop;
 use plimsoll_mysql_backend::apply::{self, Applied, ApplierState, Exit};
 use plimsoll_mysql_backend::power_loss;
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::config::{AgentServer, ServerConfig};
@@ -27,7 +28,6 @@ use crate::engine::mysql::rejoin::fence::fence;
 use crate::engine::mysql::rejoin::source_marker::SourceMarker;
 use crate::engine::mysql::seed::supervise;
 use crate::engine::mysql::session::CONNECT;
-use crate::error::Error;
 use crate::state::Topic;
 
 /// Pauses between attempts to let a former source follow.
@@ -152,7 +152,10 @@ async fn follows_again(parts: &MysqlParts, server: &AgentServer) -> bool {
             done => done,
         };
         let error = match rejoined {
-            Err(error @ Error::Server(_)) if error.code() == Code::SERVER_SILENT => {
+            Err(error)
+                if error.is::<plimsoll_mysql::server::Error>()
+                    && error.code() == Code::SERVER_SILENT =>
+            {
                 let text = format!("{}. If it stays so, {RESTART}", causes(&error));
                 parts.shared.phase(MemberRole::Replica, "waiting for its server");
                 parts.shared.alarm(Topic::Applier, Some(Coded::new(error.code(), text)));
@@ -162,11 +165,11 @@ async fn follows_again(parts: &MysqlParts, server: &AgentServer) -> bool {
                 seed_after_power_loss(parts, may_have_more);
                 return false;
             }
-            Ok(_) | Err(Error::Server(_)) => {
+            Err(error) if !error.is::<plimsoll_mysql::server::Error>() => error,
+            _ => {
                 parts.shared.alarm(Topic::Applier, None);
                 return true;
             }
-            Err(error) => error,
         };
         let (code, mut text) = (error.code(), causes(&error));
         if let Some(why) = unfenced.take().filter(|_| code == Code::FORMER_OPEN) {

@@ -28,7 +28,9 @@ pub(crate) async fn run(parts: &SeedParts, server: &AgentServer) {
         // Without an applied LSN, this member and all others keep their logs from here on.
         parts.applied.set(None);
         parts.freshness.shown.clear_role();
-        parts.shared.change(|state| (state.serving, state.former) = (false, false));
+        parts
+            .shared
+            .change(|state| (state.serving, state.in_role.is_former_source) = (false, false));
         parts.shared.alarm(Topic::Applier, None);
         tokio::select! {
             biased;

@@ -69,10 +69,10 @@ impl Guard {
     ) -> Result<(), Error> {
         let session = stop.run_until_cancelled(self.monitor.quick.lock_on_any_port(server)).await;
         let Some(mut session) = session.transpose()? else { return Ok(()) };
-        let observing = shared.now().observing;
+        let observing = shared.now().in_role.observing;
         let serving = shared.now().serving;
         let variables = Variables::with_semi_sync_status(&mut session, "TRUE").await?;
-        if shared.now().observing != observing {
+        if shared.now().in_role.observing != observing {
             // The answers may be from either side of the switch.
             self.memory.forget_commits();
             return Ok(());
@@ -106,9 +106,9 @@ impl Guard {
         shared.alarm(Topic::Protection, alarm(&reasons));
         let bypassed = told.reasons.iter().any(|reason| BYPASSES.contains(&reason.code));
         shared.change(|state| {
-            if std::mem::replace(&mut state.bypassed, bypassed) && !bypassed {
+            if std::mem::replace(&mut state.in_role.bypassed, bypassed) && !bypassed {
                 // Until `switch` has seen the log catch up.
-                state.commits = Some(Commits::Asynchronous);
+                state.in_role.commits = Some(Commits::Asynchronous);
             }
         });
         shared.protect(|protection_state| {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::startup::Startup;
 use plimsoll_mysql::server::{self, CommitGate, Flavor, Session, Variables};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Coded;
@@ -17,7 +18,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::SemiSyncParts;
 use crate::engine::mysql::health::quiesced::{Control, server_has_quiesced};
 use crate::engine::mysql::{event_scheduler, startup};
-use crate::error::Error;
 use crate::state::{Mode, Topic};
 
 /// How soon `plimsoll release`, `plimsoll protect` and a change by hand are noticed.
@@ -30,7 +30,7 @@ pub(crate) fn mode(parts: &SemiSyncParts) -> Mode {
     Mode::of(
         &parts.config.name,
         &parts.link.controls(),
-        parts.shared.now().release_mark,
+        parts.shared.now().in_role.release_mark,
         parts.attachment.now(),
     )
 }
@@ -48,8 +48,9 @@ pub(crate) async fn inspect(
     let behind = log_may_be_behind(mode, &gate, recorded) || parts.shared.is_asynchronous();
     let intended = mode != Mode::Protect || parts.log.progress().borrow().flushed.is_none();
     parts.shared.change(|state| {
-        state.commits = Some(if behind { Commits::Asynchronous } else { Commits::Protected });
-        state.observing = behind && !gate.holds() && (intended || state.observing);
+        state.in_role.commits =
+            Some(if behind { Commits::Asynchronous } else { Commits::Protected });
+        state.in_role.observing = behind && !gate.holds() && (intended || state.in_role.observing);
     });
     parts.shared.ack_state().semi_sync_off = !gate.enabled();
     switch_to(parts, session, mode, &gate).await?;
@@ -65,16 +66,17 @@ async fn switch_to(
 ) -> Result<(), Error> {
     let shared = &parts.shared;
     if mode == Mode::Observe {
-        shared
-            .change(|state| (state.commits, state.observing) = (Some(Commits::Asynchronous), true));
+        shared.change(|state| {
+            (state.in_role.commits, state.in_role.observing) = (Some(Commits::Asynchronous), true)
+        });
         if !parts.link.controls().never_protected
-            && waits_for_us(gate, shared.now().protection_state.attached)
+            && waits_for_us(gate, shared.now().in_epoch.protection.attached)
         {
             gate.force_off(session).await?;
             tracing::info!("protection is off: COMMITs do not wait for the quorum");
         }
     }
-    shared.change(|state| state.acknowledges = acknowledges(mode, gate));
+    shared.change(|state| state.in_role.reads_without_acks = !acknowledges(mode, gate));
     Ok(())
 }
 
@@ -101,7 +103,7 @@ fn acknowledges(mode: Mode, gate: &CommitGate) -> bool {
 
 async fn read_mark(parts: &SemiSyncParts, session: &mut Session) -> Result<(), Error> {
     let mark = server::release_mark(session).await?;
-    parts.shared.change(|state| state.release_mark = mark);
+    parts.shared.change(|state| state.in_role.release_mark = mark);
     Ok(())
 }
 
@@ -120,7 +122,7 @@ pub(crate) async fn hold_diverged(
 ) -> Result<(), Error> {
     let _switching = parts.attachment.switches().await;
     read_mark(parts, session).await?;
-    if mode(parts) == Mode::Protect && !parts.shared.now().observing {
+    if mode(parts) == Mode::Protect && !parts.shared.now().in_role.observing {
         server::enable_semi_sync(session).await?;
     }
     Ok(())
@@ -135,7 +137,7 @@ async fn try_arm(parts: &SemiSyncParts, session: &mut Session) -> Result<bool, E
         let _switching = parts.attachment.switches().await;
         read_mark(parts, session).await?;
         let ready =
-            parts.shared.now().protection_state.attached && parts.shared.ack_state().is_fresh();
+            parts.shared.now().in_epoch.protection.attached && parts.shared.ack_state().is_fresh();
         if !ready || mode(parts) != Mode::Protect {
             return Ok(false);
         }
@@ -157,8 +159,8 @@ async fn confirm(parts: &SemiSyncParts) -> bool {
     if protected && parts.shared.is_asynchronous() {
         tracing::info!("protection is on: COMMITs wait for the quorum");
         parts.shared.change(|state| {
-            (state.commits, state.observing) = (Some(Commits::Protected), false);
-            (state.protection_state.looked, state.cannot_start) = (false, false);
+            (state.in_role.commits, state.in_role.observing) = (Some(Commits::Protected), false);
+            (state.in_epoch.protection.looked, state.in_role.cannot_start) = (false, false);
         });
     }
     protected
@@ -189,7 +191,10 @@ pub(crate) async fn watch(parts: SemiSyncParts, server: ServerConfig, control: C
         {
             tracing::info!("the server is shutting down and commits nothing more");
             // Once the dump has ended, `port_check` decides.
-            watcher.parts.shared.change(|state| state.gone |= state.protection_state.attached);
+            watcher
+                .parts
+                .shared
+                .change(|state| state.in_role.gone |= state.in_epoch.protection.attached);
         }
     }
 }
@@ -214,7 +219,7 @@ impl Watcher {
         let inspected =
             self.parts.shared.watch().wait_for(|now| now.commits.is_some()).await.is_ok();
         if !inspected {
-            return Err(Error::RoleTask);
+            return Err(Error::task_failed());
         }
         let mut samples = self.parts.monitor.samples.subscribe();
         self.startup = None;
@@ -223,7 +228,7 @@ impl Watcher {
             if mode == Mode::Protect {
                 self.protect(server, &gate).await?;
             }
-            let mark = self.parts.shared.now().release_mark;
+            let mark = self.parts.shared.now().in_role.release_mark;
             if mark.is_some() && mark == self.parts.link.controls().released {
                 server::clear_release_mark(&mut *self.parts.monitor.quick.lock(server).await?)
                     .await?;
@@ -238,15 +243,16 @@ impl Watcher {
     /// Whether the source is protected, is meant to be, and is as the agent's state says.
     fn is_settled(&self, sample: &Variables) -> bool {
         let (parts, state, gate) = (&self.parts, self.parts.shared.now(), CommitGate::of(sample));
-        let wanted = mode(parts) == Mode::Protect && state.release_mark.is_none();
+        let wanted = mode(parts) == Mode::Protect && state.in_role.release_mark.is_none();
         let requested =
             self.requested.is_some() || self.requests != parts.link.controls().protect_requests;
         let protected = gate.holds()
-            && state.acknowledges
-            && state.commits == Some(Commits::Protected)
+            && !state.in_role.reads_without_acks
+            && state.in_role.commits == Some(Commits::Protected)
             && !parts.shared.ack_state().semi_sync_off;
-        let same = state.writable != gate.read_only
-            && event_scheduler::wanted(sample).is_none_or(|on| state.event_scheduler == Some(on));
+        let same = state.in_role.writable != gate.read_only
+            && event_scheduler::wanted(sample)
+                .is_none_or(|on| state.in_role.event_scheduler == Some(on));
         let is_stored = self.startup == Some((Startup::ReadOnly, state.serving));
         wanted && !requested && protected && same && is_stored
     }
@@ -260,19 +266,19 @@ impl Watcher {
         let sample = CommitGate::sample(session).await?;
         self.answered = Some(session.flavor());
         if let Some(on) = event_scheduler::wanted(&sample).filter(|_| serving) {
-            shared.change(|state| state.event_scheduler = Some(on));
+            shared.change(|state| state.in_role.event_scheduler = Some(on));
         }
         let gate = CommitGate::of(&sample);
         shared.ack_state().semi_sync_off = !gate.enabled();
-        shared.change(|state| state.writable = !gate.read_only);
+        shared.change(|state| state.in_role.writable = !gate.read_only);
         if gate.is_open() {
-            shared.change(|state| state.commits = Some(Commits::Asynchronous));
+            shared.change(|state| state.in_role.commits = Some(Commits::Asynchronous));
         }
-        if !gate.holds() || shared.now().release_mark.is_some() {
+        if !gate.holds() || shared.now().in_role.release_mark.is_some() {
             read_mark(parts, session).await?;
         }
         let mode = mode(parts);
-        if mode == Mode::Protect && !shared.now().acknowledges {
+        if mode == Mode::Protect && !shared.acknowledges() {
             // MySQL serves a semi-synchronous replica only with the plugin.
             let mut installed = server::install_semi_sync(session).await;
             if installed.is_ok() && server.manage_settings {
@@ -327,7 +333,8 @@ impl Watcher {
 
 /// How the source's server must start.
 fn startup_in(parts: &SemiSyncParts, mode: Mode) -> Startup {
-    let scheduler = parts.shared.now().event_scheduler.or(parts.link.controls().event_scheduler);
+    let scheduler =
+        parts.shared.now().in_role.event_scheduler.or(parts.link.controls().event_scheduler);
     match mode {
         Mode::Protect => Startup::ReadOnly,
         _ => Startup::AsConfigured { scheduler_was_off: scheduler == Some(false) },

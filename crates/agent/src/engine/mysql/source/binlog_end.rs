@@ -2,13 +2,13 @@
 
 use plimsoll_mysql::server::external::{Writes, expect_server};
 use plimsoll_mysql::server::{self, Session};
+use plimsoll_node::Error;
 use plimsoll_node::config::ServerConfig;
 use wal::BinlogPosition;
 
 use super::own_read_only;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::session::open_for_binlog_status;
-use crate::error::Failure;
 
 /// For one epoch.
 #[derive(Clone)]
@@ -21,7 +21,7 @@ pub(super) struct BinlogEnd {
 
 impl BinlogEnd {
     /// `kept` is the session of the last call.
-    pub async fn read(self, kept: Option<Session>) -> Result<(Session, BinlogPosition), Failure> {
+    pub async fn read(self, kept: Option<Session>) -> Result<(Session, BinlogPosition), Error> {
         let mut session = match kept {
             Some(session) => session,
             None => {
@@ -33,14 +33,11 @@ impl BinlogEnd {
         let end = server::binlog_end(&mut session).await?;
         // Afterwards: a server that is still the writer was the writer when the token was asked for.
         let elsewhere = self.writes_elsewhere(&mut session).await?;
-        self.parts.shared.change(|state| state.writes_elsewhere = elsewhere);
+        self.parts.shared.change(|state| state.in_role.writes_elsewhere = elsewhere);
         Ok((session, end))
     }
 
-    async fn writes_elsewhere(
-        &self,
-        session: &mut Session,
-    ) -> Result<Option<&'static str>, Failure> {
+    async fn writes_elsewhere(&self, session: &mut Session) -> Result<Option<&'static str>, Error> {
         let (is_read_only, is_replica) = if session.is_external() {
             let Writes { read_only, is_replica, .. } = Writes::read(session).await?;
             (read_only.is_some(), is_replica)

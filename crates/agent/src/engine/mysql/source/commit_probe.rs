@@ -150,7 +150,7 @@ impl CommitProbe {
         match server::binlog_end(session).await {
             Err(server::Error::NoBinlog) => {
                 self.link.update(|report| report.binlog_gap = Some(self.epoch));
-                self.shared.change(|state| state.commits = Some(Commits::Asynchronous));
+                self.shared.change(|state| state.in_role.commits = Some(Commits::Asynchronous));
                 Err(Finding::NoBinlog)
             }
             end => Ok(end?),

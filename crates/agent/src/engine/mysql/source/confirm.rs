@@ -74,7 +74,10 @@ fn acknowledged(parts: &MysqlParts) -> Option<Named> {
 }
 
 /// Whether the binlog has lost the last acknowledged transaction. New commits then have old positions and GTIDs.
-async fn was_reset(parts: &MysqlParts, session: &mut Session) -> Result<bool, verify::Error> {
+async fn was_reset(
+    parts: &MysqlParts,
+    session: &mut Session,
+) -> Result<bool, plimsoll_node::Error> {
     let Some(last) = acknowledged(parts) else { return Ok(false) };
     if session.flavor() == Flavor::Mysql {
         return Ok(server::binlog_end(session).await? < last.end);
@@ -87,7 +90,10 @@ async fn was_reset(parts: &MysqlParts, session: &mut Session) -> Result<bool, ve
 
 /// The usual case: the server has made nothing visible after the last acknowledged transaction. Other sessions'
 /// waiting COMMITs neither count nor delay the answer.
-async fn is_covered(parts: &MysqlParts, session: &mut Session) -> Result<bool, verify::Error> {
+async fn is_covered(
+    parts: &MysqlParts,
+    session: &mut Session,
+) -> Result<bool, plimsoll_node::Error> {
     if session.flavor() == Flavor::Mariadb {
         let visible = snapshot::open_mariadb(session).await?;
         session.execute("ROLLBACK").await?;

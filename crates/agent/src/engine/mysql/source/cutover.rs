@@ -5,13 +5,14 @@ use std::time::Duration;
 use plimsoll_mysql::provider;
 use plimsoll_mysql::server::external::expect_server;
 use plimsoll_mysql::server::{self, Session};
+use plimsoll_node::Error;
 use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::Code;
 use tokio::time::{Instant, sleep};
 use wal::Body;
 
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::session::CONNECT;
-use crate::error::Failure;
 use crate::source::progress::Progress;
 use crate::source::switchover::Writes;
 
@@ -48,13 +49,17 @@ impl StoppedWrites {
 impl Writes for StoppedWrites {
     const NOT_CLOSED: &str = "its writes have not stopped";
 
-    async fn close(&self) -> Result<(), Failure> {
+    async fn close(&self) -> Result<(), Error> {
         let mut session = Session::open(&self.server, CONNECT).await?;
         expect_server(&mut session, &self.uuid).await?;
         let end = server::binlog_end(&mut session).await?;
         session.close().await;
         self.progress.released(&end).await?;
-        if self.is_quiet() { Ok(()) } else { Err(Failure::StillWritten) }
+        if self.is_quiet() {
+            Ok(())
+        } else {
+            Err(Error::retry(Code::CUTOVER, "a transaction has just arrived"))
+        }
     }
 
     async fn reopened(&self) {

@@ -5,7 +5,9 @@
 
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::{apply, gtids};
+use plimsoll_node::Error;
 use plimsoll_node::config::AgentServer;
+use plimsoll_node::explain::Code;
 use tokio::sync::{oneshot, watch};
 use wal::{BinlogPosition, Lsn};
 
@@ -14,7 +16,7 @@ use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::demote::{Rejoined, rejoin};
 use crate::engine::mysql::replica_binlog::logs_applied;
 use crate::engine::mysql::session::CONNECT;
-use crate::error::Error;
+use crate::error;
 use crate::source::progress::begun;
 
 /// Applies up to the record `start`, the EpochStart, once that is committed.
@@ -32,7 +34,10 @@ pub(crate) async fn drain(
     // what of its binlog counts.
     let (_decided, decided) = watch::channel(Some(start));
     if rejoin(&parts.rejoin, &server, decided).await? != Rejoined::Unchanged {
-        return Err(Error::BeginsAnew);
+        return Err(Error::reconnect(
+            Code::UNDONE,
+            "the server's binlog was reset after an undo, so a new epoch starts",
+        ));
     }
     let mut session = Session::open(&server.connection, CONNECT).await?;
     let found = apply::read_checkpoint(&mut session).await?.and_then(|found| found.applied);
@@ -76,7 +81,7 @@ pub(crate) async fn drain(
             parts.config.name
         );
         let (host, port) = (server.connection.host, server.connection.port);
-        return Err(Error::NotASource { host, port, problems });
+        return Err(error::not_a_source(&host, port, &problems));
     }
     // After `end`, so that they reach the log and the replicas' binlogs.
     gtids::server::reserve(&mut session, &parts.rejoin.discarded.gtids().await).await?;

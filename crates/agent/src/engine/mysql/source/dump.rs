@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use plimsoll_mysql::binlog::gap;
 use plimsoll_mysql::tail::{AckSender, StartAt, Tail, Tailed};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use wal::{BinlogPosition, Body, SourceContext, Transaction};
@@ -10,7 +11,6 @@ use wal::{BinlogPosition, Body, SourceContext, Transaction};
 use crate::engine::mysql::capture::other_server::Repeats;
 use crate::engine::mysql::capture::reader::{From, Reader};
 use crate::engine::mysql::semi_sync::rollover;
-use crate::error::{Error, Failure};
 use crate::source::SourceParts;
 use crate::source::acknowledge::{Ack, Sending};
 use crate::source::interface::{Connection, Stream};
@@ -19,11 +19,11 @@ use crate::state::{CurrentFile, Shared};
 impl Stream for Tail {
     type Item = Tailed;
 
-    async fn next(&mut self) -> Result<Tailed, Failure> {
+    async fn next(&mut self) -> Result<Tailed, Error> {
         Ok(Tail::next(self).await?)
     }
 
-    fn try_next(&mut self) -> Result<Option<Tailed>, Failure> {
+    fn try_next(&mut self) -> Result<Option<Tailed>, Error> {
         Ok(Tail::try_next(self)?)
     }
 
@@ -77,8 +77,7 @@ pub(crate) fn last_transaction(
     let Some((lsn, _)) = context.and_then(|context| context.last_transaction.as_ref()) else {
         return Ok(None);
     };
-    let record =
-        parts.log.reader().record_at(*lsn).map_err(plimsoll_replication::ship::Error::Read)?;
+    let record = parts.log.reader().record_at(*lsn).map_err(Error::from)?;
     Ok(record.and_then(|record| match record.body {
         // The binlog has no marker to compare it with.
         Body::Transaction(transaction) if gap::is_marker(&transaction) => None,
@@ -103,15 +102,15 @@ impl Dump {
 
     /// For a new connection, as a semi-synchronous replica or an ordinary one.
     pub fn next_connection(&mut self) -> (Reader, From) {
-        self.reader.acknowledges = self.shared.now().acknowledges;
+        self.reader.acknowledges = self.shared.acknowledges();
         (self.reader.clone(), self.from.clone())
     }
 
     pub fn must_reconnect(&self) -> bool {
-        self.reader.acknowledges != self.shared.now().acknowledges
+        self.reader.acknowledges != self.shared.acknowledges()
     }
 
-    pub fn connected(&self, tail: Result<&Tail, &Failure>) {
+    pub fn connected(&self, tail: Result<&Tail, &Error>) {
         match tail {
             Ok(tail) => {
                 tracing::info!(position = %tail.position(), "reading the binlog");

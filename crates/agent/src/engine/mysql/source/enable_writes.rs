@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::apply;
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::config::ServerConfig;
@@ -23,7 +24,6 @@ use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::source_marker::SourceMarker;
 use crate::engine::mysql::semi_sync::switch;
 use crate::engine::mysql::session::BINLOG_STATUS_WAIT;
-use crate::error::Error;
 use crate::source::acknowledge::{ToAckTask, reaches};
 use crate::source::progress::Reached;
 
@@ -56,7 +56,7 @@ pub(crate) async fn open(
     }
     drop(reached);
     switch::store_startup_unless_protected(&parts.semi_sync, &server).await;
-    parts.shared.change(|state| (state.serving, state.cannot_start) = (true, false));
+    parts.shared.change(|state| (state.serving, state.in_role.cannot_start) = (true, false));
     parts.shared.phase(MemberRole::Source, "shipping");
     tokio::join!(
         event_scheduler::enable_pending(&server, &parts.config.data_dir),
@@ -73,7 +73,7 @@ async fn once(
     counter: &mpsc::Sender<ToAckTask>,
 ) -> Result<(), Error> {
     // While the quorum is away, SHOW MASTER STATUS would only pile up sessions that hang.
-    reached.wait_for(Option::is_some).await.map_err(|_| Error::RoleTask)?;
+    reached.wait_for(Option::is_some).await.map_err(|_| Error::task_failed())?;
     let mut session = Session::open(server, CONNECT).await?;
     switch::arm(&parts.semi_sync, &mut session).await?;
     let last = if server::is_read_only(&mut session).await? {
@@ -81,7 +81,7 @@ async fn once(
         let end = server::binlog_end(&mut session).await?;
         session.set_deadline(CONNECT);
         let read = |reached: &Reached| reached.as_ref().is_some_and(|(at, _)| *at >= end);
-        let found = reached.wait_for(read).await.map_err(|_| Error::RoleTask)?;
+        let found = reached.wait_for(read).await.map_err(|_| Error::task_failed())?;
         found.as_ref().map(|(_, last)| *last)
     } else {
         // It is open already: a new agent beside a server that went on.

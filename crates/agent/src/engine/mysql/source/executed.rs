@@ -10,6 +10,7 @@ use plimsoll_mysql_backend::gtids::lookup;
 use plimsoll_mysql_backend::gtids::record::{ExecutedSet, Tracker};
 use plimsoll_mysql_backend::gtids::recovery::{self, Replica};
 use plimsoll_mysql_backend::gtids::server::{self, ServerGtids};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::{MemberName, causes};
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::{Code, Coded};
@@ -18,7 +19,6 @@ use wal::{LogPoint, LogReader};
 
 use crate::engine::mysql::locks::yielding_session;
 use crate::engine::mysql::parts::MysqlParts;
-use crate::error::Error;
 use crate::inquiry::{Inquiry, ask_once};
 use crate::state::Topic;
 

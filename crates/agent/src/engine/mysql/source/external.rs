@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_mysql::server::external::{Writes, expect_server};
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::doctor::{self, Verdict};
+use plimsoll_node::Error;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::{Commits, MemberRole};
@@ -17,7 +18,7 @@ use super::table_definitions::Recorder;
 use crate::engine::mysql::capture::gap;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::session::CONNECT;
-use crate::error::{Error, Failure};
+use crate::error;
 use crate::health::commits;
 use crate::health::load::Load;
 use crate::health::verdict::Finding;
@@ -38,7 +39,7 @@ pub(super) async fn check(
         found.into_iter().filter(|it| it.verdict <= Verdict::Warning).partition(|it| it.refuses);
     if !refused.is_empty() {
         let problems = refused.iter().map(doctor::Finding::sentence).collect::<Vec<_>>().join(". ");
-        return Err(Error::NotASource { host: server.host.clone(), port: server.port, problems });
+        return Err(error::not_a_source(&server.host, server.port, &problems));
     }
     for finding in told.iter().filter(|_| parts.shared.now().granted.is_none()) {
         tracing::warn!(code = %Code::SOURCE_WARNING, problem = finding.sentence(), "source check");
@@ -54,7 +55,7 @@ pub(super) async fn check(
             .watch_controls()
             .wait_for(|now| now.external)
             .await
-            .map_err(|_| Error::RoleTask)?;
+            .map_err(|_| Error::task_failed())?;
     }
     Ok(end)
 }
@@ -62,8 +63,8 @@ pub(super) async fn check(
 /// When the role begins.
 pub(super) fn observe(parts: &MysqlParts) {
     parts.shared.change(|state| {
-        (state.commits, state.observing) = (Some(Commits::Asynchronous), true);
-        state.acknowledges = false;
+        (state.in_role.commits, state.in_role.observing) = (Some(Commits::Asynchronous), true);
+        state.in_role.reads_without_acks = true;
     });
     parts.shared.ack_state().semi_sync_off = true;
 }
@@ -78,7 +79,7 @@ pub(super) async fn serve(
     progress.committed(&start).await?;
     gap::settle(&parts.config.data_dir)?;
     parts.shared.ack_state().client_write = Some(Instant::now());
-    parts.shared.change(|state| (state.serving, state.cannot_start) = (true, false));
+    parts.shared.change(|state| (state.serving, state.in_role.cannot_start) = (true, false));
     parts.shared.phase(MemberRole::Source, "shipping");
     Box::pin(recorder.run()).await;
     Ok(())
@@ -89,12 +90,12 @@ pub(super) async fn watch_dump(
     parts: MysqlParts,
     server: ServerConfig,
     progress: Progress,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     let mut behind: Option<(BinlogPosition, Instant)> = None;
     loop {
         sleep(DUMP_CHECK).await;
         let mut reached = progress.watch();
-        reached.changed().await.map_err(|_| Error::RoleTask)?;
+        reached.changed().await.map_err(|_| Error::task_failed())?;
         let Some((at, _)) = reached.borrow().clone() else { continue };
         drop(reached);
         let end =
@@ -106,7 +107,7 @@ pub(super) async fn watch_dump(
             end > at && behind.get_or_insert((at.clone(), Instant::now())).1.elapsed() > STANDS_MAX;
         if end < at || stands {
             tracing::info!(%at, %end, "the binlog dump does not follow the binlog; starting again");
-            return Err(Failure::Moved);
+            return Err(error::source_moved());
         }
     }
 }
@@ -127,9 +128,9 @@ impl commits::Probe for Probe {
     async fn commit(&mut self, _: &watch::Sender<Load>) -> Result<(), Finding> {
         let writes = Writes::read(&mut *self.parts.monitor.quick.lock(&self.server).await?).await?;
         self.parts.shared.change(|state| {
-            state.writable = writes.read_only.is_none();
+            state.in_role.writable = writes.read_only.is_none();
             // For the source after a cutover.
-            state.event_scheduler = Some(writes.runs_events);
+            state.in_role.event_scheduler = Some(writes.runs_events);
         });
         let finding = match (writes.unlogged(), writes.read_only) {
             (Some(why), _) => {

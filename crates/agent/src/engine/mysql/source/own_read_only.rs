@@ -5,12 +5,12 @@
 
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::apply::{self, Role};
+use plimsoll_node::Error;
 use wal::Disk;
 
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::semi_sync::switch;
 use crate::engine::mysql::{capture, event_scheduler};
-use crate::error::Error;
 use crate::state::Mode;
 
 const FILE: &str = "read-only-by-agent";

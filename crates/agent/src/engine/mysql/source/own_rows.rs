@@ -8,6 +8,7 @@ use std::time::Duration;
 use plimsoll_mysql::server::{self, Flavor, Session, quote, text};
 use plimsoll_mysql_backend::apply::{self, Role};
 use plimsoll_mysql_backend::power_loss::{self, Mark};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_replication::report::Durability;
@@ -15,7 +16,6 @@ use wal::BinlogPosition;
 
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::source_marker::SourceMarker;
-use crate::error::Error;
 
 const EVERY: Duration = Duration::from_secs(1);
 /// Checks that a missing row or table is left to a restore, whose own CREATE or INSERT would otherwise fail.

@@ -9,6 +9,7 @@ use plimsoll_mysql_backend::apply;
 use plimsoll_mysql_backend::doctor::{self, Finding, Role, Verdict};
 use plimsoll_mysql_backend::gtids::record::ExecutedSet;
 use plimsoll_mysql_backend::power_loss::{self, Mark};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{AgentServer, StartAt};
 use plimsoll_node::explain::{Code, Coded};
@@ -27,7 +28,7 @@ use crate::engine::mysql::capture::resume::{Resume, resume};
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::demote::{SourceHistory, end_of};
 use crate::engine::mysql::semi_sync::switch;
-use crate::error::{Error, Failure};
+use crate::error;
 use crate::source::interface::Resumed;
 
 /// Between checks whether the server's applier has ended.
@@ -65,7 +66,7 @@ pub(super) async fn resume_at(
     server: &AgentServer,
     Prepared { end, identity }: Prepared,
     (standing, logged): (&LogState, Option<ExecutedSet>),
-) -> Result<(Resumed, Dump), Failure> {
+) -> Result<(Resumed, Dump), Error> {
     let (context, data_dir) = (standing.context.as_ref(), &parts.config.data_dir);
     let last = last_transaction(&parts.source(), context)?;
     let mut was_replica = false;
@@ -104,7 +105,9 @@ pub(super) async fn resume_at(
         reader.server.start = StartAt::Current;
     }
     let proved = reader.prove(control, &resume, end).await;
-    if matches!(proved, Err(Error::LostItsTail { .. })) && !server.connection.external {
+    if proved.as_ref().is_err_and(Error::is::<error::LostTransactions>)
+        && !server.connection.external
+    {
         switch::hold_diverged(&parts.semi_sync, control).await?;
     }
     let proved = proved.map_err(|error| advise(name_bad_start(error, &resume, server).into()))?;
@@ -129,25 +132,25 @@ pub(super) async fn resume_at(
 }
 
 /// In observe mode, adds that `plimsoll resync` gets past a binlog that does not continue the log.
-fn with_way_out(failure: Failure, observes: bool, external: bool) -> Failure {
+fn with_way_out(failure: Error, observes: bool, external: bool) -> Error {
     if !observes || !gap::CAUSES.contains(&failure.code()) {
         return failure;
     }
-    let why = match &failure {
-        Failure::Agent(Error::LostItsTail { position, gtid, found, .. }) if external => format!(
+    let why = match failure.cause() {
+        Some(error::LostTransactions { position, gtid, found, .. }) if external => format!(
             "the server has lost transactions: the log has them up to {position}{gtid}, but {found}"
         ),
         _ => causes(&failure),
     };
     let text =
         format!("{why}. `plimsoll resync` continues after a gap, and copies the replicas again");
-    Failure::Discontinuous(Coded::new(failure.code(), text))
+    Error::fatal(failure.code(), text)
 }
 
 /// At the first start, a dump that the server refuses means a wrong `start`.
 fn name_bad_start(error: Error, resume: &Resume, server: &AgentServer) -> Error {
-    let refused = *resume == Resume::First
-        && matches!(&error, Error::Tail(error) if error.refusal().is_some());
+    let refused =
+        *resume == Resume::First && error.cause().and_then(tail::Error::refusal).is_some();
     let start = match &server.start {
         StartAt::Position(position) if refused => position.to_string(),
         StartAt::Gtid(gtids) if refused => gtids.clone(),
@@ -158,11 +161,7 @@ fn name_bad_start(error: Error, resume: &Resume, server: &AgentServer) -> Error 
          correct it, and restart the agent",
         causes(&error)
     );
-    Error::NotASource {
-        host: server.connection.host.clone(),
-        port: server.connection.port,
-        problems,
-    }
+    error::not_a_source(&server.connection.host, server.connection.port, &problems)
 }
 
 /// Whether the server may lack some of the log: its checkpoint says that it applies, or that it was the
@@ -212,7 +211,7 @@ async fn takes_writes_itself(control: &mut Session) -> Result<(), Error> {
          writable: the cluster's source must be the server that takes writes. If that is this \
          server, run STOP REPLICA; RESET REPLICA ALL"
     );
-    Err(Error::Native { why })
+    Err(Error::retry(Code::NATIVE_REFUSED, why))
 }
 
 /// The address from which the server is set up to replicate natively.
@@ -244,7 +243,7 @@ async fn refuse_other_clusters_server(
         found.cluster
     );
     let (host, port) = (server.connection.host.clone(), server.connection.port);
-    Err(Error::NotASource { host, port, problems })
+    Err(error::not_a_source(&host, port, &problems))
 }
 
 /// Checks that the server can be a source. Does not enable semi-sync: that comes last (I18).
@@ -257,7 +256,7 @@ async fn check(
     server: &AgentServer,
 ) -> Result<Option<BinlogPosition>, Error> {
     let gate = switch::inspect(&parts.semi_sync, control).await?;
-    let acknowledges = parts.shared.now().acknowledges;
+    let acknowledges = parts.shared.acknowledges();
     if parts.power.check(control).await? == Mark::PowerLost {
         switch::hold_diverged(&parts.semi_sync, control).await?;
         let (host, port) = (server.connection.host.clone(), server.connection.port);
@@ -266,7 +265,7 @@ async fn check(
             power_loss::CAUSE,
             Code::POWER_LOSS
         );
-        return Err(Error::NotASource { host, port, problems });
+        return Err(error::not_a_source(&host, port, &problems));
     }
     if acknowledges && server.connection.manage_settings {
         flushes::switch_on(control).await?;
@@ -288,7 +287,7 @@ async fn check(
     if !refused.is_empty() && !keeps_going {
         let (host, port) = (server.connection.host.clone(), server.connection.port);
         let problems: Vec<String> = refused.iter().map(Finding::sentence).collect();
-        return Err(Error::NotASource { host, port, problems: problems.join(". ") });
+        return Err(error::not_a_source(&host, port, &problems.join(". ")));
     }
     for finding in refused.iter().chain(&told) {
         tracing::warn!(code = %Code::SOURCE_WARNING, problem = finding.sentence(), "source check");

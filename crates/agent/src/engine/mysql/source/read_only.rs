@@ -7,9 +7,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use plimsoll_mysql::server::{self, CommitGate, Session};
+use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
+use plimsoll_node::explain::Code;
 
 use super::executed::Executed;
 use super::own_read_only;
@@ -18,7 +20,6 @@ use crate::engine::mysql::event_scheduler;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::rejoin::privileged;
 use crate::engine::mysql::session::{CONNECT, prepared};
-use crate::error::{Error, Failure};
 use crate::source::progress::Progress;
 use crate::source::switchover::Writes;
 
@@ -36,7 +37,7 @@ pub(super) struct ReadOnly {
 }
 
 impl Writes for ReadOnly {
-    async fn check(&self) -> Result<(), Failure> {
+    async fn check(&self) -> Result<(), Error> {
         let mut session = Session::open(&self.server, CLOSE_WITHIN).await?;
         // The channel's password cannot be read, so the agent cannot move it.
         if let Some(upstream) = inbound_channel(&mut session).await? {
@@ -44,14 +45,14 @@ impl Writes for ReadOnly {
                 "it replicates natively from {upstream}, and that channel would stay behind. Remove it with \
                  STOP REPLICA; RESET REPLICA ALL, switch over, and set it up on the new source"
             );
-            return Err(Error::Native { why }.into());
+            return Err(Error::retry(Code::NATIVE_REFUSED, why).into());
         }
         self.executed.learn_purged(&mut session).await?;
         session.close().await;
         Ok(())
     }
 
-    async fn close(&self) -> Result<(), Failure> {
+    async fn close(&self) -> Result<(), Error> {
         let ReadOnly { parts, server, .. } = self;
         // Keeps the position current from now on.
         let _watching = self.progress.watch();
@@ -77,7 +78,11 @@ impl Writes for ReadOnly {
         event_scheduler::switch(&mut session, false).await;
         // Closed, it could not end it, nor follow with it.
         if let Some(what) = prepared(&mut session).await? {
-            return Err(Error::Prepared { what }.into());
+            return Err(Error::retry(
+                Code::SWITCHOVER,
+                format!("the source has {what}: end it with XA COMMIT or XA ROLLBACK, then retry"),
+            )
+            .into());
         }
         let end = server::binlog_end(&mut session).await?;
         super::own_rows::repair(parts, &mut session, &end, true).await?;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::server;
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{Keep, ServerConfig};
 use tokio::sync::watch;
@@ -13,7 +14,6 @@ use wal::{BinlogPosition, Body, Lsn};
 use crate::engine::mysql::locks::yielding_session;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::session::BINLOG_STATUS_WAIT;
-use crate::error::Error;
 use crate::source::progress::Progress;
 use crate::storage::retention::deletes_whole_files;
 
@@ -67,7 +67,7 @@ impl Rotation {
                 Err(_) => self.due(&parts, &mut file).await,
             };
             // In observe mode, only the server's own limit applies. A rotation waits for COMMITs that lack a quorum.
-            if let Some(end) = end.filter(|_| parts.shared.now().acknowledges)
+            if let Some(end) = end.filter(|_| parts.shared.acknowledges())
                 && progress.released(&end).await.is_ok()
                 && let Err(error) = rotate(&server, &end).await
             {

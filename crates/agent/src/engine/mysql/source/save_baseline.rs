@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::gtids::record::ExecutedSet;
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use wal::{Disk, Epoch, Gtid, Lsn};
 
@@ -15,7 +16,6 @@ use crate::engine::mysql::capture::other_server;
 use crate::engine::mysql::capture::reader::Reader;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::session::open_for_binlog_status;
-use crate::error::Error;
 use crate::source::acknowledge::{ToAckTask, reaches};
 use crate::source::progress::{Progress, Reached};
 
@@ -45,7 +45,7 @@ impl Saver {
     async fn save(&self) -> Result<(), Error> {
         let mut reached = self.progress.watch();
         // Without a quorum, MariaDB's SHOW MASTER STATUS would hang behind waiting COMMITs.
-        reached.changed().await.map_err(|_| Error::RoleTask)?;
+        reached.changed().await.map_err(|_| Error::task_failed())?;
         let now = reached.borrow().clone();
         let captured = now.as_ref().map(|(at, _)| at.clone());
         self.committed(now).await?;
@@ -62,7 +62,7 @@ impl Saver {
             return Ok(());
         }
         let read = |reached: &Reached| reached.as_ref().is_some_and(|(at, _)| *at >= end);
-        let found = reached.wait_for(read).await.map_err(|_| Error::RoleTask)?.clone();
+        let found = reached.wait_for(read).await.map_err(|_| Error::task_failed())?.clone();
         drop(reached);
         if let Some(mut gtids) = gtids.clone() {
             gtids.merge(&replicated);
@@ -77,7 +77,7 @@ impl Saver {
         let written = tokio::task::spawn_blocking(move || Disk::system().replace(&path, &text));
         Ok(written
             .await
-            .map_err(|_| Error::RoleTask)?
+            .map_err(|_| Error::task_failed())?
             .map_err(plimsoll_replication::log::Error::Log)?)
     }
 

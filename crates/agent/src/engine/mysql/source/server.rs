@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use plimsoll_mysql::server::Session;
 use plimsoll_mysql::tail::{Tail, Tailed};
+use plimsoll_node::Error;
 use plimsoll_node::cluster::Shipper;
 use plimsoll_node::config::AgentServer;
 use plimsoll_replication::log::LogState;
@@ -33,7 +34,7 @@ use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::semi_sync::guard::Guard;
 use crate::engine::mysql::semi_sync::switch;
 use crate::engine::mysql::session::CONNECT;
-use crate::error::{Error, Failure};
+use crate::error;
 use crate::health::commits;
 use crate::source::interface::{Connection, Resumed, Source, Task};
 use crate::source::progress::Progress;
@@ -171,12 +172,12 @@ impl Mysql {
             task(external::serve(parts.clone(), progress.clone(), position, recorder)),
             // Listing the server's objects is for MySQL and MariaDB replicas alone.
             task(async move {
-                view.wait_for(has_replica).await.map(drop).map_err(|_| Error::RoleTask)?;
+                view.wait_for(has_replica).await.map(drop).map_err(|_| Error::task_failed())?;
                 publish.await
             }),
             Box::pin(async move {
                 moved.cancelled().await;
-                Err(Failure::Moved)
+                Err(error::source_moved())
             }),
         ]
     }
@@ -195,7 +196,7 @@ impl Mysql {
 impl Source for Mysql {
     type Stream = Tail;
 
-    async fn prepare(&mut self) -> Result<(), Failure> {
+    async fn prepare(&mut self) -> Result<(), Error> {
         let external = self.server.connection.external;
         if external {
             // Open sessions may be at a server that has lost the address.
@@ -218,13 +219,9 @@ impl Source for Mysql {
         Ok(())
     }
 
-    async fn resume(
-        &mut self,
-        log: &LogState,
-        term: &CancellationToken,
-    ) -> Result<Resumed, Failure> {
+    async fn resume(&mut self, log: &LogState, term: &CancellationToken) -> Result<Resumed, Error> {
         let (control, prepared) =
-            self.control.borrow().clone().zip(self.prepared.take()).ok_or(Error::RoleTask)?;
+            self.control.borrow().clone().zip(self.prepared.take()).ok_or(Error::task_failed())?;
         let mut control = control.lock().await;
         let logged = Executed::logged(self.parts.log.reader(), log.tail).await;
         let resuming = prepare::resume_at(
@@ -268,14 +265,14 @@ impl Source for Mysql {
             term.clone(),
         );
         Box::pin(async move {
-            let ((mut reader, from), control) = next.ok_or(Error::RoleTask)?;
+            let ((mut reader, from), control) = next.ok_or(Error::task_failed())?;
             let opened =
                 open_tail(&mut *control.lock().await, &mut reader, from, released, term).await?;
             Ok(connection(&reader, opened))
         })
     }
 
-    fn connected(&self, tail: Result<&Tail, &Failure>) {
+    fn connected(&self, tail: Result<&Tail, &Error>) {
         self.dump.iter().for_each(|dump| dump.connected(tail));
     }
 

@@ -25,7 +25,7 @@ pub(crate) async fn before_exit(parts: &SourceParts, server: &ServerConfig) {
             Err(server::Error::Connect { .. } | server::Error::Lost { .. }) => {
                 tracing::info!("the server is shutting down: shipping until it is done");
                 if !until(parts, SERVER_SHUTDOWN, |state| {
-                    !state.protection_state.attached || state.gone
+                    !state.in_epoch.protection.attached || state.in_role.gone
                 })
                 .await
                 {
@@ -42,8 +42,8 @@ pub(crate) async fn before_exit(parts: &SourceParts, server: &ServerConfig) {
 
 async fn record_stop(parts: &SourceParts) {
     parts.shared.change(|state| {
-        if state.commits == Some(Commits::Protected) {
-            state.commits = Some(Commits::AgentStopped);
+        if state.in_role.commits == Some(Commits::Protected) {
+            state.in_role.commits = Some(Commits::AgentStopped);
         }
     });
     if has_coordinator(parts) {

@@ -62,7 +62,7 @@ async fn find_out(
     server: &ServerConfig,
     goal: Option<Timestamp>,
     session: &mut Option<Session>,
-) -> Result<(), verify::Error> {
+) -> Result<(), plimsoll_node::Error> {
     // Released by this epoch's quorum: an old source that is cut off waits here.
     let mut applied = parts.applied.watch();
     let released = applied.wait_for(|applied| applied.map(|(_, timestamp)| timestamp) >= goal);
@@ -97,7 +97,7 @@ async fn shows(
     session: &mut Session,
     parts: &MysqlParts,
     last: &Named,
-) -> Result<bool, verify::Error> {
+) -> Result<bool, plimsoll_node::Error> {
     if session.flavor() == Flavor::Mariadb {
         let unfinished = Unfinished::read(session).await?;
         let reached = unfinished.position >= last.end;

@@ -6,7 +6,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use plimsoll_mysql_backend::verify::{Error, Reading};
+use plimsoll_mysql_backend::verify::Reading;
+use plimsoll_node::Error;
 use plimsoll_node::explain::Code;
 use tokio::time::Instant;
 
@@ -40,7 +41,12 @@ impl Verifications {
             }
             Some(_) => {
                 let (member, seconds) = (member.to_owned(), LEASE.as_secs());
-                return Err(Error::Busy { member, seconds });
+                return Err(Error::retry(
+                    Code::VERIFY_BUSY,
+                    format!(
+                        "another verification or a hold is running at {member}; it expires within {seconds} s of its last request"
+                    ),
+                ));
             }
             None => {}
         }
@@ -67,7 +73,12 @@ impl Verifications {
                 change();
                 Ok(found.reading.clone())
             }
-            None => Err(Error::LeaseOver { member: member.to_owned() }),
+            None => Err(Error::retry(
+                Code::VERIFY_LEASE_OVER,
+                format!(
+                    "{member} has no such verification: its lease has expired, or its agent was restarted"
+                ),
+            )),
         }
     }
 
@@ -123,14 +134,18 @@ mod tests {
         let (verifications, hold) = (Verifications::default(), Hold::default());
         let slot = verifications.begin("a", "s2", &hold).unwrap();
         hold.up_to(Lsn::FIRST);
-        assert!(matches!(verifications.begin("b", "s2", &hold), Err(Error::Busy { .. })));
+        assert!(
+            matches!(verifications.begin("b", "s2", &hold), Err(error) if error.code() == Code::VERIFY_BUSY)
+        );
         let first = verifications.until("a").unwrap();
         verifications.renew("a", "s2").unwrap();
         assert!(verifications.until("a").unwrap() > first);
         verifications.begin("a", "s2", &hold).unwrap();
         assert_eq!(hold.allow(None, Lsn::new(9)), Some(Lsn::FIRST), "still held");
         verifications.0.lock().unwrap().as_mut().unwrap().until = Instant::now();
-        assert!(matches!(verifications.renew("a", "s2"), Err(Error::LeaseOver { .. })));
+        assert!(
+            matches!(verifications.renew("a", "s2"), Err(error) if error.code() == Code::VERIFY_LEASE_OVER)
+        );
         watch(verifications.clone(), "a".to_owned(), hold.clone()).await;
         assert_eq!(hold.allow(None, Lsn::new(9)), Lsn::new(9), "let go");
         assert_eq!(Arc::strong_count(&slot), 1, "the snapshot is dropped");
@@ -146,7 +161,7 @@ mod tests {
         // The verb gives up while its request is carried out.
         verifications.end("a", &hold);
         let late = verifications.renew_and("a", "s2", || hold.here());
-        assert!(matches!(late, Err(Error::LeaseOver { .. })));
+        assert!(matches!(&late, Err(error) if error.code() == Code::VERIFY_LEASE_OVER));
         assert_eq!(hold.allow(None, Lsn::new(9)), Lsn::new(9), "not held");
         verifications.begin("b", "s2", &hold).unwrap();
         verifications.renew_and("b", "s2", || hold.here()).unwrap();

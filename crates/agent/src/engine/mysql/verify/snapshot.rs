@@ -7,10 +7,11 @@ use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_mysql_backend::snapshot::Later;
 use plimsoll_mysql_backend::verify::xa_commit::Unfinished;
 use plimsoll_mysql_backend::verify::{
-    Error, Place, Reading, UpTo, by_rows, place, place_of_gtids, same_data, settle, snapshot,
-    unheld,
+    Place, Reading, UpTo, by_rows, place, place_of_gtids, same_data, settle, snapshot, unheld,
 };
+use plimsoll_node::Error;
 use plimsoll_node::config::{AgentServer, ServerConfig};
+use plimsoll_node::explain::Code;
 use plimsoll_replication::report::{MemberRole, Protection};
 use tokio::time::Instant;
 use wal::Lsn;
@@ -74,7 +75,7 @@ pub(crate) async fn source_snapshot(
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Err(Error::NoMoment { why })
+    Err(verify::no_position(why))
 }
 
 /// One attempt to open a snapshot at a known record. `attempt` counts from 0.
@@ -98,7 +99,7 @@ pub(crate) async fn try_source_snapshot(
 /// Whether `gtid_executed` tells which transactions a snapshot shows.
 async fn has_ordered_gtids(session: &mut Session) -> Result<bool, Error> {
     match snapshot::check_mysql(session).await {
-        Err(Error::NoGtids { .. }) => Ok(false),
+        Err(error) if error.code() == Code::VERIFY_NO_GTIDS => Ok(false),
         checked => checked.map(|()| true),
     }
 }
@@ -119,7 +120,7 @@ pub(crate) async fn logged(parts: &VerifyParts) -> Result<Lsn, Error> {
         Some(lsn)
     };
     let logged = tokio::time::timeout(SEARCH_MAX, logged).await.ok().flatten();
-    logged.ok_or(Error::NoMoment { why: "the log did not catch up with the binlog" })
+    logged.ok_or(verify::no_position("the log did not catch up with the binlog"))
 }
 
 async fn mariadb(parts: &VerifyParts, session: &mut Session) -> Result<Option<Place>, Error> {
@@ -147,7 +148,7 @@ pub(crate) async fn mysql_by_rows(
     logged(parts).await?;
     let log = parts.log.reader().clone();
     let later = tokio::task::spawn_blocking(move || Later::read(&log, after, false)).await;
-    let Ok(Ok(later)) = later else { return Err(Error::Answer("reading the log")) };
+    let Ok(Ok(later)) = later else { return Err(verify::unexpected("reading the log")) };
     Ok(found.filter(|_| !read.iter().any(|(database, table)| later.may_redefine(database, table))))
 }
 
@@ -158,7 +159,7 @@ async fn mysql_unheld(parts: &VerifyParts, session: &mut Session) -> Result<Opti
     let reader = parts.log.reader().clone();
     let found =
         tokio::task::spawn_blocking(move || place_of_gtids(&reader, &executed, through)).await;
-    found.map_err(|_| Error::Answer("reading the log"))?
+    found.map_err(|_| verify::unexpected("reading the log"))?
 }
 
 async fn mysql(parts: &VerifyParts, session: &mut Session) -> Result<Option<Place>, Error> {
@@ -180,7 +181,7 @@ async fn mysql(parts: &VerifyParts, session: &mut Session) -> Result<Option<Plac
         let rests = snapshot::open_mysql(session, found.gtid.as_ref()).await?;
         Ok(rests.then_some(found))
     };
-    let late = Error::NoMoment { why: "the server did not answer while ACKs were held back" };
+    let late = verify::no_position("the server did not answer while ACKs were held back");
     tokio::time::timeout(NO_ACKS_MAX, resting).await.unwrap_or(Err(late))
 }
 
@@ -191,7 +192,7 @@ pub(crate) async fn find(
 ) -> Result<Option<Place>, Error> {
     let reader = parts.log.reader().clone();
     let found = tokio::task::spawn_blocking(move || place(&reader, &up_to, hint)).await;
-    found.map_err(|_| Error::Answer("reading the log"))?
+    found.map_err(|_| verify::unexpected("reading the log"))?
 }
 
 /// Opens a replica's snapshot at exactly `at`, and lets its applier go on.
@@ -211,7 +212,13 @@ pub(crate) async fn replica_snapshot(
         }
         let applied = stands().map_or(0, Lsn::get);
         let seconds = wait.as_secs();
-        return Err(Error::Late { member: member.to_owned(), applied, wanted: at, seconds });
+        return Err(Error::retry(
+            Code::VERIFY_NOT_PROVEN,
+            format!(
+                "{member} is at LSN {applied} and did not reach LSN {at} within {seconds} s; check \
+             its lag with `plimsoll status`, or allow more time with --wait"
+            ),
+        ));
     };
     shown?;
     let mut session = reading_session(&server.connection).await?;
@@ -219,7 +226,12 @@ pub(crate) async fn replica_snapshot(
     // Held until here: what is applied now is what the snapshot shows, if the hold still stands.
     parts.verifications.renew(id, member)?;
     if let Some(applied) = stands().filter(|applied| *applied > at) {
-        return Err(Error::Passed { member: member.to_owned(), applied, wanted: at });
+        return Err(Error::fatal(
+            Code::VERIFY_NOT_PROVEN,
+            format!(
+                "{member} applied past LSN {at} to {applied} although it was paused for verification"
+            ),
+        ));
     }
     let context = parts.log.standing().await.ok().and_then(|standing| standing.context);
     let source_version = context.map(|it| it.server_version).unwrap_or_default();
@@ -233,7 +245,7 @@ pub(crate) async fn replica_snapshot(
 async fn shows(parts: &VerifyParts, at: Lsn) -> Result<(), Error> {
     // A log that ends before `at` cannot tell what is still to come.
     if parts.log.visible().wait_for(|visible| *visible >= Some(at)).await.is_err() {
-        return Err(Error::Answer("reading the log"));
+        return Err(verify::unexpected("reading the log"));
     }
     let mut applied = parts.applied.watch();
     loop {
@@ -244,7 +256,7 @@ async fn shows(parts: &VerifyParts, at: Lsn) -> Result<(), Error> {
         if let Some(now) = now {
             let reader = parts.log.reader().clone();
             let same = tokio::task::spawn_blocking(move || same_data(&reader, now, at)).await;
-            if same.map_err(|_| Error::Answer("reading the log"))?? {
+            if same.map_err(|_| verify::unexpected("reading the log"))?? {
                 return Ok(());
             }
         }
@@ -281,5 +293,5 @@ fn not_in_order(parts: &VerifyParts, wanted: &'static str) -> Error {
     let alarms =
         if alarms.is_empty() { String::new() } else { format!(" ({})", alarms.join("; ")) };
     let found = format!("{role}, {}{alarms}", state.phase);
-    Error::Role { member: parts.config.name.to_string(), found, wanted }
+    Error::fatal(Code::VERIFY_NOT_IN_ORDER, format!("{} is {found}: {wanted}", parts.config.name))
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_postgres::facts::State;
 use plimsoll_postgres::session::Session;
 use plimsoll_replication::report::Commits;
@@ -12,7 +13,6 @@ use crate::engine::native::request::{Place, refused};
 use crate::engine::native::source::{HANDED_BACK, appliers, begin_anew, held, is_shipped};
 use crate::engine::postgres::former_settings::{self as settings, NAMES};
 use crate::engine::postgres::server::Server;
-use crate::error::{Error, Failure};
 use crate::state::Attachment;
 
 /// For the source role to end.
@@ -24,19 +24,19 @@ const PAUSE: Duration = Duration::from_millis(100);
 const CATCHES_UP: Duration = Duration::from_secs(540);
 
 /// The end of the WAL, and the last committed record. `None` if the server is detached.
-pub(crate) async fn place(parts: &NativeParts, server: &Server) -> Result<Option<Place>, Failure> {
+pub(crate) async fn place(parts: &NativeParts, server: &Server) -> Result<Option<Place>, Error> {
     if parts.attachment.now() == Attachment::Detached {
         return Ok(None);
     }
     is_shipped(parts).await?;
     let position = catch_up(parts, server).await?;
-    let lsn = (*parts.log.visible().borrow()).ok_or(Error::RoleTask)?;
+    let lsn = (*parts.log.visible().borrow()).ok_or(Error::task_failed())?;
     let (member, appliers) = (parts.config.name.clone(), appliers(parts));
     Ok(Some(Place { member, appliers, lsn, gtids: String::new(), position }))
 }
 
 /// Returns the end of the WAL, once the quorum has it.
-async fn catch_up(parts: &NativeParts, server: &Server) -> Result<wal::BinlogPosition, Failure> {
+async fn catch_up(parts: &NativeParts, server: &Server) -> Result<wal::BinlogPosition, Error> {
     let end = Session::connect(server.config()).await?.wal_end(false).await?;
     let logged = async {
         while parts.shared.ack_state().acknowledged.as_ref() < Some(&end) {
@@ -52,7 +52,7 @@ async fn catch_up(parts: &NativeParts, server: &Server) -> Result<wal::BinlogPos
 }
 
 /// COMMITs stop waiting for the quorum. The WAL is still shipped.
-pub(crate) async fn release(parts: &NativeParts, server: &Server) -> Result<String, Failure> {
+pub(crate) async fn release(parts: &NativeParts, server: &Server) -> Result<String, Error> {
     if parts.attachment.now() != Attachment::Detached {
         is_shipped(parts).await?;
         if parts.attachment.now() == Attachment::Attached {
@@ -62,7 +62,7 @@ pub(crate) async fn release(parts: &NativeParts, server: &Server) -> Result<Stri
         }
         let (session, _switching) =
             (Session::connect(server.config()).await?, parts.attachment.switches().await);
-        parts.shared.change(|state| state.commits = Some(Commits::Asynchronous));
+        parts.shared.change(|state| state.in_role.commits = Some(Commits::Asynchronous));
         if State::read(&session).await?.names_agent() {
             server.set_synchronous(&session, false).await?;
             tracing::info!("protection is off: COMMITs do not wait for the quorum");
@@ -73,7 +73,7 @@ pub(crate) async fn release(parts: &NativeParts, server: &Server) -> Result<Stri
 }
 
 /// Drops the slots and restores the settings. The agent does nothing with the server afterwards.
-pub(crate) async fn leave(parts: &NativeParts, server: &Server) -> Result<String, Failure> {
+pub(crate) async fn leave(parts: &NativeParts, server: &Server) -> Result<String, Error> {
     Box::pin(release(parts, server)).await?;
     let (name, session) = (&parts.config.name, ack_state(parts, server).await?);
     if session.in_recovery().await? {
@@ -94,7 +94,7 @@ pub(crate) async fn leave(parts: &NativeParts, server: &Server) -> Result<String
 }
 
 /// Ends the source role, and drops its slots.
-async fn ack_state(parts: &NativeParts, server: &Server) -> Result<Session, Failure> {
+async fn ack_state(parts: &NativeParts, server: &Server) -> Result<Session, Error> {
     if parts.attachment.now() != Attachment::Detached {
         parts.attachment.take(Attachment::Detached)?;
     }
@@ -107,7 +107,7 @@ async fn ack_state(parts: &NativeParts, server: &Server) -> Result<Session, Fail
     Ok(session)
 }
 
-async fn standbys_stream(session: &Session, names: &str) -> Result<bool, Failure> {
+async fn standbys_stream(session: &Session, names: &str) -> Result<bool, Error> {
     for _ in 0..STREAMING_ATTEMPTS {
         if settings::are_streaming(session, names).await? {
             return Ok(true);
@@ -119,7 +119,7 @@ async fn standbys_stream(session: &Session, names: &str) -> Result<bool, Failure
 
 /// Ships a detached server again. If it has removed WAL since, the log goes on after a gap, which its native standbys
 /// have passed.
-pub(crate) async fn take(parts: &NativeParts, server: &Server) -> Result<String, Failure> {
+pub(crate) async fn take(parts: &NativeParts, server: &Server) -> Result<String, Error> {
     let name = &parts.config.name;
     match parts.attachment.now() {
         Attachment::Attached => return Ok(format!("{name} is the source")),
@@ -143,7 +143,7 @@ pub(crate) async fn take(parts: &NativeParts, server: &Server) -> Result<String,
 }
 
 /// COMMITs wait for the quorum again, unless the cluster is in observe mode.
-pub(crate) async fn hold(parts: &NativeParts, server: &Server) -> Result<String, Failure> {
+pub(crate) async fn hold(parts: &NativeParts, server: &Server) -> Result<String, Error> {
     match parts.attachment.now() {
         Attachment::Attached => {}
         Attachment::Migrating => {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::config::{Secret, ServerConfig};
 use plimsoll_postgres::client::Client;
 use plimsoll_postgres::directory::copy::{conninfo, quote};
@@ -18,7 +19,6 @@ use crate::engine::postgres::replica::standby::DETACHED;
 use crate::engine::postgres::replica::takeover::STAYS_SYNCHRONOUS;
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::NativeSlot;
-use crate::error::{Error, Failure};
 
 /// For each of three steps, within the command's 180 s.
 const STEP: Duration = Duration::from_secs(50);
@@ -60,7 +60,7 @@ pub(crate) async fn follow(
     parts: &NativeParts,
     server: &Server,
     upstream: &Upstream,
-) -> Result<String, Failure> {
+) -> Result<String, Error> {
     let name = &parts.config.name;
     let (session, _) = server.connect().await?;
     let state = State::read(&session).await?;
@@ -94,11 +94,7 @@ pub(crate) async fn follow(
     done
 }
 
-async fn switch(
-    server: &Server,
-    session: &Session,
-    upstream: &Upstream,
-) -> Result<String, Failure> {
+async fn switch(server: &Server, session: &Session, upstream: &Upstream) -> Result<String, Error> {
     let (name, own) = (&server.member, server.config());
     let at_source =
         ServerConfig { host: upstream.host.clone(), port: upstream.port, ..own.connection.clone() };
@@ -162,7 +158,7 @@ async fn application_name(
     server: &Server,
     session: &Session,
     former: &[(&str, Option<String>)],
-) -> Result<String, Failure> {
+) -> Result<String, Error> {
     let before = settings::effective(session, former, "primary_conninfo").await?;
     let sql = format!(
         r"SELECT coalesce(substring(conninfo FROM 'application_name\s*=\s*''([^'']+)'''),
@@ -175,7 +171,7 @@ async fn application_name(
     Ok(if name.eq_ignore_ascii_case(NAME) { "walreceiver".to_owned() } else { name })
 }
 
-async fn until(session: &Session, condition: &str, otherwise: &str) -> Result<(), Failure> {
+async fn until(session: &Session, condition: &str, otherwise: &str) -> Result<(), Error> {
     let began = Instant::now();
     while !session.holds(condition).await? {
         if began.elapsed() > STEP {
@@ -187,7 +183,7 @@ async fn until(session: &Session, condition: &str, otherwise: &str) -> Result<()
 }
 
 /// Lets the agent take the standby over, as it does at its first start.
-pub(crate) async fn take(parts: &NativeParts, server: &Server) -> Result<String, Failure> {
+pub(crate) async fn take(parts: &NativeParts, server: &Server) -> Result<String, Error> {
     let (name, mut agent) = (&parts.config.name, parts.shared.watch());
     server.store(|stored| stored.detached = false)?;
     let settled = agent.wait_for(|now| now.serving || now.phase == STAYS_SYNCHRONOUS);

@@ -56,8 +56,9 @@ impl Rejoin {
             None => {
                 let first_timeline = server.timeline(system).await?.number;
                 // It was promoted by hand. Unless that is meant to last, its COMMITs wait for an agent that never answers.
-                let waits =
-                    state.names_agent() && !state.is_bypassed() && state.release_mark.is_none();
+                let waits = state.names_agent()
+                    && !state.is_bypassed()
+                    && state.in_role.release_mark.is_none();
                 let link = &self.parts.link;
                 let is_mistake =
                     waits && !self.was_released && link.is_registered() && !link.controls().paused;
@@ -65,7 +66,7 @@ impl Rejoin {
                 server.store(|stored| stored.wrote = Some(Wrote { first_timeline, tail }))?;
             }
             Some(Tail::GivenUp | Tail::TakenOver) => {}
-            Some(_) if state.release_mark.is_some() => server.set_tail(Tail::TakenOver)?,
+            Some(_) if state.in_role.release_mark.is_some() => server.set_tail(Tail::TakenOver)?,
             Some(_) if !state.names_agent() || state.is_bypassed() => {
                 server.set_tail(Tail::Unprotected)?
             }
@@ -211,7 +212,8 @@ impl Rejoin {
             self.preserve_wal(&log).await?;
             let verdict = server.judge((control.timeline, control.reached), &log);
             self.parts.shared.change(|state| {
-                state.former = matches!(verdict, Verdict::Latest | Verdict::Unlogged)
+                state.in_role.is_former_source =
+                    matches!(verdict, Verdict::Latest | Verdict::Unlogged)
             });
             match verdict {
                 Verdict::Follows => {
@@ -249,7 +251,7 @@ impl Rejoin {
         log: &Timeline,
     ) -> Result<(), Error> {
         let (server, directory) = (&self.server, &self.server.directory);
-        self.parts.shared.change(|state| state.former = false);
+        self.parts.shared.change(|state| state.in_role.is_former_source = false);
         self.phase("rewinding");
         discarded::record(&self.parts.shared, server, log).await?;
         // Before version 16, pg_rewind takes the source's timeline from its last checkpoint.

@@ -53,7 +53,7 @@ pub(super) fn discard_copy(server: &Server) -> Result<(), Error> {
 
 /// Returns when the request is complete or dropped. After a failure that leaves the server unusable it never returns.
 pub(super) async fn run(parts: &ReplicaParts, server: &Server, request: &Request) {
-    parts.shared.change(|state| (state.serving, state.former) = (false, false));
+    parts.shared.change(|state| (state.serving, state.in_role.is_former_source) = (false, false));
     let mut seed = Seed {
         parts,
         server,

@@ -102,7 +102,7 @@ async fn report_fitness(parts: &ReplicaParts, server: &Server, facts: &Facts) {
     let unfit = fit.and(disk_space::check(server.directories()).await).err();
     let unfit = unfit.map(|why| Coded::new(Code::NOT_A_SOURCE, why));
     let delayed = facts.number("recovery_min_apply_delay") >= DELAYED_MILLIS;
-    parts.shared.change(|state| (state.unfit, state.delayed) = (unfit, delayed));
+    parts.shared.change(|state| (state.in_role.unfit, state.delayed) = (unfit, delayed));
 }
 
 fn not_streaming(blocked: bool) -> Error {
@@ -118,7 +118,7 @@ fn not_streaming(blocked: bool) -> Error {
 /// A paused standby still receives WAL, and a promotion resumes it. But its data only gets older.
 fn report_pause(parts: &ReplicaParts, paused: bool) {
     let text = "the standby's replay is paused, so it shows no new commits: run SELECT pg_wal_replay_resume() there";
-    parts.shared.change(|state| state.replay_paused = paused);
+    parts.shared.change(|state| state.in_role.replay_paused = paused);
     parts.shared.alarm(Topic::Blocked, paused.then(|| Coded::new(Code::POSTGRES_SERVER, text)));
 }
 
@@ -150,7 +150,7 @@ async fn follow(parts: &ReplicaParts, server: &Server) {
             watcher.well = Instant::now();
             continue;
         };
-        parts.shared.change(|state| state.former = false);
+        parts.shared.change(|state| state.in_role.is_former_source = false);
         let error = watcher.repair.consider(parts, server, error);
         let waits = error.code() == Code::POSTGRES_SERVER;
         watcher.show(if waits { "waiting for its server" } else { NOT_REPLICATING }, Some(&error));
@@ -211,7 +211,7 @@ impl Watcher {
             let asked = Instant::now();
             let state = State::read(&session).await?;
             parts.measured.answered(asked.elapsed());
-            if state.shuts_down {
+            if state.in_role.shuts_down {
                 return Err(session.end_for_shutdown().await);
             }
             backlog::report(&parts.shared, &server.directory);
@@ -263,10 +263,10 @@ impl Watcher {
         log: &Timeline,
     ) -> Result<bool, Error> {
         self.rejoin.preserve_wal(log).await?;
-        self.rejoin.was_released |= state.release_mark.is_some();
+        self.rejoin.was_released |= state.in_role.release_mark.is_some();
         let Rejoin { parts, server, .. } = &self.rejoin;
         if server.tail() == Some(Tail::Unacknowledged)
-            && (!state.names_agent() || state.is_bypassed() || state.release_mark.is_some())
+            && (!state.names_agent() || state.is_bypassed() || state.in_role.release_mark.is_some())
         {
             // Its settings were changed while the agent was away.
             server.set_tail(Tail::Unprotected)?;
@@ -355,7 +355,7 @@ impl Watcher {
         if state.slots > 0 {
             session.drop_slots().await?;
         }
-        if state.release_mark.is_some() {
+        if state.in_role.release_mark.is_some() {
             session.alter_system(&[(RELEASE_MARK, None)]).await?;
         }
         Ok(None)

@@ -51,7 +51,7 @@ async fn in_one_session(protection: &Protection) -> Result<(), Error> {
 async fn hold_back(protection: &Protection, session: &Session, slots: &Slots) -> Result<(), Error> {
     let config = protection.server.config();
     let is_protected =
-        protection.mode() == Mode::Protect && !protection.parts.shared.now().observing;
+        protection.mode() == Mode::Protect && !protection.parts.shared.now().in_role.observing;
     let waits = config.failover_slots
         && is_protected
         && slots.get(SLOT).is_some()

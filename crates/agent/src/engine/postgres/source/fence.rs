@@ -27,7 +27,7 @@ const CUT_OFF_POLLS: u32 = 20;
 
 /// A primary that an operator has released, or that is in observe mode, is never closed from here.
 fn is_waiting_primary(state: &State) -> bool {
-    !state.in_recovery && state.names_agent() && state.release_mark.is_none()
+    !state.in_recovery && state.names_agent() && state.in_role.release_mark.is_none()
 }
 
 /// Closes this member's server when it reaches neither a quorum nor a coordinator. Runs until it is dropped with its role.
@@ -44,7 +44,7 @@ pub(super) async fn close_when_cut_off(protection: Protection) {
         let is_cut_off = !commits && !parts.link.is_registered();
         let may_be_replaced =
             protection.mode() == Mode::Protect && !parts.shared.server_may_be_ahead() && !paused;
-        polls = if is_cut_off && may_be_replaced && parts.shared.now().writable {
+        polls = if is_cut_off && may_be_replaced && parts.shared.now().in_role.writable {
             polls + 1
         } else {
             0
@@ -112,7 +112,7 @@ async fn watch(protection: &Protection, member: &MemberName) -> Result<Infallibl
     loop {
         let state = State::read(&session).await?;
         if is_waiting_primary(&state)
-            && !state.shuts_down
+            && !state.in_role.shuts_down
             && must_close(protection, member, &session).await?
         {
             tracing::warn!(code = %Code::PRIMARY_CLOSED, %member, "closing another member's server, which runs as a primary");
@@ -121,7 +121,7 @@ async fn watch(protection: &Protection, member: &MemberName) -> Result<Infallibl
                 .inspect_err(|error| tracing::info!(%member, %error, "cannot close the primary"))?;
         }
         // This session would hold up a smart shutdown.
-        if state.shuts_down || !parts.shared.now().peers.contains_key(member) {
+        if state.in_role.shuts_down || !parts.shared.now().in_epoch.peers.contains_key(member) {
             return Err(Error::new(Kind::Down, "it shuts down, or its agent is back"));
         }
         sleep(POLL).await;
@@ -147,7 +147,7 @@ async fn must_close(
     let has_signal = "SELECT size IS NOT NULL FROM pg_stat_file('standby.signal', true)";
     let parts = &protection.parts;
     let is_unattended =
-        !parts.link.controls().paused && parts.shared.now().peers.contains_key(member);
+        !parts.link.controls().paused && parts.shared.now().in_epoch.peers.contains_key(member);
     // Only a coordinator tells of a forced promotion, which fences no epoch.
     if !parts.link.is_registered() || !is_unattended && !other.holds(has_signal).await? {
         return Ok(false);

@@ -28,7 +28,7 @@ use crate::engine::postgres::crashed::Restarter;
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::{Step, Wrote};
 use crate::engine::postgres::verdict::{Verdict, judge, needs_rebuild};
-use crate::error::{self, Failure};
+use crate::error;
 use crate::health::commits;
 use crate::health::gone::{self, Port};
 use crate::source::acknowledge::{Ack, Sending};
@@ -95,11 +95,11 @@ async fn check_port(shared: &Shared, server: &Server) -> Port {
 impl Stream for Capture {
     type Item = Captured;
 
-    async fn next(&mut self) -> Result<Captured, Failure> {
+    async fn next(&mut self) -> Result<Captured, plimsoll_node::Error> {
         Ok(Capture::next(self).await?)
     }
 
-    fn try_next(&mut self) -> Result<Option<Captured>, Failure> {
+    fn try_next(&mut self) -> Result<Option<Captured>, plimsoll_node::Error> {
         Ok(Capture::try_next(self)?)
     }
 
@@ -212,7 +212,7 @@ impl Primary {
 impl Source for Primary {
     type Stream = Capture;
 
-    async fn prepare(&mut self) -> Result<(), Failure> {
+    async fn prepare(&mut self) -> Result<(), plimsoll_node::Error> {
         let server = &self.protection.server;
         match server.step() {
             None => self.restarter.check(server, &self.protection.parts.link.controls()).await?,
@@ -253,7 +253,11 @@ impl Source for Primary {
         Ok(())
     }
 
-    async fn resume(&mut self, log: &LogState, _: &CancellationToken) -> Result<Resumed, Failure> {
+    async fn resume(
+        &mut self,
+        log: &LogState,
+        _: &CancellationToken,
+    ) -> Result<Resumed, plimsoll_node::Error> {
         let Some((session, facts)) = self.prepared.take() else {
             let end = Box::pin(without_login::resume(&self.protection, log)).await?;
             let start = self.start(&end, &end.timeline.system.major.to_string());
@@ -333,7 +337,7 @@ impl Source for Primary {
                 released = &mut released => released,
                 () = postmaster.crashes(&protection) => released.await,
             };
-            released.map_err(|_| error::Error::RoleTask)?;
+            released.map_err(|_| plimsoll_node::Error::task_failed())?;
             let server = &protection.server;
             // A switchover has stopped the server, and decides how the epoch ends.
             drop(server.stored.subscribe().wait_for(|stored| stored.step.is_none()).await);
@@ -353,17 +357,19 @@ impl Source for Primary {
             {
                 Box::pin(postmaster.recover(&protection, &end)).await.map_err(|error| {
                     tracing::info!(%error, "the server has not recovered in place");
-                    error::Error::Restarted
+                    error::restarted()
                 })?;
                 attached = attempt(false).await;
             }
             let (capture, ack) = attached?;
             Ok((capture, Some(Box::new(ack) as Box<dyn Ack>)))
         };
-        Box::pin(async move { term.run_until_cancelled(open).await.ok_or(error::Error::RoleTask)? })
+        Box::pin(async move {
+            term.run_until_cancelled(open).await.ok_or(plimsoll_node::Error::task_failed())?
+        })
     }
 
-    fn connected(&self, capture: Result<&Capture, &Failure>) {
+    fn connected(&self, capture: Result<&Capture, &plimsoll_node::Error>) {
         match capture {
             Ok(capture) => tracing::info!(position = %capture.position(), "reading the WAL"),
             Err(error) => tracing::info!(reason = causes(error), "the WAL stream has ended"),
@@ -429,10 +435,10 @@ async fn attach(
     end: &LogEnd,
     feedback: watch::Receiver<Feedback>,
     (passive, stalled): (bool, bool),
-) -> Result<(Capture, Acknowledger), Failure> {
+) -> Result<(Capture, Acknowledger), plimsoll_node::Error> {
     let state = State::read(&control).await.map_err(|error| match error.kind {
-        Kind::Timeout => Failure::from(error),
-        _ => error::Error::Restarted.into(),
+        Kind::Timeout => plimsoll_node::Error::from(error),
+        _ => error::restarted().into(),
     })?;
     if stalled {
         return Err(Error::new(
@@ -477,7 +483,7 @@ async fn stream(
 async fn wal_end(
     protection: Protection,
     kept: Option<Session>,
-) -> Result<(Session, BinlogPosition), Failure> {
+) -> Result<(Session, BinlogPosition), plimsoll_node::Error> {
     let session = match kept {
         Some(session) => session,
         None => Session::connect(protection.server.config()).await?,
@@ -492,11 +498,11 @@ async fn keep_open(
     mut control: watch::Receiver<Arc<Session>>,
     timeline: u32,
     progress: Progress,
-) -> Result<(), Failure> {
+) -> Result<(), plimsoll_node::Error> {
     loop {
         let session = control.borrow_and_update().clone();
         open(&protection, &session, timeline, &progress).await?;
-        control.changed().await.map_err(|_| error::Error::RoleTask)?;
+        control.changed().await.map_err(|_| plimsoll_node::Error::task_failed())?;
     }
 }
 
@@ -506,7 +512,7 @@ async fn open(
     control: &Session,
     timeline: u32,
     progress: &Progress,
-) -> Result<(), Failure> {
+) -> Result<(), plimsoll_node::Error> {
     let (shared, state) = (&protection.parts.shared, State::read(control).await?);
     if state.in_recovery {
         progress.committed(&position(timeline, state.lsn)).await?;
@@ -515,7 +521,8 @@ async fn open(
     progress.committed(&control.wal_end(false).await?).await?;
     protection.arm(control).await?;
     shared.change(|state| {
-        (state.serving, state.writable, state.cannot_start, state.gone) = (true, true, false, false)
+        (state.serving, state.in_role.writable, state.in_role.cannot_start, state.in_role.gone) =
+            (true, true, false, false)
     });
     shared.phase(MemberRole::Source, "shipping");
     Ok(())

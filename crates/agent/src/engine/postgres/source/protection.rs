@@ -38,7 +38,7 @@ impl Protection {
         Mode::of(
             &parts.config.name,
             &parts.link.controls(),
-            parts.shared.now().release_mark,
+            parts.shared.now().in_role.release_mark,
             parts.attachment.now(),
         )
     }
@@ -112,7 +112,7 @@ impl Protection {
     async fn follow(&self, session: &Session) -> Result<State, Error> {
         let (shared, _switching) = (&self.parts.shared, self.parts.attachment.switches().await);
         let state = State::read(session).await?;
-        shared.change(|now| now.release_mark.clone_from(&state.release_mark));
+        shared.change(|now| now.release_mark.clone_from(&state.in_role.release_mark));
         let (mode, is_restored) = (self.mode(), self.is_restored(&state));
         shared.change(|now| {
             let was_bypassed = std::mem::replace(&mut now.bypassed, state.is_bypassed());
@@ -137,7 +137,7 @@ impl Protection {
         // Last, and only once the server has reloaded: `plimsoll protect off` returns when it sees this.
         let observes = mode == Mode::Observe && !state.names_agent();
         shared.change(|now| {
-            now.acknowledges = !observes;
+            now.in_role.reads_without_acks = observes;
             now.observing |= observes;
         });
         Ok(state)
@@ -164,8 +164,8 @@ impl Protection {
         {
             let _switching = self.parts.attachment.switches().await;
             let state = State::read(session).await?;
-            shared.change(|now| now.release_mark.clone_from(&state.release_mark));
-            if !shared.now().protection_state.attached
+            shared.change(|now| now.release_mark.clone_from(&state.in_role.release_mark));
+            if !shared.now().in_epoch.protection.attached
                 || shared.now().passive_stream
                 || !shared.ack_state().is_fresh()
                 || self.mode() != Mode::Protect
@@ -250,7 +250,7 @@ impl Protection {
         let (mut facts, mut read) = (Facts::read(&session).await?, Instant::now());
         loop {
             let (state, controls) = (self.follow(&session).await?, self.parts.link.controls());
-            if state.shuts_down && !session.has_clients().await? {
+            if state.in_role.shuts_down && !session.has_clients().await? {
                 return Err(session.end_for_shutdown().await);
             }
             if read.elapsed() > FACTS_EVERY {
@@ -279,7 +279,9 @@ impl Protection {
                     request.1 = None;
                 }
             }
-            if state.release_mark.is_some() && state.release_mark == controls.released {
+            if state.in_role.release_mark.is_some()
+                && state.in_role.release_mark == controls.released
+            {
                 session.alter_system(&[(RELEASE_MARK, None)]).await?;
             }
             sleep(POLL).await;
@@ -307,10 +309,10 @@ impl Protection {
             Topic::Protection,
             reasons.first().map(|first| Coded::new(first.code, texts.join(". ")).of("unprotected")),
         );
-        shared.change(|now| now.shuts_down = state.shuts_down);
+        shared.change(|now| now.shuts_down = state.in_role.shuts_down);
         let raised = now.alarms.get(&Topic::Binlog);
         let text = "the server is in a smart shutdown: it refuses logins, and waits for its clients to leave";
-        let stopping = state.shuts_down.then(|| Coded::new(Code::POSTGRES_SERVER, text));
+        let stopping = state.in_role.shuts_down.then(|| Coded::new(Code::POSTGRES_SERVER, text));
         let alarm = stopping.or_else(|| checks::retention(facts, state));
         // The figure in the text grows all the time.
         if raised.map(|raised| raised.code) != alarm.as_ref().map(|alarm| alarm.code) {

@@ -40,7 +40,7 @@ pub(super) async fn protect(protection: Protection) {
 /// Returns `Ok` when the source is protected again.
 async fn in_one_session(protection: &Protection) -> Result<(), Error> {
     let session = Session::connect(protection.server.config()).await?;
-    while !protection.parts.shared.now().protection_state.reasons.is_empty() {
+    while !protection.parts.shared.now().in_epoch.protection.reasons.is_empty() {
         let mut pause = POLL;
         if protection.mode() == Mode::Protect && protection.parts.shared.now().serving {
             for row in session.rows(WITH_DEFAULT).await? {

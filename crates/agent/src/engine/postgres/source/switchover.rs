@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_node::Error;
 use plimsoll_node::cluster::Shipper;
 use plimsoll_postgres::Kind;
 use plimsoll_postgres::session::Session;
@@ -10,7 +11,7 @@ use wal::postgres::position;
 
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::shutdown;
-use crate::error::{Error, Failure};
+use crate::error;
 use crate::source::SourceParts;
 use crate::source::progress::Progress;
 use crate::source::switchover::{self, Writes};
@@ -37,13 +38,13 @@ pub(super) async fn hand_over(
     server: Server,
     shipper: Shipper,
     progress: Progress,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     let shutdown = Shutdown { parts: &parts, server, progress };
     if Box::pin(switchover::hand_over(&parts, shipper, &shutdown)).await? {
         sleep(SUCCESSOR).await;
     }
     match shutdown.server.step() {
-        Some(_) => Err(Error::Restarted.into()),
+        Some(_) => Err(error::restarted().into()),
         None => Ok(()),
     }
 }
@@ -70,14 +71,16 @@ impl Shutdown<'_> {
 }
 
 impl Writes for Shutdown<'_> {
-    async fn close(&self) -> Result<(), Failure> {
+    async fn close(&self) -> Result<(), Error> {
         let (server, _watching) = (&self.server, self.progress.watch());
         // Before anything is stopped: it proves that the programs can be run.
         server.directory.control().await?;
         // While clients still write, so that the shutdown has little left to flush.
         let session = Session::connect(server.config()).await?;
         session.checkpoint().await?;
-        self.parts.shared.change(|state| state.drains_until = Some(Instant::now() + 4 * DRAIN));
+        self.parts
+            .shared
+            .change(|state| state.in_role.drains_until = Some(Instant::now() + 4 * DRAIN));
         sleep(DRAIN).await;
         shutdown::limit_wait_for_consumers(server, &session).await?;
         let stopped = tokio::select! {
