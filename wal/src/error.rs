@@ -1,4 +1,4 @@
-//! What can go wrong with a log, and what its caller may do about it.
+//! The log's errors, and how a caller may react to them.
 
 use std::fmt;
 use std::io;
@@ -9,25 +9,22 @@ use crate::{ClusterId, Epoch, Lsn, Timestamp};
 /// What a supervisor does about an error of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorClass {
-    /// Passing, and the log is consistent: try the same again, after a pause.
+    /// Transient, and the log is consistent: retry after a pause.
     Retry,
-    /// The bytes or frames that came from elsewhere are no good: ask their sender anew.
+    /// Received bytes or frames are invalid: request them from the sender again.
     Reconnect,
-    /// Going on would risk data, or cannot work until a person acts.
+    /// Continuing would risk data, or cannot work until an operator acts.
     Fatal,
 }
 
-/// Why a log operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operating system refused.
+    /// A system call failed.
     #[error("cannot {what} {path}")]
     Io {
         /// Verb phrase: `read`, `write`, `create`.
         what: &'static str,
-        /// The file or folder.
         path: PathBuf,
-        /// Its reason.
         #[source]
         source: io::Error,
     },
@@ -36,16 +33,13 @@ pub enum Error {
     Full {
         /// The file that could not grow.
         path: PathBuf,
-        /// The system's words.
         #[source]
         source: io::Error,
     },
     /// An fsync failed: what was written may be lost although it reads back. Never retried.
     #[error("fsync of {path} failed: the latest writes may be lost; restart to recover")]
     Sync {
-        /// The file or folder.
         path: PathBuf,
-        /// The system's words.
         #[source]
         source: io::Error,
     },
@@ -55,26 +49,25 @@ pub enum Error {
     /// Another process writes this log.
     #[error("the log at {0} is in use by another process")]
     Locked(PathBuf),
-    /// `create` found something there.
+    /// `create` found a file, or a directory that is not empty.
     #[error("{0} exists already and is not empty")]
     Exists(PathBuf),
     /// `open` found no log there.
     #[error("{0} is not a log directory")]
     NotALog(PathBuf),
-    /// Bytes on disk are not what was written (I13). Never repaired by guessing.
+    /// The bytes on disk are corrupt (I13). They are never repaired by guessing.
     #[error("{segment} is corrupt at offset {offset}: {fault}")]
     Damaged {
         /// File name in the log folder.
         segment: String,
         /// Byte offset in the file of what was being read.
         offset: u64,
-        /// What was expected there.
         fault: Fault,
     },
-    /// Bytes handed in are no frame.
+    /// The given bytes are not a valid frame.
     #[error("bad frame: {0}")]
     BadFrame(Fault),
-    /// A frame that is whole, but not the next one of this log.
+    /// The frame is valid, but is not the next one of this log.
     #[error("refused frame: {0}")]
     Refused(Fault),
     /// The frame would be larger than [`crate::MAX_FRAME_RAW`].
@@ -82,28 +75,26 @@ pub enum Error {
     TooLarge {
         /// Uncompressed size asked for.
         bytes: u64,
-        /// The limit.
         limit: u64,
     },
-    /// The record is not the last of a frame, so the log cannot be cut behind it.
+    /// The record is not the last of a frame, so the log cannot be truncated after it.
     #[error("no frame ends at LSN {0}")]
     NotABoundary(Lsn),
-    /// What the cursor would read next was cut off by an adoption; take a new cursor.
+    /// An adoption has truncated the log before the cursor's position. Create a new cursor.
     #[error("the log was truncated before LSN {0}")]
     Cut(Lsn),
-    /// The records asked for are not kept any more.
+    /// The requested records have been deleted.
     #[error("the log starts at LSN {first}")]
     Gone {
-        /// The first record that is there.
+        /// The first record that the log still has.
         first: Lsn,
     },
-    /// Nothing in the log up to here says in which format events are.
+    /// The log has no format description up to this record.
     #[error("no format description in the log at or before LSN {0}")]
     NoFormat(Lsn),
 }
 
 impl Error {
-    /// What may be done about it.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Full { .. } | Error::Cut(_) | Error::Locked(_) => ErrorClass::Retry,
@@ -136,18 +127,11 @@ impl Error {
     }
 }
 
-/// What was expected, and what stood there instead.
+/// What is wrong with a frame, segment or file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// Fewer bytes than the thing needs.
     #[error("expected {expected} bytes, found {found}")]
-    Short {
-        /// Bytes needed.
-        expected: u64,
-        /// Bytes there.
-        found: u64,
-    },
-    /// More bytes than the thing has.
+    Short { expected: u64, found: u64 },
     #[error("{0} bytes too many")]
     Trailing(u64),
     /// Zeros, or other bytes, where a frame or segment starts.
@@ -162,7 +146,6 @@ pub enum Fault {
     /// Flags that this program does not know, or that the content contradicts.
     #[error("unexpected flags {0:#04x}")]
     Flags(u8),
-    /// A checksum does not match.
     #[error("{what} checksum is {found:08x}, expected {expected:08x}")]
     Checksum {
         /// `header` or `body`.
@@ -177,13 +160,12 @@ pub enum Fault {
     Bounds {
         /// Name of the field.
         what: &'static str,
-        /// Its value.
         found: u64,
     },
-    /// The body does not decompress to what the header says.
+    /// The body does not decompress to the length in the header.
     #[error("the body does not decompress to {0} bytes")]
     Compression(u32),
-    /// A record's bytes make no sense.
+    /// A record is malformed.
     #[error("record {index} of the frame: bad {what}")]
     Record {
         /// From 0.
@@ -191,55 +173,30 @@ pub enum Fault {
         /// The field.
         what: &'static str,
     },
-    /// Not the number that follows.
+    /// The frame or segment does not start at the log's next LSN.
     #[error("expected LSN {expected}, found {found}")]
-    Lsn {
-        /// Next number of the log.
-        expected: Lsn,
-        /// Number of the frame or segment.
-        found: Lsn,
-    },
-    /// The running checksum of what came before is another.
+    Lsn { expected: Lsn, found: Lsn },
+    /// The frame or segment does not continue the log's running checksum.
     #[error("expected chain {expected:08x}, found {found:08x}")]
-    Chain {
-        /// That of the log.
-        expected: u32,
-        /// That of the frame or segment.
-        found: u32,
-    },
-    /// Epochs never fall along a log, and a segment holds one.
+    Chain { expected: u32, found: u32 },
+    /// Epochs never decrease along a log, and a segment holds only one.
     #[error("expected epoch {expected}, found {found}")]
-    Epoch {
-        /// That of the log or segment.
-        expected: Epoch,
-        /// That of the frame.
-        found: Epoch,
-    },
+    Epoch { expected: Epoch, found: Epoch },
     /// Timestamps grow strictly with LSN (I1).
     #[error("timestamp {found} does not follow {previous}")]
-    Timestamp {
-        /// Of the record before.
-        previous: Timestamp,
-        /// Of this one.
-        found: Timestamp,
-    },
-    /// Another cluster's log.
+    Timestamp { previous: Timestamp, found: Timestamp },
+    /// The data belongs to another cluster.
     #[error("expected cluster {expected}, found {found}")]
-    Cluster {
-        /// That of the folder.
-        expected: ClusterId,
-        /// That of the segment.
-        found: ClusterId,
-    },
-    /// What the log is known to have flushed is not there.
+    Cluster { expected: ClusterId, found: ClusterId },
+    /// Records that the log is known to have flushed are missing.
     #[error("flushed records up to LSN {0} are missing")]
     Missing(Lsn),
-    /// A whole frame stands behind a damaged place, so that place is no torn tail.
+    /// An intact frame follows the invalid bytes, so they are not a torn tail.
     #[error("{fault}; an intact frame follows at offset {follows}")]
     Hole {
-        /// What is wrong at the place.
+        /// What is wrong with the invalid bytes.
         fault: Box<Fault>,
-        /// Where the next whole frame starts.
+        /// The offset of the intact frame.
         follows: u64,
     },
     /// A field of a segment header or of the folder's own files is malformed.

@@ -1,8 +1,7 @@
-//! What the fuzz targets run, and what replays their corpora: hostile bytes in, a panic is a finding.
+//! The bodies of the fuzz targets, also used to replay their corpora. A panic is a finding. Not part of the API.
 //!
-//! No part of the API. Each function takes its bytes twice: as they are, and with the checksums made
-//! right again, as a liar would, so that what stands behind them is reached too. Beside not
-//! panicking, it asks that the readers agree, and that what was read comes back when it is written.
+//! Each function tries its input twice: unchanged, and with corrected checksums, to reach the code that the
+//! checksums guard. It also asserts that the readers agree, and that decoded data survives a round trip.
 
 mod beside;
 
@@ -28,7 +27,7 @@ use crate::{
 
 pub use beside::{beginning, index};
 
-/// A frame, and nothing behind it.
+/// Exactly one frame.
 pub fn frame(bytes: &[u8]) {
     read_frame(bytes);
     let mut signed = bytes.to_vec();
@@ -55,7 +54,7 @@ fn read_frame(bytes: &[u8]) {
     }
 }
 
-/// An archived archive object: as it is, and with its cluster, its length and the checksum of its header right.
+/// An archive object: unchanged, and with its cluster, length and header checksum corrected.
 pub fn parcel(bytes: &[u8]) {
     read_parcel(bytes);
     let mut signed = bytes.to_vec();
@@ -119,7 +118,7 @@ pub fn record(bytes: &[u8]) {
     assert_eq!(read.is_ok(), bad.is_none() && !misplaced, "{read:?}, {bad:?}");
 }
 
-/// A record that was read is the same after it was written anew.
+/// Asserts that a decoded record survives a round trip.
 fn comes_back(
     since: Option<Timestamp>,
     timestamp: Timestamp,
@@ -147,7 +146,7 @@ fn comes_back(
     }
 }
 
-/// What the records do to the source context stands in the next segment's header, and comes back.
+/// Asserts that the records' source context survives a round trip through the next segment's header.
 fn context_is_kept(records: &[(Timestamp, Content<'_>)]) {
     let (mut trace, mut context) = (Trace::default(), None);
     for (index, (_, content)) in (0..).zip(records) {
@@ -166,13 +165,13 @@ fn context_is_kept(records: &[(Timestamp, Content<'_>)]) {
     assert_eq!(SegmentHeader::decode(&bytes), Ok(header));
 }
 
-/// A log folder: perhaps an `identity`, perhaps a `flushed`, then segments, one file behind another.
+/// A log directory as concatenated files: an optional `identity`, an optional `flushed`, then segments.
 pub fn segment(bytes: &[u8]) {
     folders(bytes, read_folder);
 }
 
-/// Shows the folder that [`segment`] makes of its bytes: as they are, with the checksums made right,
-/// and with each segment and frame naming what is before it. It is gone afterwards.
+/// Passes the directory that [`segment`] builds from `bytes` to `show` three times: unchanged, with corrected
+/// checksums, and with each segment and frame linked to its predecessor. Deletes it afterwards.
 pub fn folders(bytes: &[u8], mut show: impl FnMut(&Path)) {
     let mut files = Files::cut(bytes);
     let folder = Folder::new(files.cluster());
@@ -191,7 +190,7 @@ const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 const INCARNATION: Incarnation = Incarnation::from_bytes([9; 16]);
 const OPTIONS: LogOptions = LogOptions { segment_bytes: 4096 };
 
-/// A folder that goes with it; in memory where TMPDIR is.
+/// A temporary directory in TMPDIR, deleted on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -207,7 +206,7 @@ impl Folder {
     }
 
     fn remove(&self) {
-        // Best effort: what is left behind is removed by the next one of this name.
+        // Best effort: the next directory of this name removes a leftover.
         let _ = fs::remove_dir_all(&self.0);
     }
 
@@ -254,7 +253,7 @@ struct Files {
 }
 
 impl Files {
-    /// Each file starts at its magic; what stands before the first is a segment too.
+    /// Splits `bytes` at each file's magic. Bytes before the first segment magic form a segment too.
     fn cut(bytes: &[u8]) -> Files {
         let mut rest = bytes;
         let mut small = |magic: &[u8], length: usize| {
@@ -281,7 +280,7 @@ impl Files {
         }
     }
 
-    /// Has each segment and each frame name what is before it.
+    /// Links each segment and each frame to its predecessor.
     fn link(&mut self) {
         let cluster = self.cluster();
         if let Some(identity) = self.identity.as_mut().filter(|identity| identity.len() == 46) {
@@ -322,13 +321,13 @@ impl Files {
         }
     }
 
-    /// The one that the first segment names: a foreign one is refused at once.
+    /// The cluster in the first segment's header. Any other would be refused at once.
     fn cluster(&self) -> ClusterId {
         let named = self.segments.first().and_then(|first| first.get(16..)?.first_chunk());
         named.map_or(CLUSTER, |named| ClusterId::from_bytes(*named))
     }
 
-    /// Instead of what `dir` held.
+    /// Replaces the files in `dir`.
     fn write(&self, dir: &Path) -> std::io::Result<()> {
         for old in fs::read_dir(dir)? {
             let old = old?.path();
@@ -367,7 +366,7 @@ fn is_frame(bytes: &[u8]) -> bool {
     bytes.len() >= FrameHeader::LEN && bytes.starts_with(&MAGIC.to_le_bytes())
 }
 
-/// Makes all checksums of the frame that `bytes` start with right. Its length, if all of it is there.
+/// Corrects the checksums of the frame at the start of `bytes`. Returns its length, if it is complete.
 fn sign_frame(bytes: &mut [u8]) -> Option<usize> {
     let length = FrameHeader::LEN + get_u32(bytes, at::BODY_LEN) as usize;
     let body = bytes.get(FrameHeader::LEN..length)?;
@@ -387,7 +386,7 @@ fn sign_frame(bytes: &mut [u8]) -> Option<usize> {
     Some(length)
 }
 
-/// Makes the checksums of a segment's header and frames right.
+/// Corrects the checksums of a segment's header and frames.
 fn sign_segment(bytes: &mut [u8]) {
     if bytes.len() < 16 {
         return;
@@ -401,7 +400,7 @@ fn sign_segment(bytes: &mut [u8]) {
     }
 }
 
-/// Makes the checksum that ends `bytes` right.
+/// Corrects the checksum at the end of `bytes`.
 fn sign(bytes: &mut [u8]) {
     if let Some((checked, crc)) = bytes.split_last_chunk_mut() {
         *crc = crc32fast::hash(checked).to_le_bytes();

@@ -1,16 +1,16 @@
-//! The log: segments of compressed, checksummed frames of numbered, stamped records.
+//! The log: segments of compressed, checksummed frames of numbered, timestamped records.
 //!
-//! In: records (through [`FrameBuilder`]) and whole frames from other members. Out: the same frames
-//! and records, from any LSN, in order, to any number of readers beside the one writer.
-//! `FORMAT.md` gives the bytes.
+//! One writer appends frames, built by [`FrameBuilder`] or received from other members. Any number of readers
+//! read them in order from any LSN. `FORMAT.md` specifies the bytes.
 //!
-//! Holds: LSNs are dense, timestamps grow with them, epochs never fall, and each frame carries the
-//! running checksum of all before it (I1, I13). What [`Log::sync`] covered is found again after any
-//! crash, or [`Error::Damaged`] names the place; only [`Log::truncate_after`] takes flushed records
-//! away. [`Recompressor`] replaces files, never a record. Memory is bounded by one frame per reader and writer, and a frame by [`MAX_FRAME_RAW`].
+//! LSNs are dense, timestamps ascend with them, epochs never decrease, and each frame carries the running
+//! checksum of all before it (I1, I13). What [`Log::sync`] covered survives any crash, or [`Error::Damaged`]
+//! names the segment and offset. Only [`Log::truncate_after`] removes flushed records from the end.
+//! [`Recompressor`] replaces files, but never changes a record. Memory is bounded by one frame per reader and
+//! writer, and a frame by [`MAX_FRAME_RAW`].
 //!
-//! Synchronous; no network, no tokio, no clock. Does not decide what is committed, who may append, or
-//! when to flush, and does not look into events: that is its callers'.
+//! The crate is synchronous, and uses no network, tokio or clock. It does not parse events. Callers decide
+//! what is committed, who may append, and when to flush.
 
 mod ids;
 mod format;

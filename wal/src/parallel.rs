@@ -1,11 +1,11 @@
-//! One piece of work for each segment, on as many threads as the machine has.
+//! Runs one job per segment, on as many threads as the machine has processors.
 
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-/// Does `work` for each item; the results, in the items' order.
+/// Calls `work` for each item, and returns the results in the items' order.
 pub(crate) fn each<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let threads = thread::available_parallelism().map_or(1, NonZeroUsize::get).min(items.len());
     let next = AtomicUsize::new(0);

@@ -53,13 +53,13 @@ pub struct Piece {
     pub timeline: u32,
     /// The location of the first byte.
     pub start: u64,
-    /// The end of the last whole WAL record so far. A standby that has replayed up to here shows all of this piece.
+    /// The end of the last whole WAL record so far. A standby that has replayed up to here has made this
+    /// piece visible.
     pub complete: u64,
     /// When the source sent it, in microseconds since 1970 UTC.
     pub sent_micros: i64,
     /// CRC32 of the WAL page that has the last byte, from the page's start to that byte.
     pub page_crc: u32,
-    /// The WAL.
     pub bytes: Bytes,
 }
 

@@ -1,5 +1,4 @@
-//! Disk space, reserved before it is needed, and written bytes on their way before anybody waits for them.
-//! The other of the two places with `unsafe`.
+//! Preallocates disk space, starts writeback early, and reads the free space. One of the two modules with `unsafe`.
 #![allow(unsafe_code)]
 
 use std::ffi::CString;
@@ -11,11 +10,8 @@ use std::path::Path;
 
 use crate::Error;
 
-/// Grows `file` to at least `bytes` of zeros that are really there, so that a later write neither
-/// changes its length nor runs out of space.
-///
-/// # Errors
-/// Those of the system.
+/// Grows `file` to at least `bytes` of allocated zeros, so that a later write neither changes its length nor
+/// runs out of space.
 pub(super) fn allocate(file: &File, bytes: u64) -> io::Result<()> {
     let length =
         libc::off_t::try_from(bytes).map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;
@@ -29,8 +25,7 @@ pub(super) fn allocate(file: &File, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Has the system begin to write these bytes of `file` to the disk. A hint: nothing is durable by it, and
-/// where it fails the next fsync has more to do.
+/// Starts writeback of this range. It makes nothing durable, and if it fails the next fsync has more to write.
 pub(super) fn begin_writeback(file: &File, offset: u64, bytes: u64) {
     let range = (libc::off64_t::try_from(offset), libc::off64_t::try_from(bytes));
     if let (Ok(offset), Ok(bytes)) = range {
@@ -41,10 +36,7 @@ pub(super) fn begin_writeback(file: &File, offset: u64, bytes: u64) {
     }
 }
 
-/// Bytes that an ordinary account may still write on the disk of `folder`.
-///
-/// # Errors
-/// Those of the system.
+/// Bytes that an unprivileged account can still write to the file system of `folder`.
 pub fn free_bytes(folder: &Path) -> Result<u64, Error> {
     let failed = |source| Error::io("read the free space of", folder, source);
     let name = CString::new(folder.as_os_str().as_bytes());

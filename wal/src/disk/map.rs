@@ -1,4 +1,4 @@
-//! Sealed segments as memory. One of the two places with `unsafe`.
+//! Memory maps of sealed segments. One of the two modules with `unsafe`.
 #![allow(unsafe_code)]
 
 use std::fs::File;
@@ -7,18 +7,14 @@ use std::io;
 use bytes::Bytes;
 use memmap2::{Advice, Mmap, MmapOptions};
 
-/// Maps the first `length` bytes of a sealed segment, which has as many. The result, and every
-/// slice of it, keeps the map.
-///
-/// # Errors
-/// Those of the system.
+/// Maps the first `length` bytes of a sealed segment, which must be at least that long. The result, and every
+/// slice of it, keeps the map alive.
 pub(super) fn map(file: &File, length: usize) -> io::Result<Bytes> {
-    // SAFETY: the mapped bytes must not change, and must stay there, while the map lives. A sealed
-    // segment's file is never written again, nor made shorter: whoever cuts, repairs or compresses one
-    // writes a new file and renames it over this one (`truncate.rs`, `repair.rs`, `recompress.rs`), and
-    // removal takes the name only; the map keeps the old file. The map ends within the file, as the
-    // caller has checked. What is left is another program that writes into our folder, against
-    // which no reader of files is safe.
+    // SAFETY: the mapped bytes must neither change nor disappear while the map lives. A sealed segment's file
+    // is never written again or shortened: truncation, repair and recompression write a new file and rename
+    // it over this one (`truncate.rs`, `repair.rs`, `recompress.rs`), and deletion only unlinks it, so the
+    // map keeps the old file. The caller has checked that the map ends within the file. That leaves another
+    // program writing into our directory, against which no reader of files is safe.
     let map: Mmap = unsafe { MmapOptions::new().len(length).map(file) }?;
     // A hint only: without it reading is slower, not wrong.
     let _ = map.advise(Advice::Sequential);

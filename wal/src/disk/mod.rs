@@ -1,10 +1,7 @@
-//! The door to the file system: whole reads and writes at an offset, fsync, and files that appear
-//! only when they are whole.
+//! File system access: exact reads and writes at an offset, fsync, and atomic creation of files.
 //!
-//! In: paths and bytes. Out: bytes, or an [`Error`] that names the file. Everything a log reads or
-//! writes goes through a [`Disk`]: the system's, or in tests one in memory that forgets what was
-//! not fsynced (`sim/`). Outside tests there is one kind only, and so nothing to choose between.
-//! Knows nothing of segments.
+//! All I/O of a log goes through a [`Disk`]: the real one, or in tests one in memory that can lose unsynced
+//! writes (`sim/`). Each [`Error`] names the file. This module knows nothing of segments.
 
 mod allocate;
 mod map;
@@ -21,10 +18,10 @@ use crate::{Error, Fault};
 pub use allocate::free_bytes;
 use system::{Content, FileLock, Names, Open, System};
 
-/// Ending of a file that is being made; one that is left over means nothing.
+/// Extension of a file that is being written. A leftover one is ignored.
 pub(crate) const TEMPORARY: &str = "tmp";
 
-/// Where a log lies. Cheap to clone.
+/// The file system that holds a log. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Disk(Kind);
 
@@ -35,7 +32,7 @@ enum Kind {
     Sim(sim::SimDisk),
 }
 
-/// An open file, and the name by which errors call it.
+/// An open file, with its path for error messages.
 #[derive(Debug)]
 pub(crate) struct File {
     path: PathBuf,
@@ -49,13 +46,13 @@ enum Opened {
     Sim(sim::SimFile),
 }
 
-/// Keeps every other writer out for as long as it lives.
+/// Excludes other writers until it is dropped.
 pub(crate) struct Lock {
     /// Held, never read. `None` on a simulated disk, which has one writer.
     _file: Option<FileLock>,
 }
 
-/// The same call on whichever kind it is.
+/// Dispatches a call to the real or the simulated implementation.
 macro_rules! on {
     ($of:expr, $kind:ident, $one:ident => $call:expr) => {
         match $of {
@@ -73,12 +70,10 @@ impl Default for Disk {
 }
 
 impl Disk {
-    /// The operating system's.
     pub const fn system() -> Disk {
         Disk(Kind::System(System))
     }
 
-    /// One in memory.
     #[cfg(any(test, feature = "sim"))]
     pub fn simulated(disk: &sim::SimDisk) -> Disk {
         Disk(Kind::Sim(disk.clone()))
@@ -94,30 +89,26 @@ impl Disk {
         Ok(File { path: path.to_owned(), content })
     }
 
-    /// To read.
     pub(crate) fn open(&self, path: &Path) -> Result<File, Error> {
         self.open_as(path, Open::Read, "open")
     }
 
-    /// To read and write what is there.
+    /// Opens an existing file for reading and writing.
     pub(crate) fn open_writable(&self, path: &Path) -> Result<File, Error> {
         self.open_as(path, Open::Write, "open")
     }
 
-    /// To read and write; made where it is not there.
+    /// Opens a file for reading and writing, and creates it if it is missing.
     pub(crate) fn open_or_create(&self, path: &Path) -> Result<File, Error> {
         self.open_as(path, Open::OrCreate, "open")
     }
 
-    /// To read and write, empty.
+    /// Creates or truncates a file, for reading and writing.
     pub(crate) fn create(&self, path: &Path) -> Result<File, Error> {
         self.open_as(path, Open::Anew, "create")
     }
 
-    /// All of a file; `None` where there is none.
-    ///
-    /// # Errors
-    /// Those of the system.
+    /// The whole file, or `None` if it does not exist.
     pub fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
         match on!(&self.0, Kind, names => names.read(path)) {
             Ok(bytes) => Ok(Some(bytes)),
@@ -126,44 +117,36 @@ impl Disk {
         }
     }
 
-    /// Replaces a small file, or makes it: afterwards, and after a crash at any instant, it holds
-    /// all of `bytes` or what it held before. Durable on return.
+    /// Atomically replaces or creates a small file: after a crash it holds either all of `bytes` or its old
+    /// content. Durable on return.
     ///
     /// # Errors
-    /// [`Error::Full`]: it holds what it held before. [`Error::Sync`]: which of the two is not
-    /// known. Others of the system.
+    /// After [`Error::Full`] it has its old content. After [`Error::Sync`] it may have either.
     pub fn replace(&self, path: &Path, bytes: &[u8]) -> Result<(), Error> {
         let file = self.prepare(path, |file| file.write_at(bytes, 0))?;
         self.publish(file, path).map(drop)
     }
 
-    /// Replaces a small file whose loss costs nothing, or makes it. Not fsynced: after a crash it may
-    /// hold anything.
-    ///
-    /// # Errors
-    /// Those of the system; it holds what it held before.
+    /// Replaces or creates a small file whose loss is harmless. There is no fsync, so after a crash it may
+    /// hold anything. After an error it has its old content.
     pub(crate) fn put(&self, path: &Path, bytes: &[u8]) -> Result<(), Error> {
         let temporary = temporary(path);
         let written = self.create(&temporary).and_then(|file| file.write_at(bytes, 0));
         let put = written.and_then(|()| self.name(&temporary, path));
         if put.is_err() {
-            // Best effort: a left-over is removed at the next opening.
+            // Best effort: a leftover is removed when the log is next opened.
             let _ = self.remove(&temporary);
         }
         put
     }
 
-    /// What is in a folder, in any order.
-    ///
-    /// # Errors
-    /// Those of the system.
+    /// The entries of a directory, in any order.
     pub fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, Error> {
         let listed = on!(&self.0, Kind, names => names.list(folder));
         listed.map_err(|source| Error::io("list", folder, source))
     }
 
-    /// What tells a replaced or sealed file from the one before: which file it is, and its length.
-    /// `None` where there is none.
+    /// The inode and length, which change when a file is replaced or sealed. `None` if it does not exist.
     pub(crate) fn look(&self, path: &Path) -> Result<Option<(u64, u64)>, Error> {
         match on!(&self.0, Kind, names => names.look(path)) {
             Ok(found) => Ok(Some(found)),
@@ -182,15 +165,12 @@ impl Disk {
         created.map_err(|source| Error::io("create", path, source))
     }
 
-    /// With those above it that are missing, each durably.
-    ///
-    /// # Errors
-    /// Those of the system.
+    /// Durably creates a directory and its missing ancestors.
     pub fn create_folders(&self, path: &Path) -> Result<(), Error> {
         let mut missing: Vec<&Path> = Vec::new();
         for folder in path.ancestors().filter(|folder| folder.file_name().is_some()) {
             if self.look(folder)?.is_some() {
-                // A process that was killed right here may have made it.
+                // A process may have created it and been killed before the fsync.
                 self.sync_name(folder)?;
                 break;
             }
@@ -208,13 +188,13 @@ impl Disk {
         Ok(())
     }
 
-    /// With all that is in it.
+    /// Removes a directory with its contents.
     pub(crate) fn remove_folder(&self, path: &Path) -> Result<(), Error> {
         let removed = on!(&self.0, Kind, names => names.remove_folder(path));
         removed.map_err(|source| Error::io("remove", path, source))
     }
 
-    /// Renames, durably. Replaces what bore the name.
+    /// Renames durably, replacing an existing `to`.
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
         self.name(from, to)?;
         self.sync_folder(parent(to))
@@ -225,14 +205,14 @@ impl Disk {
         renamed.map_err(|source| Error::io("rename", from, source))
     }
 
-    /// Makes names that appeared in, or went from, `folder` durable.
+    /// Makes added and removed entries of `folder` durable.
     pub(crate) fn sync_folder(&self, folder: &Path) -> Result<(), Error> {
         let synced = on!(&self.0, Kind, names => names.sync_folder(folder));
         synced.map_err(|source| Error::sync(folder, source))
     }
 
-    /// Makes the name of a file or folder durable that an earlier process may have made. Where the
-    /// folder above is not ours to read, it was not.
+    /// Makes the directory entry of `path` durable, in case an earlier process created it. If we may not read
+    /// the parent directory, that process did not.
     pub(crate) fn sync_name(&self, path: &Path) -> Result<(), Error> {
         match self.sync_folder(parent(path)) {
             Err(Error::Sync { source, .. }) if source.kind() == io::ErrorKind::PermissionDenied => {
@@ -242,7 +222,7 @@ impl Disk {
         }
     }
 
-    /// Takes the lock that is the file `path`; `None` where another process has it.
+    /// Locks the file `path`. `None` if another process holds the lock.
     pub(crate) fn lock(&self, path: &Path) -> Result<Option<Lock>, Error> {
         let locked = match &self.0 {
             Kind::System(names) => names.lock(path).map(|lock| lock.map(Some)),
@@ -253,10 +233,7 @@ impl Disk {
         Ok(locked.map(|file| Lock { _file: file }))
     }
 
-    /// Makes a file beside its later `path`, without its name yet: `fill`ed and fsynced.
-    ///
-    /// # Errors
-    /// Those of `fill` and of the system; nothing is left behind then.
+    /// Creates a temporary file beside `path`, calls `fill` and fsyncs it. After an error the file is removed.
     pub(crate) fn prepare(
         &self,
         path: &Path,
@@ -267,14 +244,14 @@ impl Disk {
         match fill(&file).and_then(|()| file.sync_all()) {
             Ok(()) => Ok(file),
             Err(error) => {
-                // Best effort: a left-over is removed at the next opening.
+                // Best effort: a leftover is removed when the log is next opened.
                 let _ = self.remove(&temporary);
                 Err(error)
             }
         }
     }
 
-    /// Gives a prepared file its name, durably. Replaces what bore it.
+    /// Durably renames a prepared file to `path`, replacing an existing file.
     pub(crate) fn publish(&self, file: File, path: &Path) -> Result<File, Error> {
         self.rename(&file.path, path)?;
         Ok(File { path: path.to_owned(), ..file })
@@ -282,7 +259,7 @@ impl Disk {
 }
 
 impl File {
-    /// As it was opened, or published.
+    /// The path that it was opened or published with.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -297,59 +274,54 @@ impl File {
         set.map_err(|source| Error::io("resize", &self.path, source))
     }
 
-    /// All of `into`.
     pub fn read_at(&self, into: &mut [u8], offset: u64) -> Result<(), Error> {
         let read = on!(&self.content, Opened, file => Content::read_at(file, into, offset));
         read.map_err(|source| Error::io("read", &self.path, source))
     }
 
-    /// All of `bytes`.
     pub fn write_at(&self, bytes: &[u8], offset: u64) -> Result<(), Error> {
         let written = on!(&self.content, Opened, file => Content::write_at(file, bytes, offset));
         written.map_err(|source| Error::io("write", &self.path, source))
     }
 
-    /// Grows the file to at least `bytes` of zeros that are really there, so that a later write
-    /// neither changes its length nor runs out of space.
+    /// Grows the file to at least `bytes` of allocated zeros, so that a later write neither changes its
+    /// length nor runs out of space.
     pub fn allocate(&self, bytes: u64) -> Result<(), Error> {
         let grown = on!(&self.content, Opened, file => Content::allocate(file, bytes));
         grown.map_err(|source| Error::io("allocate", &self.path, source))
     }
 
-    /// Has the disk begin with these bytes, without waiting: the next fsync has less to do.
+    /// Starts writeback of this range without waiting, so that the next fsync has less to write.
     pub fn begin_writeback(&self, offset: u64, bytes: u64) {
         on!(&self.content, Opened, file => Content::begin_writeback(file, offset, bytes));
     }
 
-    /// Data, and what is needed to read it back; not the times of the file.
+    /// `fdatasync`: the data and the metadata needed to read it, but not the file's times.
     pub fn sync_data(&self) -> Result<(), Error> {
         let synced = on!(&self.content, Opened, file => Content::sync_data(file));
         synced.map_err(|source| Error::sync(&self.path, source))
     }
 
-    /// Data and length.
+    /// `fsync`: data and metadata.
     pub fn sync_all(&self) -> Result<(), Error> {
         let synced = on!(&self.content, Opened, file => Content::sync_all(file));
         synced.map_err(|source| Error::sync(&self.path, source))
     }
 
-    /// Was last written when `other` was: a segment that takes another's place is as old as that.
+    /// Copies the modification time of `other`, so that a rewritten segment keeps its age.
     pub fn date_as(&self, other: &File) -> Result<(), Error> {
         let dated = match (&self.content, &other.content) {
             (Opened::System(file), Opened::System(other)) => {
                 other.metadata().and_then(|found| file.set_modified(found.modified()?))
             }
-            // A simulated disk knows no time.
+            // A simulated disk has no file times.
             #[cfg(any(test, feature = "sim"))]
             _ => Ok(()),
         };
         dated.map_err(|source| Error::io("date", &self.path, source))
     }
 
-    /// The first `bytes` of a file that is never written again, as memory.
-    ///
-    /// # Errors
-    /// [`Error::Damaged`] where the file is shorter; those of the system.
+    /// Maps the first `bytes` of a file that is never written again. [`Error::Damaged`] if the file is shorter.
     pub fn map(&self, bytes: u64) -> Result<Bytes, Error> {
         let found = self.length()?;
         let length = usize::try_from(bytes).ok().filter(|_| found >= bytes);
@@ -362,7 +334,7 @@ impl File {
     }
 }
 
-/// The name under which `path` is being made.
+/// The temporary name that `path` has while it is written.
 pub(crate) fn temporary(path: &Path) -> PathBuf {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".");

@@ -1,4 +1,4 @@
-//! What a log asks of a file system, and the system's own answer.
+//! The file system operations that a log needs, and their real implementation.
 
 use std::fs::{self, OpenOptions, TryLockError};
 use std::io;
@@ -9,19 +9,18 @@ use bytes::Bytes;
 
 use super::{allocate, map};
 
-/// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Open {
     Read,
-    /// To read and write what is there.
+    /// Read and write an existing file.
     Write,
-    /// As `Write`; made where it is not there.
+    /// As `Write`, but creates a missing file.
     OrCreate,
-    /// As `Write`, empty.
+    /// As `OrCreate`, but truncates the file.
     Anew,
 }
 
-/// Names: files and folders. Paths are whole paths.
+/// Operations on paths.
 pub(crate) trait Names {
     type File: Content;
     /// Held until it is dropped.
@@ -29,52 +28,50 @@ pub(crate) trait Names {
 
     fn open(&self, path: &Path, how: Open) -> io::Result<Self::File>;
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// What is in a folder, in any order.
+    /// The entries of a directory, in any order.
     fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>>;
-    /// Which file bears a name now, and how long it is.
+    /// The inode and the length.
     fn look(&self, path: &Path) -> io::Result<(u64, u64)>;
-    /// Replaces what bears the new name.
+    /// Replaces an existing `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove(&self, path: &Path) -> io::Result<()>;
     fn create_folder(&self, path: &Path) -> io::Result<()>;
-    /// With all that is in it.
+    /// Removes a directory with its contents.
     fn remove_folder(&self, path: &Path) -> io::Result<()>;
-    /// Makes names that appeared in, or went from, a folder durable.
+    /// Makes added and removed entries of a directory durable.
     fn sync_folder(&self, path: &Path) -> io::Result<()>;
-    /// `None` where another holds it.
+    /// `None` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Option<Self::Lock>>;
 }
 
-/// One open file.
 pub(crate) trait Content {
     fn length(&self) -> io::Result<u64>;
     fn set_length(&self, bytes: u64) -> io::Result<()>;
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()>;
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// At least so many bytes, zeros where new, that are really there.
+    /// Grows the file to at least `bytes`, with allocated zeros.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
-    /// Has the disk begin with these bytes, without waiting: the next fsync has less to do.
+    /// Starts writeback of this range without waiting, so that the next fsync has less to write.
     fn begin_writeback(&self, offset: u64, bytes: u64);
-    /// Data, and what is needed to read it back; not the times of the file.
+    /// `fdatasync`: the data and the metadata needed to read it, but not the file's times.
     fn sync_data(&self) -> io::Result<()>;
-    /// Data and length.
+    /// `fsync`: data and metadata.
     fn sync_all(&self) -> io::Result<()>;
-    /// The first bytes, of which there are as many, as memory.
+    /// Maps the first `length` bytes, which must exist.
     fn map(&self, length: usize) -> io::Result<Bytes>;
 }
 
-/// The operating system's.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct System;
 
-/// Keeps every other writer out; the system lets go when a process dies.
+/// Excludes other writers. The kernel releases it when the process dies.
 #[derive(Debug)]
 pub(crate) struct FileLock(fs::File);
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        // Not left to closing the file: a process that is just being started by another thread has
-        // a copy of the descriptor until it runs its program. A failure here is a lock kept longer.
+        // Closing the file is not enough: a child process that another thread is spawning has a copy of the
+        // descriptor until its `exec`. If this fails, the lock is only held longer.
         let _ = self.0.unlock();
     }
 }

@@ -1,4 +1,4 @@
-//! Is what a crash left what was promised?
+//! Checks that a log keeps its guarantees after a crash.
 
 use crate::sim::{Fate, Platter, SimDisk};
 use crate::{Disk, Error, Frame, verify_on};
@@ -6,9 +6,9 @@ use crate::{Disk, Error, Frame, verify_on};
 use super::history::Mark;
 use super::{Random, create, dir, frames, next, open};
 
-/// Starts a machine with `platter`, opens the log, and compares: what was flushed is there, nothing
-/// is there that was not appended, byte for byte. Then the log takes a frame, and has it after
-/// another crash. Gives the disk after the opening.
+/// Opens the log on `platter` and checks that every flushed frame is there, and no frame that was not
+/// appended. Then appends a frame, which must survive another crash. Returns the disk as it was after the
+/// first recovery.
 pub fn check(platter: Platter, mark: &Mark, what: &dyn Fn() -> String) -> SimDisk {
     let disk = SimDisk::starting_with(platter);
     let mut log = match open(&disk) {
@@ -47,14 +47,14 @@ pub fn check(platter: Platter, mark: &Mark, what: &dyn Fn() -> String) -> SimDis
     opened
 }
 
-/// The same records; one that was compressed again has other bytes.
+/// Whether the frames have the same records. A recompressed frame has different bytes.
 pub fn is_same(one: &Frame, other: &Frame) -> bool {
     let records = |frame: &Frame| frame.records().unwrap();
     one.bytes() == other.bytes()
         || one.header().chain == other.header().chain && records(one) == records(other)
 }
 
-/// A fate for each pending change, by chance.
+/// Crashes with a random fate for each pending change.
 pub fn by_chance(platter: &Platter, random: &mut Random) -> Platter {
     let pending = platter.pending();
     let fates: Vec<(u64, Fate)> = pending
@@ -73,7 +73,7 @@ pub fn by_chance(platter: &Platter, random: &mut Random) -> Platter {
     platter.crashed(|step| fate_of(&fates, step))
 }
 
-/// Of files that no name leads to nobody hears.
+/// Changes to files without a name are not listed, and count as lost.
 pub fn fate_of(fates: &[(u64, Fate)], step: u64) -> Fate {
     let fate = fates.iter().find(|(other, _)| *other == step);
     fate.map_or(Fate::Lost, |(_, fate)| fate.clone())

@@ -1,4 +1,4 @@
-//! The power goes after every write, every fsync and every change of a name.
+//! Simulates a power loss after every write, fsync and directory change.
 
 use crate::sim::{Fate, Pending, Platter};
 
@@ -7,7 +7,7 @@ use super::check::{by_chance, check, fate_of};
 use super::history::{Act, History, bases, script};
 use super::open;
 
-/// Up to so many pending changes every subset is tried; of more, some.
+/// With up to this many pending changes every subset is tried. With more, a sample is.
 const ALL_SUBSETS: usize = 6;
 const SAMPLES: u64 = 40;
 
@@ -15,7 +15,7 @@ fn run() -> History {
     History::of(script())
 }
 
-/// The disk after each step of a history, with the number of steps taken.
+/// Visits the disk after each step of a history, with the number of steps taken.
 pub fn each_step(history: &History, mut look: impl FnMut(usize, &Platter)) {
     let mut platter = Platter::default();
     look(0, &platter);
@@ -46,7 +46,7 @@ fn what_was_flushed_survives_any_subset_of_what_was_not() {
     assert!(images > 2000, "{images}");
 }
 
-/// At each step any part of what is not on the platter reaches it. How many disks were tried.
+/// Crashes at each step with subsets of the pending changes. Returns how many disk images were checked.
 pub fn any_subset(history: &History) -> u64 {
     let mut images = 0;
     each_step(history, |steps, platter| {
@@ -56,7 +56,7 @@ pub fn any_subset(history: &History) -> u64 {
             (0..1 << pending.len()).collect()
         } else {
             let mut random = Random::new(steps as u64);
-            // The oldest so many, as a disk that keeps the order leaves them; then any.
+            // First each prefix, as a disk that keeps the order would leave. Then random subsets.
             let ordered = (0..=pending.len().min(63)).map(|count| (1u64 << count) - 1);
             ordered.chain((0..SAMPLES).map(|_| random.next())).collect()
         };
@@ -89,7 +89,7 @@ fn a_last_write_torn_at_every_byte_is_found_out() {
                 (Fate::First(count), Fate::Lost),
                 (Fate::Behind(count), Fate::Kept),
             ] {
-                // Of the other two every fifth byte: they differ from the first in the rest only.
+                // The other two cases are close to the first, so every fifth byte is enough.
                 if (others != Fate::Kept || torn != Fate::First(count)) && count % 5 != 0 {
                     continue;
                 }
@@ -127,8 +127,8 @@ fn pieces_of_all_writes_by_chance_and_a_second_crash_in_the_recovery() {
     });
 }
 
-/// The process ends, the machine does not: what was written is read back, and then the power goes.
-/// What the next process found and called flushed must be there then.
+/// The process is killed, the next one recovers, and then the power fails. Everything that the second process
+/// reported as flushed must survive.
 #[test]
 fn what_a_killed_process_wrote_is_flushed_by_the_next() {
     let history = run();

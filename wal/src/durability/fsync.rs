@@ -1,11 +1,11 @@
-//! An fsync that fails, at each place where there is one: the log ends for good.
+//! Fails each fsync in turn: the log must be poisoned.
 
 use crate::sim::{Fate, SimDisk};
 use crate::{Error, ErrorClass, Log, Lsn};
 
 use super::{create, frames, next, open};
 
-/// What a log does until something fails; the frames that it took, and how many were flushed.
+/// Runs a workload until it fails. Records the appended frames, and how many of them were flushed.
 fn live(log: &mut Log, taken: &mut Vec<crate::Frame>, flushed: &mut usize) -> Result<(), Error> {
     for (index, (epoch, bytes)) in [(1, 50), (1, 600), (1, 700), (2, 20)].into_iter().enumerate() {
         let frame = next(log, epoch, bytes, index as u64);
@@ -39,7 +39,7 @@ fn a_failed_fsync_ends_the_log_wherever_it_is_and_is_never_tried_again() {
         failures += 1;
         assert!(matches!(error, Error::Sync { .. }), "{error}");
         assert_eq!(error.class(), ErrorClass::Fatal);
-        // The disk would do it now; nobody asks it.
+        // An fsync would succeed now, but the log must not retry.
         disk.set_syncs(None);
         let steps = disk.steps();
         let frame = next(&log, 9, 20, 1);
@@ -49,7 +49,7 @@ fn a_failed_fsync_ends_the_log_wherever_it_is_and_is_never_tried_again() {
         assert!(matches!(log.truncate_after(Lsn::new(1)), Err(Error::Poisoned(_))));
         drop(log);
         assert_eq!(disk.steps(), steps, "something was written after a failed fsync");
-        // As after a crash in which nothing that was not fsynced was kept.
+        // A crash that loses everything that was not fsynced.
         let after = SimDisk::starting_with(disk.platter().crashed(|_| Fate::Lost));
         let found = frames(&open(&after).unwrap());
         assert!(found.len() >= flushed, "{succeed}: {} of {flushed}", found.len());

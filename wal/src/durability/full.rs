@@ -1,4 +1,4 @@
-//! The disk full at each byte that a log writes.
+//! Fills the disk at each byte that a log writes.
 
 use crate::sim::SimDisk;
 use crate::{Disk, Error, ErrorClass, Log, Lsn, verify_on};
@@ -30,7 +30,7 @@ fn a_full_disk_leaves_the_log_as_it_was_and_it_goes_on() {
         if log.append(&frame).is_ok() {
             break;
         }
-        // Now a new segment would be begun: that fails too, and leaves nothing behind.
+        // This append would start a new segment. That fails too, and leaves no file.
         fails_full(log.append(&frame));
         disk.set_space(None);
         assert_eq!(before, state(&log));

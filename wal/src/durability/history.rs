@@ -1,4 +1,4 @@
-//! A log's life, and at each step of its disk what a crash may leave of it.
+//! Runs a script against a log, and records for each disk step what must survive a crash.
 
 use std::sync::Arc;
 
@@ -7,21 +7,21 @@ use crate::{Frame, Log, Lsn};
 
 use super::{create, frames, next, open, start};
 
-/// What holds from a step of the disk on, until the next mark.
+/// The expectations from one disk step until the next mark.
 #[derive(Clone)]
 pub struct Mark {
     pub step: usize,
     /// `create` has returned.
     pub created: bool,
-    /// So many frames were reported flushed, and nobody has asked to cut them off.
+    /// This many frames were reported flushed, and their truncation has not been requested.
     pub must: usize,
-    /// So many of the first ones may have been removed.
+    /// Up to this many of the oldest frames may have been deleted.
     pub gone: usize,
-    /// What was appended: nothing but a prefix of it may be found.
+    /// The appended frames. Recovery may find only a prefix of them.
     pub may: Arc<Vec<Frame>>,
 }
 
-/// A log and the list that it should be.
+/// A log, with the frames that it should have.
 pub struct History {
     pub disk: SimDisk,
     pub marks: Vec<Mark>,
@@ -32,30 +32,29 @@ pub struct History {
     gone: usize,
 }
 
-/// What is done to it.
+/// An operation on the log.
 #[derive(Debug, Clone, Copy)]
 pub enum Act {
-    /// A frame with so many bytes.
+    /// Appends a frame with this many bytes.
     Append(usize),
     Sync,
     NewEpoch,
-    /// Cuts behind so many frames.
+    /// Truncates the log after this many frames.
     Cut(usize),
     Reopen,
     /// A new epoch, with the frame that begins it.
     Start,
     /// Writes the indexes.
     Index,
-    /// Writes every sealed segment anew, smaller.
+    /// Recompresses every sealed segment.
     Recompress,
-    /// Writes every segment anew, as if it was damaged.
+    /// Repairs every segment, as if it were corrupt.
     Fix,
-    /// Removes the segments that hold none but so many first frames.
+    /// Deletes the segments that lie entirely within this many first frames.
     Remove(usize),
 }
 
 impl History {
-    /// A log just made.
     pub fn new() -> History {
         let disk = SimDisk::new();
         let none = Arc::new(Vec::new());
@@ -73,7 +72,6 @@ impl History {
         history
     }
 
-    /// A log that went through all of it.
     pub fn of(script: Vec<Act>) -> History {
         let mut history = History::new();
         script.into_iter().for_each(|act| history.act(act));
@@ -141,7 +139,7 @@ impl History {
         log.append(&frame).unwrap();
     }
 
-    /// What holds when `steps` steps were taken.
+    /// The expectations after `steps` disk steps.
     pub fn at(&self, steps: usize) -> &Mark {
         let behind = self.marks.partition_point(|mark| mark.step <= steps);
         &self.marks[behind - 1]
@@ -224,7 +222,7 @@ pub fn script() -> Vec<Act> {
     ]
 }
 
-/// What is done to old segments, in several orders, with appends, adoptions and a restart between.
+/// Indexing, recompression, repair and retention in several orders, with appends, adoptions and a restart between.
 pub fn upkeep() -> Vec<Act> {
     use Act::{Append, Cut, Fix, Index, Recompress, Remove, Reopen, Start, Sync};
     vec![

@@ -1,5 +1,4 @@
-//! The log on a simulated disk: what it promises when the power goes, when an fsync fails, and when
-//! there is no room. See `disk/sim/`.
+//! Tests the log on a simulated disk (`disk/sim/`) against power loss, failed fsyncs and a full disk.
 
 mod check;
 mod crash;
@@ -36,8 +35,8 @@ fn open(disk: &SimDisk) -> Result<Log, crate::Error> {
     Log::open_on(&Disk::simulated(disk), dir(), OPTIONS)
 }
 
-/// The frame that `log` takes next: one record with `bytes` bytes, different for each `salt`. LZ4 does
-/// not make it smaller; Zstandard does where `salt` is odd.
+/// The next frame for `log`: one record of `bytes` bytes, different for each `salt`. LZ4 cannot shrink it.
+/// Zstandard can if `salt` is odd.
 fn next(log: &Log, epoch: u32, bytes: usize, salt: u64) -> Frame {
     let (position, event) = (place(log), noise(log, bytes, salt));
     seal(log, epoch, &Body::FormatDescription { position, event })
@@ -88,7 +87,7 @@ fn frames(log: &Log) -> Vec<Frame> {
     std::iter::from_fn(|| cursor.next_frame(last.lsn).unwrap()).collect()
 }
 
-/// `SplitMix64`: the same numbers from the same seed, for ever.
+/// `SplitMix64`, whose sequence for a seed never changes.
 struct Random(SplitMix64);
 
 impl Random {

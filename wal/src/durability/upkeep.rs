@@ -1,5 +1,4 @@
-//! The power goes in the middle of what is done to old segments: compressing them again, repairing and
-//! removing them.
+//! Simulates a power loss during the recompression, repair and deletion of old segments.
 
 use crate::sim::SimDisk;
 use crate::{Codec, Disk, Frame, Log, Lsn, Repairer, verify_on};
@@ -40,7 +39,7 @@ fn nothing_flushed_is_missing_whatever_was_done_to_old_segments() {
     });
 }
 
-/// Repairs every segment that is damaged, from frames that are sound.
+/// Repairs every corrupt segment from intact frames.
 fn mend(disk: &SimDisk, sound: &[Frame]) -> usize {
     let repairer = Repairer::open_on(&Disk::simulated(disk), dir()).unwrap();
     let mut mended = 0;

@@ -1,5 +1,5 @@
-//! Where a log begins whose first records are not there: they were removed, or never fetched. What
-//! the records behind it rest on, in one file. `FORMAT.md`, "Beginning".
+//! The start of a log whose first records were deleted or never fetched. One file holds the state that the
+//! remaining records depend on. `FORMAT.md`, "Beginning".
 
 use std::path::Path;
 
@@ -15,17 +15,17 @@ const NAME: &str = "beginning";
 const MAGIC: &[u8; 8] = b"PLIMBEG\n";
 const VERSION: u16 = 1;
 
-/// No file is longer: some thousand epochs and a format description take a tenth.
+/// The size limit of the file. A few thousand epochs and a format description take a tenth of it.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// The end of what is not there.
+/// The state of a log after its last missing record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Beginning {
     cluster: ClusterId,
     last: LogPoint,
     chain: u32,
     timestamp: Timestamp,
-    /// Of each epoch before, its last record, ascending; the last one's is `last`.
+    /// The last record of each earlier epoch, ascending. The final entry is `last`.
     epochs: Vec<LogPoint>,
     context: SourceContext,
     /// The event that `context.format_lsn` names.
@@ -33,16 +33,16 @@ pub struct Beginning {
 }
 
 impl Beginning {
-    /// In front of `segment`. Errors as [`Beginning::behind`].
+    /// The state before `segment`. Fails as [`Beginning::behind`] does.
     pub(crate) fn before(reader: &LogReader, segment: &Segment) -> Result<Beginning, Error> {
         let header = &segment.header;
         Beginning::behind(reader, Link::before(header), header.context.clone(), &segment.path)
     }
 
-    /// Behind `link`, in the segment at `path` or at its start.
+    /// The state after `link`, which lies in the segment at `path` or at its start.
     ///
     /// # Errors
-    /// [`Error::Gone`] if the format description in effect there is deleted; those of reading it.
+    /// [`Error::Gone`] if the format description in effect there is deleted.
     pub(crate) fn behind(
         reader: &LogReader,
         link: Link,
@@ -70,17 +70,17 @@ impl Beginning {
         })
     }
 
-    /// The record in front of the first one.
+    /// The record before the log's first one.
     pub fn last(&self) -> LogPoint {
         self.last
     }
 
-    /// The running checksum behind that.
+    /// The running checksum after that record.
     pub fn chain(&self) -> u32 {
         self.chain
     }
 
-    /// Is it of this cluster?
+    /// Checks that it belongs to `cluster`.
     pub(crate) fn fits(&self, cluster: ClusterId) -> Result<(), Fault> {
         match self.cluster {
             found if found == cluster => Ok(()),
@@ -96,17 +96,17 @@ impl Beginning {
         &self.context
     }
 
-    /// Of each epoch before, its last record, ascending.
+    /// The last record of each earlier epoch, ascending.
     pub(crate) fn epochs(&self) -> &[LogPoint] {
         &self.epochs
     }
 
-    /// The format description in force there, and its record.
+    /// The format description in effect, with the LSN of its record.
     pub(crate) fn format(&self) -> (Lsn, Bytes) {
         (self.context.format_lsn, self.format.clone())
     }
 
-    /// As in its file, and on the wire.
+    /// The encoding for both the file and the wire.
     pub fn encode(&self) -> Vec<u8> {
         let mut context = Vec::new();
         self.context.encode(&mut context);
@@ -132,9 +132,6 @@ impl Beginning {
     }
 
     /// Reads what [`Beginning::encode`] wrote, for a log of `cluster`.
-    ///
-    /// # Errors
-    /// [`Error::Damaged`] names what is wrong.
     pub fn decode(bytes: &[u8], cluster: ClusterId) -> Result<Beginning, Error> {
         let damaged = |fault| Error::damaged(Path::new(NAME), 0, fault);
         let found = bytes.len() as u64;
@@ -152,10 +149,10 @@ impl Beginning {
         Ok(read)
     }
 
-    /// Durable on return, over the one before.
+    /// Durably replaces the file.
     ///
     /// # Errors
-    /// [`Error::TooLarge`], with nothing changed: a history of very many epochs. Others of the system.
+    /// [`Error::TooLarge`] if there are too many epochs. Nothing is changed then.
     pub(crate) fn store(&self, disk: &Disk, dir: &Path) -> Result<(), Error> {
         let bytes = self.encode();
         let (length, limit) = (bytes.len() as u64, MAX_BYTES);
@@ -165,7 +162,7 @@ impl Beginning {
         disk.replace(&dir.join(NAME), &bytes)
     }
 
-    /// The one of the log at `dir`; `None` where that begins with record 1.
+    /// Reads the file in `dir`. `None` if the log begins with record 1.
     pub(crate) fn load(
         disk: &Disk,
         dir: &Path,
@@ -179,8 +176,8 @@ impl Beginning {
         disk.read(&path)?.map(|bytes| Beginning::decode(&bytes, cluster)).transpose()
     }
 
-    /// Does a log whose segments begin with `first` begin here? A removal that broke off leaves
-    /// segments in front of it.
+    /// Checks that `beginning` leaves no gap before the `first` segment. An interrupted deletion may leave
+    /// segments before the beginning.
     pub(crate) fn check(
         beginning: Option<&Beginning>,
         dir: &Path,

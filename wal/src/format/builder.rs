@@ -1,4 +1,4 @@
-//! Records in, a sealed frame out.
+//! Builds frames from records.
 
 use bytes::Bytes;
 
@@ -30,7 +30,6 @@ impl Default for FrameBuilder {
 }
 
 impl FrameBuilder {
-    /// An empty one.
     pub fn new() -> FrameBuilder {
         FrameBuilder {
             raw: Vec::new(),
@@ -44,28 +43,26 @@ impl FrameBuilder {
         }
     }
 
-    /// How bodies are stored from now on, where it makes them smaller; LZ4 at first. Who writes
-    /// [`Codec::Zstd`] knows that every member reads version 2 of the log.
+    /// Sets the codec for later frames. The default is LZ4, and a body that it does not shrink is stored as
+    /// it is. Use [`Codec::Zstd`] only if every member reads version 2 of the log.
     pub fn set_codec(&mut self, codec: Codec) {
         self.codec = codec;
     }
 
-    /// Uncompressed bytes so far; seal at about [`crate::FRAME_TARGET_RAW`].
+    /// Uncompressed bytes so far. Seal at about [`crate::FRAME_TARGET_RAW`].
     pub fn raw_len(&self) -> u32 {
         u32::try_from(self.raw.len()).unwrap_or(u32::MAX)
     }
 
-    /// Records so far.
     pub fn record_count(&self) -> u32 {
         self.count
     }
 
-    /// No record yet?
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Is it time to seal?
+    /// Whether the frame should be sealed.
     pub fn is_full(&self) -> bool {
         self.raw_len() >= FRAME_TARGET_RAW || self.count == MAX_FRAME_RECORDS
     }
@@ -107,10 +104,7 @@ impl FrameBuilder {
         Ok(())
     }
 
-    /// Compresses what was pushed into a frame and starts anew.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] where nothing was pushed.
+    /// Compresses the pushed records into a frame, and clears the builder. [`Error::Refused`] if there are none.
     pub fn seal(&mut self, epoch: Epoch, first_lsn: Lsn, prev_chain: u32) -> Result<Frame, Error> {
         let (Some(first_timestamp), Some(last_timestamp)) = (self.first, self.last) else {
             return Err(Error::Refused(Fault::Bounds { what: "record count", found: 0 }));

@@ -1,10 +1,10 @@
-//! The primitives of `FORMAT.md`: how numbers, texts and positions stand in bytes.
+//! The primitives of `FORMAT.md`: the encoding of numbers, strings and positions.
 //!
-//! Little-endian; varints are LEB128. Reading never allocates and never panics: it borrows.
+//! Little-endian; varints are LEB128. Reading borrows: it never allocates and never panics.
 
 use crate::{BinlogPosition, Gtid, postgres};
 
-/// No name or version text is longer. Bounds a segment's header, which holds some of them.
+/// The maximum length of a name or version string. This bounds a segment header, which holds some of them.
 pub(crate) const MAX_TEXT: usize = 4096;
 
 /// Where encoded bytes go: into a buffer, or only into a count, so that a length can precede its
@@ -134,7 +134,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// Writes itself over `kept`, whose text buffer is used again.
+    /// Overwrites `kept`, reusing its string buffer.
     pub fn store(self, kept: &mut BinlogPosition) {
         kept.file.clear();
         self.file.with(|name| kept.file.push_str(name));
@@ -142,7 +142,7 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Encoded bytes being read. Every method names what it could not read.
+/// Reads encoded bytes. Each error names the field that could not be read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Input<'a> {
     rest: &'a [u8],
@@ -160,7 +160,6 @@ impl<'a> Input<'a> {
         self.rest.is_empty()
     }
 
-    /// All that is left.
     pub fn rest(self) -> &'a [u8] {
         self.rest
     }
@@ -267,7 +266,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// Nothing may be left.
+    /// Fails if bytes remain.
     pub fn end(self, what: Bad) -> Result<(), Bad> {
         if self.is_empty() { Ok(()) } else { Err(what) }
     }

@@ -1,4 +1,4 @@
-//! A frame's body, smaller.
+//! Compression of frame bodies.
 
 use bytes::Bytes;
 use lz4_flex::block::{
@@ -10,12 +10,12 @@ use crate::Fault;
 /// How a body is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Codec {
-    /// As it is: where compression would not make it smaller.
+    /// Uncompressed, because compression would not shrink it.
     Stored,
     /// One LZ4 block, without a size in front.
     Lz4,
-    /// One Zstandard frame (RFC 8878): a quarter smaller than LZ4 at half as much more work. Only in
-    /// segments of version 2.
+    /// One Zstandard frame (RFC 8878): a quarter smaller than LZ4, for 50% more work. Needs a segment of
+    /// version 2 or later.
     Zstd,
 }
 
@@ -30,11 +30,10 @@ const ZSTD_LEAST: u64 = 4;
 /// LZ4 cannot expand more than 255 times (a length byte adds at most 255), plus this for the rest.
 const LZ4_SLACK: u64 = 64;
 
-/// Scratch beyond this is given back after use, so that one huge transaction does not keep its
-/// memory for ever.
+/// A larger scratch buffer is freed after use, so that one huge transaction does not keep its memory.
 const KEEP_BYTES: usize = 4 << 20;
 
-/// Below this, two-byte table entries reach everywhere; the smaller table is cleared faster.
+/// Below this size, two-byte table entries cover the input. The smaller table is faster to clear.
 const SMALL_INPUT: usize = u16::MAX as usize;
 
 impl Codec {
@@ -63,7 +62,7 @@ impl Codec {
         }
     }
 
-    /// Could `body_len` bytes become `raw_len`? Asked before anything is allocated.
+    /// Whether `body_len` bytes could expand to `raw_len`. Checked before any allocation.
     pub(crate) fn plausible(self, body_len: u32, raw_len: u32) -> bool {
         match self {
             Codec::Stored => body_len == raw_len,
@@ -111,7 +110,7 @@ impl Codec {
             Codec::Zstd => {
                 raw.clear();
                 raw.reserve(length);
-                // The library would take several frames, one after another: two bodies for one.
+                // The library would accept several concatenated frames, but a body must be exactly one.
                 if zstd::zstd_safe::find_frame_compressed_size(body) != Ok(body.len()) {
                     return Err(fault());
                 }
@@ -124,14 +123,14 @@ impl Codec {
     }
 }
 
-/// Lets go of a scratch buffer that one large frame blew up.
+/// Frees a scratch buffer that a large frame has grown.
 pub(crate) fn shrink(buffer: &mut Vec<u8>) {
     if buffer.capacity() > KEEP_BYTES {
         *buffer = Vec::new();
     }
 }
 
-/// Compresses with kept tables and buffer.
+/// Reuses its tables and buffer between frames.
 pub(crate) struct Compressor {
     small: CompressTable,
     large: CompressTable,
@@ -145,14 +144,14 @@ impl Compressor {
         Compressor::with_level(ZSTD_LEVEL)
     }
 
-    /// `level` is Zstandard's: 1 to 19; the higher, the smaller and the slower.
+    /// Zstandard's level is 1 to 19. A higher one is smaller and slower.
     pub fn with_level(zstd_level: i32) -> Compressor {
         let (small, large) = (CompressTable::small(), CompressTable::large());
         Compressor { small, large, zstd: None, zstd_level, out: Vec::new() }
     }
 
-    /// What to store for `raw`, and how: by `codec` where that makes it smaller. The same input gives
-    /// the same bytes, whatever came before.
+    /// Compresses `raw` with `codec`, or returns it as stored if that does not shrink it. The output depends
+    /// only on the input, not on earlier calls.
     pub fn compress<'a>(&'a mut self, raw: &'a [u8], codec: Codec) -> (Codec, &'a [u8]) {
         let length = match codec {
             Codec::Stored => None,
@@ -172,7 +171,7 @@ impl Compressor {
         compress_into_with_table(raw, &mut self.out, table).ok()
     }
 
-    /// `None` also where the library has no memory: the body is stored then.
+    /// `None` also if the library is out of memory. The body is then stored uncompressed.
     fn zstd(&mut self, raw: &[u8]) -> Option<usize> {
         self.room(zstd::zstd_safe::compress_bound(raw.len()));
         if self.zstd.is_none() {
@@ -187,7 +186,7 @@ impl Compressor {
         }
     }
 
-    /// Gives back what a large frame needed.
+    /// Frees the buffer if a large frame has grown it.
     pub fn shrink(&mut self) {
         shrink(&mut self.out);
     }

@@ -1,4 +1,4 @@
-//! Where the source stands, as the log's records up to a place tell it (I17).
+//! The source's state, as derived from the log's records up to some LSN (I17).
 
 use std::borrow::Cow;
 
@@ -9,8 +9,8 @@ use crate::format::encoding::{Content, Head, Start};
 use crate::segment::{FIRST_VERSION, WAL_VERSION};
 use crate::{BinlogPosition, Fault, Gtid, Lsn, postgres};
 
-/// State of the current source at a place in the log: what a shipper resumes from, without reading
-/// the log. `None` as a whole while no EpochStart is in the log.
+/// The state of the current source at some LSN. A shipper resumes from it without reading the log. There is
+/// none before the log's first EpochStart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceContext {
     /// Member of the latest EpochStart.
@@ -53,7 +53,7 @@ impl SourceContext {
         }
     }
 
-    /// Does it name only records in front of `base`?
+    /// Whether it refers only to records before `base`.
     pub(crate) fn is_before(&self, base: Lsn) -> bool {
         let transaction = self.last_transaction.as_ref().map(|(lsn, _)| *lsn);
         self.epoch_start < base && self.format_lsn < base && transaction < Some(base)
@@ -84,8 +84,8 @@ impl SourceContext {
     }
 }
 
-/// What one frame's records do to the context: only the last of each kind matters, so this stays
-/// small, and its text buffers are used again from record to record.
+/// The effect of one frame's records on the context. Only the last of each kind matters, so this stays small
+/// and reuses its string buffers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Trace {
     /// The frame's EpochStart: always its first record.
@@ -111,7 +111,7 @@ struct EpochOrigin {
 }
 
 impl Trace {
-    /// Takes in the frame's record number `index` (from 0).
+    /// Adds the frame's record number `index` (from 0).
     pub fn see(&mut self, index: u32, content: &Content<'_>) {
         let is_wal = content.timeline().is_some();
         self.wal = self.wal.or(is_wal.then_some(index));
@@ -186,7 +186,7 @@ impl Trace {
         }
     }
 
-    /// Brings `context` from before the frame that starts at `first` to behind it.
+    /// Advances `context` over the frame that starts at `first`.
     pub fn apply(&self, first: Lsn, context: &mut Option<SourceContext>) {
         let lsn = |index: u32| first.plus(u64::from(index));
         if let (Some(origin), Some(position)) = (&self.start, &self.position) {

@@ -23,7 +23,7 @@ const SAME_FILE: u8 = 0x80;
 /// The least a record takes: length, kind, timestamp difference.
 pub(crate) const MIN_RECORD: u64 = 3;
 
-/// A [`Body`] that borrows: what is encoded from, and what decoding looks at without copying.
+/// A borrowed [`Body`], for encoding and for decoding without a copy.
 #[derive(Debug, Clone)]
 pub(crate) enum Content<'a> {
     Transaction(Head<'a>),
@@ -59,7 +59,7 @@ pub(crate) struct Start<'a> {
     pub format_description: &'a [u8],
 }
 
-/// A record as it will stand in an uncompressed body: measured once, then written.
+/// A record to be encoded into an uncompressed body: measured once, then written.
 pub(crate) struct Encoded<'a, 'b> {
     content: &'a Content<'b>,
     difference: u64,
@@ -67,8 +67,8 @@ pub(crate) struct Encoded<'a, 'b> {
 }
 
 impl<'a, 'b> Encoded<'a, 'b> {
-    /// `since` is the record before, `None` for the first of a frame (which so stands in the body whole,
-    /// and in the chain).
+    /// `since` is the previous record's timestamp, or `None` for a frame's first record. That one's timestamp
+    /// is stored in full, so the running checksum covers it.
     pub fn new(
         since: Option<Timestamp>,
         timestamp: Timestamp,
@@ -80,7 +80,7 @@ impl<'a, 'b> Encoded<'a, 'b> {
         Encoded { content, difference, length: length.0 }
     }
 
-    /// It takes no more bytes than this, with its length in front.
+    /// An upper bound of its size, including the length prefix.
     pub fn bound(&self) -> u64 {
         self.length as u64 + 10
     }
@@ -288,7 +288,7 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// Does it say in which format the events behind it are?
+    /// Whether it sets the format of the events after it.
     pub fn sets_format(&self) -> bool {
         matches!(self, Content::EpochStart(_) | Content::FormatDescription { .. })
     }
@@ -315,7 +315,7 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// Is every text in it short enough to be read again?
+    /// Whether every string is short enough to be decoded again.
     pub fn texts_fit(&self) -> bool {
         let fit = |text: &str| text.len() <= MAX_TEXT;
         let named = |at: Place<'_>| !matches!(at.file, FileName::Text(name) if !fit(name));
@@ -336,8 +336,8 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// Makes it stand alone. Event bytes are not copied: they stay slices of `whole`, in which this
-    /// content lies.
+    /// Converts it to an owned body. Event bytes are not copied: they stay slices of `whole`, which must
+    /// contain them.
     pub fn body(self, whole: &Bytes) -> Body {
         match self {
             Content::Transaction(head) => Body::Transaction(head.transaction(whole)),

@@ -22,52 +22,45 @@ pub const FRAME_TARGET_RAW: u32 = 128 << 10;
 /// that decompress to very many empty records cannot fill memory.
 pub const MAX_FRAME_RECORDS: u32 = 1 << 16;
 
-/// Flag: holds an EpochStart or FormatDescription record, so that the format in force is found
-/// from headers alone.
+/// Flag: the frame holds an EpochStart or FormatDescription record. This lets a reader find the format in
+/// effect from headers alone.
 const SETS_FORMAT: u8 = 1;
 
 /// A frame's first 60 bytes. `FORMAT.md`, "Frame".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FrameHeader {
-    /// How the body is stored.
     pub codec: Codec,
     /// Does it hold an EpochStart or FormatDescription?
     pub sets_format: bool,
     /// The epoch that wrote it.
     pub epoch: Epoch,
-    /// Number of its first record.
     pub first_lsn: Lsn,
-    /// Its records, from 1.
+    /// At least 1.
     pub record_count: u32,
-    /// Timestamp of its first record.
     pub first_timestamp: Timestamp,
-    /// Timestamp of its last record.
     pub last_timestamp: Timestamp,
     /// Bytes of the body, uncompressed.
     pub raw_len: u32,
     /// Bytes of the body, as stored.
     pub body_len: u32,
-    /// `chain` of the frame before; of the first frame, CRC32 of the cluster id.
+    /// The previous frame's `chain`. For the first frame, the CRC32 of the cluster id.
     pub prev_chain: u32,
-    /// CRC32 over `prev_chain`, epoch, first LSN and uncompressed body: all before, in one number.
+    /// The running checksum: CRC32 over `prev_chain`, epoch, first LSN and uncompressed body.
     pub chain: u32,
     /// CRC32 of the body as stored.
     pub body_crc: u32,
 }
 
 impl FrameHeader {
-    /// Bytes of a header.
     pub const LEN: usize = 60;
 
-    /// Bytes in front of the header's own checksum.
+    /// Bytes before the header's own checksum.
     const CHECKED: usize = 56;
 
-    /// Number of its last record.
     pub fn last_lsn(&self) -> Lsn {
         self.first_lsn.plus(u64::from(self.record_count - 1))
     }
 
-    /// Its last record's place.
     pub fn last(&self) -> LogPoint {
         LogPoint { epoch: self.epoch, lsn: self.last_lsn() }
     }
@@ -77,10 +70,8 @@ impl FrameHeader {
         Self::LEN as u64 + u64::from(self.body_len)
     }
 
-    /// Reads and checks the first [`FrameHeader::LEN`] of `bytes`: magic, checksum, every bound.
-    ///
-    /// # Errors
-    /// What is wrong. A header that is returned promises lengths that are safe to allocate.
+    /// Reads and checks the first [`FrameHeader::LEN`] of `bytes`: magic, checksum and every bound. The
+    /// lengths in a returned header are safe to allocate.
     pub fn decode(bytes: &[u8]) -> Result<FrameHeader, Fault> {
         let Some((bytes, _)) = bytes.split_first_chunk::<{ Self::LEN }>() else {
             return Err(Fault::Short { expected: Self::LEN as u64, found: bytes.len() as u64 });
@@ -172,13 +163,13 @@ fn timestamp(input: &mut Input<'_>) -> Result<Timestamp, Bad> {
     Timestamp::from_bits(input.u64("timestamp")?).ok_or("timestamp")
 }
 
-/// The running hash in front of the first frame: of the cluster, so that another cluster's first
-/// frame is refused.
+/// The running checksum before the first frame. It derives from the cluster id, so that another cluster's
+/// first frame is refused.
 pub(crate) fn first_chain(cluster: ClusterId) -> u32 {
     crc32fast::hash(cluster.bytes())
 }
 
-/// The running hash behind a frame.
+/// The running checksum after a frame.
 pub(crate) fn chain(prev_chain: u32, epoch: Epoch, first_lsn: Lsn, raw: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&prev_chain.to_le_bytes());
@@ -193,7 +184,7 @@ pub(crate) fn chain(prev_chain: u32, epoch: Epoch, first_lsn: Lsn, raw: &[u8]) -
 pub struct Frame {
     header: FrameHeader,
     bytes: Bytes,
-    /// What its records do to the source context; known only where the frame was built here, so
+    /// The effect of its records on the source context. Set only if the frame was built in this process, so
     /// that the shipper's own log need not decompress what it just compressed.
     trace: Option<std::sync::Arc<Trace>>,
     /// Known from the log that it was read from (`chunk_frames`).
@@ -253,7 +244,6 @@ impl Frame {
         self.trace.as_deref()
     }
 
-    /// Its header.
     pub fn header(&self) -> &FrameHeader {
         &self.header
     }
@@ -268,16 +258,15 @@ impl Frame {
         self.bytes.slice(FrameHeader::LEN..)
     }
 
-    /// Its last record's place.
     pub fn last(&self) -> LogPoint {
         self.header.last()
     }
 
-    /// Decompresses, checks the chain and every record. The records' event bytes are slices of one
-    /// allocation of `raw_len` bytes.
+    /// Decompresses, checks the chain and every record. The records' event bytes are slices of one allocation
+    /// of `raw_len` bytes.
     ///
     /// # Errors
-    /// [`Error::BadFrame`]: bytes that no [`crate::FrameBuilder`] makes.
+    /// [`Error::BadFrame`] for bytes that no [`crate::FrameBuilder`] produces.
     pub fn records(&self) -> Result<Vec<Record>, Error> {
         self.decode_records().map_err(Error::BadFrame)
     }
@@ -301,7 +290,7 @@ impl Frame {
     }
 }
 
-/// Checks `raw` against `header` (chain, timestamps, flags, count), showing each record.
+/// Checks `raw` against `header` (chain, timestamps, flags, count), and passes each record to `see`.
 pub(crate) fn visit<'a>(
     header: &FrameHeader,
     raw: &'a [u8],

@@ -1,9 +1,9 @@
-//! What makes a frame the next one (I13): number, running checksum, epoch, time.
+//! Checks that a frame continues the log (I13): LSN, running checksum, epoch and timestamp.
 
 use crate::segment::SegmentHeader;
 use crate::{Epoch, Fault, FrameHeader, LogPoint, Lsn, Timestamp};
 
-/// The end of a log, or of what was read of it.
+/// The end of a log, or of the part that was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Link {
     /// The last record; `None` before the first.
@@ -12,29 +12,26 @@ pub(crate) struct Link {
     pub timestamp: Option<Timestamp>,
 }
 
-/// Which frames a segment takes.
+/// The epoch and format version that a segment's frames must fit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Takes {
-    /// Those of this epoch.
     pub epoch: Epoch,
-    /// Those that this version of the format has.
     pub version: u16,
 }
 
 impl Link {
-    /// In front of a segment's first frame.
+    /// The state before a segment's first frame.
     pub fn before(header: &SegmentHeader) -> Link {
         let lsn = header.base.previous();
         let last = header.before.epoch.zip(lsn).map(|(epoch, lsn)| LogPoint { epoch, lsn });
         Link { last, chain: header.before.chain, timestamp: header.before.timestamp }
     }
 
-    /// Number of the record that comes next.
     pub fn next(&self) -> Lsn {
         Lsn::after(self.last.map(|point| point.lsn))
     }
 
-    /// Is this frame the next one?
+    /// Checks that `frame` is the next one.
     pub fn check(&self, frame: &FrameHeader) -> Result<(), Fault> {
         let expected = self.next();
         if frame.first_lsn != expected {
@@ -54,7 +51,7 @@ impl Link {
         }
     }
 
-    /// Is this frame the next one in a segment that takes such frames?
+    /// As `check`, and checks that the frame fits the segment's epoch and version.
     pub fn check_in(&self, takes: Takes, frame: &FrameHeader) -> Result<(), Fault> {
         if frame.epoch != takes.epoch {
             return Err(Fault::Epoch { expected: takes.epoch, found: frame.epoch });
@@ -65,7 +62,7 @@ impl Link {
         self.check(frame)
     }
 
-    /// Behind `frame`, which was checked.
+    /// Advances over `frame`, which must have been checked.
     pub fn pass(&mut self, frame: &FrameHeader) {
         self.last = Some(frame.last());
         self.chain = frame.chain;

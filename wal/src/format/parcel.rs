@@ -1,9 +1,8 @@
-//! A run of frames that stands by itself: what an archive keeps. `FORMAT.md`, "Archive object".
+//! Archive objects: self-contained runs of frames. `FORMAT.md`, "Archive object".
 //!
-//! In: a log, and where to begin in it. Out: bytes of a bounded size, and from them the frames again,
-//! with all that a log rests on which begins there. Whoever reads one has read it to the end: every
-//! checksum, every record, and that it leads to where its label says. Does not know where archive objects
-//! are kept, nor what is committed: both are its callers'.
+//! An object has a bounded size, and includes the state that a log needs to begin there. Reading one checks
+//! all of it: every checksum, every record, and that it ends where its label says. Callers decide where
+//! objects are stored and which records are committed.
 
 use std::path::Path;
 
@@ -23,20 +22,19 @@ use crate::{
 
 const MAGIC: &[u8; 8] = b"PLIMARC\n";
 const VERSION: u16 = 1;
-/// In front of what is before the first frame.
+/// Bytes of the header before the encoded [`Beginning`].
 const FIXED: usize = 72;
 const CRC: usize = 4;
 
-/// Where an archive object lies in the log, and what it comes to.
+/// The range of the log that an archive object covers, and the log's state at its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Label {
-    /// Its first record.
     pub first: Lsn,
     /// Its last record. All are of one epoch.
     pub last: LogPoint,
-    /// The running checksum behind it.
+    /// The running checksum after the last record.
     pub chain: u32,
-    /// The last record's.
+    /// The last record's timestamp.
     pub timestamp: Timestamp,
 }
 
@@ -51,8 +49,7 @@ pub struct ArchiveObject {
 }
 
 impl LogReader {
-    /// What a log rests on that begins with record `first`, with which a frame must begin; `None` for
-    /// record 1.
+    /// The state that a log needs to begin at record `first`, which must start a frame. `None` for record 1.
     ///
     /// # Errors
     /// [`Error::Gone`]; [`Error::NotABoundary`]; [`Error::Damaged`].
@@ -72,14 +69,12 @@ impl LogReader {
         Beginning::behind(self, scan.link, scan.context, &segment.path).map(Some)
     }
 
-    /// Packs the frames from record `first` on, with which a frame must begin, up to record `through`,
-    /// the end of the epoch, or `raw_bytes` of uncompressed bodies, whatever comes first; at least one
-    /// frame. Bodies become Zstandard of `level` (1 to 19) where that is smaller. `go_on` is asked
-    /// behind every frame, with its uncompressed bytes; it may wait as long as it likes. `None`: it
-    /// said no, or there is no frame yet.
+    /// Packs frames from record `first`, which must start a frame, into an archive object. Stops at record
+    /// `through`, at the end of the epoch, or after `raw_bytes` of uncompressed bodies, but takes at least
+    /// one frame. Bodies are recompressed with Zstandard at `level` (1 to 19) if that shrinks them.
     ///
-    /// # Errors
-    /// Those of [`LogReader::before`] and [`crate::Cursor::next_frame`].
+    /// `go_on` is called after each frame with its uncompressed size, and may block. Returns `None` if it
+    /// returns `false`, or if there is no frame yet.
     pub fn parcel(
         &self,
         first: Lsn,
@@ -141,8 +136,7 @@ fn head(label: &Label, cluster: ClusterId, frames: usize, front: &[u8]) -> Vec<u
     out
 }
 
-/// Makes the fields right that say whose an archive object is and how long, and the checksum over them; `None`
-/// where it is too short for that.
+/// Sets an archive object's magic, cluster, length and header checksum to valid values. `None` if it is too short.
 pub(crate) fn sign(bytes: &mut [u8], cluster: ClusterId) -> Option<()> {
     let end = bytes.len();
     bytes.get_mut(..8)?.copy_from_slice(MAGIC);
@@ -157,10 +151,7 @@ pub(crate) fn sign(bytes: &mut [u8], cluster: ClusterId) -> Option<()> {
 }
 
 impl ArchiveObject {
-    /// Reads and checks an archive object of `cluster` from its first byte to its last; `name` is for errors.
-    ///
-    /// # Errors
-    /// [`Error::Damaged`] names the place.
+    /// Reads and fully checks an archive object of `cluster`. `name` is for [`Error::Damaged`].
     pub fn read(name: &str, bytes: Bytes, cluster: ClusterId) -> Result<ArchiveObject, Error> {
         let damaged = |offset, fault| Error::damaged(Path::new(name), offset, fault);
         let parcel = ArchiveObject::open(bytes, cluster).map_err(|fault| damaged(0, fault))?;
@@ -169,7 +160,7 @@ impl ArchiveObject {
         Ok(parcel)
     }
 
-    /// The header alone.
+    /// Reads and checks only the header.
     fn open(bytes: Bytes, cluster: ClusterId) -> Result<ArchiveObject, Fault> {
         let found = bytes.len() as u64;
         let mut input = Input::new(&bytes);
@@ -216,8 +207,8 @@ impl ArchiveObject {
         Ok(ArchiveObject { label, before, start, bytes })
     }
 
-    /// Reads every frame: they must follow one another, and lead to what the label says. Gives the
-    /// offset of what is wrong, or the end.
+    /// Checks that the frames follow one another and end where the label says. Returns the offset of the
+    /// fault, or the end.
     fn walk(&self, cluster: ClusterId) -> (usize, Result<(), Fault>) {
         let label = &self.label;
         let takes = Takes { epoch: label.last.epoch, version: LAST_VERSION };
@@ -249,17 +240,15 @@ impl ArchiveObject {
         (self.bytes.len(), led)
     }
 
-    /// Where it lies.
     pub fn label(&self) -> &Label {
         &self.label
     }
 
-    /// What a log rests on that begins with it; `None` where it begins with record 1.
+    /// The state that a log needs to begin with this object. `None` if it begins with record 1.
     pub fn beginning(&self) -> Option<&Beginning> {
         self.before.as_ref()
     }
 
-    /// As it is kept.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
@@ -315,7 +304,7 @@ impl Frames {
         }
     }
 
-    /// Behind a frame whose length is not known there is nothing more.
+    /// Ends the iteration: nothing can be read after a frame of unknown length.
     fn ended(&mut self, fault: Fault) -> Fault {
         self.at = self.bytes.len();
         fault
@@ -331,11 +320,11 @@ impl Iterator for Frames {
 }
 
 impl Log {
-    /// Takes what of `parcel` this log lacks; an empty one begins where that does. Not durable until
-    /// [`Log::sync`].
+    /// Appends the object's frames that this log lacks. An empty log begins where the object does. Not
+    /// durable until [`Log::sync`].
     ///
     /// # Errors
-    /// [`Error::Refused`]: it does not follow. Others as [`Log::append`].
+    /// [`Error::Refused`] if the object does not continue the log. Others as [`Log::append`].
     pub fn take(&mut self, parcel: &ArchiveObject) -> Result<(), Error> {
         if self.tail().is_none()
             && let Some(before) = parcel.beginning()

@@ -1,4 +1,4 @@
-//! What a record says.
+//! The kinds of record and their contents.
 
 use bytes::Bytes;
 
@@ -7,11 +7,9 @@ use crate::{BinlogPosition, Gtid, Lsn, Timestamp};
 /// One numbered, stamped entry of the log. Its epoch is its frame's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Dense number.
     pub lsn: Lsn,
     /// Strictly greater than the timestamp of the record before (I1).
     pub timestamp: Timestamp,
-    /// What happened.
     pub body: Body,
 }
 
@@ -30,15 +28,12 @@ pub enum Body {
         event: Bytes,
     },
     /// Nothing happened; no later record will carry a timestamp <= `closed` (I11).
-    Heartbeat {
-        /// The closed timestamp.
-        closed: Timestamp,
-    },
-    /// A change of rule or members. Written and read by the quorum folder; opaque here.
+    Heartbeat { closed: Timestamp },
+    /// A change of the quorum policy or the members. Opaque here; the replication crate encodes it.
     Membership(Bytes),
-    /// One piece of a transaction larger than a record may be (I14).
+    /// One chunk of a transaction that is too large for a record (I14).
     Chunk(Bytes),
-    /// The last piece; the transaction's own head. Its `events` are the last piece's bytes.
+    /// The last chunk, with the transaction's metadata. Its `events` are the last chunk's bytes.
     ChunkEnd(Transaction),
 }
 
@@ -62,13 +57,12 @@ pub enum TransactionClass {
 /// A transaction of the source, its raw events kept as they came.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// How it must be applied.
     pub class: TransactionClass,
     /// Where its first event starts at the source: a resumed dump that starts here sees it again.
     pub start: BinlogPosition,
     /// Where its last event ends: the position that the semi-sync ACK names.
     pub end: BinlogPosition,
-    /// Its name at the source; `None` on MySQL with GTIDs off.
+    /// `None` on MySQL with GTIDs off.
     pub gtid: Option<Gtid>,
     /// Commit time by the source's wall clock, microseconds since 1970 UTC.
     pub commit_micros: i64,
@@ -78,7 +72,7 @@ pub struct Transaction {
     pub events: Bytes,
 }
 
-/// What a new epoch rests on (I17).
+/// The source and binlog position that a new epoch starts from (I17).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EpochStart {
     /// Name of the member whose agent ships.
@@ -88,13 +82,13 @@ pub struct EpochStart {
     pub server_uuid: String,
     /// The server's version text, as in its greeting.
     pub server_version: String,
-    /// Where in this server's binlog shipping goes on.
+    /// The position in this server's binlog at which shipping continues.
     pub position: BinlogPosition,
     /// The last transaction before `position`, where known.
     pub last_gtid: Option<Gtid>,
     /// CRC32 that ends the event which ends at `position`; `None` where no transaction of this
     /// server is in the log yet.
     pub end_crc: Option<u32>,
-    /// The raw FORMAT_DESCRIPTION_EVENT in force at `position`.
+    /// The raw FORMAT_DESCRIPTION_EVENT in effect at `position`.
     pub format_description: Bytes,
 }

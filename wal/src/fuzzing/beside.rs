@@ -1,4 +1,4 @@
-//! The files beside the segments: what a lying index says is not believed, and where a log begins.
+//! Fuzzes the files beside the segments: indexes, which must not be trusted, and `beginning`.
 
 use std::fs;
 
@@ -11,11 +11,11 @@ use crate::{
     LogReader, Lsn, Record, Timestamp, Transaction, TransactionClass,
 };
 
-/// Records of the log that a hostile index lies beside: more than one segment of them.
+/// The number of records in the log under test: more than one segment holds.
 const RECORDS: u64 = 12;
 
-/// The index of a sound log's first segment: as it is, and with what ties it to that segment made right.
-/// It may hide what is there; whatever is found is what was asked for.
+/// The index of an intact log's first segment: unchanged, and with the fields corrected that tie it to the
+/// segment. A bad index may hide a record, but must never yield a wrong one.
 pub fn index(bytes: &[u8]) {
     let folder = Folder::new(CLUSTER);
     let mut log = Log::open(&folder.0, OPTIONS).expect("it was just made");
@@ -88,8 +88,8 @@ fn ask(reader: &LogReader, record: &Record) {
     assert!(found(Find::WallClock(one.commit_micros)).is_none_or(|lsn| lsn >= record.lsn));
 }
 
-/// The file `beginning`, or what tells another member's empty log where to begin: refused, or the log
-/// begins there and goes on.
+/// The file `beginning`, which is also sent to start another member's empty log. Either it is refused, or a
+/// log can begin there and take appends.
 pub fn beginning(bytes: &[u8]) {
     let mut signed = bytes.to_vec();
     sign(&mut signed);
@@ -110,7 +110,7 @@ fn begin(cluster: ClusterId, beginning: Beginning) {
     let after = log.last_timestamp().and_then(|before| before.bits().checked_add(1));
     let (Some(after), true) = (after.and_then(Timestamp::from_bits), last.lsn < last.lsn.next())
     else {
-        // Behind the last number of all there is none.
+        // No LSN or timestamp follows the largest one.
         return;
     };
     let mut builder = FrameBuilder::new();

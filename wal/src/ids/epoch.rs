@@ -1,4 +1,4 @@
-//! The terms of shippers.
+//! Epochs, and records identified by epoch and LSN.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Lsn;
 
-/// One term of one shipper. Granted by the coordinator; grows by one at each start of a shipper;
-/// never falls along a log (I13). 32 bits, as on disk.
+/// One term of one shipper. The coordinator grants it, and it grows by one at each start of a shipper. It
+/// never decreases along a log (I13). 32 bits, as on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epoch(NonZeroU32);
@@ -22,7 +22,6 @@ impl Epoch {
         NonZeroU32::new(number).map(Epoch)
     }
 
-    /// The number itself, from 1.
     pub fn get(self) -> u32 {
         self.0.get()
     }
@@ -39,15 +38,14 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// The place of a record that tells two logs apart: the epoch that wrote it and its number.
+/// Identifies a record across logs: the epoch that wrote it, and its LSN.
 ///
-/// Ordered by epoch first, so the greatest `LogPoint` among last records is the log to adopt (I7);
-/// a position alone is never compared.
+/// Ordered by epoch first, so the greatest `LogPoint` among last records is the log to adopt (I7). LSNs alone
+/// are never compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogPoint {
-    /// Epoch of the record (its frame's epoch, not the epoch of whoever re-sent it).
+    /// The epoch of the record's frame, not that of the shipper that re-sent it.
     pub epoch: Epoch,
-    /// Number of the record.
     pub lsn: Lsn,
 }
 

@@ -1,4 +1,4 @@
-//! A transaction's own name, as its server flavor gives it.
+//! MySQL and MariaDB GTIDs.
 
 use std::fmt;
 use std::str::FromStr;
@@ -45,7 +45,7 @@ impl fmt::Display for Gtid {
     }
 }
 
-/// A text that names no transaction of either flavor.
+/// A string that is not a GTID of either flavor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is neither uuid[:tag]:number nor domain-server-sequence")]
 pub struct BadGtid(String);

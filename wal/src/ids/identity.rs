@@ -1,4 +1,4 @@
-//! Whose log this is.
+//! The ids of a cluster and of a log directory.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,12 +13,10 @@ macro_rules! hex_id {
         pub struct $name([u8; 16]);
 
         impl $name {
-            /// From its bytes.
             pub const fn from_bytes(bytes: [u8; 16]) -> $name {
                 $name(bytes)
             }
 
-            /// Its bytes, as stored.
             pub const fn bytes(&self) -> &[u8; 16] {
                 &self.0
             }
@@ -63,8 +61,8 @@ hex_id!(
     ClusterId
 );
 hex_id!(
-    /// One life of a member's log folder: made with the folder, so that a member that lost its log
-    /// is told apart from the one that reported it (I16).
+    /// Identifies one creation of a member's log directory. It distinguishes a member that lost its log from
+    /// the one that reported it (I16).
     Incarnation
 );
 

@@ -21,12 +21,10 @@ impl Lsn {
         NonZeroU64::new(number).map(Lsn)
     }
 
-    /// The number itself, from 1.
     pub fn get(self) -> u64 {
         self.0.get()
     }
 
-    /// The number of the record after this one.
     #[must_use]
     pub fn next(self) -> Lsn {
         self.plus(1)

@@ -1,4 +1,4 @@
-//! Places in a server's binlog.
+//! Binlog positions.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -6,25 +6,24 @@ use std::fmt;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-/// A place in a server's binlog: the boundary *after* an event, as the server counts it.
+/// A position in a server's binlog: the boundary *after* an event, as the server counts it.
 ///
-/// Ordered by the file's number, then the offset: `bin.999999` comes before `bin.1000000`, which a
-/// comparison of names gets wrong (MariaDB's own semi-sync compares them that way).
-/// Positions of different base names are ordered by base name; do not rely on that.
+/// Ordered by the file's number, then the offset: `bin.999999` comes before `bin.1000000`, which a comparison
+/// of names gets wrong (MariaDB's own semi-sync compares them that way). Positions of different base names
+/// are ordered by base name; do not rely on that.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BinlogPosition {
-    /// Name of the binlog file, without folder: `mysql-bin.000042`. Every record has two: names of the
-    /// usual length stand in the position itself.
+    /// The binlog file's name without a directory: `mysql-bin.000042`. Every record has two positions, so
+    /// names of the usual length are stored inline.
     pub file: CompactString,
     /// Byte offset in the file. 64 bits: events carry only 32, a large transaction passes 4 GiB.
     pub offset: u64,
 }
 
 impl BinlogPosition {
-    /// Where the first event of every file stands: behind the 4 magic bytes.
+    /// The offset of every file's first event, after the 4 magic bytes.
     pub const FIRST_OFFSET: u64 = 4;
 
-    /// A position in `file`.
     pub fn new(file: impl Into<CompactString>, offset: u64) -> BinlogPosition {
         BinlogPosition { file: file.into(), offset }
     }

@@ -1,4 +1,4 @@
-//! An index as a file. `FORMAT.md`, "Index".
+//! The encoding of an index file. `FORMAT.md`, "Index".
 
 use super::{GtidSource, Interval, MAX_FILES, MAX_RUN_SOURCES, MAX_SOURCES, Run, SegmentIndex};
 use super::{Span, Spot};
@@ -8,17 +8,17 @@ use crate::{ClusterId, Epoch, Lsn, Timestamp};
 const MAGIC: &[u8; 8] = b"PLIMIDX\n";
 const VERSION: u16 = 1;
 
-/// File numbers that are none.
+/// Sentinel file numbers.
 const NO_POSITION: u16 = 0xfffe;
 const ANY_POSITION: u16 = 0xffff;
 
-/// Count of intervals that is none.
+/// A sentinel for the count of intervals.
 const ANY_GTID: u8 = 0xff;
 
-/// The least bytes a run takes: what bounds their count before any allocation.
+/// The minimum size of an encoded run, which bounds their count before any allocation.
 const MIN_RUN: u64 = 32;
 
-/// No index file is longer; an index that would be is not written.
+/// The size limit of an index file. A larger index is not written.
 pub(super) const MAX_BYTES: u64 = 16 << 20;
 
 impl SegmentIndex {
@@ -52,7 +52,7 @@ impl SegmentIndex {
         out
     }
 
-    /// What `bytes` say; the name of what is wrong with them.
+    /// The error names the invalid field.
     pub(super) fn decode(bytes: &[u8], cluster: ClusterId) -> Result<SegmentIndex, Bad> {
         let (checked, crc) = bytes.split_last_chunk::<4>().ok_or("checksum")?;
         if crc32fast::hash(checked) != u32::from_le_bytes(*crc) {
@@ -86,7 +86,7 @@ impl SegmentIndex {
         index.agrees().then_some(index).ok_or("order")
     }
 
-    /// Do its runs follow one another, and name what there is?
+    /// Whether the runs ascend, and refer only to files, sources and records that exist.
     fn agrees(&self) -> bool {
         let file = |spot: &Spot| usize::from(spot.file) < self.files.len();
         let inside = self.runs.iter().all(|run| {

@@ -1,4 +1,4 @@
-//! Frames in, an index out.
+//! Builds an index from frames.
 
 use bytes::Bytes;
 
@@ -20,7 +20,7 @@ fn expand_unless_chunks(frame: &Frame) -> Result<Option<Bytes>, Error> {
 }
 
 impl SegmentIndex {
-    /// Of a segment whose frames come next.
+    /// An empty index for the segment with this header.
     pub(super) fn begin(header: &SegmentHeader) -> SegmentIndex {
         SegmentIndex {
             epoch: header.epoch,
@@ -34,14 +34,11 @@ impl SegmentIndex {
         }
     }
 
-    /// Takes in the frame that starts at `self.end`, decompressing it.
-    ///
-    /// # Errors
-    /// [`Error::BadFrame`]; the index is as before.
+    /// Decompresses and adds the frame that starts at `self.end`. After [`Error::BadFrame`] the index is unchanged.
     pub(super) fn add(&mut self, frame: &Frame) -> Result<(), Error> {
         let header = frame.header();
         let (raw, mut contents) = (expand_unless_chunks(frame)?, Vec::new());
-        // Checked before anything of it is kept.
+        // Check the whole frame before changing the index.
         if let Some(raw) = &raw {
             visit(header, raw, |_, _, content| contents.push(content)).map_err(Error::BadFrame)?;
         }
@@ -101,7 +98,7 @@ impl SegmentIndex {
     }
 
     fn spot(&mut self, place: Place<'_>) -> Option<Spot> {
-        // The newest file is asked for again and again.
+        // Search from the end: it is usually the newest file.
         let known = place.file.with(|name| self.files.iter().rposition(|file| file == name));
         let index = match known {
             Some(index) => index,

@@ -1,14 +1,13 @@
-//! Where in a segment to look: its frames in runs, and for each run what it may hold.
+//! A segment's index: its frames in runs, and for each run what it may hold.
 //!
-//! In: the frames of one segment, in order. Out: for anything that can be sought, the runs that may
-//! hold it. A run is so many frames as make [`RUN_BYTES`], at least one; so an index is small beside
-//! its segment also where every commit is a frame of its own.
+//! A run is at least one frame and about [`RUN_BYTES`] long, so an index stays small even if every commit is
+//! a frame of its own. A lookup returns the runs that may hold the record.
 //!
-//! Holds: an index never hides a record of its segment (what it cannot keep in bounds it calls
-//! "any"), and nobody takes its word for one: frames are read and checked before anything is said.
-//! The index of a sealed segment lies beside it (`bytes.rs`, `FORMAT.md`); one that is missing,
-//! damaged, or another segment's is made anew from that segment. The newest one's grows in memory
-//! when somebody looks (`store.rs`): writing a log costs nothing for it.
+//! An index never hides a record: a run that exceeds the index's limits matches everything. It is never
+//! trusted either: frames are read and checked before a result is returned. A sealed segment's index is a
+//! file beside it (`bytes.rs`, `FORMAT.md`), and is rebuilt if it is missing, corrupt or another segment's.
+//! The newest segment's index is extended in memory on each lookup (`store.rs`), so appends do not pay for
+//! it.
 
 mod bytes;
 mod collect;
@@ -20,19 +19,19 @@ pub(crate) use summary::Summary;
 
 use crate::{BinlogPosition, Epoch, Gtid, Lsn, Timestamp};
 
-/// How many bytes of frames make a run: a walk over so many bytes of headers takes microseconds.
+/// The size of a run's frames. Walking over their headers takes microseconds.
 const RUN_BYTES: u64 = 32 << 10;
 
-/// Names of binlog files kept; a run with others may hold any position.
+/// The most binlog file names in an index. A run with further ones may hold any position.
 const MAX_FILES: usize = 1024;
 
-/// Kinds of GTID kept; a run with others may hold any GTID.
+/// The most GTID sources in an index. A run with further ones may hold any GTID.
 const MAX_SOURCES: usize = 1024;
 
-/// Kinds of GTID kept for one run.
+/// The most GTID sources in one run.
 const MAX_RUN_SOURCES: usize = 8;
 
-/// What GTIDs have in common that differ in their number only.
+/// A GTID without its sequence number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum GtidSource {
     Mysql { uuid: [u8; 16], tag: String },
@@ -81,7 +80,7 @@ fn number(gtid: &Gtid) -> u64 {
     }
 }
 
-/// A place of a run's positions: a file of the index's table, and an offset.
+/// A binlog position whose file is an entry in the index's table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Spot {
     file: u16,
@@ -106,7 +105,7 @@ struct Interval {
     high: u64,
 }
 
-/// Some frames in a row.
+/// Consecutive frames.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Run {
     /// Where its first frame starts in the segment.
@@ -120,7 +119,7 @@ struct Run {
     gtids: Option<Vec<Interval>>,
 }
 
-/// An index of one segment: as far as its frames were seen.
+/// The index of one segment, up to the last frame that was added.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentIndex {
     epoch: Epoch,
@@ -128,19 +127,19 @@ pub(crate) struct SegmentIndex {
     files: Vec<String>,
     sources: Vec<GtidSource>,
     runs: Vec<Run>,
-    /// The last record seen; in front of the first, the one before `base`.
+    /// The last record added. Initially the one before `base`.
     last: Option<Lsn>,
-    /// Where the frames seen end.
+    /// The offset after the last frame added.
     end: u64,
-    /// Of the frames in front of the segment, and of those up to `end`.
+    /// The running checksums before the segment and at `end`.
     chains: (u32, u32),
 }
 
-/// Records to look through: first and last.
+/// The first and the last record of a range to search.
 pub(crate) type Stretch = (Lsn, Lsn);
 
 impl SegmentIndex {
-    /// The stretch of run `index`.
+    /// The records of run `index`.
     fn stretch(&self, index: usize) -> Option<Stretch> {
         let run = self.runs.get(index)?;
         let next = self.runs.get(index + 1).map(|next| next.first.previous());
@@ -188,7 +187,7 @@ impl SegmentIndex {
     /// Stretches that may hold a record that covers this position, newest first.
     pub fn with_position(&self, wanted: &BinlogPosition) -> Vec<Stretch> {
         let origin = |file: &String| BinlogPosition::new(file.as_str(), 0);
-        // How each file stands to the wanted one; a name is compared once, not once a run.
+        // Compare each file name with the wanted one once, not once per run.
         let place = BinlogPosition::new(wanted.file.as_str(), 0);
         let orders: Vec<_> = self.files.iter().map(|file| origin(file).cmp(&place)).collect();
         let order = |spot: &Spot| {
@@ -206,7 +205,7 @@ impl SegmentIndex {
         self.may(holds).rev().collect()
     }
 
-    /// Bytes of memory, about.
+    /// Its approximate size in memory.
     fn weight(&self) -> usize {
         let of_run = |run: &Run| {
             let intervals = run.gtids.as_ref().map_or(0, Vec::len);

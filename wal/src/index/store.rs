@@ -1,4 +1,4 @@
-//! Where indexes come from: memory, the file beside the segment, or the segment itself.
+//! Gets an index from the cache, from the file beside the segment, or by reading the segment.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -11,14 +11,14 @@ use crate::{Disk, Error, LogReader, Lsn};
 
 const EXTENSION: &str = "idx";
 
-/// Indexes kept in memory, in bytes; those of about 20 GiB of log in usual frames.
+/// The cache's size in bytes. With usual frames it covers about 20 GiB of log.
 const CACHE_BYTES: usize = 32 << 20;
 
-/// What finders share.
+/// The indexes that all readers of a log share.
 #[derive(Debug, Default)]
 pub(crate) struct Indexes {
     known: Mutex<Known>,
-    /// Of the newest segment. Held while what was written since is read: finders wait for one another.
+    /// The newest segment's index. Locked while new frames are added, so lookups wait for one another.
     growing: Mutex<Option<Growing>>,
 }
 
@@ -30,20 +30,20 @@ struct Growing {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Of the view that all of it was true in: a cut empties it.
+    /// The view's generation that the entries are valid for. A new generation clears them.
     generation: u64,
-    /// Of every sealed segment looked at.
+    /// One for each sealed segment whose index has been loaded.
     summaries: BTreeMap<Lsn, Arc<Summary>>,
     /// Newest last.
     kept: VecDeque<(Lsn, Arc<SegmentIndex>)>,
     weight: usize,
-    /// Those whose file is as it should be.
+    /// Segments whose index file is valid.
     written: BTreeSet<Lsn>,
-    /// Those that cannot be read, and so have no index until they are written anew.
+    /// Corrupt segments, which have no index until they are rewritten.
     damaged: BTreeSet<Lsn>,
 }
 
-/// A sealed segment, with what its successor says about it.
+/// A sealed segment, with the fields of its successor's header that describe it.
 struct Sealed {
     generation: u64,
     header: SegmentHeader,
@@ -53,14 +53,14 @@ struct Sealed {
     after: Before,
 }
 
-/// Takes the index of the segment at `path` away; it describes what is about to go.
+/// Deletes the index of the segment at `path`, which is about to be replaced or deleted.
 pub(crate) fn forget(disk: &Disk, path: &Path) {
-    // An index that stays is not believed: it is tied to its segment.
+    // A leftover index is ignored, because it does not match the new segment.
     let _ = disk.remove(&path.with_extension(EXTENSION));
 }
 
-/// Offset and first record of the run with `lsn` in the sealed segment `base`, where that takes no
-/// reading of the segment.
+/// The offset and first record of the run with `lsn` in the sealed segment `base`. `None` if that would need
+/// a scan of the segment.
 pub(crate) fn run_of(shared: &Arc<Shared>, base: Lsn, lsn: Lsn) -> Option<(u64, Lsn)> {
     let sealed = sealed(shared, base)?;
     let known = shared.indexes.known(sealed.generation).index(base);
@@ -84,7 +84,7 @@ fn sealed(shared: &Shared, base: Lsn) -> Option<Sealed> {
 }
 
 impl Sealed {
-    /// Is this the index of this segment?
+    /// Whether `index` belongs to this segment.
     fn is_of(&self, index: &SegmentIndex) -> bool {
         let SegmentIndex { epoch, base, last, end, chains, .. } = index;
         (*base, *epoch, *end) == (self.header.base, self.header.epoch, self.end)
@@ -103,7 +103,7 @@ impl Indexes {
         known
     }
 
-    /// From its file, if that is one and this segment's.
+    /// Loads the index file, if it is valid and belongs to this segment.
     fn load(&self, shared: &Shared, sealed: &Sealed) -> Option<Arc<SegmentIndex>> {
         let path = sealed.path.with_extension(EXTENSION);
         let (_, length) = shared.disk.look(&path).ok()??;
@@ -142,7 +142,7 @@ impl Known {
         }
     }
 
-    /// Forgets what the log begins behind.
+    /// Drops the entries of segments before `first`.
     fn forget_before(&mut self, first: Lsn) {
         self.summaries.retain(|base, _| *base >= first);
         self.written.retain(|base| *base >= first);
@@ -155,7 +155,7 @@ impl Known {
 }
 
 impl LogReader {
-    /// The index of segment `base`; `None` where it went meanwhile.
+    /// The index of segment `base`. `None` if the segment was truncated or deleted meanwhile.
     pub(crate) fn index_of(&self, base: Lsn) -> Result<Option<Arc<SegmentIndex>>, Error> {
         let shared = self.shared();
         let Some(sealed) = sealed(shared, base) else {
@@ -170,7 +170,7 @@ impl LogReader {
         }
     }
 
-    /// What segment `base` may hold; `None` where it went meanwhile.
+    /// The summary of segment `base`. `None` if the segment was truncated or deleted meanwhile.
     pub(crate) fn summary_of(&self, base: Lsn) -> Result<Option<Arc<Summary>>, Error> {
         let generation = self.view(|view| view.generation);
         if let Some(known) = self.shared().indexes.known(generation).summaries.get(&base) {
@@ -192,7 +192,7 @@ impl LogReader {
         Ok(Some(index))
     }
 
-    /// What was seen of a segment while it was the newest.
+    /// The partial index that was built while the segment was the newest.
     fn grown(&self, sealed: &Sealed) -> Option<Arc<SegmentIndex>> {
         let growing = &self.shared().indexes.growing;
         let growing = growing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -202,7 +202,7 @@ impl LogReader {
         growing.as_ref().filter(same).map(|one| Arc::clone(&one.index))
     }
 
-    /// The newest segment's, as far as it is written now.
+    /// The newest segment's index, extended to the last written frame.
     fn growing(&self, base: Lsn) -> Result<Option<Arc<SegmentIndex>>, Error> {
         let mut growing =
             self.shared().indexes.growing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -224,7 +224,7 @@ impl LogReader {
         Ok(Some(index))
     }
 
-    /// Reads on up to record `last`; `false` where the segment was cut or removed meanwhile.
+    /// Extends `index` to record `last`. `false` if the segment was truncated or deleted meanwhile.
     fn catch_up(&self, index: &mut Arc<SegmentIndex>, last: Option<Lsn>) -> Result<bool, Error> {
         let (Some(last), next) = (last, Lsn::after(index.last)) else { return Ok(true) };
         let mut cursor = match self.cursor(next) {
@@ -248,13 +248,12 @@ impl LogReader {
         Ok(true)
     }
 
-    /// Writes the indexes of sealed segments that have none, or none that is right, but no more than
-    /// `most`; returns how many it wrote. For the process that writes the log, away from the thread
-    /// that does: an index is not fsynced, and its loss costs a reading of its segment.
+    /// Writes up to `most` missing or invalid indexes of sealed segments, and returns how many it wrote. Call
+    /// it in the writer's process, but not on its thread. An index is not fsynced: losing it costs one scan
+    /// of its segment.
     ///
     /// # Errors
-    /// Those of [`crate::Cursor::next_frame`]; [`Error::Full`]; others of the system. A damaged segment is
-    /// told of once, and passed over until it has been written anew.
+    /// A corrupt segment is reported once, and then skipped until it has been rewritten.
     pub fn index_sealed(&self, most: usize) -> Result<usize, Error> {
         let (generation, bases) = self.bases();
         let indexes = &self.shared().indexes;
@@ -291,7 +290,7 @@ impl LogReader {
         Ok(made)
     }
 
-    /// Has the sealed segment `base` an index file that is whole and its own? Read once.
+    /// Whether the sealed segment `base` has a valid index file. The file is read only once.
     pub(crate) fn is_indexed(&self, base: Lsn) -> bool {
         let shared = self.shared();
         sealed(shared, base).is_some_and(|sealed| {
@@ -300,7 +299,7 @@ impl LogReader {
         })
     }
 
-    /// First records of the segments, oldest first.
+    /// The view's generation, and the first LSN of each segment, oldest first.
     pub(crate) fn bases(&self) -> (u64, Vec<Lsn>) {
         self.view(|view| {
             let bases = view.segments.iter().map(|segment| segment.header.base).collect();
@@ -309,7 +308,7 @@ impl LogReader {
     }
 }
 
-/// What was being read went away: no damage.
+/// A concurrent truncation or deletion is not an error.
 fn went(error: Error) -> Result<bool, Error> {
     match error {
         Error::Cut(_) | Error::Gone { .. } => Ok(false),

@@ -1,9 +1,8 @@
-//! What a whole segment may hold: kept for every segment, so that most indexes need not be.
+//! A summary of a segment's index. One is kept for every segment, so that most indexes need not stay in memory.
 
 use super::{GtidSource, SegmentIndex, Span, number};
 use crate::{BinlogPosition, Gtid};
 
-/// What a segment may hold.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Summary {
     latest: Option<i64>,

@@ -1,7 +1,7 @@
 //! Remembers which recently written frames hold only chunks of a large transaction.
 //!
-//! A frame's header does not tell. Without this, the index and each reader that looks for positions or DDL would
-//! decompress the whole transaction again, while other commits wait behind it.
+//! A frame's header does not show that. Without this, the index and each reader that looks for positions or
+//! DDL would decompress the whole transaction again, while later commits wait.
 
 use std::collections::VecDeque;
 
@@ -17,7 +17,7 @@ struct Range {
     last: Lsn,
 }
 
-/// The epoch tells a frame that was read before a truncation from its replacement (I5).
+/// The epoch distinguishes a frame that was read before a truncation from its replacement (I5).
 #[derive(Debug, Default)]
 pub(crate) struct ChunkFrames(VecDeque<Range>);
 

@@ -1,4 +1,4 @@
-//! Frames in order, from any LSN on, beside the writer.
+//! Reads frames in order from any LSN, concurrently with the writer.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,26 +14,26 @@ pub struct Cursor {
     shared: Arc<Shared>,
     /// Number of the first record that has not been returned.
     next: Lsn,
-    /// Of the view that `open` and `behind` were true in.
+    /// The view's generation that `open` is valid for.
     generation: u64,
     open: Option<Open>,
-    /// The end of what was returned; `None` before the first frame.
+    /// The end of the frames returned so far. `None` before the first.
     behind: Option<Link>,
 }
 
-/// A place in a segment.
+/// An open segment, and the position in it.
 struct Open {
     base: Lsn,
     takes: Takes,
     source: Source,
     offset: u64,
-    /// In front of `offset`.
+    /// The state before `offset`.
     link: Link,
-    /// Where it ends, if it was sealed when it was opened. Another file may bear its name by now.
+    /// The segment's length, if it was sealed when it was opened. Its file may have been replaced since.
     end: Option<u64>,
 }
 
-/// Where the view says that reading may go on.
+/// How far the view allows reading.
 enum Limit {
     /// Up to this offset of the open segment.
     At(u64),
@@ -47,15 +47,15 @@ impl Cursor {
         Cursor { shared, next: from, generation, open: None, behind: None }
     }
 
-    /// The next whole frame that starts at or before `up_to` and is already written (not: flushed,
-    /// not: committed; that is `up_to`'s to say). `None`: nothing yet. The first frame returned is
-    /// the one that contains the LSN asked for.
+    /// The next written frame that starts at or before `up_to`, or `None` if there is none yet. The caller
+    /// limits reading to flushed or committed records with `up_to`. The first frame returned contains the
+    /// cursor's start LSN.
     ///
     /// Frames of sealed segments are slices of a memory map.
     ///
     /// # Errors
-    /// [`Error::Cut`]: an adoption cut off what was read or asked for; take a new cursor.
-    /// [`Error::Gone`]: older than the log. [`Error::Damaged`] names segment and offset.
+    /// [`Error::Cut`]: an adoption truncated the log before the cursor; create a new one. [`Error::Gone`]:
+    /// the record is deleted. [`Error::Damaged`] names segment and offset.
     pub fn next_frame(&mut self, up_to: Lsn) -> Result<Option<Frame>, Error> {
         loop {
             if self.next > up_to || !self.is_written()? {
@@ -66,7 +66,7 @@ impl Cursor {
                 Ok(Some(frame)) if frame.header().first_lsn > up_to => return Ok(None),
                 Ok(Some(frame)) => return Ok(Some(self.pass(frame))),
                 Err(error @ Error::Gone { .. }) => return Err(error),
-                // What looked like damage was the writer cutting or removing: ask the view again.
+                // The writer truncated or deleted the segment during the read: check the view again.
                 Err(_) if self.is_stale() => {}
                 Err(error) => return Err(self.removed_by_writer(&error).unwrap_or(error)),
             }
@@ -95,7 +95,7 @@ impl Cursor {
         Some(Error::Gone { first })
     }
 
-    /// Is the next record there? Follows the view over a cut.
+    /// Whether the next record is written. Fails if a truncation has removed the record before it.
     fn is_written(&mut self) -> Result<bool, Error> {
         let view = self.shared.read();
         if view.generation != self.generation {
@@ -108,7 +108,7 @@ impl Cursor {
         Ok(view.written.is_some_and(|written| self.next <= written.lsn))
     }
 
-    /// The frame at the place; `None` where another segment had to be opened first.
+    /// The frame at the current position. `None` if another segment has to be opened first.
     fn read(&mut self) -> Result<Option<Frame>, Error> {
         let Some(open) = self.open.as_mut() else {
             self.open = Some(self.seek()?);
@@ -217,7 +217,7 @@ fn limit(shared: &Shared, open: &Open) -> Limit {
     }
 }
 
-/// Is the place that was sought the continuation of what was returned?
+/// Checks that the position found by a seek continues the frames already returned.
 fn continues(behind: &Link, link: &Link) -> Result<(), Fault> {
     if behind.chain == link.chain {
         Ok(())
@@ -237,8 +237,8 @@ impl Open {
         header.map_err(|fault| Error::damaged(self.source.path(), self.offset, fault))
     }
 
-    /// To a frame start that the writer, or an index, remembered. Where no such frame starts there,
-    /// the reader stays at the segment's first.
+    /// Jumps to a frame offset from the view or an index. If that frame does not start there, the position
+    /// stays at the segment's first frame.
     fn jump(&mut self, offset: u64, first: Lsn, limit: u64) -> Result<(), Error> {
         let Ok(header) = self.source.header(offset, limit)? else { return Ok(()) };
         if (header.first_lsn, header.epoch) != (first, self.takes.epoch) {

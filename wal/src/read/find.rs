@@ -1,7 +1,7 @@
-//! Which record is meant: by LSN, timestamp, GTID, binlog position, or wall clock.
+//! Finds a record by LSN, timestamp, GTID, binlog position or commit time.
 //!
-//! Segments are chosen by their headers and summaries, runs of frames by their indexes; what is said
-//! was read.
+//! Headers and summaries select the segments, and indexes the runs of frames. The result is always read from
+//! a frame.
 
 use crate::format::codec::Place;
 use crate::format::encoding::{Content, Head};
@@ -17,14 +17,14 @@ pub enum Find {
     Lsn(Lsn),
     /// The first record with this timestamp or a greater one.
     Timestamp(Timestamp),
-    /// The transaction of this name; the newest, where a RESET made a name come twice.
+    /// The transaction with this GTID. The newest one, if a RESET has made the server reuse it.
     Gtid(Gtid),
-    /// The transaction or format description that covers this place of the source's binlog, or ends
-    /// there; the newest, where names of files come twice.
+    /// The transaction or format description that covers or ends at this position of the source's binlog. The
+    /// newest one, if file names were reused.
     Position(BinlogPosition),
-    /// The first transaction committed at or after this time by the source's wall clock,
-    /// microseconds since 1970 UTC. Clocks jump back and forth: every transaction in front of it
-    /// says an earlier time, while some behind it may too.
+    /// The first transaction committed at or after this time by the source's wall clock, in microseconds
+    /// since 1970 UTC. Every transaction before it has an earlier time. Clocks can jump back, so some after
+    /// it may too.
     WallClock(i64),
 }
 
@@ -36,14 +36,11 @@ enum Which {
 }
 
 impl LogReader {
-    /// Finds a record. The segment is chosen by its header or [`Summary`], the run of frames in it by
-    /// its index, and what is returned was read from a frame. Warm, that is one frame decompressed;
-    /// the comparisons are logarithmic in frames for numbers and timestamps, else one for each
-    /// segment.
+    /// Finds a record. With cached indexes this decompresses about one frame. The number of comparisons is
+    /// logarithmic for LSNs and timestamps, and otherwise one per segment.
     ///
     /// # Errors
-    /// [`Error::Gone`]: the log begins behind an LSN or timestamp that is asked for, so the answer may
-    /// have been removed; those of [`crate::Cursor::next_frame`] and [`Frame::records`].
+    /// [`Error::Gone`] if the log begins after the requested LSN or timestamp, so the answer may have been deleted.
     pub fn find(&self, what: &Find) -> Result<Option<Lsn>, Error> {
         match what {
             Find::Lsn(lsn) => self.find_number(*lsn),
@@ -64,9 +61,6 @@ impl LogReader {
 
     /// A cursor whose first frame holds the record that [`LogReader::find`] finds, and that record;
     /// `None` where there is none.
-    ///
-    /// # Errors
-    /// Those of [`LogReader::find`] and [`LogReader::cursor`].
     pub fn cursor_at(&self, what: &Find) -> Result<Option<(Lsn, Cursor)>, Error> {
         let Some(lsn) = self.find(what)? else { return Ok(None) };
         Ok(Some((lsn, self.cursor(lsn)?)))
@@ -80,7 +74,7 @@ impl LogReader {
     }
 
     fn find_timestamp(&self, wanted: Timestamp) -> Result<Option<Lsn>, Error> {
-        // Behind a segment whose predecessor ends at or after it, nothing is the first.
+        // The record is in the last segment whose predecessor ends before `wanted`.
         let before = |segment: &Segment| segment.header.before.timestamp;
         let (first, base) = self.view(|view| {
             let behind = view.segments.partition_point(|one| before(one) < Some(wanted));
@@ -97,7 +91,7 @@ impl LogReader {
         let mut hinted = hint.is_some();
         while let Some(frame) = cursor.next_frame(written.lsn)? {
             if std::mem::take(&mut hinted) && frame.header().first_timestamp > wanted {
-                // The index led too far: it is not this segment's.
+                // The index pointed past the record, so it is wrong: search from the segment's start.
                 cursor = self.cursor(base)?;
                 continue;
             }
@@ -128,7 +122,7 @@ impl LogReader {
         Ok(None)
     }
 
-    /// The last record that `is_it`.
+    /// The last record that matches.
     fn find_newest(
         &self,
         may_hold: impl Fn(&Summary) -> bool,
@@ -149,7 +143,6 @@ impl LogReader {
         Ok(None)
     }
 
-    /// Reads a stretch of frames.
     fn search(
         &self,
         (first, last): Stretch,
@@ -168,7 +161,7 @@ impl LogReader {
     }
 }
 
-/// A record as the search sees it: nothing copied.
+/// A borrowed record, as a search sees it.
 struct Seen<'a> {
     timestamp: Timestamp,
     content: Content<'a>,

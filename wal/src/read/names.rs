@@ -1,17 +1,13 @@
-//! Which transactions the log holds, by their names.
+//! The GTIDs of the transactions in the log.
 
 use crate::format::encoding::Content;
 use crate::format::frame::visit;
 use crate::{Epoch, Error, Gtid, LogReader, SourceContext};
 
 impl LogReader {
-    /// The GTIDs of all transactions in the log, as spans that may overlap: first and last of a source
-    /// (MariaDB: of a domain and server), everything between them included. A segment gives one span
-    /// for each source, so a number that a server left out within it counts too: it belongs to no
-    /// transaction.
-    ///
-    /// # Errors
-    /// Those of [`crate::Cursor::next_frame`] and [`crate::Frame::records`].
+    /// The GTIDs of all transactions in the log, as inclusive ranges that may overlap. A segment gives one
+    /// range per GTID source (for MariaDB, per domain and server). So a range includes numbers that the
+    /// server skipped, which belong to no transaction.
     pub fn names(&self) -> Result<Vec<(Gtid, Gtid)>, Error> {
         let mut names = Vec::new();
         let bases = self.bases().1;
@@ -21,7 +17,7 @@ impl LogReader {
                 names.extend(spans);
                 continue;
             }
-            // More sources than a summary keeps: read.
+            // The segment has more GTID sources than a summary keeps, so read its records.
             let next = bases.get(index + 1).map(|next| next.previous());
             let Some(last) = next.unwrap_or(self.written().map(|written| written.lsn)) else {
                 continue;
@@ -45,8 +41,8 @@ impl LogReader {
         Ok(names)
     }
 
-    /// Where the source stood in front of the first record of `epoch`, or of the next one that is in
-    /// the log: the end of the epoch before. `None` where that is not in the log, or was its beginning.
+    /// The source's state before the first record of `epoch`, or of the next epoch that is in the log. `None`
+    /// if the log has no such epoch, or no earlier state.
     pub fn context_before(&self, epoch: Epoch) -> Option<SourceContext> {
         self.view(|view| {
             let first = view.segments.iter().find(|segment| segment.header.epoch >= epoch)?;

@@ -1,4 +1,4 @@
-//! Reading beside the writer, or of a folder whose writer is another process.
+//! Reads a log concurrently with its writer, which may be another process.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,10 +20,9 @@ pub struct LogReader {
     shared: Arc<Shared>,
 }
 
-/// A segment, for people.
+/// Describes a segment, for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// Its file.
     pub path: PathBuf,
     /// Epoch of all its records.
     pub epoch: Epoch,
@@ -33,11 +32,11 @@ pub struct SegmentInfo {
     pub last_lsn: Option<Lsn>,
     /// Bytes of header and frames.
     pub bytes: u64,
-    /// Never written again?
+    /// It is never written again.
     pub sealed: bool,
-    /// Timestamp of the record in front of it; `None` before the first.
+    /// The timestamp of the record before the segment. `None` before the first record.
     pub timestamp_before: Option<Timestamp>,
-    /// Is there an index file for it, whole and its own?
+    /// It has a valid index file.
     pub indexed: bool,
 }
 
@@ -56,9 +55,8 @@ impl LogReader {
         LogReader { shared }
     }
 
-    /// Opens a folder as it is now, without the writer's lock, changing nothing: for looking at a
-    /// log beside its writer. Does not see what the writer appends later; records that it deletes become
-    /// [`Error::Gone`]. Damage in the newest segment is met where it is read.
+    /// Opens a log read-only, without the writer's lock. It does not see later appends, and records that the
+    /// writer deletes become [`Error::Gone`]. Corruption in the newest segment is reported when it is read.
     ///
     /// # Errors
     /// [`Error::NotALog`]; [`Error::Damaged`] in segment headers.
@@ -66,10 +64,7 @@ impl LogReader {
         LogReader::open_on(&Disk::system(), dir)
     }
 
-    /// As [`LogReader::open`], on another disk than the system's.
-    ///
-    /// # Errors
-    /// Those of [`LogReader::open`].
+    /// As [`LogReader::open`], on the given disk.
     pub fn open_on(disk: &Disk, dir: &Path) -> Result<LogReader, Error> {
         let looked = recover::beside_writer(disk, dir, || recover::read_only(disk, dir, false));
         let (identity, view) = looked?;
@@ -88,26 +83,21 @@ impl LogReader {
         Ok((LogReader { shared: Shared::new(disk, dir.to_owned(), identity, view) }, missing))
     }
 
-    /// The cluster that this log belongs to.
     pub fn cluster(&self) -> ClusterId {
         self.shared.identity.cluster
     }
 
-    /// The life of this folder (I16).
+    /// Identifies this creation of the directory (I16).
     pub fn incarnation(&self) -> Incarnation {
         self.shared.identity.incarnation
     }
 
-    /// The folder.
     pub fn dir(&self) -> &Path {
         &self.shared.dir
     }
 
-    /// A cursor whose first frame will be the one that contains `from`, which may not be written
-    /// yet.
-    ///
-    /// # Errors
-    /// [`Error::Gone`] where the log starts behind `from`.
+    /// A cursor whose first frame will contain `from`, which need not be written yet. [`Error::Gone`] if the
+    /// log starts after `from`.
     pub fn cursor(&self, from: Lsn) -> Result<Cursor, Error> {
         let first = self.shared.read().segments.first().map(|segment| segment.header.base);
         match first {
@@ -141,28 +131,22 @@ impl LogReader {
         self.shared.read().written
     }
 
-    /// Of each epoch in the log its last record, ascending.
+    /// The last record of each epoch, ascending.
     pub fn epochs(&self) -> Vec<LogPoint> {
         self.shared.read().epochs()
     }
 
-    /// What lies in front of the first record, where that is not record 1.
+    /// The state before the first record, unless that is record 1.
     pub fn beginning(&self) -> Option<Arc<Beginning>> {
         self.view(|view| view.beginning.clone())
     }
 
     /// The record `lsn` with its epoch; `None` where it is not in the log.
-    ///
-    /// # Errors
-    /// None today; reading may become necessary.
     pub fn point_at(&self, lsn: Lsn) -> Result<Option<LogPoint>, Error> {
         Ok(self.shared.read().epoch_at(lsn).map(|epoch| LogPoint { epoch, lsn }))
     }
 
     /// Is `lsn` the last record of a frame in the log?
-    ///
-    /// # Errors
-    /// Those of [`Cursor::next_frame`].
     pub fn boundary(&self, lsn: Lsn) -> Result<bool, Error> {
         let written = self.written();
         if written.is_some_and(|written| written.lsn == lsn) {
@@ -172,9 +156,6 @@ impl LogReader {
     }
 
     /// The frame that contains `lsn`; `None` where it is not in the log.
-    ///
-    /// # Errors
-    /// Those of [`Cursor::next_frame`].
     pub fn frame_at(&self, lsn: Lsn) -> Result<Option<Frame>, Error> {
         if self.first_lsn().is_none_or(|first| lsn < first) {
             return Ok(None);
@@ -183,9 +164,6 @@ impl LogReader {
     }
 
     /// The record `lsn`; `None` where it is not in the log.
-    ///
-    /// # Errors
-    /// Those of [`Cursor::next_frame`] and [`Frame::records`].
     pub fn record_at(&self, lsn: Lsn) -> Result<Option<Record>, Error> {
         let Some(frame) = self.frame_at(lsn)? else {
             return Ok(None);
@@ -193,15 +171,13 @@ impl LogReader {
         Ok(frame.records()?.into_iter().find(|record| record.lsn == lsn))
     }
 
-    /// The format description event in force at `lsn`, and the record that carries it.
-    ///
-    /// # Errors
-    /// [`Error::NoFormat`]; those of [`Cursor::next_frame`].
+    /// The format description event in effect at `lsn`, and the record that carries it. [`Error::NoFormat`]
+    /// if there is none.
     pub fn format_at(&self, lsn: Lsn) -> Result<(Lsn, Bytes), Error> {
         let (generation, written) = self.view(|view| (view.generation, view.written));
         let segment = self.segment_of(lsn).ok_or(Error::NoFormat(lsn))?;
         let base = segment.header.base;
-        // Whoever asks often asks for one record behind another: the walk goes on where it ended.
+        // Callers usually ask for ascending LSNs, so resume where the last search ended.
         let known = self.shared.known_format().clone();
         let known = known.filter(|known| {
             (known.generation, known.base) == (generation, base) && known.through <= lsn
@@ -216,7 +192,7 @@ impl LogReader {
                 found = format_in(&frame, lsn)?.or(found);
             }
         }
-        // Not beyond what was there: a format may still come.
+        // Cache only up to the last written record: a later one may change the format.
         if let Some(through) = written.map(|written| lsn.min(written.lsn)) {
             let known = FormatKnown { generation, base, through, found: found.clone() };
             *self.shared.known_format() = Some(known);
@@ -237,13 +213,14 @@ impl LogReader {
         self.format_before(&segment, lsn)?.ok_or(Error::NoFormat(lsn))
     }
 
-    /// The one that was in force in front of the segment.
+    /// The format description in effect before the segment.
     fn format_before(&self, segment: &Segment, lsn: Lsn) -> Result<Option<(Lsn, Bytes)>, Error> {
         let Some(context) = segment.header.context.as_ref() else { return Ok(None) };
         self.format_of(context, lsn)
     }
 
-    /// The one that `context`, the state at `lsn`, names. `None` if it is deleted, and not the one in `beginning`.
+    /// The format description that `context`, the state at `lsn`, refers to. `None` if it is deleted, and is
+    /// not the one in `beginning`.
     pub(crate) fn format_of(
         &self,
         context: &SourceContext,
@@ -278,11 +255,8 @@ impl LogReader {
         self.view(|view| view.segments.iter().map(|segment| segment.end).sum())
     }
 
-    /// Reads a segment from end to end, as it lies on the disk now: header, every checksum and record,
-    /// and that it leads to the next one. Nothing where it is empty, or was cut off meanwhile.
-    ///
-    /// # Errors
-    /// [`Error::Damaged`] names the place; those of the system.
+    /// Verifies a segment on disk: its header, every checksum and record, and that the next segment continues
+    /// it. Succeeds if it is empty, or was truncated or deleted meanwhile.
     pub fn check(&self, base: Lsn) -> Result<(), Error> {
         let found = |view: &View| {
             let index = view.segments.iter().position(|one| one.header.base == base)?;

@@ -1,4 +1,4 @@
-//! What a log holds, counted: for people.
+//! Statistics of a log's contents, for display.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use crate::format::encoding::{Content, Head};
 use crate::format::frame::visit;
 use crate::{Codec, Error, Frame, LogReader, Lsn, SegmentInfo, Timestamp, parallel};
 
-/// Transactions named as the largest.
+/// How many of the largest transactions are listed.
 pub const LARGEST: usize = 10;
 
-/// How far a survey looks.
+/// How much a survey reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
     /// Frames' headers and checksums, the first transaction, and the index.
@@ -21,11 +21,10 @@ pub enum Depth {
 /// What a segment, or a whole log, holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Survey {
-    /// Frames.
     pub frames: u64,
-    /// Bytes of their bodies, uncompressed.
+    /// Bytes of the frames' bodies, uncompressed.
     pub raw_bytes: u64,
-    /// Bytes of them, headers included.
+    /// Bytes of the frames on disk, with headers.
     pub stored_bytes: u64,
     /// Frames by how their bodies are stored.
     pub codecs: BTreeMap<&'static str, u64>,
@@ -35,13 +34,13 @@ pub struct Survey {
     pub committed: Option<(i64, i64)>,
     /// Records by kind; empty at [`Depth::Frames`].
     pub kinds: BTreeMap<&'static str, u64>,
-    /// The largest transactions, largest first: bytes of raw events and record. A chunked one counts
-    /// with its last piece. At most [`LARGEST`]; empty at [`Depth::Frames`].
+    /// The largest transactions, largest first: bytes of raw events, and LSN. Of a chunked one only the last
+    /// chunk counts. At most [`LARGEST`]; empty at [`Depth::Frames`].
     pub largest: Vec<(u64, Lsn)>,
 }
 
 impl Survey {
-    /// Takes in what comes behind.
+    /// Adds the survey of the following segment.
     pub fn add(&mut self, next: &Survey) {
         self.frames += next.frames;
         self.raw_bytes += next.raw_bytes;
@@ -127,11 +126,7 @@ fn kind<'a, 'b>(content: &'a Content<'b>) -> (&'static str, Option<&'a Head<'b>>
 }
 
 impl LogReader {
-    /// Counts what each segment holds, several at a time; `passed` is told the bytes of each that is
-    /// done.
-    ///
-    /// # Errors
-    /// Those of [`crate::Cursor::next_frame`] and [`Frame::records`].
+    /// Surveys the segments in parallel. `passed` is called with the size of each finished one.
     pub fn survey(
         &self,
         depth: Depth,

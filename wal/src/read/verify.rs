@@ -1,4 +1,4 @@
-//! Every byte of a log, checked.
+//! Verifies every byte of a log.
 
 use std::path::Path;
 
@@ -8,47 +8,36 @@ use crate::write::folder;
 use crate::write::recover;
 use crate::{Disk, Error, LogPoint, parallel};
 
-/// What a sound log holds.
+/// The totals of an intact log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Verified {
-    /// Segment files.
     pub segments: u64,
-    /// Frames in them.
     pub frames: u64,
-    /// Records in those.
     pub records: u64,
     /// Bytes of segment headers and frames.
     pub bytes: u64,
-    /// The last record.
     pub last: Option<LogPoint>,
-    /// Bytes behind it that no fsync reached: an append under way, or a torn tail that the next
-    /// opening cuts.
+    /// Bytes after `last` that no fsync has covered: an append in progress, or a torn tail that recovery will
+    /// truncate.
     pub unflushed_bytes: u64,
 }
 
-/// Reads the log at `dir` from end to end without its lock, also beside its writer: every header,
-/// checksum, record, and that each follows from the one before.
+/// Checks every header, checksum and record of the log at `dir`, and that each follows from the one before.
+/// It takes no lock, so the writer may be running.
 ///
 /// # Errors
-/// [`Error::Damaged`] names the segment and the offset of the first damage; [`Error::NotALog`];
-/// those of the system.
+/// [`Error::Damaged`] names the segment and offset of the first corruption.
 pub fn verify(dir: &Path) -> Result<Verified, Error> {
     verify_on(&Disk::system(), dir)
 }
 
-/// [`verify`], telling `passed` the bytes of each segment that is done.
-///
-/// # Errors
-/// As [`verify`].
+/// As [`verify`], and calls `passed` with the size of each finished segment.
 pub fn verify_with(dir: &Path, passed: &(dyn Fn(u64) + Sync)) -> Result<Verified, Error> {
     let disk = Disk::system();
     recover::beside_writer(&disk, dir, || verify_once(&disk, dir, passed))
 }
 
-/// As [`verify`], on another disk than the system's.
-///
-/// # Errors
-/// Those of [`verify`].
+/// As [`verify`], on the given disk.
 pub fn verify_on(disk: &Disk, dir: &Path) -> Result<Verified, Error> {
     recover::beside_writer(disk, dir, || verify_once(disk, dir, &|_| {}))
 }
@@ -66,7 +55,7 @@ fn verify_once(disk: &Disk, dir: &Path, passed: &(dyn Fn(u64) + Sync)) -> Result
     let scans = parallel::each(&segments, |segment| {
         let mut scan = recover::scan(disk, segment, None)?;
         passed(segment.end);
-        // All scans are kept until they are joined: what they found where is not needed then.
+        // All scans stay in memory until they are compared, so drop the frame offsets now.
         let frames = std::mem::take(&mut scan.frames).len() as u64;
         Ok::<_, Error>((scan, frames))
     });

@@ -1,5 +1,4 @@
-//! What the writer lets readers see: which segments there are, how far they are written, and what
-//! an adoption cut off.
+//! The state that the writer shares with readers: the segments, how far they are written, and past truncations.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -19,14 +18,14 @@ use crate::{Epoch, LogPoint, Lsn};
 pub(crate) struct Segment {
     pub header: SegmentHeader,
     pub path: PathBuf,
-    /// Its bytes that readers may read: all of a sealed one.
+    /// The bytes that readers may read: all of a sealed segment.
     pub end: u64,
     /// Never written again.
     pub sealed: bool,
 }
 
 impl Segment {
-    /// Its length as it was sealed, which the header behind it names.
+    /// Its length when it was sealed, which the next segment's header records.
     pub fn sealed_bytes(&self) -> u64 {
         self.header.rewritten.map_or(self.end, |rewritten| rewritten.sealed)
     }
@@ -39,22 +38,22 @@ pub(crate) struct View {
     pub segments: Vec<Segment>,
     /// The last record that is written.
     pub written: Option<LogPoint>,
-    /// Grows with every cut, and with every file that was replaced.
+    /// Grows with every truncation, and with every file that is replaced.
     pub generation: u64,
-    /// What cuts kept: (generation after the cut, last record kept). Ascending in both: of a later
-    /// cut that kept less, the earlier ones say nothing more.
+    /// Past truncations, as (generation after it, last record kept). Both ascend: a truncation supersedes
+    /// earlier ones that kept more.
     cuts: Vec<(u64, Option<Lsn>)>,
-    /// What is in front of the segments, where that is not record 1.
+    /// The state before the first segment, unless that starts with record 1.
     pub beginning: Option<Arc<Beginning>>,
     /// Some frame starts of the newest segment, one every [`INDEX_BYTES`].
     pub index: Vec<(Lsn, u64)>,
     pub chunk_frames: ChunkFrames,
 }
 
-/// How far apart entries of the index are: one entry stands for a millisecond of reading at most.
+/// The distance between entries of the index. Reading that much takes at most a millisecond.
 const INDEX_BYTES: u64 = 64 << 10;
 
-/// The view, shared.
+/// The state that the writer and all readers share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub disk: Disk,
@@ -62,15 +61,13 @@ pub(crate) struct Shared {
     pub identity: Identity,
     view: RwLock<View>,
     format: Mutex<Option<FormatKnown>>,
-    /// Made when something is sought; no part of what the writer does.
+    /// Built by lookups, not by the writer.
     pub indexes: Indexes,
-    /// Held by whoever replaces or removes files of segments that are there, from looking at the view
-    /// to changing it.
+    /// Held while existing segment files are replaced or deleted, from reading the view until changing it.
     files: Mutex<()>,
 }
 
-/// The format description in force from the segment `base` on up to the record `through`, and the
-/// record that carries it.
+/// The format description in effect at record `through` of the segment `base`, and the record that carries it.
 #[derive(Debug, Clone)]
 pub(crate) struct FormatKnown {
     pub generation: u64,
@@ -167,7 +164,7 @@ impl View {
         self.beginning = Some(Arc::new(beginning));
     }
 
-    /// Everything behind `keep` is gone.
+    /// Records a truncation after `keep`.
     pub fn cut(&mut self, keep: Option<LogPoint>) {
         let kept = keep.map(|point| point.lsn);
         self.generation += 1;
@@ -178,10 +175,10 @@ impl View {
         self.index.retain(|&(first, _)| Some(first) <= kept);
     }
 
-    /// Was the record before `next` cut off since `generation`?
+    /// Whether a truncation since `generation` has removed the record before `next`.
     pub fn was_cut(&self, generation: u64, next: Lsn) -> bool {
         let since = self.cuts.partition_point(|&(cut, _)| cut <= generation);
-        // Ascending: the first one since then kept the least.
+        // The entries ascend, so the first one since then kept the least.
         self.cuts.get(since).is_some_and(|&(_, kept)| next.previous() > kept)
     }
 

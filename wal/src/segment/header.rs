@@ -8,8 +8,8 @@ use crate::{ClusterId, Epoch, Error, Fault, Lsn, SourceContext, Timestamp};
 /// First eight bytes of every segment.
 pub(crate) const MAGIC: &[u8; 8] = b"PLIMSEG\n";
 
-/// The version of a log's first segments. Later ones are written where a frame needs it
-/// (`Codec::version`, `Trace::version`), and behind those.
+/// The version of a log's first segments. A later one is written once a frame needs it (`Codec::version`,
+/// `Trace::version`), and from then on.
 pub(crate) const FIRST_VERSION: u16 = 1;
 
 /// The newest version that is read, and written.
@@ -18,55 +18,55 @@ pub(crate) const LAST_VERSION: u16 = 3;
 /// The first version with PostgreSQL's WAL.
 pub(crate) const WAL_VERSION: u16 = 3;
 
-/// The first version whose segments may be written anew.
+/// The first version whose segments may be rewritten.
 pub(crate) const REWRITTEN_VERSION: u16 = 2;
 
-/// Flag: the file was written anew after it was sealed.
+/// Flag: the file was rewritten after it was sealed.
 const REWRITTEN: u16 = 1;
 
-/// Bytes that such a header has more, behind the context.
+/// The extra bytes in such a header, after the context.
 const REWRITTEN_LEN: usize = 20;
 
-/// Bytes in front of the context.
+/// Bytes before the context.
 const FIXED: usize = 80;
 
-/// Bytes of the checksum behind it.
+/// Bytes of the checksum at the end.
 const CRC: usize = 4;
 
 /// No header is longer: the texts of a context are bounded (`codec::MAX_TEXT`).
 const MAX_LEN: u32 = 64 << 10;
 
-/// What a segment says about itself and about the log in front of it.
+/// Describes a segment and the log before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    /// Of the format: which codecs and kinds of record its frames may have.
+    /// The format version, which limits the codecs and record kinds of its frames.
     pub version: u16,
     pub cluster: ClusterId,
-    /// Of every frame in it.
+    /// The epoch of all its frames.
     pub epoch: Epoch,
     /// LSN of its first record; also its file name.
     pub base: Lsn,
     pub before: Before,
-    /// The source's state in front of its first record.
+    /// The source's state before its first record.
     pub context: Option<SourceContext>,
-    /// Set where the file was written anew since it was sealed.
+    /// Set if the file was rewritten after it was sealed.
     pub rewritten: Option<Rewritten>,
     /// Bytes of this header in the file: where the first frame starts.
     pub len: u64,
 }
 
-/// What a file that took a sealed segment's place says: the header behind it names the old one.
+/// Extra header fields of a rewritten segment. The next segment's header still has the original length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Rewritten {
     /// Length of the file as it was sealed.
     pub sealed: u64,
     /// Length of this file.
     pub bytes: u64,
-    /// Running checksum behind its last frame.
+    /// The running checksum after its last frame.
     pub chain: u32,
 }
 
-/// The end of the log in front of a segment.
+/// The end of the log before a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Before {
     /// Running checksum.
@@ -82,7 +82,7 @@ pub(crate) struct Before {
 }
 
 impl Before {
-    /// A record is before every base but 1, in an older segment, of no later epoch.
+    /// Checks that there is a previous record unless `base` is 1, in an older segment and of no later epoch.
     fn fits(&self, cluster: ClusterId, base: Lsn, epoch: Epoch) -> Result<(), Bad> {
         let record = base > Lsn::FIRST;
         let wrong = |there: bool| there != record;
@@ -92,7 +92,7 @@ impl Before {
         if wrong(self.timestamp.is_some()) {
             return Err("timestamp of the previous record");
         }
-        // The first segment behind a `beginning` has none before it.
+        // The first segment after a `beginning` has no previous segment.
         if self.base.is_some_and(|before| before >= base) {
             return Err("base LSN of the previous segment");
         }
@@ -107,17 +107,15 @@ impl Before {
 }
 
 impl SegmentHeader {
-    /// Which frames may stand in it.
     pub fn takes(&self) -> Takes {
         Takes { epoch: self.epoch, version: self.version }
     }
 
-    /// The file name of a segment.
     pub fn file_name(base: Lsn) -> String {
         format!("{:020}.seg", base.get())
     }
 
-    /// The bytes; `self.len` becomes their number.
+    /// Also sets `self.len`.
     pub fn encode(&mut self) -> Vec<u8> {
         let mut context = Vec::new();
         if let Some(state) = &self.context {
@@ -155,9 +153,6 @@ impl SegmentHeader {
     }
 
     /// Reads and checks the header of a segment, whose file name must agree.
-    ///
-    /// # Errors
-    /// [`Error::Damaged`]; those of the system.
     pub fn read(file: &File) -> Result<SegmentHeader, Error> {
         let header = SegmentHeader::read_unnamed(file)?;
         let path = file.path();
@@ -168,7 +163,7 @@ impl SegmentHeader {
         Ok(header)
     }
 
-    /// As [`SegmentHeader::read`], of a file that has not got its name yet.
+    /// As [`SegmentHeader::read`], but does not check the file name.
     pub fn read_unnamed(file: &File) -> Result<SegmentHeader, Error> {
         let path = file.path();
         let damaged = |fault| Error::damaged(path, 0, fault);
@@ -203,7 +198,7 @@ impl SegmentHeader {
     }
 }
 
-/// Magic and version checked; the length, bounded.
+/// Checks the magic, version and flags, and returns the header's bounded length.
 fn header_len(bytes: &[u8]) -> Result<u32, Fault> {
     let mut input = Input::new(bytes);
     let bad = |_| Fault::Magic("segment");

@@ -1,7 +1,6 @@
-//! Segment files: header and bytes.
+//! Segment files: reads their headers and checked frames.
 //!
-//! In: a file and offsets. Out: headers and whole, checked frames. A sealed segment never changes
-//! (`disk/map.rs` rests on it). Knows no order among frames: that is `link.rs`.
+//! A sealed segment never changes (`disk/map.rs` depends on that). `format/link.rs` checks the order of frames.
 
 mod header;
 mod source;

@@ -1,4 +1,4 @@
-//! A segment's bytes: read piece by piece while it grows, mapped once it is sealed.
+//! A segment's bytes: read in chunks while it grows, and mapped once it is sealed.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,6 @@ const READ_BYTES: u64 = 256 << 10;
 /// A sealed segment is mapped again after this much was read, so that passed pages do not stay resident.
 const REMAP_BYTES: u64 = 4 << 20;
 
-/// An open segment.
 pub(crate) struct Source {
     path: PathBuf,
     bytes: Stored,
@@ -23,21 +22,21 @@ pub(crate) struct Source {
 enum Stored {
     File {
         file: File,
-        /// The piece read last, and where it starts.
+        /// The bytes read last, which start at offset `at`.
         piece: Bytes,
         at: u64,
     },
     Map {
         file: File,
         map: Bytes,
-        /// What was read through this map.
+        /// Bytes read through this map.
         read: u64,
     },
 }
 
 impl Source {
-    /// Opens a segment of the view. Where its file was written anew since it was listed
-    /// (`recompress.rs`), also by another process, header and end become those of that file.
+    /// Opens a segment of the view. If its file was rewritten since it was listed (`recompress.rs`), even by
+    /// another process, the returned segment has the new file's header and end.
     pub fn open(disk: &Disk, mut segment: Segment) -> Result<(Segment, Source), Error> {
         let file = disk.open(&segment.path)?;
         let header = SegmentHeader::read_unnamed(&file)?;
@@ -56,8 +55,7 @@ impl Source {
         &self.path
     }
 
-    /// The header of the frame at `offset`, of which the segment has no more than up to `limit`.
-    /// The inner error is what is wrong with it.
+    /// The header of the frame at `offset`, which must end by `limit`. The inner error means that it is invalid.
     pub fn header(&mut self, offset: u64, limit: u64) -> Result<Result<FrameHeader, Fault>, Error> {
         let found = limit.saturating_sub(offset);
         let expected = FrameHeader::LEN as u64;

@@ -1,5 +1,5 @@
-//! What lies in a log folder beside the segments: whose log it is, the lock of its writer, and how
-//! far it is known to be flushed. `FORMAT.md`, "Folder".
+//! The files in a log directory besides the segments: its identity, the writer's lock, and the flush mark.
+//! `FORMAT.md`, "Folder".
 
 use std::path::{Path, PathBuf};
 
@@ -15,14 +15,13 @@ const SEGMENT: &str = "seg";
 pub(crate) const IDENTITY_MAGIC: &[u8; 8] = b"PLIMLOG\n";
 pub(crate) const FLUSHED_MAGIC: &[u8; 8] = b"PLIMFLU\n";
 
-/// Whose log a folder holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub cluster: ClusterId,
     pub incarnation: Incarnation,
 }
 
-/// Makes `dir` with its identity, whole or not at all.
+/// Atomically creates `dir` with its identity.
 pub(crate) fn create(disk: &Disk, dir: &Path, identity: Identity) -> Result<(), Error> {
     let occupied = match disk.list(dir) {
         Ok(entries) => !entries.is_empty(),
@@ -57,7 +56,6 @@ fn fill(disk: &Disk, folder: &Path, identity: Identity) -> Result<(), Error> {
     disk.replace(&folder.join(IDENTITY), &bytes)
 }
 
-/// Reads whose log `dir` holds.
 pub(crate) fn identity(disk: &Disk, dir: &Path) -> Result<Identity, Error> {
     let path = dir.join(IDENTITY);
     let bytes = disk.read(&path)?.ok_or_else(|| Error::NotALog(dir.to_owned()))?;
@@ -88,7 +86,7 @@ fn checked<'a>(bytes: &'a [u8], what: &'static str) -> Result<&'a [u8], Fault> {
     if expected == found { Ok(checked) } else { Err(Fault::Checksum { what, expected, found }) }
 }
 
-/// Keeps every other writer out.
+/// Excludes other writers.
 pub(crate) fn lock(disk: &Disk, dir: &Path) -> Result<Lock, Error> {
     disk.lock(&dir.join(LOCK))?.ok_or_else(|| Error::Locked(dir.to_owned()))
 }
@@ -98,7 +96,7 @@ pub(crate) fn segments(disk: &Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
     with_extension(disk, dir, SEGMENT)
 }
 
-/// Removes what was being made when the last writer ended.
+/// Removes the temporary files that the last writer left.
 pub(crate) fn remove_temporaries(disk: &Disk, dir: &Path) -> Result<(), Error> {
     with_extension(disk, dir, disk::TEMPORARY)?.iter().try_for_each(|path| disk.remove(path))
 }
@@ -106,17 +104,17 @@ pub(crate) fn remove_temporaries(disk: &Disk, dir: &Path) -> Result<(), Error> {
 fn with_extension(disk: &Disk, dir: &Path, extension: &str) -> Result<Vec<PathBuf>, Error> {
     let mut paths = disk.list(dir)?;
     paths.retain(|path| path.extension().is_some_and(|found| found == extension));
-    // Names are numbers of one width.
+    // The names are numbers of equal width.
     paths.sort();
     Ok(paths)
 }
 
-/// A place that an fsync has reached: a lower bound that recovery never cuts below.
+/// The flush mark: a position that an fsync has covered. Recovery never truncates below it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Flushed {
-    /// The segment.
+    /// The first LSN of the segment.
     pub base: Lsn,
-    /// Bytes of it.
+    /// The flushed bytes of that segment.
     pub offset: u64,
     /// The last record in them; `None` where there is none yet.
     pub last: Option<Lsn>,
@@ -138,9 +136,9 @@ impl Flushed {
     }
 }
 
-/// The file that remembers [`Flushed`]. Written after each fsync but itself not fsynced: after a
-/// kill it is exact, after a power loss it may be too low, and it is never too high. Lies within
-/// one sector, which a disk writes whole or not at all.
+/// The file that stores [`Flushed`]. It is written after each fsync, but not fsynced itself. So it is exact
+/// after a kill, may be too low after a power loss, and is never too high. It fits in one sector, which a
+/// disk writes atomically.
 pub(crate) struct FlushedFile(File);
 
 impl FlushedFile {
@@ -148,15 +146,12 @@ impl FlushedFile {
         disk.open_or_create(&dir.join(FLUSHED)).map(FlushedFile)
     }
 
-    /// Raises it.
+    /// Raises the mark, without an fsync.
     pub fn note(&self, flushed: Flushed) -> Result<(), Error> {
         self.0.write_at(&flushed.encode(), 0)
     }
 
-    /// Sets it, durably: before the log becomes shorter.
-    ///
-    /// # Errors
-    /// [`Error::Full`]: it is as it was. Others of the system.
+    /// Sets the mark durably, as a truncation needs. After [`Error::Full`] it is unchanged.
     pub fn set(&mut self, disk: &Disk, flushed: Flushed) -> Result<(), Error> {
         let path = self.0.path();
         let file = disk.prepare(path, |file| file.write_at(&flushed.encode(), 0))?;
@@ -165,7 +160,7 @@ impl FlushedFile {
     }
 }
 
-/// What is known to be flushed in `dir`; `None` where nothing (or nothing readable) is noted.
+/// The flush mark in `dir`. `None` if the file is missing or invalid.
 pub(crate) fn flushed(disk: &Disk, dir: &Path) -> Result<Option<Flushed>, Error> {
     Ok(disk.read(&dir.join(FLUSHED))?.and_then(|bytes| parse_flushed(&bytes)))
 }

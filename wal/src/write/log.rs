@@ -16,7 +16,6 @@ use crate::{
     SourceContext, Timestamp,
 };
 
-/// How a log is kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogOptions {
     /// Size at which a segment is sealed and the next begun, and what is preallocated for one. A
@@ -30,14 +29,13 @@ impl Default for LogOptions {
     }
 }
 
-/// What nobody has asked to flush is on its way to the disk when there is so much of it: the end of a
-/// segment, which is flushed, need not wait for all of it.
+/// Writeback starts when this many bytes are unflushed, so that the fsync that seals a segment has less to write.
 const WRITEBACK_BYTES: u64 = 4 << 20;
 
-/// The single writer of a log folder: holds its lock.
+/// The single writer of a log directory, which holds its lock.
 ///
-/// What `append` has written is seen by readers at once and survives the end of the process; only
-/// `sync` makes it survive the machine's.
+/// Readers see an `append` at once, and it survives a crash of the process. Only `sync` makes it survive a
+/// crash of the machine.
 pub struct Log {
     pub(crate) dir: PathBuf,
     pub(crate) options: LogOptions,
@@ -60,22 +58,19 @@ pub(crate) struct Live {
     pub takes: Takes,
     /// Where the next frame goes.
     pub end: u64,
-    /// The disk has these, or has begun with them.
+    /// The bytes before this offset are flushed, or their writeback has started.
     pub begun: u64,
     /// Zeros were written up to here; see `zero_ahead`.
     pub zeroed: u64,
     /// Bytes that are allocated.
     pub capacity: u64,
-    /// Holds no frame yet?
+    /// It has no frame yet.
     pub empty: bool,
 }
 
 impl Log {
-    /// Makes a log folder and opens it. The folder appears whole, or not at all; an empty one that
-    /// is there is taken.
-    ///
-    /// # Errors
-    /// [`Error::Exists`]; [`Error::Full`]; others of the system.
+    /// Atomically creates a log directory, and opens it. An existing directory must be empty, or the result
+    /// is [`Error::Exists`].
     pub fn create(
         dir: &Path,
         cluster: ClusterId,
@@ -85,10 +80,7 @@ impl Log {
         Log::create_on(&Disk::system(), dir, cluster, incarnation, options)
     }
 
-    /// As [`Log::create`], on another disk than the system's.
-    ///
-    /// # Errors
-    /// Those of [`Log::create`].
+    /// As [`Log::create`], on the given disk.
     pub fn create_on(
         disk: &Disk,
         dir: &Path,
@@ -100,14 +92,13 @@ impl Log {
         Log::open_on(disk, dir, options)
     }
 
-    /// Where it lies.
     pub fn disk(&self) -> &Disk {
         &self.shared.disk
     }
 
-    /// Opens a log folder and recovers: removes half-made files, reads every segment's header, scans
-    /// the newest segment, cuts a torn tail that no fsync ever reached, and flushes the rest, so
-    /// that `flushed() == tail()`.
+    /// Opens a log directory and recovers it: removes temporary files, reads every segment's header, scans
+    /// the newest segment, truncates a torn tail that no fsync covered, and flushes the rest, so that
+    /// `flushed() == tail()`.
     ///
     /// # Errors
     /// [`Error::NotALog`], [`Error::Locked`]; [`Error::Damaged`] names segment and offset.
@@ -115,16 +106,13 @@ impl Log {
         Log::open_on(&Disk::system(), dir, options)
     }
 
-    /// As [`Log::open`], on another disk than the system's.
-    ///
-    /// # Errors
-    /// Those of [`Log::open`].
+    /// As [`Log::open`], on the given disk.
     pub fn open_on(disk: &Disk, dir: &Path, options: LogOptions) -> Result<Log, Error> {
         let identity = folder::identity(disk, dir)?;
         let lock = folder::lock(disk, dir)?;
         folder::remove_temporaries(disk, dir)?;
-        // A process that was killed between a rename and its fsync left names that are not durable;
-        // what is flushed from here on rests on them.
+        // A process that was killed between a rename and its fsync left names that are not durable. Later
+        // flushes depend on them.
         disk.sync_name(dir)?;
         disk.sync_folder(dir)?;
         let flushed = folder::flushed(disk, dir)?;
@@ -164,8 +152,8 @@ impl Log {
         Ok(log)
     }
 
-    /// A folder that says nothing of fsyncs, as a copy or an older program leaves it, does from now
-    /// on: else a crash that kept a later frame without an earlier one would look like damage.
+    /// Writes the flush mark of a directory that lacks one, such as a copy. Without it, a crash that kept a
+    /// later frame but lost an earlier one would look like corruption.
     fn know_flushed(&mut self) -> Result<(), Error> {
         let last = self.link.last.map(|point| point.lsn);
         let live = self.live.as_ref().filter(|_| last.is_some());
@@ -180,28 +168,26 @@ impl Log {
         }
     }
 
-    /// The cluster that this log belongs to.
     pub fn cluster(&self) -> ClusterId {
         self.shared.identity.cluster
     }
 
-    /// The life of this folder (I16).
+    /// Identifies this creation of the directory (I16).
     pub fn incarnation(&self) -> Incarnation {
         self.shared.identity.incarnation
     }
 
-    /// The folder.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Writes a frame behind the last one; not durable until [`Log::sync`]. One `write`, except at
-    /// the start of a segment. A frame of a higher epoch begins a segment.
+    /// Appends a frame, which is not durable until [`Log::sync`]. It takes one `write`, except at the start
+    /// of a segment. A frame of a higher epoch starts a new segment.
     ///
     /// # Errors
-    /// [`Error::Refused`]: whole, but not the next frame of this log (number, chain, epoch, time).
-    /// [`Error::BadFrame`]: it contradicts itself. [`Error::Full`]: no space; the log is as before,
-    /// and the same call may succeed later. Others leave the log [`Error::Poisoned`].
+    /// [`Error::Refused`]: the frame is not the next one (LSN, chain, epoch, timestamp). [`Error::BadFrame`]:
+    /// it is invalid. [`Error::Full`]: the log is unchanged, and the same call may succeed later. Others
+    /// leave the log [`Error::Poisoned`].
     pub fn append(&mut self, frame: &Frame) -> Result<(), Error> {
         self.usable()?;
         self.link.check(frame.header()).map_err(Error::Refused)?;
@@ -242,14 +228,14 @@ impl Log {
         Ok(())
     }
 
-    /// A frame was written in part: cuts it off, so that nothing stands behind the last whole one.
+    /// Truncates a partly written frame, so that nothing follows the last whole one.
     fn undo_write(&mut self, error: Error) -> Error {
         let Some(live) = self.live.as_mut() else {
             return error;
         };
         match live.file.set_length(live.end) {
             Ok(()) if matches!(error, Error::Full { .. }) => {
-                // What was allocated went too: the next frame asks for space anew.
+                // The preallocated space is gone too, so the next frame starts a new segment.
                 live.capacity = live.end;
             }
             _ => self.poisoned = true,
@@ -257,8 +243,8 @@ impl Log {
         error
     }
 
-    /// Seals the segment being written and begins one that takes `frame`. Its version is at least
-    /// `needs`, and never falls: a segment does not end with each change of codec.
+    /// Seals the current segment and starts one for `frame`. Its version is at least `needs` and never
+    /// decreases, so that not every change of codec ends a segment.
     fn begin_segment(&mut self, frame: &FrameHeader, needs: u16) -> Result<(), Error> {
         let (before_base, before_bytes) = self.seal()?;
         let newest = self.shared.read().segments.last().map(|newest| newest.header.version);
@@ -302,8 +288,8 @@ impl Log {
         Ok(())
     }
 
-    /// Gives the segment being written its final length, durably. Returns base and length of the
-    /// segment in front of the one to come.
+    /// Durably truncates the current segment to its final length. Returns the base and length of the segment
+    /// that precedes the next one.
     pub(crate) fn seal(&mut self) -> Result<(Option<Lsn>, u64), Error> {
         let Some(live) = self.live.as_mut() else {
             let view = self.shared.read();
@@ -314,7 +300,7 @@ impl Log {
             ));
         };
         if live.empty {
-            // It will be replaced; what counts is the one before it.
+            // It will be replaced, so return the one before it.
             let view = self.shared.read();
             let before = view.segments.last().map(|newest| newest.header.before);
             return Ok((before.and_then(|one| one.base), before.map_or(0, |one| one.bytes)));
@@ -330,11 +316,11 @@ impl Log {
         Ok((Some(base), end))
     }
 
-    /// Makes all that was appended durable.
+    /// Makes all appended frames durable.
     ///
     /// # Errors
-    /// [`Error::Sync`]: some of it may be lost for good although it reads back; the log is
-    /// [`Error::Poisoned`] from then on. Never retried.
+    /// [`Error::Sync`]: some of them may be lost although they can still be read. The log is
+    /// [`Error::Poisoned`] from then on, and the fsync is never retried.
     pub fn sync(&mut self) -> Result<(), Error> {
         self.usable()?;
         if self.flushed == self.link.last {
@@ -357,7 +343,7 @@ impl Log {
     pub(crate) fn note_flushed(&mut self, base: Lsn, offset: u64) {
         self.flushed = self.link.last;
         let last = self.link.last.map(|point| point.lsn);
-        // A lower bound: where it cannot be raised, recovery only has less to go by.
+        // The mark is only a lower bound, so a failure to raise it is harmless.
         let _ = self.flushed_file.note(Flushed { base, offset, last });
     }
 
@@ -370,7 +356,7 @@ impl Log {
         error
     }
 
-    /// A failed fsync ends the log wherever it was.
+    /// A failed fsync always poisons the log.
     pub(crate) fn poison_if_sync(&mut self, error: Error) -> Error {
         if matches!(error, Error::Sync { .. }) { self.poison(error) } else { error }
     }
@@ -399,23 +385,17 @@ impl Log {
         self.flushed
     }
 
-    /// Of each epoch in the log its last record, ascending.
+    /// The last record of each epoch, ascending.
     pub fn epochs(&self) -> Vec<LogPoint> {
         self.shared.read().epochs()
     }
 
     /// Epoch of the record `lsn`; `None` where it is not in the log.
-    ///
-    /// # Errors
-    /// None today; reading may become necessary.
     pub fn epoch_at(&self, lsn: Lsn) -> Result<Option<Epoch>, Error> {
         Ok(self.shared.read().epoch_at(lsn))
     }
 
     /// Is `lsn` the last record of a frame in the log?
-    ///
-    /// # Errors
-    /// [`Error::Damaged`]; those of the system.
     pub fn boundary(&self, lsn: Lsn) -> Result<bool, Error> {
         self.reader().boundary(lsn)
     }
@@ -425,13 +405,13 @@ impl Log {
         self.context.clone()
     }
 
-    /// For any number of threads beside the writer.
+    /// Any number of threads may read concurrently with the writer.
     pub fn reader(&self) -> LogReader {
         LogReader::of(Arc::clone(&self.shared))
     }
 }
 
-/// In front of the first frame that this log has, and the source's state there.
+/// The link and the source's state before the first frame that this log has.
 pub(crate) fn origin(
     cluster: ClusterId,
     beginning: Option<&Beginning>,
@@ -442,13 +422,13 @@ pub(crate) fn origin(
     }
 }
 
-/// In front of the first frame.
+/// The link before record 1.
 pub(crate) fn empty_link(cluster: ClusterId) -> Link {
     Link { last: None, chain: first_chain(cluster), timestamp: None }
 }
 
-/// Scans the newest segment, cuts a torn tail, and opens it for writing. One that was written anew
-/// stays sealed: an adoption has removed what was behind it.
+/// Scans the newest segment, truncates a torn tail, and opens it for writing. A rewritten segment stays
+/// sealed. It is the newest only if an adoption has removed the later ones.
 fn recover_newest(
     disk: &Disk,
     newest: &Segment,
@@ -464,7 +444,7 @@ fn recover_newest(
     let mut capacity = newest.end;
     if torn {
         file.set_length(scan.end)?;
-        // Zeros again where the torn bytes were; without space the next frame begins a segment.
+        // Preallocate again where the torn bytes were. If the disk is full, the next frame starts a segment.
         capacity = match file.allocate(newest.end) {
             Ok(()) => newest.end,
             Err(Error::Full { .. }) => scan.end,
@@ -485,7 +465,7 @@ fn recover_newest(
     Ok((scan, Some(live)))
 }
 
-/// A view without segments, for a log that is cut down to nothing.
+/// Drops the segments from index `from` on, for a truncation.
 pub(crate) fn drop_segments(view: &mut View, from: usize) {
     view.segments.truncate(from);
     view.index.clear();

@@ -1,9 +1,9 @@
-//! Sealed segments, smaller: written anew with Zstandard, beside the writer and the readers.
+//! Rewrites sealed segments with Zstandard, concurrently with the writer and the readers.
 //!
-//! Frame by frame: numbers, chain and records stay, only how a body is stored changes. The new file
-//! is made beside the old one, fsynced, read back from end to end, and renamed over it. A crash
-//! leaves the one or the other. Readers that have the old one go on with it, and the segment behind
-//! need not know: the new header says what length it may name (`FORMAT.md`, "Written anew").
+//! LSNs, chain and records stay the same; only the codec of each body changes. The new file is written beside
+//! the old one, fsynced, read back in full, and renamed over it, so a crash leaves one or the other. Readers
+//! that have the old file open keep it. The next segment needs no change, because the new header records the
+//! original length (`FORMAT.md`, "Written anew").
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,35 +16,35 @@ use crate::segment::{REWRITTEN_VERSION, Rewritten, SegmentHeader, Source};
 use crate::write::recover::{self, Checker};
 use crate::{Codec, Error, Fault, Frame, FrameHeader, Log, Lsn, index};
 
-/// What is fsynced at once: no fsync of the writer waits behind more.
+/// The most bytes per fsync, so that an fsync of the writer never waits for more.
 const SYNC_BYTES: u64 = 4 << 20;
 
-/// Makes sealed segments smaller. Any thread, one at a time.
+/// Recompresses sealed segments, from any thread, one at a time.
 ///
-/// Only a [`Log`] gives one: its lock keeps other processes out. Where it outlives its log, it must
-/// not be used any more.
+/// Only a [`Log`] creates one, because its lock excludes other processes. It must not be used after that log
+/// is dropped.
 #[derive(Debug, Clone)]
 pub struct Recompressor {
     shared: Arc<Shared>,
 }
 
-/// What became of a segment.
+/// The outcome of recompressing a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Recompressed {
-    /// It was written anew, durably.
+    /// The segment was durably rewritten.
     Done {
-        /// Bytes of its file before.
+        /// The old file's size.
         before: u64,
-        /// Bytes of the file that took its place.
+        /// The new file's size.
         after: u64,
     },
-    /// It is not there any more, is being written, or was written anew already.
+    /// The segment is deleted, is still being written, or was already rewritten.
     NotOne,
-    /// The caller wanted no more of it. Nothing has changed.
+    /// The caller cancelled. Nothing has changed.
     Stopped,
 }
 
-/// A file that may take a segment's place.
+/// The file that will replace a segment.
 struct Made {
     file: File,
     header: SegmentHeader,
@@ -52,14 +52,13 @@ struct Made {
 }
 
 impl Log {
-    /// What makes its sealed segments smaller.
     pub fn recompressor(&self) -> Recompressor {
         Recompressor { shared: Arc::clone(&self.shared) }
     }
 }
 
 impl Recompressor {
-    /// Files and first records of the sealed segments that were never written anew, oldest first.
+    /// The paths and first LSNs of the sealed segments that were never rewritten, oldest first.
     pub fn candidates(&self) -> Vec<(PathBuf, Lsn)> {
         let view = self.shared.read();
         let old = view.segments.split_last().map_or(&[][..], |(_, old)| old);
@@ -67,14 +66,14 @@ impl Recompressor {
         old.map(|segment| (segment.path.clone(), segment.header.base)).collect()
     }
 
-    /// Writes the segment that begins with `base` anew, its bodies compressed at `level` of
-    /// Zstandard (1 to 19) where that makes them smaller. Durable when it returns. `go_on` is asked
-    /// behind every frame, with the bytes that it had uncompressed; it may wait as long as it likes.
+    /// Durably rewrites the segment that begins with `base`. Bodies are compressed with Zstandard at `level`
+    /// (1 to 19) if that shrinks them. `go_on` is called after each frame with its uncompressed size, and may
+    /// block.
     ///
     /// Every member of the cluster must read version 2 of the format.
     ///
     /// # Errors
-    /// [`Error::Damaged`] in the segment, which stays as it is; [`Error::Full`]; others of the system.
+    /// [`Error::Damaged`] if the segment is corrupt. It is left unchanged.
     pub fn recompress(
         &self,
         base: Lsn,
@@ -85,20 +84,20 @@ impl Recompressor {
         let made = match make(&self.shared.disk, &segment, level, &mut go_on) {
             Ok(Some(made)) => made,
             Ok(None) => return Ok(Recompressed::Stopped),
-            // The segment was cut or removed meanwhile.
+            // The segment was truncated or deleted meanwhile.
             Err(_) if self.candidate(base).is_none() => return Ok(Recompressed::NotOne),
             Err(error) => return Err(error),
         };
         let temporary = made.file.path().to_owned();
         let placed = self.place(&segment, made);
         if !matches!(placed, Ok(Recompressed::Done { .. })) {
-            // Best effort: a left-over is removed at the next opening.
+            // Best effort: a leftover is removed when the log is next opened.
             let _ = self.shared.disk.remove(&temporary);
         }
         placed
     }
 
-    /// The segment of that base, if it is sealed, not the newest, and not written anew yet.
+    /// The segment with this base, if it is sealed, not the newest, and not yet rewritten.
     fn candidate(&self, base: Lsn) -> Option<Segment> {
         let view = self.shared.read();
         let (_, old) = view.segments.split_last()?;
@@ -106,7 +105,7 @@ impl Recompressor {
         old.get(index).filter(|segment| is_candidate(segment)).cloned()
     }
 
-    /// Renames the file over the segment's, unless that one was cut or removed meanwhile.
+    /// Renames the file over the segment's, unless the segment was truncated or deleted meanwhile.
     fn place(&self, segment: &Segment, made: Made) -> Result<Recompressed, Error> {
         let _files = self.shared.lock_files();
         let unchanged = |now: &Segment| now.header == segment.header && now.end == segment.end;
@@ -115,7 +114,7 @@ impl Recompressor {
         }
         index::forget(&self.shared.disk, &segment.path);
         let published = self.shared.disk.publish(made.file, &segment.path);
-        // Also where only the folder's fsync failed: the view has what bears the name now.
+        // Update the view even if the directory's fsync failed: it must match the file that has the name now.
         let (now, _) = Source::open(&self.shared.disk, segment.clone())?;
         let mut view = self.shared.write();
         let place = view.segments.iter_mut().find(|old| old.header.base == now.header.base);
@@ -131,8 +130,7 @@ fn is_candidate(segment: &Segment) -> bool {
     segment.sealed && segment.header.rewritten.is_none()
 }
 
-/// The file that will take the place of `segment`: whole, fsynced and read back. `None` where `go_on`
-/// said no.
+/// Writes, fsyncs and reads back the replacement for `segment`. `None` if `go_on` cancelled.
 fn make(
     disk: &Disk,
     segment: &Segment,
@@ -142,9 +140,9 @@ fn make(
     let mut header = segment.header.clone();
     header.version = header.version.max(REWRITTEN_VERSION);
     header.rewritten = Some(Rewritten { sealed: segment.end, bytes: 0, chain: 0 });
-    // Its length does not depend on the numbers in it, which come last.
+    // The header is written last, but its length does not depend on its values.
     let mut writing = Writing { end: header.encode().len() as u64, synced: 0, behind: None };
-    // A name of its own: the writer may be cutting this very segment.
+    // A temporary name of its own, because the writer may be truncating this segment.
     let beside = segment.path.with_extension("smaller");
     let file = disk.prepare(&beside, |file| {
         writing.frames((disk, segment), level, file, go_on)?;
@@ -172,7 +170,7 @@ struct Writing {
     end: u64,
     /// Fsynced up to here.
     synced: u64,
-    /// Behind the last frame, once all are written.
+    /// The link after the last frame, once all are written.
     behind: Option<Link>,
 }
 
@@ -213,7 +211,7 @@ impl Writing {
     }
 }
 
-/// Makes frames smaller, with kept buffers.
+/// Recompresses frames, reusing its buffers.
 pub(crate) struct Smaller {
     compressor: Compressor,
     raw: Vec<u8>,
@@ -225,7 +223,7 @@ impl Smaller {
         Smaller { compressor: Compressor::with_level(level), raw: Vec::new(), out: Vec::new() }
     }
 
-    /// The bytes to store for `frame`: as they are where they would not become fewer.
+    /// The bytes to store for `frame`: its own, unless recompression shrinks them.
     pub fn frame(&mut self, frame: &Frame) -> Result<&[u8], Fault> {
         let header = frame.header();
         header.codec.expand_into(&frame.stored_body(), header.raw_len, &mut self.raw)?;
@@ -246,7 +244,7 @@ impl Smaller {
     }
 }
 
-/// Reads the file from end to end: it must lead to where the segment led.
+/// Scans the new file, which must end with the same link as the segment.
 fn read_back(disk: &Disk, made: &Made, expected: &Link) -> Result<(), Error> {
     let header = SegmentHeader::read_unnamed(&made.file)?;
     let (path, end) = (made.file.path().to_owned(), made.file.length()?);

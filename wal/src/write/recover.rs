@@ -1,7 +1,7 @@
-//! Opening a folder: what is there, checked as far as opening needs (I13).
+//! Recovery: the checks for opening a log directory (I13).
 //!
-//! All headers are read and must follow from one another; only the newest segment is scanned. A
-//! torn tail is told from damage by `folder::Flushed`: an fsync never reached the one.
+//! All headers are read and must follow from one another. Only the newest segment is scanned.
+//! `folder::Flushed` distinguishes a torn tail from corruption: no fsync has covered a torn tail.
 
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
@@ -85,24 +85,22 @@ pub(crate) struct Scan {
     pub context: Option<SourceContext>,
     /// (first record, offset) of every frame.
     pub frames: Vec<(Lsn, u64)>,
-    /// Why it went no further.
     pub stop: Stop,
 }
 
 /// Why a scan ended.
 pub(crate) enum Stop {
-    /// Asked to.
+    /// It reached the requested record.
     Reached,
-    /// No whole frame there: the end of what was written, a torn tail, or damage.
+    /// There is no whole frame: the end of the written data, a torn tail, or corruption.
     NoFrame(Fault),
-    /// A whole frame, but not the next one; or one that contradicts itself; or a header that no frame
-    /// has. Always damage.
+    /// A whole frame is not the next one or is invalid, or a header has impossible values. Always corruption.
     WrongFrame(Fault),
 }
 
 impl Stop {
-    /// A header whose own checksum is right was written whole, and means what it says: if that is
-    /// nothing that this build knows, it is no torn tail to be cut.
+    /// A header with a correct checksum was written whole. If this build cannot accept it, it is not a torn
+    /// tail and must not be truncated.
     fn at(fault: Fault) -> Stop {
         match fault {
             Fault::Short { .. } | Fault::Magic(_) | Fault::Checksum { .. } => Stop::NoFrame(fault),
@@ -148,7 +146,7 @@ pub(crate) fn scan(disk: &Disk, segment: &Segment, up_to: Option<Lsn>) -> Result
     Ok(scan)
 }
 
-/// Checks frames' contents and follows the source context through them, with kept buffers.
+/// Checks the contents of frames, reusing its buffer.
 #[derive(Default)]
 pub(crate) struct Checker {
     raw: Vec<u8>,
@@ -166,8 +164,8 @@ impl Checker {
         Ok(trace)
     }
 
-    /// Decompresses `frame`, checks it (chain, records), and says what it does to the context. A
-    /// frame that was built in this process is known to be good.
+    /// Decompresses and checks `frame` (chain, records), and returns its effect on the context. A frame that
+    /// was built in this process is not checked again.
     pub fn trace<'a>(&mut self, frame: &'a Frame) -> Result<Cow<'a, Trace>, Fault> {
         if let Some(trace) = frame.trace() {
             return Ok(Cow::Borrowed(trace));
@@ -192,11 +190,11 @@ impl Checker {
     }
 }
 
-/// Decides what the place behind a scan of the newest segment is: `Ok(true)` a torn tail, `Ok(false)`
-/// a clean end.
+/// Classifies the bytes after a scan of the newest segment: `Ok(true)` for a torn tail, `Ok(false)` for a
+/// clean end.
 ///
 /// # Errors
-/// [`Error::Damaged`]: something that was flushed is not there, or cannot be told from it.
+/// [`Error::Damaged`] if flushed data is missing, or if that cannot be ruled out.
 pub(crate) fn judge(
     disk: &Disk,
     segment: &Segment,
@@ -231,7 +229,7 @@ pub(crate) fn judge(
     }
 }
 
-/// Page by page: what was reserved for a segment is tens of megabytes.
+/// Compares page by page, because a segment preallocates tens of megabytes.
 fn is_zeros(bytes: &[u8]) -> bool {
     const PAGE: [u8; 4096] = [0; 4096];
     bytes.chunks(PAGE.len()).all(|chunk| PAGE.starts_with(chunk))
@@ -270,9 +268,9 @@ pub(crate) fn view(mut segments: Vec<Segment>, scan: Option<&Scan>) -> View {
     view
 }
 
-/// Looks at a folder beside its writer: what was listed may be sealed (and so shortened), replaced
-/// or cut off before it is read. Where files came or went meanwhile, a failure says nothing, and the
-/// folder is looked at again.
+/// Reads a directory concurrently with its writer, which may seal (and so shorten), replace or truncate a
+/// listed segment before it is read. If the files changed meanwhile, a failure means nothing and the read is
+/// retried.
 pub(crate) fn beside_writer<T>(
     disk: &Disk,
     dir: &Path,
@@ -290,7 +288,7 @@ pub(crate) fn beside_writer<T>(
     look()
 }
 
-/// The segments that are there, each with what tells a replaced or sealed file from the one before.
+/// The segments, each with its inode and length, which change when it is replaced or sealed.
 fn files(disk: &Disk, dir: &Path) -> Result<Vec<(PathBuf, u64, u64)>, Error> {
     let mut files = Vec::new();
     for path in folder::segments(disk, dir)? {
@@ -323,7 +321,7 @@ pub(crate) fn read_only(
     let mut view = view(segments, Some(&scanned));
     view.beginning = beginning;
     if let (Err(_), Some(newest)) = (judged, view.segments.last_mut()) {
-        // Let readers run into the damage and name it.
+        // Let readers reach the corruption and report it.
         newest.end = file_end;
         let epoch = newest.header.epoch;
         view.written = Some(crate::LogPoint { epoch, lsn: scanned.link.next() });
@@ -331,7 +329,7 @@ pub(crate) fn read_only(
     Ok((identity, view))
 }
 
-/// A scan that should have come further names what stopped it.
+/// Turns the reason why a scan stopped early into an error.
 pub(crate) fn whole(segment: &Segment, scan: &Scan) -> Result<(), Error> {
     match &scan.stop {
         Stop::Reached => Ok(()),
@@ -341,7 +339,7 @@ pub(crate) fn whole(segment: &Segment, scan: &Scan) -> Result<(), Error> {
     }
 }
 
-/// A sealed segment is read to its last byte, or damaged.
+/// Fails unless the scan of a sealed segment reached its last byte.
 pub(crate) fn read_to_end(segment: &Segment, scan: &Scan) -> Result<(), Error> {
     match &scan.stop {
         Stop::NoFrame(_) if scan.end == segment.end => Ok(()),
@@ -369,7 +367,7 @@ pub(crate) fn check(disk: &Disk, segment: &Segment, next: Option<&Segment>) -> R
     next.map_or(Ok(()), |next| joins(&scan.link, next))
 }
 
-/// Is `segment` the continuation of what ends `behind`?
+/// Checks that `segment` continues the log that ends at `previous`.
 pub(crate) fn joins(behind: &Link, segment: &Segment) -> Result<(), Error> {
     let before = Link::before(&segment.header);
     let fault = if before.next() != behind.next() {
@@ -384,7 +382,7 @@ pub(crate) fn joins(behind: &Link, segment: &Segment) -> Result<(), Error> {
     Err(Error::damaged(&segment.path, 0, fault))
 }
 
-/// A folder without segments in which something was flushed once has lost it.
+/// Fails if there are no segments although records were flushed.
 pub(crate) fn not_empty(
     dir: &Path,
     segments: &[Segment],

@@ -1,7 +1,7 @@
-//! The log's oldest segments go (retention), or were never here (a member that begins later).
+//! Deletes a log's oldest segments (retention), or starts an empty log at a later LSN.
 //!
-//! What the rest stands on is written first; then the segments leave the view, so that no reader
-//! begins there any more; then the files go, oldest first. Whatever breaks off: what is left is dense.
+//! First the state that the remaining log depends on is written. Then the segments leave the view, so that no
+//! new reader starts there. Then the files are deleted, oldest first, so an interruption leaves no gap.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use crate::format::beginning::Beginning;
 use crate::read::view::Shared;
 use crate::{Disk, Error, Fault, Log, LogReader, Lsn, index};
 
-/// Takes the oldest segments out of a log, beside its writer: no append waits for it. Any thread.
+/// Deletes the oldest segments, from any thread. No append waits for it.
 ///
-/// Only a [`Log`] gives one: its lock keeps other processes out. Where it outlives its log, it must
-/// not be used any more.
+/// Only a [`Log`] creates one, because its lock excludes other processes. It must not be used after that log
+/// is dropped.
 #[derive(Debug, Clone)]
 pub struct Remover {
     shared: Arc<Shared>,
 }
 
-/// Segments that are out of the log, their files still there.
+/// Segments that have left the view, but whose files still exist.
 #[derive(Debug)]
 #[must_use = "the files come back at the next opening unless they are removed"]
 pub struct Removal {
@@ -30,20 +30,16 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// How many segments.
     pub fn segments(&self) -> usize {
         self.paths.len()
     }
 
-    /// Bytes of them.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Removes the files, durably. May run beside the log's writer, on any thread.
-    ///
-    /// # Errors
-    /// Those of the system: what is left is gone from the log, and comes back at its next opening.
+    /// Durably deletes the files. It may run on any thread, concurrently with the writer. After an error, the
+    /// remaining files return to the log when it is next opened.
     pub fn finish(self) -> Result<(), Error> {
         for path in &self.paths {
             index::forget(&self.disk, path);
@@ -55,16 +51,12 @@ impl Removal {
 }
 
 impl Remover {
-    /// Takes the oldest segments out of the log, as far as all their records lie before `keep`; never
-    /// the newest one. Readers that stand there get [`Error::Gone`]. What may go is the caller's to
-    /// know: nothing that is not visible yet, and nothing that somebody needs.
-    ///
-    /// # Errors
-    /// The log is as before: [`Error::Damaged`], [`Error::Full`], others of the system.
+    /// Removes the oldest segments whose records all lie before `keep`, but never the newest. Readers
+    /// positioned there get [`Error::Gone`]. The caller must keep records that are not visible yet or are
+    /// still needed. After an error the log is unchanged.
     pub fn remove_before(&self, keep: Lsn) -> Result<Removal, Error> {
         let shared = &self.shared;
-        // Nobody puts a file back under a name that is about to go, and nobody cuts: meanwhile the
-        // writer only adds segments, behind those that go.
+        // Excludes rewrites and truncations. Meanwhile the writer only adds segments after those being removed.
         let _files = shared.lock_files();
         let view = shared.read();
         let nexts = view.segments.iter().skip(1);
@@ -94,17 +86,14 @@ impl Remover {
 }
 
 impl Log {
-    /// What takes its oldest segments away.
     pub fn remover(&self) -> Remover {
         Remover { shared: Arc::clone(&self.shared) }
     }
 
-    /// Lets an empty log begin later than with record 1: where another member's does. Durable on
-    /// return.
+    /// Durably starts an empty log at `beginning` instead of record 1.
     ///
     /// # Errors
-    /// [`Error::Refused`]: this log is not empty, or begins elsewhere already. Others as
-    /// [`Log::append`].
+    /// [`Error::Refused`] if this log is not empty, or already has a beginning. Others as [`Log::append`].
     pub fn begin(&mut self, beginning: Beginning) -> Result<(), Error> {
         self.usable()?;
         if let Some(last) = self.link.last {
@@ -112,7 +101,7 @@ impl Log {
             return Err(Error::Refused(Fault::Lsn { expected, found }));
         }
         beginning.fits(self.cluster()).map_err(Error::Refused)?;
-        // A segment that no frame followed yet claims that the log begins with record 1.
+        // An empty segment would claim that the log begins with record 1.
         let disk = self.shared.disk.clone();
         let empty = self.live.take().map(|live| live.file.path().to_owned());
         let removed = empty

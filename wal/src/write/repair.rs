@@ -1,13 +1,12 @@
-//! A damaged segment, written anew from the frames of another member.
+//! Rebuilds a corrupt segment from another member's frames.
 //!
-//! In: a folder (or its open [`Log`]) and frames, from wherever. Out: the segment as it was, or, where
-//! one side had compressed it again and the other had not, as one that was written anew. What proves
-//! that the frames are the same history: they follow, in epoch and running checksum, from what is in
-//! front of the segment, and lead to what the next segment's header says was before it.
-//! Of the newest segment, behind which nothing is: an epoch and number name one record only, so
-//! frames of its epoch that follow from what is in front of it are its own. Nothing is changed in
-//! place: the new file is fsynced and renamed over the old one. No network; whom to ask is its
-//! callers' to know.
+//! The result is the original segment, or a rewritten one if only one of the members had recompressed it. The
+//! frames are proved to be the same history: in epoch and running checksum they continue the log before the
+//! segment, and they end where the next segment's header says. The newest segment has no successor. But an
+//! epoch and LSN identify one record, so frames of its epoch that continue the log before it are its own.
+//!
+//! Nothing is changed in place: the new file is fsynced and renamed over the old one. The caller fetches the
+//! frames.
 
 mod repairer;
 
@@ -23,37 +22,36 @@ use crate::{Error, Fault, Frame, Log, Lsn, index};
 
 pub use repairer::Repairer;
 
-/// What is moved at once.
+/// The buffer size for moving frames within a file.
 const MOVE_BYTES: u64 = 1 << 20;
 
-/// What is wanted to write a segment anew.
+/// A corrupt segment, with what its repair needs.
 #[derive(Debug, Clone)]
 pub struct Damage {
     disk: Disk,
     path: PathBuf,
     header: SegmentHeader,
-    /// The header was lost, and is made from what is before and behind.
+    /// The header was lost, and is rebuilt from the neighboring segments.
     rebuilt: bool,
     goal: Goal,
 }
 
-/// Where the frames must lead.
+/// Where the frames must end.
 #[derive(Debug, Clone)]
 enum Goal {
-    /// To what the next segment says: the log's end there. `bytes` is the length that the file had,
-    /// and `sealed` the one that it had when it was sealed, which the next segment names.
+    /// At `link`, from the next segment's header. `bytes` is the length that the file had. `sealed` is its
+    /// length when it was sealed, which the next segment records.
     Sealed { bytes: u64, sealed: u64, link: Link },
-    /// Of the newest segment: at least to this record. The file keeps its length.
+    /// For the newest segment: at or after record `to`. The file keeps its length.
     Newest { to: Lsn, bytes: u64 },
 }
 
 impl Damage {
-    /// The segment's file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The first and the last record of it that are wanted.
+    /// The first and the last record that the repair needs.
     pub fn records(&self) -> (Lsn, Lsn) {
         let base = self.header.base;
         match self.goal {
@@ -62,10 +60,7 @@ impl Damage {
         }
     }
 
-    /// Begins the new file, beside the old one.
-    ///
-    /// # Errors
-    /// [`Error::Full`]; others of the system.
+    /// Creates the new file beside the old one.
     pub fn begin(self) -> Result<Repair, Error> {
         let mut damage = self;
         damage.header.encode();
@@ -77,7 +72,7 @@ impl Damage {
     }
 }
 
-/// A segment being written anew. Dropped before it is finished, it changes nothing.
+/// A repair in progress. If it is dropped unfinished, the log is unchanged.
 pub struct Repair {
     damage: Damage,
     /// The header as the log has it.
@@ -85,29 +80,28 @@ pub struct Repair {
     file: File,
     link: Link,
     end: u64,
-    /// The lowest version that takes all frames so far.
+    /// The lowest segment version that can hold all frames so far.
     needs: u16,
     checker: Checker,
 }
 
 impl Repair {
-    /// Takes the next frame of the segment.
+    /// Adds the segment's next frame.
     ///
     /// # Errors
-    /// [`Error::Refused`], [`Error::BadFrame`]: it is not that; the source of it has another
-    /// history, or is damaged itself. [`Error::Full`]; others of the system.
+    /// [`Error::Refused`] or [`Error::BadFrame`] if the sender has a different history, or is corrupt itself.
     pub fn take(&mut self, frame: &Frame) -> Result<(), Error> {
         let header = frame.header();
         let trace = self.checker.trace(frame).map_err(Error::BadFrame)?;
         let needs = header.codec.version().max(trace.version());
         let segment = &mut self.damage.header;
         if self.damage.rebuilt && self.end == segment.len {
-            // As the log chose it: the frame that begins a segment needs it, or the one before had it.
+            // Choose as the log did: the previous segment's version, or what the first frame needs.
             segment.version = segment.version.max(needs);
         }
         let mut takes = segment.takes();
         if let Goal::Sealed { link, .. } = self.damage.goal {
-            // How a body is stored is each member's own affair.
+            // Each member may store a body with a different codec.
             takes.version = LAST_VERSION;
             if let Some(goal) = link.last.filter(|goal| header.last_lsn() > goal.lsn) {
                 let (expected, found) = (goal.lsn, header.last_lsn());
@@ -124,10 +118,10 @@ impl Repair {
         Ok(())
     }
 
-    /// All frames were taken: the file is whole and fsynced, and waits for its name.
+    /// Completes and fsyncs the file, which must then be published.
     ///
     /// # Errors
-    /// [`Error::Refused`]: they do not lead to where they must; [`Error::Full`]; [`Error::Sync`].
+    /// [`Error::Refused`] if the frames do not end where they must.
     pub fn finish(self) -> Result<RepairedSegment, Error> {
         let Repair { mut damage, was, file, link, mut end, needs, .. } = self;
         match damage.goal {
@@ -154,7 +148,7 @@ impl Repair {
             },
         }
         file.write_at(&damage.header.encode(), 0)?;
-        // Where the damaged file is lost, its age is.
+        // Keep the segment's age, unless the corrupt file is lost.
         if let Ok(old) = damage.disk.open(&damage.path) {
             file.date_as(&old)?;
         }
@@ -172,8 +166,8 @@ impl Repair {
     }
 }
 
-/// Makes the header one of a file that took a sealed one's place (`FORMAT.md`, "Written anew"), and
-/// moves the frames behind it, which now end at `end`. Gives where they end then.
+/// Marks the header as rewritten (`FORMAT.md`, "Written anew"), and moves the frames, which end at `end`, to
+/// make room for it. Returns their new end.
 fn written_anew(
     header: &mut SegmentHeader,
     file: &File,
@@ -199,11 +193,11 @@ fn written_anew(
     Ok(end + moved)
 }
 
-/// A segment that was written anew and has no name yet.
+/// A repaired segment that is not published yet.
 #[derive(Debug)]
 pub struct RepairedSegment {
     path: PathBuf,
-    /// Header and length of the file whose place it takes.
+    /// The header and length of the file that it replaces.
     was: (SegmentHeader, u64),
     header: SegmentHeader,
     file: File,
@@ -211,15 +205,12 @@ pub struct RepairedSegment {
 }
 
 impl Log {
-    /// What is wanted to repair the segment of this file name, in which a reader met damage. If it is
-    /// the newest one, it is sealed: the next frame begins another. `None` where there is no such
-    /// segment (any more).
-    ///
-    /// # Errors
-    /// Those of the system; the log is [`Error::Poisoned`] then.
+    /// Describes the repair of the segment with this file name, in which a reader found corruption. The
+    /// newest segment is sealed first. `None` if there is no such segment, or it is empty. An error leaves
+    /// the log [`Error::Poisoned`].
     pub fn damage(&mut self, segment: &str) -> Result<Option<Damage>, Error> {
         self.usable()?;
-        // No segment goes between the looks at the view.
+        // Keeps segments from being removed between the reads of the view.
         let shared = Arc::clone(&self.shared);
         let _files = shared.lock_files();
         let name = |one: &Segment| one.path.file_name().is_some_and(|name| name == segment);
@@ -245,11 +236,9 @@ impl Log {
         }))
     }
 
-    /// Puts a repaired segment in the damaged one's place, durably. Readers that have the old file
-    /// keep it. `false` where an adoption has meanwhile cut what was repaired.
-    ///
-    /// # Errors
-    /// Those of the system; the log is [`Error::Poisoned`] then.
+    /// Durably replaces the corrupt segment with the repaired one. Readers that have the old file open keep
+    /// it. `false` if an adoption has truncated the segment meanwhile. A failed replacement leaves the log
+    /// [`Error::Poisoned`].
     pub fn publish(&mut self, mended: RepairedSegment) -> Result<bool, Error> {
         self.usable()?;
         let RepairedSegment { path, was, header, file, end } = mended;

@@ -1,8 +1,8 @@
-//! Adoption's cut (I13): the only way a flushed record ever goes.
+//! Truncation for an adoption (I13): the only way that a flushed record leaves the end of a log.
 //!
-//! No file is cut in place: a cut segment is written anew up to the cut, fsynced, and renamed over
-//! the old one, whose bytes live on for who has them mapped. So a stale frame cannot stand behind a
-//! new one, and no reader's memory changes.
+//! No file is truncated in place. The part to keep is copied, fsynced and renamed over the old file, which
+//! stays valid for readers that have mapped it. So a stale frame cannot follow a new one, and no reader's
+//! memory changes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,26 +15,25 @@ use crate::write::log::{Live, drop_segments, origin};
 use crate::write::recover::{self, Scan};
 use crate::{Error, Log, LogPoint, Lsn, index};
 
-/// Where a cut goes through.
+/// A prepared truncation.
 struct Place {
     /// Index of the segment that becomes the newest.
     segment: usize,
     /// Its header from then on.
     header: SegmentHeader,
     scan: Scan,
-    /// Its file, cut but not yet in place; `None` where the cut is at its very end.
+    /// The truncated copy, not yet renamed, and its capacity. `None` if the whole segment is kept.
     cut: Option<(File, u64)>,
 }
 
 impl Log {
-    /// Cuts the log behind record `keep` (all of it where `None`): adoption of another log whose
-    /// continuation differs (I13). Durable when it returns. Cursors that were past the cut return
-    /// [`Error::Cut`].
+    /// Durably truncates the log after record `keep`, or entirely for `None`, to adopt a log that continues
+    /// differently (I13). Cursors past that point return [`Error::Cut`].
     ///
     /// # Errors
-    /// [`Error::NotABoundary`]: `keep` is not a frame's last record, or not there; [`Error::Gone`];
-    /// [`Error::Full`]: nothing was cut. Others may leave part of what was to go; the log is
-    /// [`Error::Poisoned`] then, and a longer, valid prefix is found at the next opening.
+    /// After [`Error::NotABoundary`] (`keep` is missing or does not end a frame), [`Error::Gone`] and
+    /// [`Error::Full`], nothing was truncated. Others may interrupt the truncation. The log is then
+    /// [`Error::Poisoned`], and recovery finds a longer, valid prefix.
     pub fn truncate_after(&mut self, keep: Option<Lsn>) -> Result<(), Error> {
         self.usable()?;
         if keep == self.tail().map(|tail| tail.lsn) {
@@ -44,7 +43,7 @@ impl Log {
         let _files = shared.lock_files();
         let first = self.shared.read().segments.first().map(|segment| segment.header.base);
         let place = match keep {
-            // All that is there goes.
+            // Every segment is removed.
             keep if first.is_some_and(|first| keep == first.previous()) => None,
             Some(keep) => Some(self.place_of(keep).map_err(|error| self.poison_if_sync(error))?),
             None => return Err(first.map_or(Error::Cut(Lsn::FIRST), |first| Error::Gone { first })),
@@ -52,7 +51,7 @@ impl Log {
         if place.is_none() && !self.begins_at(first) {
             return Err(first.map_or(Error::Cut(Lsn::FIRST), |first| Error::Gone { first }));
         }
-        // First of all: what is flushed is about to be less.
+        // Lower the flush mark first, so that it is never too high.
         let flushed = place.as_ref().map_or(Flushed::NOTHING, |place| self.kept(place));
         let lowered = self.flushed_file.set(&self.shared.disk, flushed);
         if let Err(error) = lowered {
@@ -66,7 +65,7 @@ impl Log {
         cut.map_err(|error| self.poison(error))
     }
 
-    /// Is what lies in front of record `first` known? Where a removal broke off, it is not.
+    /// Whether the state before record `first` is known. After an interrupted deletion it is not.
     fn begins_at(&self, first: Option<Lsn>) -> bool {
         let before = first.and_then(Lsn::previous);
         let beginning = self.shared.read().beginning.clone();
@@ -96,7 +95,7 @@ impl Log {
             end if end == scan.end => None,
             _ => {
                 let frames = scan.end - header.len;
-                // It will grow: what it says of having been written anew is over.
+                // The segment will grow again, so it no longer counts as rewritten.
                 header.rewritten = None;
                 let bytes = header.encode();
                 scan.end = header.len + frames;
@@ -131,7 +130,7 @@ impl Log {
         let Segment { header, path, .. } = kept.expect("the view keeps the segment that was cut");
         index::forget(&disk, &path);
         let (base, takes, end) = (header.base, header.takes(), scan.end);
-        // Where the cut is at a segment's very end, it stays sealed and the next frame begins one.
+        // If the whole segment is kept, it stays sealed and the next frame starts a new one.
         if let Some((file, capacity)) = cut {
             let file = disk.publish(file, &path)?;
             self.live = Some(Live {
@@ -149,7 +148,7 @@ impl Log {
         Ok(())
     }
 
-    /// What stays flushed.
+    /// The flush mark after the truncation.
     fn kept(&self, place: &Place) -> Flushed {
         let view = self.shared.read();
         let base = view.segments.get(place.segment).map_or(Lsn::FIRST, |one| one.header.base);
@@ -157,7 +156,7 @@ impl Log {
         Flushed { base, offset: place.scan.end, last }
     }
 
-    /// Lets readers see the cut before any file changes; returns the files that go.
+    /// Shows readers the truncation before any file changes. Returns the files to delete.
     fn cut_view(&self, kept: usize, keep: Option<LogPoint>, place: Option<&Place>) -> Vec<PathBuf> {
         let mut view = self.shared.write();
         let gone = view.segments.iter().skip(kept).map(|segment| segment.path.clone()).collect();
@@ -173,8 +172,8 @@ impl Log {
     }
 }
 
-/// A new file, fsynced, with a header and the first `frames` bytes behind the one of `segment`, and
-/// with room to grow where there is any.
+/// Writes and fsyncs a new file with `header` and the first `frames` bytes of the frames of `segment`.
+/// Preallocates `room` bytes if the disk has the space.
 fn prefix(
     disk: &Disk,
     segment: &Segment,
@@ -197,7 +196,7 @@ fn prefix(
     Ok((file, capacity))
 }
 
-/// So many bytes from one offset on to another.
+/// `from` and `to` are each a file and an offset.
 fn copy(from: (&File, u64), to: (&File, u64), bytes: u64) -> Result<(), Error> {
     const PIECE: u64 = 256 << 10;
     let mut piece = Vec::new();

@@ -1,10 +1,9 @@
-//! A disk in memory that loses, at a crash, what was not fsynced: all of it, any part of it, and
-//! pieces of single writes.
+//! A disk in memory. A crash loses any part of what was not fsynced, including parts of single writes.
 //!
-//! Harsher than file systems are: a file's name, its length and each write to it reach the platter
-//! independently of one another until an fsync of the file (data, length) or of its folder (names).
-//! What reaches it, does so in the order in which it was asked for. Everything that changes the disk
-//! is kept in a journal, so that a test can stop after any of it.
+//! It is harsher than real file systems: a file's name, its length and each write persist independently of
+//! one another, until an fsync of the file (data, length) or of its directory (names). The changes that
+//! persist are applied in their original order. A journal records every change, so a test can stop after any
+//! of them.
 
 mod platter;
 
@@ -18,7 +17,7 @@ use super::system::{Content, Names, Open};
 pub use platter::{Fate, FileChange, NameChange, Pending, Platter, Step};
 use platter::{Node, index};
 
-/// A disk. Clones are the same disk.
+/// Clones share the same disk.
 #[derive(Debug, Clone, Default)]
 pub struct SimDisk(Arc<Mutex<State>>);
 
@@ -34,7 +33,6 @@ struct State {
 }
 
 impl SimDisk {
-    /// An empty disk.
     pub fn new() -> SimDisk {
         SimDisk::default()
     }
@@ -44,27 +42,25 @@ impl SimDisk {
         SimDisk(Arc::new(Mutex::new(State { now: platter, ..State::default() })))
     }
 
-    /// The disk as it is.
+    /// A copy of the disk's current state.
     pub fn platter(&self) -> Platter {
         self.state().now.clone()
     }
 
-    /// How many steps were taken.
     pub fn steps(&self) -> usize {
         self.state().journal.len()
     }
 
-    /// All steps that were taken.
     pub fn journal(&self) -> Vec<Step> {
         self.state().journal.clone()
     }
 
-    /// After so many more bytes, written or allocated, the disk is full.
+    /// The disk is full after this many more bytes are written or allocated.
     pub fn set_space(&self, bytes: Option<u64>) {
         self.state().space = bytes;
     }
 
-    /// After so many more fsyncs they fail, and nothing of what they were to cover is durable.
+    /// After this many more fsyncs, each fsync fails and makes nothing durable.
     pub fn set_syncs(&self, count: Option<u64>) {
         self.state().syncs = count;
     }
@@ -85,7 +81,7 @@ impl State {
         self.journal.push(step);
     }
 
-    /// How many of `bytes` there is room for; takes it.
+    /// Takes up to `bytes` of the free space, and returns how much it got.
     fn take_space(&mut self, bytes: u64) -> u64 {
         let granted = self.space.map_or(bytes, |space| space.min(bytes));
         self.space = self.space.map(|space| space - granted);
@@ -259,7 +255,7 @@ impl Content for SimFile {
         Ok(())
     }
 
-    /// What reaches the platter before an fsync is a crash's to say.
+    /// The simulated crash decides what persists without an fsync.
     fn begin_writeback(&self, _offset: u64, _bytes: u64) {}
 
     fn sync_data(&self) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! What is on a simulated disk, and what a crash leaves of it.
+//! The contents of a simulated disk, and what survives a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -9,24 +9,22 @@ use bytes::Bytes;
 
 use crate::disk;
 
-/// One change of the disk, as it was asked for.
+/// One operation on the disk.
 #[derive(Debug, Clone)]
 pub enum Step {
     /// A new file, under no name yet.
     NewFile,
     /// A new folder, under no name yet.
     NewFolder,
-    /// A change of a file.
     File(usize, FileChange),
     /// A change of the names in a folder.
     Names(usize, NameChange),
-    /// A file's changes are on the platter.
+    /// An fsync of a file.
     SyncFile(usize),
-    /// A folder's are.
+    /// An fsync of a directory.
     SyncFolder(usize),
 }
 
-/// A change of a file.
 #[derive(Debug, Clone)]
 pub enum FileChange {
     /// Bytes at an offset.
@@ -35,21 +33,21 @@ pub enum FileChange {
     Length(u64),
 }
 
-/// A change of the names in a folder, whole or not at all.
+/// An atomic change of a directory's entries.
 #[derive(Debug, Clone)]
 pub struct NameChange {
     pub(super) gone: Option<OsString>,
     pub(super) put: Option<(OsString, Node)>,
 }
 
-/// What bears a name.
+/// The target of a directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Node {
     File(usize),
     Folder(usize),
 }
 
-/// Files and folders: as programs see them, and as they lie on the platter.
+/// Files and directories, both as programs see them and as they are persisted.
 #[derive(Debug, Clone)]
 pub struct Platter {
     files: Vec<File>,
@@ -62,7 +60,7 @@ pub struct Platter {
 struct File {
     now: Vec<u8>,
     durable: Vec<u8>,
-    /// What the one has over the other, each with the number of its step.
+    /// The changes from `durable` to `now`, each with the number of its step.
     pending: Vec<(u64, FileChange)>,
 }
 
@@ -73,27 +71,25 @@ struct Folder {
     pending: Vec<(u64, NameChange)>,
 }
 
-/// A change that is not on the platter.
+/// A change that is not durable yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pending {
     /// Number of its step; they are listed in this order.
     pub step: u64,
     /// Bytes that it writes; 0 for other changes.
     pub bytes: usize,
-    /// Overwrites bytes within one sector, which a disk does whole or not at all.
+    /// It is atomic: a change of a name or a length, or an overwrite within one sector.
     pub whole: bool,
 }
 
-/// What a crash makes of a pending change.
+/// What a crash does to a pending change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
-    /// It had reached the platter.
     Kept,
-    /// It had not.
     Lost,
-    /// Of a write only so many first bytes had.
+    /// Only this many leading bytes of a write persist.
     First(usize),
-    /// Of a write only what follows so many bytes had.
+    /// Only the bytes after this many persist.
     Behind(usize),
 }
 
@@ -106,7 +102,6 @@ impl Default for Platter {
 }
 
 impl Platter {
-    /// Does a step.
     pub fn apply(&mut self, step: &Step) {
         self.steps += 1;
         match step {
@@ -135,7 +130,7 @@ impl Platter {
         }
     }
 
-    /// What is not on the platter, oldest first, of files that some name still leads to.
+    /// The changes that are not durable yet, oldest first. Leaves out files that have no name any more.
     pub fn pending(&self) -> Vec<Pending> {
         let mut all: Vec<Pending> = Vec::new();
         for folder in &self.folders {
@@ -171,8 +166,7 @@ impl Platter {
         nodes.filter_map(file).collect()
     }
 
-    /// What is there after the power went, where `fate` says of each pending change whether it had
-    /// reached the platter. All of it is on the platter then.
+    /// The disk after a power loss, with nothing pending. `fate` decides whether each pending change persists.
     pub fn crashed(&self, mut fate: impl FnMut(u64) -> Fate) -> Platter {
         let mut left = Platter { steps: self.steps, files: Vec::new(), folders: Vec::new() };
         for file in &self.files {
@@ -203,7 +197,7 @@ impl Platter {
         self.folders[folder].now.keys()
     }
 
-    /// What the next new file and the next new folder will be called.
+    /// The numbers of the next new file and the next new directory.
     pub(super) fn next(&self) -> (usize, usize) {
         (self.files.len(), self.folders.len())
     }
@@ -220,7 +214,7 @@ impl Platter {
         Ok(folder)
     }
 
-    /// The folder that a path's last name is in, and that name.
+    /// Splits a path into its parent directory and its last component.
     pub(super) fn place<'a>(&self, path: &'a Path) -> io::Result<(usize, &'a OsStr)> {
         let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
         Ok((self.folder(disk::parent(path))?, name))

@@ -1,4 +1,4 @@
-//! Repairs a log folder whose agent does not run: finds what is damaged, and what would repair it.
+//! Finds and repairs corruption in a log directory whose agent is stopped.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use crate::write::log::empty_link;
 use crate::write::recover::{self, Scan};
 use crate::{ClusterId, Epoch, Error, Fault, FrameHeader, Lsn, SourceContext};
 
-/// A log folder that no agent writes: holds its lock.
+/// Holds the lock of a log directory that no agent is writing.
 pub struct Repairer {
     disk: Disk,
     dir: PathBuf,
@@ -21,7 +21,7 @@ pub struct Repairer {
     _lock: Lock,
 }
 
-/// The end of a sound segment.
+/// The end of an intact segment.
 struct Behind {
     version: u16,
     base: Lsn,
@@ -46,18 +46,15 @@ impl Behind {
 }
 
 impl Repairer {
-    /// Takes a folder's lock.
+    /// Locks the directory.
     ///
     /// # Errors
-    /// [`Error::NotALog`], [`Error::Locked`], [`Error::Damaged`] of its identity.
+    /// [`Error::NotALog`], [`Error::Locked`], or [`Error::Damaged`] for its identity file.
     pub fn open(dir: &Path) -> Result<Repairer, Error> {
         Repairer::open_on(&Disk::system(), dir)
     }
 
-    /// As [`Repairer::open`], on another disk than the system's.
-    ///
-    /// # Errors
-    /// Those of [`Repairer::open`].
+    /// As [`Repairer::open`], on the given disk.
     pub fn open_on(disk: &Disk, dir: &Path) -> Result<Repairer, Error> {
         let cluster = folder::identity(disk, dir)?.cluster;
         let lock = folder::lock(disk, dir)?;
@@ -65,22 +62,20 @@ impl Repairer {
         Ok(Repairer { disk: disk.clone(), dir: dir.to_owned(), cluster, _lock: lock })
     }
 
-    /// Whose log it is.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// The first damage in segments that hold record `from` or later ones, and what is wrong there;
-    /// `None` where all of that is sound.
+    /// The first corrupt segment that holds record `from` or later ones, with its error. `None` if all are intact.
     ///
     /// # Errors
-    /// [`Error::Damaged`]: damage of which frames alone cannot make good: of the newest segment's
-    /// header, of two headers in a row, of several lost segments in a row. Those of the system.
+    /// [`Error::Damaged`] if frames alone cannot repair it: the newest segment's header or two consecutive
+    /// headers are corrupt, or several consecutive segments are lost.
     pub fn find(&self, from: Lsn) -> Result<Option<(Damage, Error)>, Error> {
         let flushed = folder::flushed(&self.disk, &self.dir)?;
         let found = self.found()?;
         let from = found.partition_point(|one| one.base <= from).saturating_sub(1);
-        // The one in front of it, sound or not, is looked at too: this one must follow from it.
+        // Start one segment earlier, because this one must continue it.
         let mut behind: Option<Behind> = None;
         for (index, one) in found.iter().enumerate().skip(from.saturating_sub(1)) {
             let next = found.get(index + 1);
@@ -102,10 +97,7 @@ impl Repairer {
         Ok(None)
     }
 
-    /// Puts a repaired segment in the damaged one's place, durably.
-    ///
-    /// # Errors
-    /// Those of the system.
+    /// Durably replaces the corrupt segment with the repaired one.
     pub fn publish(&self, mended: RepairedSegment) -> Result<(), Error> {
         self.disk.publish(mended.file, &mended.path).map(drop)
     }
@@ -129,7 +121,7 @@ impl Repairer {
         Ok(found)
     }
 
-    /// Reads a segment from end to end; where it is sound, its end.
+    /// Scans a whole segment, and returns its end if it is intact.
     fn look(
         &self,
         one: &Found,
@@ -139,7 +131,7 @@ impl Repairer {
     ) -> Result<Behind, Error> {
         let header = one.header.clone().map_err(|fault| Error::damaged(&one.path, 0, fault))?;
         let after = next.and_then(|next| next.header.as_ref().ok());
-        // Its next one tells its length, if that follows it.
+        // The next segment's header has this one's length, unless a segment is missing between them.
         let end = after.filter(|after| after.before.base == Some(one.base));
         let end = match &header.rewritten {
             Some(rewritten) => rewritten.bytes,
@@ -163,7 +155,7 @@ impl Repairer {
         Ok(Behind { version: segment.header.version, base: one.base, end, link, context })
     }
 
-    /// What would repair it; `None` where nothing can.
+    /// Describes the segment's repair. `None` if it cannot be repaired.
     fn describe(
         &self,
         one: &Found,
@@ -194,7 +186,7 @@ impl Repairer {
         Ok(goal.map(|goal| Damage { disk, path, header, rebuilt, goal }))
     }
 
-    /// The header of the segment that starts at `base`, as it was written once.
+    /// Rebuilds the original header of the segment that starts at `base`.
     fn header_behind(
         &self,
         base: Lsn,
@@ -221,7 +213,7 @@ impl Repairer {
         (link.next() == base).then_some(header)
     }
 
-    /// The segment in front of `one` of which the file is lost.
+    /// The repair of the segment before `one`, if that segment's file is lost.
     fn lost_before(&self, one: &Found, behind: Option<&Behind>) -> Option<Damage> {
         let after = one.header.as_ref().ok()?;
         let base = after.before.base.filter(|&base| Some(base) == behind.map(Behind::next))?;
@@ -231,8 +223,7 @@ impl Repairer {
         (base < one.base).then_some(Damage { disk, path, header, rebuilt: true, goal })
     }
 
-    /// The last record of the newest segment that is known to have been flushed, or that stands
-    /// behind the damage.
+    /// The newest segment's last record that is known to be flushed, or is intact after the corruption.
     fn last_written(
         &self,
         one: &Found,
@@ -257,7 +248,7 @@ impl Repairer {
     }
 }
 
-/// A file that took a sealed one's place keeps its own length.
+/// A rewritten segment keeps its own length.
 fn sealed(header: &SegmentHeader, after: &SegmentHeader) -> Goal {
     let bytes = header.rewritten.map_or(after.before.bytes, |rewritten| rewritten.bytes);
     Goal::Sealed { bytes, sealed: after.before.bytes, link: Link::before(after) }
@@ -271,7 +262,7 @@ fn whole(bytes: &[u8]) -> Option<FrameHeader> {
     (crc32fast::hash(body) == header.body_crc).then_some(header)
 }
 
-/// The LSN that a segment's file name says.
+/// The LSN in a segment's file name.
 fn base_of(path: &Path) -> Option<Lsn> {
     Lsn::new(path.file_stem()?.to_str()?.parse().ok()?)
 }
