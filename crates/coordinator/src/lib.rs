@@ -1,12 +1,13 @@
-//! Epochs, membership and the quorum rule, kept durably; the cluster's status for people and routers.
+//! Stores epochs, membership and the quorum policy, and serves the cluster's status.
 //!
-//! In: registrations, reports and requests of agents (wire), requests of operators and routers (HTTP).
-//! Out: grants and views to agents; status, routes and metrics. Each decision is the [`engine`]'s, a
-//! pure state machine; its state is in the [`store`] before any answer that rests on it leaves.
-//! Of several coordinators on one store one leads ([`leader`]); the others know who.
-//! Invariants: I6, I16, epochs and the log's format in force only grow, and no grant is given twice. No
-//! commit waits for this part: without a coordinator all goes on but new epochs, promotions and changes of
-//! members. Does not: count votes of a running epoch (the shipper does), or log in to servers.
+//! Agents send registrations, reports and requests over the wire protocol, and get grants and views.
+//! Operators and routers get status, routes and metrics over HTTP. The [`engine`], a pure state machine,
+//! makes each decision, and its state is in the [`store`] before any answer that depends on it. Of several
+//! coordinators on one store, one leads ([`leader`]) and the others redirect to it.
+//!
+//! Invariants: I6, I16, epochs and the active log format only grow, and no grant is given twice. No commit
+//! waits for a coordinator: without one, only new epochs, promotions and membership changes stop. It does not
+//! count the votes of a running epoch (the shipper does), and does not log in to servers.
 
 mod api;
 mod dashboard;

@@ -1,7 +1,6 @@
-//! The role: store, engine, agents and HTTP joined together.
+//! Runs the coordinator: connects the store, the engine, the agents' port and HTTP.
 //!
-//! The ports are open all the time; what stands behind them, engine and reports, is made anew for each term,
-//! from what the store holds.
+//! The ports stay open. The engine and the reports are created again for each term, from the store.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -47,9 +46,6 @@ enum StoreSource {
 
 impl Coordinator {
     /// Binds, and opens the store.
-    ///
-    /// # Errors
-    /// The store cannot be opened, or an address cannot be bound.
     pub async fn bind(config: CoordinatorConfig) -> anyhow::Result<Coordinator> {
         let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
         identity.set_encryption(config.encryption);
@@ -71,18 +67,15 @@ impl Coordinator {
         self.agents.local_addr()
     }
 
-    /// Where HTTP is.
-    ///
-    /// # Errors
-    /// The operating system cannot say.
+    /// The address of the HTTP API.
     pub fn http_address(&self) -> std::io::Result<SocketAddr> {
         self.http.address()
     }
 
-    /// Serves until `stop`, or until a part fails: then all end.
+    /// Serves until `stop`, or until a part fails, which ends all parts.
     ///
     /// # Errors
-    /// The store cannot be written. Nothing more was answered then; the process must end and load the
+    /// The store cannot be written. Nothing is answered after that, and the process must restart to load the
     /// store again. With etcd it does not end, but stands by until etcd answers.
     pub async fn run(self, renewals: Renewals, stop: CancellationToken) -> anyhow::Result<()> {
         self.boxed(renewals, stop).await
@@ -148,7 +141,7 @@ impl Coordinator {
         let first = tasks.join_next().await;
         parts.cancel();
         let rest = async { while tasks.join_next().await.is_some() {} };
-        // Whatever is left then holds nothing that must be closed in order.
+        // Tasks that are still running hold nothing that needs an orderly close.
         let _ = tokio::time::timeout(STOP_WITHIN, rest).await;
         match first {
             Some(ended) => ended.context("a coordinator task failed")?,

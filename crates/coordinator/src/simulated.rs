@@ -1,5 +1,5 @@
-//! A coordinator of the simulation: terms, engine, failover and connections are the product's, the store is one in
-//! memory that all of them share, as etcd is.
+//! A coordinator for the simulation. Terms, engine, failover and connections are the product's. All
+//! coordinators share one store in memory, in place of etcd.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,12 +23,12 @@ use crate::store::{
     Document, DocumentStore, Error, Leader, Lease, Revision, Store, load_state, save_state,
 };
 
-/// What one asking and its answer take.
+/// The round trip of a request to the store.
 const AWAY: Duration = Duration::from_millis(2);
-/// An operator's patience.
+/// How often the operator repeats a request.
 const ASKS_EVERY: Duration = Duration::from_millis(200);
 const LEASE: Duration = Duration::from_secs(4);
-/// A holder counts on less than the store grants.
+/// The holder treats its lease as this much shorter than the store does.
 const MARGIN: Duration = Duration::from_secs(1);
 
 /// Outlives every coordinator. Clones are the same store.
@@ -38,7 +38,7 @@ pub struct Shelf(Arc<Mutex<Inside>>);
 #[derive(Debug, Default)]
 struct Inside {
     state: Option<(Revision, Document)>,
-    /// Who leads, and until when in the simulation's time.
+    /// The leader, and the end of its lease in simulated time.
     lease: Option<(Leader, Duration)>,
     /// The `listen` of each coordinator whose etcd node has no quorum.
     cut_off: Vec<String>,
@@ -82,7 +82,7 @@ impl Shelf {
     }
 }
 
-/// What an operator wants, asked of whoever leads until it is done. Clones are the same.
+/// An operator's pending changes, requested from the current leader until each is done. Clones share the queue.
 #[derive(Debug, Clone, Default)]
 pub struct Desk(Arc<Mutex<VecDeque<PendingChange>>>);
 
@@ -98,12 +98,11 @@ impl Desk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// He asks for one thing after the other.
+    /// Queues a change. Changes are requested one at a time.
     pub fn want(&self, wanted: Wanted) {
         self.wishes().push_back(PendingChange { wanted, begun: false });
     }
 
-    /// Nothing is left to be done.
     pub fn is_clear(&self) -> bool {
         self.wishes().is_empty()
     }
@@ -117,7 +116,7 @@ impl Desk {
             };
             let lost = matches!(wanted, Wanted::Replaced(_));
             let done = match term.core.change(wanted).await {
-                // Of a lost log the old one counts until its agent is back.
+                // After a log is lost, the old one is still the voter until its agent has registered again.
                 Some(Replacing::Counts { .. }) => begun || !lost,
                 Some(Replacing::Started { .. }) => {
                     if let Some(wish) = self.wishes().front_mut() {
@@ -125,7 +124,7 @@ impl Desk {
                     }
                     false
                 }
-                // A rule that cannot be had now is given up; a lost log must be replaced some time.
+                // A refused policy change is dropped, but a lost log must be replaced eventually.
                 Some(Replacing::Refused(_)) => !lost,
                 _ => false,
             };

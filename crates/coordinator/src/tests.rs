@@ -105,7 +105,7 @@ impl Running {
         serde_json::from_str(&body).unwrap()
     }
 
-    /// Asks until the status is as wished.
+    /// Polls until the status satisfies the condition.
     async fn until(&self, what: &str, wished: impl Fn(&Status) -> bool) -> Status {
         let asked = async {
             loop {
@@ -227,7 +227,7 @@ async fn from_bootstrap_to_a_replaced_member() {
     s3.at(MemberRole::Witness, 50, 0);
     let lagging = |status: &Status| {
         let lag = |member: usize| status.members[member].lag_records;
-        // Each tells on a connection of its own.
+        // Each member reports on its own connection.
         status.healthy && (lag(1), lag(2)) == (Some(30), Some(0))
     };
     let status = coordinator.until("healthy with a lag", lagging).await;
@@ -240,7 +240,7 @@ async fn from_bootstrap_to_a_replaced_member() {
     coordinator.stop().await;
 }
 
-/// It does not count until it is replaced by a joint change, which the shipper commits.
+/// The new log is not a voter until the shipper has committed its replacement, a joint change.
 async fn lose_and_replace_the_log_of(
     s3: Agent,
     s1: &mut Agent,
@@ -271,14 +271,14 @@ async fn a_killed_coordinator_is_found_again_with_all_it_promised() {
     let folder = tempfile::tempdir().unwrap();
     let coordinator = Running::start(config(folder.path(), "127.0.0.1:0", 1)).await;
     let address = coordinator.agents.clone();
-    // The first of the list is not there.
+    // The first coordinator in the list is down.
     let mut s1 = Agent::start(&["127.0.0.1:1", &address], "s1");
     let life = s1.make_log(1).await;
     s1.handle.grant(life).await.unwrap();
     s1.at(MemberRole::Source, 9, 9);
     coordinator.until("a report", |status| status.commit_lsn == Some(9)).await;
     let first = s1.handle.grant(life).await.unwrap().shipper;
-    // Ended in the middle: no goodbye to anybody.
+    // Kill it without a graceful shutdown.
     coordinator.task.abort();
     assert!(coordinator.task.await.unwrap_err().is_cancelled());
     let mut state = s1.handle.watch_state();
@@ -310,7 +310,7 @@ async fn a_killed_coordinator_is_found_again_with_all_it_promised() {
     task.await.unwrap().unwrap();
 }
 
-/// Whatever it says, the agent stays with what it knows; and so does whoever starts again.
+/// The agent keeps what it knows whatever the older store says, also after a restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_store_tells_agents_nothing() {
     let folder = tempfile::tempdir().unwrap();

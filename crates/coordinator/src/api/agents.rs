@@ -1,4 +1,4 @@
-//! The wire to agents and routers: one task per connection, requests in turn, views pushed.
+//! Serves agents and routers: one task per connection, which answers requests in order and pushes views.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::observed::reports::ConnectionId;
 use crate::observed::snapshot::Snapshot;
 use crate::recover;
 
-/// Connections at a time; each member has one, and its last one while it reconnects.
+/// The limit of concurrent connections. Each member has one, and two while it reconnects.
 const CONNECTIONS: usize = 512;
 
 /// Serves agents until `stop`.
@@ -46,7 +46,7 @@ pub(crate) async fn serve(
             }
         }
     }
-    // Agents take a lost connection as it comes; nothing is owed to them.
+    // Agents handle a lost connection, so there is no need for a graceful close.
     connections.shutdown().await;
     Ok(())
 }
@@ -106,7 +106,7 @@ async fn connection(incoming: Incoming, id: ConnectionId, standby: Standby) {
 struct Session {
     member: MemberName,
     id: ConnectionId,
-    /// The last one that was accepted.
+    /// The last accepted registration.
     registration: Option<Registration>,
     received: u64,
     /// Its last report was that of a writable source.
@@ -119,13 +119,13 @@ struct Session {
 }
 
 impl Session {
-    /// Until the connection is over; says why.
+    /// Runs until the connection ends, and returns the reason.
     async fn run(&mut self, mut receiver: Receiver) -> String {
         let mut sign_of_life = poll::interval(VIEW_EVERY);
         let mut registered = false;
         let mut heard = Instant::now();
         loop {
-            // `next` and `changed` lose nothing when another arm wins.
+            // `next` and `changed` are cancel-safe.
             let done = tokio::select! {
                 message = receiver.next() => {
                     heard = Instant::now();
@@ -205,7 +205,7 @@ impl Session {
         self.registration = Some(registration.clone());
     }
 
-    /// The name was proven in the handshake; nobody speaks for another.
+    /// The handshake has authenticated the member's name. A member may not act for another.
     fn why_not(&self, ask: &Ask, registered: bool) -> Option<String> {
         let speaks_for = match ask {
             Ask::Register(registration) => &registration.member,
@@ -230,7 +230,7 @@ impl Session {
         if let Some(old) = &snapshot.old {
             return Err(old.text.clone());
         }
-        // It registers again, and then gets the reason.
+        // The agent registers again, and then gets the reason.
         let refusal = |known| crate::engine::refusal(&snapshot.state, &snapshot.registered, known);
         if let Some(why) = self.registration.as_ref().and_then(refusal) {
             return Err(why.text);

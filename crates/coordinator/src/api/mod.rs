@@ -7,9 +7,9 @@ pub(crate) mod standby;
 
 use std::time::Duration;
 
-/// An agent or router that has sent nothing for so long is gone.
+/// An agent or router that sends nothing for this long is disconnected.
 const SILENCE: Duration = Duration::from_secs(5);
-/// How often a view is pushed though nothing changed, as a sign of life.
+/// How often an unchanged view is pushed, as a heartbeat.
 const VIEW_EVERY: Duration = Duration::from_secs(1);
 
 fn over() -> String {

@@ -1,4 +1,4 @@
-//! What a coordinator that does not lead does for agents and routers: it names the leader, and relays to it on request.
+//! Serves agents and routers on a standby: names the leader, and relays to it on request.
 
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wire::{self, Connection, Identity, Peer, PeerRole, Receiver, Sender};

@@ -9,7 +9,7 @@ use plimsoll_replication::report::Registration;
 use super::{Engine, State};
 use crate::database_engine::DatabaseEngine;
 
-/// The engine of the source; `None` while a new cluster has not heard of its server.
+/// The source's engine. `None` in a new cluster until its server is registered.
 fn source_engine(
     state: &State,
     registered: &BTreeMap<MemberName, Registration>,

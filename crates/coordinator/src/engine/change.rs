@@ -1,4 +1,4 @@
-//! A joint change of who counts, or of the rule: widen the fence, commit under both, then narrow (I6).
+//! Joint changes of the voters or the quorum policy: widen the fence, commit under both, then narrow (I6).
 
 use plimsoll_node::cluster::{AckWhen, MemberName, QuorumConfig, QuorumPolicy, Shipper, Voter};
 use plimsoll_node::explain::{Code, Coded};
@@ -9,36 +9,34 @@ use wal::Timestamp;
 
 use super::{Asker, Command, Engine, Member, Replacing, Step};
 
-/// What an operator wants to be otherwise.
+/// A change that an operator requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wanted {
-    /// The log that the member's agent has now counts, in the place of the one that counted.
+    /// The member's current log replaces the one that it voted with.
     Replaced(MemberName),
-    /// This member counts beside the others; one that does already stands there from now on.
+    /// Adds a voter. For an existing member, updates its address and failure domain.
     Added(Member),
-    /// The cluster goes on without this member.
     Removed(MemberName),
-    /// Another rule; `None`: that part stays.
+    /// Changes the quorum policy. `None` keeps a setting.
     QuorumPolicy {
         /// Members that may be lost.
         tolerate: Option<usize>,
         /// Failure domains that must have a transaction.
         domains: Option<usize>,
-        /// What the members' logs weigh.
+        /// The members' weights.
         weights: Weighing,
     },
-    /// To go on with those who are ready, without a joint change: an operator accepts what that may lose.
+    /// Continues with the available members, without a joint change. The operator accepts the risk of loss.
     Degraded {
-        /// COMMITs return, or did a moment ago: then nobody has to be given up.
+        /// COMMITs return, or did a moment ago, so there is no need to degrade.
         commits: bool,
         /// The wall clock, microseconds since 1970 UTC.
         now: i64,
     },
-    /// The same without the source: this member's server takes its place, with whatever it has.
+    /// As `Degraded`, but without the source: the server of `to` is promoted with whatever it has.
     Forced {
-        /// Whose.
         to: MemberName,
-        /// Up to here it has everything.
+        /// The new source has everything up to this timestamp.
         kept: Option<Timestamp>,
         /// The wall clock, microseconds since 1970 UTC.
         now: i64,
@@ -50,8 +48,8 @@ pub(super) fn refused(text: impl Into<String>) -> Replacing {
 }
 
 impl Engine {
-    /// Starts a change, or says how far it is: asking again is always right. `ready`: logs that lack next to
-    /// nothing, of members that report now.
+    /// Starts a change, or reports its progress, so a request can always be repeated. `ready`: the caught-up
+    /// logs of live members.
     pub(super) fn change(&mut self, asker: Asker, wanted: Wanted, ready: &[Voter]) -> Vec<Command> {
         let before = self.state.clone();
         let outcome = match self.begin(wanted, ready) {
@@ -65,10 +63,10 @@ impl Engine {
         vec![self.save(), answer, Command::Publish]
     }
 
-    /// The fence covers old and new durably before any shipper hears of the change. `Err`: what is to be said
-    /// where none begins.
+    /// The fence durably covers the old and the new configuration before any shipper learns of the change.
+    /// `Err` is the answer if no change begins.
     fn begin(&mut self, wanted: Wanted, ready: &[Voter]) -> Result<u64, Replacing> {
-        // Who takes a source's place by force does so since that one is not heard any more.
+        // A forced promotion cannot wait for the old source to register.
         let forced = matches!(wanted, Wanted::Forced { .. });
         let unheard = || self.unheard_shipper().filter(|_| !forced);
         if let Some(why) = self.store_is_old().or_else(unheard) {
@@ -79,7 +77,7 @@ impl Engine {
                  it registers";
             return Err(Replacing::Refused(Coded::new(Code::BOOTSTRAP, text)));
         };
-        // A shortened log's promise counts for nothing (I16): waited for, it would hold every epoch up.
+        // A truncated log's promise does not count (I16). Waiting for it would block every epoch.
         let whole = |voter: &&Voter| !self.state.shortened.contains(voter);
         let here: Vec<Voter> = ready.iter().filter(whole).cloned().collect();
         if let Wanted::Degraded { commits, now } = wanted {
@@ -88,7 +86,7 @@ impl Engine {
         if let Wanted::Forced { to, kept, now } = wanted {
             return self.force(&to, kept, &here, now);
         }
-        // Whoever has lost the log that counts is waited for already.
+        // A member that has lost its log is missing already, so only the others are checked.
         let lost = match &wanted {
             Wanted::Replaced(member) => Some(member.clone()),
             _ => None,
@@ -125,7 +123,7 @@ impl Engine {
         Ok(generation)
     }
 
-    /// What is to follow `config`.
+    /// The configuration that follows `config`.
     fn next(
         &mut self,
         config: &QuorumConfig,
@@ -168,7 +166,7 @@ impl Engine {
         Ok(QuorumConfig { generation: config.generation + 1, rule, voters })
     }
 
-    /// Over these voters, each where it stands now.
+    /// A quorum policy over these voters, in their current failure domains.
     pub(super) fn rule(&self, k: usize, least: usize, voters: &[Voter]) -> QuorumPolicy {
         if least <= 1 {
             return QuorumPolicy::Any { k };
@@ -180,7 +178,7 @@ impl Engine {
         QuorumPolicy::Domains { k, least, of: voters.iter().filter_map(place).collect() }
     }
 
-    /// The log that the member's agent has now.
+    /// The member's currently registered log.
     fn log_of(&self, member: &MemberName) -> Result<Voter, Replacing> {
         if self.state.member(member).is_none() {
             return Err(Replacing::Unknown);
@@ -201,8 +199,8 @@ impl Engine {
         Ok(voter)
     }
 
-    /// A new member is named first, so that its agent may register and is shipped to. Until it has caught up it
-    /// would only make COMMITs wait.
+    /// A new member is first only listed, so that its agent can register and receive the log. As a voter it
+    /// would make COMMITs wait until it has caught up.
     fn newcomer(&mut self, member: Member, ready: &[Voter]) -> Result<Voter, Replacing> {
         let name = member.name.clone();
         match self.state.member(&name) {
@@ -256,7 +254,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Whether the cluster can do without this member. One that was named and never counted is gone at once.
+    /// Checks that the member can be removed. One that is not a voter is removed at once.
     fn let_go(
         &mut self,
         member: &MemberName,
@@ -280,7 +278,7 @@ impl Engine {
         Ok(())
     }
 
-    /// The rule in force will never see the lost log again, and is needed for the change.
+    /// The change needs a commit under the active policy, which must be possible without the lost log.
     fn check_without(now: &QuorumConfig, member: &MemberName) -> Result<(), Replacing> {
         if rule::missing_for_commit(now, |voter| voter.member != *member).is_none() {
             return Ok(());
@@ -291,8 +289,7 @@ impl Engine {
         )))
     }
 
-    /// A joint change needs old and new, and there is no way back from it: none begins while one of them
-    /// lacks somebody.
+    /// A joint change needs both quorums and cannot be undone, so it begins only if both are available.
     fn check_commits(
         &self,
         now: &QuorumConfig,
@@ -324,8 +321,8 @@ impl Engine {
         Ok(())
     }
 
-    /// The Membership record is committed under old and new by the current shipper; with it its
-    /// EpochStart and all before it (I2), so that from here the new configuration alone is enough.
+    /// The current shipper has committed the Membership record under both configurations, and with it its
+    /// EpochStart and all earlier records (I2). From here the new configuration alone is enough.
     pub(super) fn config_committed(
         &mut self,
         asker: Asker,
@@ -340,7 +337,7 @@ impl Engine {
         staying.retain(|member| !self.state.leaves(&member.name));
         let incoming = self.state.incoming.take_if(|incoming| incoming.generation == generation);
         let Some(incoming) = incoming else {
-            // The answer to the first time may have been lost, and the next change may have begun since.
+            // The first answer may have been lost, and the next change may have begun since.
             let known = self.state.config.as_ref().map(|config| config.generation);
             let reply = if known >= Some(generation) {
                 Reply::Noted
@@ -354,8 +351,8 @@ impl Engine {
             granted.complete = true;
         }
         self.state.members = staying;
-        // What is known of a log that counted stays known: an older copy of it may come back, and be asked
-        // for again (I16).
+        // `reached` and `shortened` keep former voters: an older copy of such a log may return and be added
+        // again (I16).
         self.state.config = Some(incoming);
         self.state.narrow();
         self.restore();

@@ -1,8 +1,8 @@
-//! Named consumers of the change feed: whose place is kept.
+//! The offsets of the change feed's named consumers.
 //!
-//! It is kept here and not by an agent: any member can then serve a consumer, whoever died, and what
-//! the log must keep is one value for all. An acknowledgement is one write of the store; who reads
-//! fast acknowledges many transactions with one token.
+//! The coordinator stores them, not an agent. So any member can serve a consumer, whichever has failed, and
+//! all logs retain the same records. Each acknowledgement is one write to the store; a fast consumer
+//! acknowledges many transactions with one token.
 
 use plimsoll_node::cluster::ConsumerName;
 use plimsoll_node::explain::{Code, Coded};
@@ -11,7 +11,7 @@ use wal::Lsn;
 
 use super::{Asker, Command, Engine, refused};
 
-/// Each is in every view (256 KiB at most) and may hold the log back: more are a mistake.
+/// Each consumer is in every view (256 KiB at most) and may hold back retention. More than this suggests a mistake.
 const CONSUMERS_MAX: usize = 100;
 
 impl Engine {

@@ -1,9 +1,10 @@
-//! What only a person may decide: to go on with those who are here, whatever the rule in force asks for.
+//! Degrades the quorum policy to the available members. Only an operator may decide this.
 //!
-//! The one way past a joint change (I6): the old rule cannot commit, so nothing can be committed under both. Its
-//! fence is given up with it, and what only the others have is lost, but nothing that one of those who are here has:
-//! until a record is committed under the new rule, an epoch asks them all. That rule goes through the log like any other,
-//! and the alarm stays until a rule asks for as much as the old one did.
+//! It is the one exception to a joint change (I6): the old policy cannot commit, so nothing can be committed
+//! under both. Its fence is given up too. Records that only the missing members have are lost, but none that
+//! an available member has: until a record is committed under the new policy, a new epoch needs promises from
+//! all of them. The new policy goes through the log like any other. The alarm stays until a policy is as
+//! strict as the old one.
 
 use plimsoll_node::cluster::{AckWhen, Degraded, MemberName, QuorumConfig, Voter};
 use plimsoll_node::token::GivenUp;
@@ -14,8 +15,8 @@ use super::change::refused;
 use super::{Engine, Replacing, State, Step};
 
 impl Engine {
-    /// `to` becomes the source, though a fence of the rule in force cannot be had: with the greatest log of those who are
-    /// `here` (I7 among them alone).
+    /// Promotes `to` although the active policy cannot be fenced. It adopts the greatest log in `here` (I7
+    /// among those members alone).
     pub(super) fn force(
         &mut self,
         to: &MemberName,
@@ -25,7 +26,7 @@ impl Engine {
     ) -> Result<u64, Replacing> {
         let before = self.state.clone();
         for config in self.state.config.iter_mut().chain(&mut self.state.incoming) {
-            // Never in force like this: `weaken` makes the next one of it.
+            // Never active in this form: `weaken` derives the next configuration from it.
             config.voters.extend(before.returning(to, here));
         }
         self.force_from(&before, to, kept, here, at).inspect_err(|_| self.state = before)
@@ -39,7 +40,7 @@ impl Engine {
         here: &[Voter],
         at: i64,
     ) -> Result<u64, Replacing> {
-        // It may have been named already, and wait for promises that do not come.
+        // `to` may already be the chosen source, and be waiting for promises that never come.
         let opening = self.is_opening();
         let named = opening && *to == before.source;
         if let Some(why) = self.why_not_source(to).filter(|_| !named) {
@@ -76,13 +77,13 @@ impl Engine {
         self.weaken(here, at)
     }
 
-    /// A server that is to be the source, and has not got what it lacks yet.
+    /// Whether a promotion is in progress, so the source may still lack records.
     fn is_opening(&self) -> bool {
         self.state.succession.as_ref().is_some_and(|known| known.step == Step::Opening)
     }
 
-    /// The source goes on with those who are `here`. It has everything that was acknowledged. `commits`: COMMITs return,
-    /// or did a moment ago.
+    /// The source continues with the members in `here`. It has everything that was acknowledged. `commits`:
+    /// COMMITs return, or did a moment ago.
     pub(super) fn degrade(
         &mut self,
         here: &[Voter],
@@ -110,7 +111,7 @@ impl Engine {
         self.weaken(here, at)
     }
 
-    /// For a COMMIT, for the epoch that is to begin, or for the time somebody is needed who is not `here`.
+    /// Whether a commit, the start of an epoch or the timestamp service needs a member that is not in `here`.
     fn waits_for_others(&self, here: &[Voter]) -> bool {
         let state = &self.state;
         let there = |voter: &Voter| here.contains(voter);
@@ -122,7 +123,7 @@ impl Engine {
             || !self.has_time(here)
     }
 
-    /// The rule in force, and its fence, are given up for one that those who are `here` can hold.
+    /// Replaces the active policy and its fence with one that the members in `here` can satisfy.
     fn weaken(&mut self, here: &[Voter], at: i64) -> Result<u64, Replacing> {
         let Some(now) = self.state.newest().cloned() else { return Err(refused(SET_UP)) };
         let next = self.strongest(&now, here)?;
@@ -135,7 +136,7 @@ impl Engine {
         without.extend(gone);
         let (members, domains) = (members.max(now.rule.members()), domains.max(now.rule.domains()));
         let state = &self.state;
-        // Also who is on its way out: it may have what was acknowledged last.
+        // Includes a member that is being removed: it may have the last acknowledged record.
         let known = state.fence.iter().chain(&state.config).chain(&state.incoming);
         let mut asked: Vec<Voter> =
             known.flat_map(|config| config.voters.iter().cloned()).collect();
@@ -143,19 +144,19 @@ impl Engine {
         asked.dedup();
         asked.retain(|voter| here.contains(voter));
         self.state.degraded = Some(Degraded { at, members, domains, without, asked });
-        // The same once more, as a change: so the shipper takes it up, and writes it into the log.
+        // Repeat the configuration as a change, so that the shipper picks it up and writes it to the log.
         let generation = next.generation + 1;
         self.state.incoming = Some(QuorumConfig { generation, ..next.clone() });
         self.state.config = Some(next.clone());
         self.state.narrow();
         self.state.ask_all_that_are_left();
-        // A source that was to close may be left out now.
+        // Cancel a switchover that has not handed over: its members may be left out now.
         self.state.succession.take_if(|known| known.step == Step::Closing);
         self.keep_time(here, at);
         Ok(generation)
     }
 
-    /// What is to follow `now` without those who are not `here`.
+    /// The strictest successor of `now` that needs only the members in `here`.
     fn strongest(&self, now: &QuorumConfig, here: &[Voter]) -> Result<QuorumConfig, Replacing> {
         let state = &self.state;
         let mut voters = now.voters.clone();
@@ -180,8 +181,8 @@ impl Engine {
         next.ok_or_else(|| refused("the available members cannot form a quorum under any policy"))
     }
 
-    /// A rule is in force that asks for no less than the one that was given up, and as many give the time as before: that
-    /// is undone.
+    /// Ends the degraded state once the active policy is as strict as the former one, and there are as many
+    /// timestamp servers as before.
     pub(super) fn restore(&mut self) {
         let (Some(degraded), Some(config)) = (&self.state.degraded, &self.state.config) else {
             return;

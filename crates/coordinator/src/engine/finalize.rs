@@ -1,29 +1,26 @@
-//! The log's format in force is raised, once every member reads the newer one.
+//! Raises the active log format once every member can read the newer one.
 
 use plimsoll_node::cluster::{LogFormat, MemberName};
 use plimsoll_node::explain::{Code, Coded};
 
 use super::{Asker, Command, Engine};
 
-/// What became of a wish to raise the log's format.
+/// The outcome of a request to raise the log format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finalizing {
-    /// It is raised, durably. There is no way back.
+    /// The format is durably raised. That cannot be undone.
     Raised {
-        /// In force until now.
         from: LogFormat,
-        /// In force from now on.
         to: LogFormat,
     },
-    /// The newest that this coordinator knows was in force already.
+    /// The newest format that this coordinator knows was already active.
     InForce(LogFormat),
-    /// Not now, and why.
     Refused(Coded),
 }
 
 impl Engine {
-    /// Raises the format to the newest one for a MySQL source. All members are asked, the ones that are away
-    /// too: one that came back unable to read the log could not be shipped to, nor promise anything.
+    /// Raises the format to the newest one for a MySQL source. Every member must be able to read it, even one
+    /// that is down: it could otherwise neither receive the log nor promise when it returns.
     pub(super) fn finalize(&mut self, asker: Asker) -> Vec<Command> {
         let (from, to) = (self.state.log_format, LogFormat::CURRENT);
         let answer = |finalizing| Command::Finalizing(asker, finalizing);

@@ -1,4 +1,4 @@
-//! An epoch is granted, and is complete.
+//! Grants epochs, and records their completion.
 
 use plimsoll_node::cluster::{Grant, GrantId, MemberAddress, Shipper, Voter};
 use plimsoll_node::explain::{Code, Coded};
@@ -9,8 +9,8 @@ use wal::{Epoch, LogPoint, Lsn};
 use super::view::standing;
 use super::{Asker, Command, Engine, Granted, refused};
 
-/// No log reaches this. Stands in a grant for a voter whose log was shortened, so that also a shipper
-/// with an old view never counts it again, however far it is caught up (its promises may be gone).
+/// A point that no log reaches. A grant lists it for a voter whose log was truncated, because that voter's
+/// promises may be lost. So even a shipper with an old view never counts it again, however far it catches up.
 fn unreachable_point() -> Option<LogPoint> {
     Some(LogPoint { epoch: Epoch::new(u32::MAX)?, lsn: Lsn::new(u64::MAX)? })
 }
@@ -23,8 +23,8 @@ fn waits_for(who: &str) -> Coded {
 }
 
 impl Engine {
-    /// Every request that is granted takes a new epoch, also a repeated one: whoever asks again may
-    /// have lost what it did with the first.
+    /// Every granted request gets a new epoch, even a repeated one: the agent may have lost what it did with
+    /// the first.
     pub(super) fn grant(&mut self, asker: Asker, voter: Voter, fresh: GrantId) -> Vec<Command> {
         if let Some(reason) = self.why_not(&voter) {
             return refused(asker, reason);
@@ -73,8 +73,8 @@ impl Engine {
         self.unheard()
     }
 
-    /// Whatever was committed after this store was copied, if it was, is known to somebody in each fence: the
-    /// grant waits until one has registered. The shipper needs their promises anyway (I6).
+    /// If this store is an older copy, some member of each fence knows what was committed since. So a grant
+    /// waits until a fence quorum has registered. The shipper needs their promises anyway (I6).
     fn unheard(&self) -> Option<Coded> {
         let heard = |voter: &Voter| {
             let log = self.registered.get(&voter.member).and_then(|known| known.log);
@@ -86,14 +86,14 @@ impl Engine {
         Some(waits_for(&missing.to_string()))
     }
 
-    /// The last shipper has heard of every configuration that counts. Until it has registered, the number of a new one
-    /// may have been given already.
+    /// The last shipper knows every configuration that was used. Until it has registered, the next generation
+    /// number may already be taken.
     pub(super) fn unheard_shipper(&self) -> Option<Coded> {
         let member = &self.state.granted.as_ref()?.voter.member;
         (!self.registered.contains_key(member)).then(|| waits_for(member.as_str()))
     }
 
-    /// It could give an epoch, or the number of a configuration, for a second time.
+    /// The refusal of a store that is an older copy. It could issue an epoch or a generation number twice.
     pub fn store_is_old(&self) -> Option<Coded> {
         let ahead = self.ahead.as_ref()?;
         let text = format!(
@@ -104,8 +104,8 @@ impl Engine {
         Some(Coded::new(Code::STORE_OLD, text))
     }
 
-    /// To a shipper that is not the last one granted. Only a newer grant ends an epoch: a store that is an older copy
-    /// knows none.
+    /// Answers a shipper that is not the last one granted. Only a newer grant fences it, and an older copy of
+    /// the store has none.
     pub(super) fn not_granted(&self, asker: Asker, shipper: Shipper) -> Vec<Command> {
         if Some(shipper.epoch) < self.state.epoch() {
             return vec![Command::Answer(asker, Reply::Fenced)];
@@ -136,8 +136,8 @@ impl Engine {
         }
     }
 
-    /// Narrows the fence: with its EpochStart committed under all it commits under, whatever an earlier
-    /// shipper committed lies in every one of those quorums.
+    /// Narrows the fence. The EpochStart is committed under all of the shipper's policies, so each of those
+    /// quorums has whatever an earlier shipper committed.
     pub(super) fn epoch_complete(&mut self, asker: Asker, shipper: Shipper) -> Vec<Command> {
         let Some(granted) = self.state.granted.as_mut().filter(|known| known.shipper == shipper)
         else {
@@ -147,8 +147,8 @@ impl Engine {
             return vec![Command::Answer(asker, Reply::Noted)];
         }
         granted.complete = true;
-        // Perhaps under a rule that was given up since: only the record of the new one says that those who are left
-        // have everything.
+        // The EpochStart may be committed under a policy that was given up since. Only the new policy's
+        // Membership record proves that the remaining members have everything.
         if !self.state.is_weakening() {
             self.state.narrow();
         }

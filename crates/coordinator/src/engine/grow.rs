@@ -14,7 +14,8 @@ use super::{Asker, Command, Engine, Settings, Step, Wanted};
 pub(super) const FULL: usize = 3;
 
 impl Engine {
-    /// At the start: the file describes only how the cluster began, so growth is no difference.
+    /// Called at startup. The configuration file describes only how the cluster began, so growth is not
+    /// reported as a difference.
     pub(crate) fn outgrow(&mut self, settings: &Settings) {
         self.grows = true;
         let state = &self.state;
@@ -37,7 +38,7 @@ impl Engine {
     /// Starts the next step, if one is due. `ready`: the logs that have caught up.
     pub(crate) fn grow(&mut self, ready: &[Voter]) -> Vec<Command> {
         let (state, Some(config)) = (&self.state, self.settled_config()) else { return Vec::new() };
-        // A log that has counted before was left out by an operator.
+        // A log that was a voter before has been left out by an operator.
         let is_new = |voter: &&Voter| {
             !state.counts(&voter.member)
                 && !state.is_left_out(&voter.member)

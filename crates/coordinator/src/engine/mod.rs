@@ -1,9 +1,9 @@
-//! Who may ship, and under which rules: event in, commands out.
+//! The state machine for epochs, membership and the quorum policy: events in, commands out.
 //!
-//! No clock, no I/O, no randomness: cluster and grant ids come in with the events. A [`Command::Save`]
-//! stands before every answer that rests on it; the runtime carries the commands out in order and
-//! stops at the first that fails, so that nothing is ever told that is not durable.
-//! Invariants: I6 (the fence list), I16 (which log counts), and: epochs and the log's format only grow.
+//! It has no clock, I/O or randomness: cluster and grant ids arrive with the events. A [`Command::Save`]
+//! precedes every answer that depends on it. The runtime executes the commands in order and stops at the
+//! first failure, so no answer reveals state that is not durable. Invariants: I6 (the fence list), I16 (which
+//! log votes), and that epochs and the log format only grow.
 
 mod admit;
 mod change;
@@ -32,120 +32,89 @@ pub use finalize::Finalizing;
 pub use state::{Granted, Member, Settings, State};
 pub use succession::{Accession, Fall, Step, Switching};
 
-/// Whom an answer goes to; numbered by the runtime.
+/// The recipient of an answer, numbered by the runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Asker(pub u64);
 
-/// What happened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// An agent says who it is.
-    Registers {
-        /// Who asks.
-        asker: Asker,
-        /// What it says.
-        registration: Box<Registration>,
-    },
+    /// An agent registers.
+    Registers { asker: Asker, registration: Box<Registration> },
     /// A shipper asks for an epoch.
     AsksGrant {
-        /// Who asks.
         asker: Asker,
-        /// The member whose agent it is.
         member: MemberName,
-        /// Its log.
         incarnation: Incarnation,
-        /// Fresh and random, for this grant if it is given.
+        /// A random id for the grant.
         fresh: GrantId,
     },
-    /// A shipper's EpochStart is committed under all of its rules.
+    /// A shipper's EpochStart is committed under all of its quorum policies.
     EpochComplete {
-        /// Who asks.
         asker: Asker,
-        /// Which.
         shipper: Shipper,
         /// The EpochStart record.
         lsn: Lsn,
     },
-    /// A Membership record is committed under the old rule and the new.
-    ConfigCommitted {
-        /// Who asks.
-        asker: Asker,
-        /// Who committed it.
-        shipper: Shipper,
-        /// The new configuration's.
-        generation: u64,
-    },
-    /// The operator wants others to count, or another rule.
+    /// A Membership record is committed under the old and the new configuration.
+    ConfigCommitted { asker: Asker, shipper: Shipper, generation: u64 },
+    /// The operator requests a change of the voters or the quorum policy.
     AsksChange {
-        /// Who asks.
         asker: Asker,
-        /// What.
         wanted: Wanted,
-        /// Logs that lack next to nothing, of members that report now.
+        /// The caught-up logs of live members.
         ready: Vec<Voter>,
     },
-    /// The operator wants another timestamp server in the place of a member's.
+    /// The operator requests the replacement of a member's timestamp server.
     AsksTimestamps {
-        /// Who asks.
         asker: Asker,
-        /// Who hosts the one that goes.
+        /// The host of the old server.
         member: MemberName,
-        /// Who hosts the one that comes; mostly the same.
+        /// The host of the new server, usually the same member.
         with: MemberName,
     },
-    /// Somebody at an agent's HTTP asks about named consumers.
+    /// An agent forwards an HTTP request about named consumers.
     AsksConsumer {
-        /// Who asks.
         asker: Asker,
-        /// What.
         ask: ConsumerAsk,
         /// The wall clock, microseconds since 1970 UTC.
         now: i64,
     },
-    /// The operator wants the newest format of the log in force.
-    AsksFinalize {
-        /// Who asks.
-        asker: Asker,
-    },
-    /// How far logs have come: committed and matched there (I16).
+    /// The operator requests the newest log format.
+    AsksFinalize { asker: Asker },
+    /// The last point that each log reports as committed and matched (I16).
     Reached(Vec<(Voter, LogPoint)>),
     /// This member reports that it follows, or is, this shipper.
     Follows(MemberName, Shipper),
-    /// The source is dead, and this member's server was chosen to follow it.
+    /// The source has failed, and the server of `to` was chosen as its successor.
     Succeeds {
-        /// Who.
         to: MemberName,
         /// The wall clock, microseconds since 1970 UTC.
         now: i64,
     },
     /// An operator wants this member's server to become the source.
     AsksSwitchover {
-        /// Who asks.
         asker: Asker,
-        /// Which.
         to: MemberName,
         /// The wall clock, microseconds since 1970 UTC.
         now: i64,
     },
-    /// A source that was told to close has done so, or could not.
+    /// The source of a switchover has stopped its writes, or could not.
     HandedOver {
-        /// Who asks.
         asker: Asker,
-        /// The source's.
         shipper: Shipper,
-        /// Why it could not.
+        /// Why the source could not.
         why_not: Option<String>,
     },
     /// The server of this shipper takes writes.
     Opened(Shipper),
-    /// COMMITs at the source wait for nobody, or for the quorum again.
+    /// Whether the source's COMMITs bypass the quorum, as during an attach or detach.
     Loose(bool),
 }
 
-/// What is to be done, in this order.
+/// The runtime executes commands in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Make this durable before going on.
+    /// Make this state durable before the next command.
     Save(Box<State>),
     /// Answer an agent.
     Answer(Asker, Reply),
@@ -155,51 +124,51 @@ pub enum Command {
     Finalizing(Asker, Finalizing),
     /// Answer the operator.
     Switching(Asker, Switching),
-    /// Everybody gets the new view.
+    /// Send the new view to all agents and routers.
     Publish,
 }
 
-/// What became of a wish to change who counts, the rule, or who gives the time.
+/// The outcome of a request to change the voters, the quorum policy or the timestamp servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Replacing {
-    /// The joint change to this generation is under way.
+    /// The joint change to this generation is in progress.
     Started {
-        /// The new configuration's.
         generation: u64,
     },
-    /// The member is known now, and shipped to. It is to be asked for again when it has done this.
+    /// The request must be repeated once this reason is resolved. A new member is already listed, and
+    /// receives the log.
     Expected(&'static str),
-    /// It is so already.
+    /// The change is already in effect.
     Counts {
-        /// Of the configuration in force.
+        /// The active configuration's generation.
         generation: u64,
     },
     /// There is no such member.
     Unknown,
-    /// Not now, and why.
     Refused(Coded),
 }
 
-/// The engine: what is durable, and what the agents said since this process started.
+/// The durable state, and the agents' registrations since this engine started.
 #[derive(Debug, Clone)]
 pub struct Engine {
     state: State,
     registered: BTreeMap<MemberName, Registration>,
     differences: Vec<String>,
-    /// What somebody knows that the store lacks: it is an older copy. For people.
+    /// What a member knows and the store lacks, as text for a message. Set if the store is an older copy.
     ahead: Option<String>,
-    /// N, for the first appointment.
+    /// The number of timestamp servers to appoint.
     timestamp_servers: usize,
     /// Members come through `plimsoll join`, so a third voter brings three timestamp servers.
     grows: bool,
-    /// It has given up its timestamp server to be removed, and must not get one back before that.
+    /// A member that has given up its timestamp server in order to be removed. It must not get one back
+    /// before that.
     vacated: Option<MemberName>,
 }
 
 impl Engine {
-    /// Takes up the stored state, or makes a new cluster under the id `fresh`. What the settings say
-    /// about addresses and places holds at once, unless coordinators share the store; everything else stays as
-    /// stored and is named as a difference.
+    /// Loads the stored state, or creates a cluster with the id `fresh`. Addresses and failure domains in the
+    /// settings apply at once, unless coordinators share the store. Everything else stays as stored, and is
+    /// reported as a difference.
     pub fn start(
         stored: Option<State>,
         settings: &Settings,
@@ -228,7 +197,6 @@ impl Engine {
         )
     }
 
-    /// Takes one event in.
     pub fn handle(&mut self, event: Event) -> Vec<Command> {
         match event {
             Event::Registers { asker, registration } => self.register(asker, *registration),
@@ -260,12 +228,12 @@ impl Engine {
         }
     }
 
-    /// What is durable once the commands so far are carried out.
+    /// The state that is durable once all commands so far have been executed.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// What each agent said when it last registered with this process.
+    /// Each agent's last registration with this process.
     pub fn registered(&self) -> &BTreeMap<MemberName, Registration> {
         &self.registered
     }
@@ -275,7 +243,7 @@ impl Engine {
         &self.differences
     }
 
-    /// The cluster for the agents.
+    /// The cluster as agents see it.
     pub fn view(&self, revision: u64) -> View {
         view::view(&self.state, &self.registered, revision)
     }
@@ -285,7 +253,7 @@ impl Engine {
     }
 }
 
-/// For a step that nobody has asked for. A refusal is silent, and the step is tried again.
+/// For a step that the engine starts itself. A refusal is dropped, and the step is retried later.
 fn if_saved(commands: Vec<Command>) -> Vec<Command> {
     if matches!(commands.first(), Some(Command::Save(_))) { commands } else { Vec::new() }
 }

@@ -1,4 +1,4 @@
-//! An agent says who it is; during the bootstrap this is what makes its log count.
+//! Registration of agents. During the bootstrap it makes their logs voters.
 
 use plimsoll_node::cluster::{MemberName, QuorumConfig, Shipper, Voter};
 use plimsoll_node::explain::{Code, Coded};
@@ -38,7 +38,8 @@ impl Engine {
         }
         self.note_ahead(&registration);
         if let Some(old) = self.store_is_old() {
-            // It asks the next coordinator, which may have the newest store. Where it is stays known, for people.
+            // The agent tries the next coordinator, which may have the newest store. Keep its addresses for
+            // the status.
             self.registered.insert(member, registration);
             let mut commands = refused(asker, old);
             commands.push(Command::Publish);
@@ -62,8 +63,8 @@ impl Engine {
         commands
     }
 
-    /// All is written before it is told, so nobody can know what the store does not, unless that is an older copy.
-    /// Going on from it could give an epoch twice, or fence by a rule that was left.
+    /// State is stored before it is sent, so an agent can know more than the store only if that is an older
+    /// copy. Continuing from it could grant an epoch twice, or fence under a superseded policy.
     fn note_ahead(&mut self, registration: &Registration) {
         let known = registration.known.and_then(|known| known.beyond(&self.state.knowledge()));
         let told = registration.promised.max(registration.tail.map(|tail| tail.epoch));
@@ -72,14 +73,14 @@ impl Engine {
         self.is_behind(&registration.member, known);
     }
 
-    /// True for as long as this engine lives: what it has told since may rest on that.
+    /// Marks the store as an older copy for this engine's lifetime: its answers since may depend on the old state.
     fn is_behind(&mut self, member: &MemberName, known: Option<String>) {
         if let Some(known) = known.filter(|_| self.ahead.is_none()) {
             self.ahead = Some(format!("{member} knows {known}"));
         }
     }
 
-    /// An agent registers once, and may follow a shipper later that another coordinator granted, with another store.
+    /// An agent registers once, but may later follow a shipper that a coordinator with another store has granted.
     pub(super) fn follows(&mut self, member: &MemberName, shipper: Shipper) -> Vec<Command> {
         if self.ahead.is_some() {
             return Vec::new();
@@ -89,8 +90,8 @@ impl Engine {
         if self.ahead.is_some() { vec![Command::Publish] } else { Vec::new() }
     }
 
-    /// Before the first configuration nothing was promised or committed to anybody, so the log that a
-    /// member shows last is the one that counts. Afterwards only a joint change counts one in (I16).
+    /// Nothing is promised or committed before the first configuration, so a member's latest log becomes the
+    /// voter. Afterwards only a joint change adds a voter (I16).
     fn note_seen(&mut self, voter: &Voter) -> bool {
         if self.state.config.is_some() || self.state.seen.contains(voter) {
             return false;
@@ -109,7 +110,7 @@ impl Engine {
         true
     }
 
-    /// What a log has committed, flushed and matched it never loses by itself (I13 cuts only above).
+    /// A log never loses what it has committed, flushed and matched by itself (I13 truncates only above that).
     fn note_shortened(&mut self, voter: &Voter, tail: Option<LogPoint>) -> bool {
         let reached = self.state.reached.iter().find(|(known, _)| known == voter);
         let Some(&(_, reached)) = reached else {
@@ -123,7 +124,7 @@ impl Engine {
         true
     }
 
-    /// Keeps the highest point of each voter; written when something grew.
+    /// Keeps the highest point of each voter, and saves the state if one has grown.
     pub(super) fn reached(&mut self, points: Vec<(Voter, LogPoint)>) -> Vec<Command> {
         let mut grew = false;
         for (voter, point) in points {

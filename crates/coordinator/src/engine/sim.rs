@@ -1,11 +1,12 @@
-//! The epoch protocol around the real engine and the real rule, driven at random: members that crash,
-//! lose their log and are replaced, come and go; rules that change; shippers that live on as zombies; messages late, twice, out of
-//! order; the coordinator restarted from its store, from an older copy of it, or from what the members know.
-//! Checked: all epochs commit one and the same log.
-//! Beside each log stands a server, and sources change: whoever follows has a beginning of what is
-//! committed, whatever died in the middle of a promotion.
-//! Promises, matching, adoption and commit are decided by the code that agents run: [`Gate`], [`Fence`], [`Tracker`].
-//! Each planted bug must be found (else the simulation sees nothing).
+//! A randomized simulation of the epoch protocol around the real engine and quorum arithmetic.
+//!
+//! Members crash, lose their log, are replaced, join and leave. Policies change, and deposed shippers keep
+//! running. Messages are late, duplicated and reordered. The coordinator restarts from its store, from an
+//! older copy, or from what the members know. Each log has a server, and the source changes.
+//!
+//! It checks that all epochs commit the same log, and that every replica has a prefix of it, whatever fails
+//! during a promotion. Promises, matching, adoption and commit use the agents' code: [`Gate`], [`Fence`],
+//! [`Tracker`]. Each planted bug must be found, which shows that the checks work.
 
 mod agents;
 mod changes;
@@ -58,7 +59,7 @@ fn length(lsn: Option<Lsn>) -> usize {
 #[derive(Debug, Clone, Default)]
 struct Server {
     rows: Vec<u64>,
-    /// It applies; else it is, or was, the source.
+    /// It is a replica. Otherwise it is, or was, the source.
     follows: bool,
 }
 
@@ -69,25 +70,25 @@ enum Bug {
     ShortFence,
     /// Only the newest configuration is fenced, not all that were granted since.
     NewestRuleOnly,
-    /// Reports go on to a shipper that is not the one promised to.
+    /// A member keeps reporting to a shipper other than the one that it has promised.
     LateReport,
     /// A superseded shipper takes up a change that began after it.
     ZombieViews,
-    /// The change is told as committed when its record is only written.
+    /// The change is reported as committed when its record is only written.
     NarrowEarly,
-    /// Other members or another rule are in force at once, not by a joint change.
+    /// New members or a new policy take effect at once, without a joint change.
     AtOnce,
     /// A member that lost its log comes back under the old identity (I16).
     SameLife,
     /// A successor applies the log that it adopted before its epoch has committed it (I4).
     EarlyDrain,
-    /// A former source follows, whatever its binlog has beyond the log.
+    /// A former source rejoins as a replica, whatever its binlog has beyond the log.
     BlindRejoin,
-    /// A shipper takes up a change that its agent has not kept, for when the store is lost.
+    /// A shipper acts on a change that its agent has not saved for a rebuild of the store.
     Forgets,
-    /// An agent takes whatever view comes, also one of an older store.
+    /// An agent accepts any view, even one from an older store.
     TakesOlder,
-    /// An agent tells a coordinator its epoch and not which rule it knows.
+    /// An agent registers its epoch, but not the configuration that it knows.
     TellsEpochOnly,
 }
 
@@ -104,7 +105,7 @@ impl Log {
         Log { entries: Vec::new(), flushed: 0, gate: Gate::new(None), life }
     }
 
-    /// I5: to this shipper or a newer one only; the first word of a newer one is a promise.
+    /// I5: promises only to the same shipper or a newer one. A newer shipper's first message counts as a promise.
     fn promises(&mut self, shipper: Shipper) -> bool {
         self.gate.may_promise(shipper).map(|()| self.gate.promise(shipper)).is_ok()
     }
@@ -123,13 +124,13 @@ impl Log {
 }
 
 struct Ship {
-    /// Whose server it ships.
+    /// The index of its member.
     at: usize,
-    /// That takes writes.
+    /// Its server takes writes.
     open: bool,
     grant: Grant,
     fence: Fence,
-    /// The logs of those who have promised.
+    /// The logs of the members that have promised.
     answers: BTreeMap<Voter, Vec<Entry>>,
     /// The log that it ships, its EpochStart at `start`; empty until it has adopted one.
     log: Vec<Entry>,
@@ -145,7 +146,7 @@ struct World {
     settings: Settings,
     bug: Bug,
     logs: Vec<Log>,
-    /// What each agent has kept of what it heard.
+    /// The last view that each agent has saved.
     heard: Vec<Option<View>>,
     servers: Vec<Server>,
     last_write: u64,
@@ -154,12 +155,12 @@ struct World {
     committed: Vec<Entry>,
     /// Xorshift state. Some planted bugs are rare, and how soon the tests find them depends on this sequence.
     random: u64,
-    /// How often the store was lost, and made anew.
+    /// How often the store was lost and rebuilt.
     recovered: usize,
-    /// An older store, and the newest one when it was put back.
+    /// An older copy of the store, and the newest store at the time that the copy was restored.
     copy: Option<State>,
     newest: Option<State>,
-    /// How often.
+    /// How often a copy was restored.
     restored: usize,
 }
 
@@ -176,12 +177,12 @@ fn member(index: usize) -> Member {
 }
 
 impl World {
-    /// With the first so many members.
+    /// Starts with the first `members` members.
     fn new(members: usize, seed: u64, bug: Bug) -> World {
         let members: Vec<Member> = (0..members).map(member).collect();
         let place = |one: &Member| Some((one.name.clone(), one.domain.clone()?));
         let of = members.iter().filter_map(place).collect();
-        // Every third world asks for both racks.
+        // Every third run requires both racks.
         let rule = match seed % 3 {
             2 => QuorumPolicy::Domains { k: 2, least: 2, of },
             _ => QuorumPolicy::Any { k: 2 },
@@ -312,7 +313,7 @@ impl World {
         }
     }
 
-    /// One append arrives, whoever still sends it.
+    /// Delivers one append, even from a deposed shipper.
     fn append(&mut self, ship: usize, index: usize) {
         let Ship { grant, log: shipped, .. } = &self.ships[ship];
         let log = &mut self.logs[index];
@@ -342,7 +343,7 @@ impl World {
         }
     }
 
-    /// A report arrives; what the shipper may then take as committed must continue what anybody did.
+    /// Delivers a report. What the shipper then commits must agree with every earlier commit.
     fn report(&mut self) -> Result<(), String> {
         let pick = self.below(self.in_flight.len());
         let Some((ship, voter, upto)) = self.in_flight.get(pick).cloned() else { return Ok(()) };
@@ -365,7 +366,7 @@ impl World {
         self.check_servers()
     }
 
-    /// Whoever follows has what is committed, in its order, and nothing else.
+    /// Every replica's rows must agree with the committed transactions, in order.
     fn check_servers(&self) -> Result<(), String> {
         let committed = writes(&self.committed);
         for (index, server) in self.servers.iter().enumerate().filter(|(_, one)| one.follows) {
@@ -381,8 +382,8 @@ impl World {
         Ok(())
     }
 
-    /// The server of a shipper whose epoch is complete is opened: a replica gets what it lacks, one that
-    /// goes on ships what its binlog has beyond the log.
+    /// Makes the server of a complete epoch writable. A replica first applies what it lacks. A continuing
+    /// source ships what its binlog has beyond the log.
     fn open(&mut self, ship: usize) {
         let Ship { at, log, start, grant, open, .. } = &mut self.ships[ship];
         let (server, adopted) = (&mut self.servers[*at], writes(&log[..*start]));
@@ -398,7 +399,7 @@ impl World {
         *open = true;
     }
 
-    /// A client writes at a server that is open: as long as its agent lives, fenced or not.
+    /// A client writes at a writable server. That works as long as its agent runs, fenced or not.
     fn write(&mut self, ship: usize) {
         let newest = self.ships.iter().rposition(|one| one.at == self.ships[ship].at);
         let Ship { at, log, grant, open, .. } = &mut self.ships[ship];
@@ -410,7 +411,7 @@ impl World {
         }
     }
 
-    /// The member's applier goes on, or its server finds out whether it may follow again.
+    /// A replica applies its visible records, or a former source checks whether it may rejoin.
     fn apply(&mut self, index: usize) -> Result<(), String> {
         let log = &self.logs[index];
         let ship = self.ships.iter().find(|ship| log.gate.promised() == Some(ship.grant.shipper));
@@ -427,7 +428,7 @@ impl World {
         self.check_servers()
     }
 
-    /// The source is given up, dead or not, for anybody who follows.
+    /// Promotes a replica, whether or not the source has failed.
     fn promote(&mut self, to: usize) {
         if self.servers[to].follows {
             self.handle(Event::Succeeds { to: name(to), now: 0 });

@@ -1,4 +1,4 @@
-//! What the coordinator must never forget: plain data, written before any answer that rests on it.
+//! The coordinator's durable state: plain data, saved before any answer that depends on it.
 
 use plimsoll_node::cluster::{
     AckWhen, Degraded, DomainName, LogFormat, MemberName, QuorumConfig, QuorumPolicy, Shipper,
@@ -12,40 +12,38 @@ use wal::{ClusterId, Epoch, LogPoint};
 
 use super::{Accession, Fall};
 
-/// The cluster as it is first made, and as the configuration file has it now.
+/// The cluster as the configuration file describes it. A new cluster is created from this.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Whose server takes writes.
     pub source: MemberName,
-    /// What makes a record committed.
+    /// The quorum policy.
     pub rule: QuorumPolicy,
-    /// What releases COMMIT.
+    /// When a COMMIT is acknowledged.
     pub ack: AckWhen,
-    /// Everybody.
     pub members: Vec<Member>,
     /// N, the number of timestamp servers: odd, and no more than there are members.
     pub timestamps: usize,
-    /// Several coordinators share the store, each with a file of its own. Which of the files is the newest nobody knows,
-    /// so none moves a member.
+    /// Several coordinators share the store, each with its own file. It is unknown which file is the newest,
+    /// so none of them changes a member's address.
     pub shared: bool,
 }
 
 /// A configured member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its name.
     pub name: MemberName,
     /// `host:port` at which the other members reach it.
     pub listen: String,
     /// `false` for a witness.
     pub has_server: bool,
-    /// With whom it may be lost, as the file says now. A rule that counts domains has its own record.
+    /// Its current failure domain. A quorum policy with domains keeps its own copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub domain: Option<DomainName>,
 }
 
 impl Member {
-    /// As it is once it stands where `named` says; `None`: it does already. A domain that is not named stays.
+    /// This member with the address and failure domain of `named`, or `None` if nothing changes. It keeps its
+    /// domain if `named` has none.
     pub(super) fn moved_by(&self, named: &Member) -> Option<Member> {
         let domain = named.domain.clone().or(self.domain.clone());
         let moved = Member { listen: named.listen.clone(), domain, ..self.clone() };
@@ -56,11 +54,9 @@ impl Member {
 /// The last grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Granted {
-    /// The epoch and the grant's id.
     pub shipper: Shipper,
-    /// To whom.
     pub voter: Voter,
-    /// Its EpochStart is known to be committed under all of its rules.
+    /// Its EpochStart is known to be committed under all of its quorum policies.
     pub complete: bool,
 }
 
@@ -68,19 +64,19 @@ pub struct Granted {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct State {
-    /// Made with the store.
+    /// Generated when the store is created.
     pub cluster: ClusterId,
-    /// Whose server is the source; only its agent is granted an epoch.
+    /// The member whose server is the source. Only its agent is granted an epoch.
     pub source: MemberName,
-    /// The rule of the first configuration.
+    /// The quorum policy of the first configuration.
     pub rule: QuorumPolicy,
-    /// What releases COMMIT.
+    /// When a COMMIT is acknowledged.
     pub ack: AckWhen,
-    /// Everybody, in the order of the file that the store was made from.
+    /// In the order of the configuration file that the store was created from.
     pub members: Vec<Member>,
-    /// During the bootstrap: who has registered, with the log that is to count.
+    /// During the bootstrap: the registered members, each with the log that will vote.
     pub seen: Vec<Voter>,
-    /// The configuration in force; `None` until every member has registered once.
+    /// The active configuration. `None` until every member has registered once.
     pub config: Option<QuorumConfig>,
     /// A joint change under way: commit needs `config` and this.
     pub incoming: Option<QuorumConfig>,
@@ -91,38 +87,36 @@ pub struct State {
     pub fence: Vec<QuorumConfig>,
     /// For each voter the highest point it reported as committed and matched (I16).
     pub reached: Vec<(Voter, LogPoint)>,
-    /// Voters whose log came back shorter than that. They count for nothing until replaced (I16).
+    /// Voters whose log came back shorter than that. They do not vote until they are replaced (I16).
     pub shortened: Vec<Voter>,
-    /// Named consumers of the change feed. A store without any is one that an older version reads.
+    /// Named consumers of the change feed. Omitted if empty, so that older versions can read the store.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub consumers: Vec<Consumer>,
-    /// The log's format in force. It only grows; a store made before there was a second one has the
-    /// first.
+    /// The active log format, which only grows. A store without this field has the first format.
     #[serde(default)]
     pub log_format: LogFormat,
-    /// The timestamp servers.
     #[serde(default)]
     pub timestamps: Succession,
-    /// The last change of source. A store without any is one that an older version reads.
+    /// The last change of source. Omitted if there is none, so that older versions can read the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub succession: Option<Accession>,
-    /// Servers that died as source, the oldest first.
+    /// Failures of sources, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub falls: Vec<Fall>,
-    /// The rule was weakened by hand, and has not been made good since.
+    /// An operator has degraded the quorum policy, and it is not restored yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub degraded: Option<Degraded>,
-    /// COMMITs at the source wait for nobody, as the verbs to and from native replication have it: whoever follows it
-    /// while it lives makes two sources.
+    /// The source's COMMITs bypass the quorum, as during `attach` and `detach`. Promoting another server
+    /// while it runs would make two sources.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub loose: bool,
-    /// What was lost, or may have been, when a source was made by force.
+    /// What was, or may have been, lost in forced promotions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub given_up: Vec<GivenUp>,
 }
 
 impl State {
-    /// A cluster that nobody has registered with yet.
+    /// A cluster before its first registration.
     pub fn new(settings: &Settings, cluster: ClusterId) -> State {
         State {
             cluster,
@@ -148,12 +142,12 @@ impl State {
         }
     }
 
-    /// What a shipper commits under: nothing before the bootstrap, one, or old and new.
+    /// The configurations that a shipper commits under: none during the bootstrap, one, or the old and the new.
     pub fn commit(&self) -> Vec<QuorumConfig> {
         self.config.iter().chain(&self.incoming).cloned().collect()
     }
 
-    /// The configuration that will be in force when no change is under way.
+    /// The configuration that is active once no change is in progress.
     pub fn newest(&self) -> Option<&QuorumConfig> {
         self.incoming.as_ref().or(self.config.as_ref())
     }
@@ -163,14 +157,13 @@ impl State {
         self.granted.as_ref().map(|granted| granted.shipper.epoch)
     }
 
-    /// What of it only grows: an agent that knows more has heard of a newer store.
+    /// The parts that only grow. An agent that knows more has seen a newer store.
     pub fn knowledge(&self) -> Knowledge {
         let shipper = self.granted.as_ref().map(|granted| granted.shipper);
         let configs = self.config.iter().chain(&self.incoming);
         Knowledge::new(self.cluster, shipper, configs, &self.timestamps)
     }
 
-    /// The configured member of that name.
     pub fn member(&self, name: &MemberName) -> Option<&Member> {
         self.members.iter().find(|member| &member.name == name)
     }
@@ -184,38 +177,38 @@ impl State {
         self.members.iter().filter(seen).map(|member| member.name.clone()).collect()
     }
 
-    /// A rule was given up by hand, and nothing is known to be committed under the one in its place yet. Every other
-    /// change is to something else.
+    /// Whether the policy was degraded, and nothing is known to be committed under the new one yet. Only then
+    /// does `incoming` have the same policy and voters as `config`.
     pub fn is_weakening(&self) -> bool {
         let parts = |config: &QuorumConfig| (config.rule.clone(), config.voters.clone());
         self.incoming.is_some()
             && self.incoming.as_ref().map(parts) == self.config.as_ref().map(parts)
     }
 
-    /// Whether this very log counts in a configuration of now, or of the change under way.
+    /// Whether this exact log is a voter in the active or the incoming configuration.
     pub fn votes(&self, voter: &Voter) -> bool {
         self.config.iter().chain(&self.incoming).any(|config| config.voters.contains(voter))
     }
 
-    /// Whether a log of this member counts now, or in the change under way.
+    /// Whether any log of this member is a voter in the active or the incoming configuration.
     pub fn counts(&self, member: &MemberName) -> bool {
         self.config.iter().chain(&self.incoming).any(|config| config.counts(member))
     }
 
-    /// Whether the cluster was made to go on without this member, and has not counted it in since.
+    /// Whether a degrade or a forced promotion left this member out, and it has not been added again.
     pub fn is_left_out(&self, member: &MemberName) -> bool {
         self.degraded.as_ref().is_some_and(|known| known.without.contains(member))
             && !self.counts(member)
     }
 
-    /// Who of those that are `here` counts again when `to` is made the source by force. Where `to` was left out, all that
-    /// were: no source is there to count them in, and any of them may have the greatest log (I7).
+    /// The members in `here` that become voters again when `to` is promoted by force. If `to` was left out,
+    /// that is all that were: no source exists to add them, and any of them may have the greatest log (I7).
     pub fn returning(&self, to: &MemberName, here: &[Voter]) -> Vec<Voter> {
         let returns = |voter: &&Voter| self.is_left_out(to) && self.is_left_out(&voter.member);
         here.iter().filter(returns).cloned().collect()
     }
 
-    /// Whether the change under way has the cluster go on without this member.
+    /// Whether the change in progress removes this member.
     pub fn leaves(&self, member: &MemberName) -> bool {
         let counts = |config: &QuorumConfig| config.counts(member);
         self.config.as_ref().is_some_and(counts)
@@ -231,7 +224,8 @@ impl State {
         }
     }
 
-    /// After a rule was given up: any of them may be the only one that has what was acknowledged last under it (I7).
+    /// After a degrade, the fence needs all remaining members: any one of them may be the only one with the
+    /// last acknowledged record (I7).
     pub fn ask_all_that_are_left(&mut self) {
         let (Some(degraded), Some(config)) = (&self.degraded, &self.config) else { return };
         let (generation, voters) = (config.generation, degraded.asked.clone());
@@ -244,7 +238,7 @@ impl State {
         self.fence = self.commit();
     }
 
-    /// How the configuration file differs from what is in force, one sentence each.
+    /// How the configuration file differs from the stored state, one sentence each.
     pub fn differences(&self, settings: &Settings) -> Vec<String> {
         let mut found = Vec::new();
         let mut differs = |what: &str, file: &dyn std::fmt::Debug, store: &dyn std::fmt::Debug| {
@@ -253,7 +247,7 @@ impl State {
                  cluster's value stays active"
             ));
         };
-        // The file names the first one; a successor is no difference.
+        // The file names the first source, so a successor is not a difference.
         if settings.source != self.source && self.succession.is_none() {
             differs("source =", &settings.source.as_str(), &self.source.as_str());
         }

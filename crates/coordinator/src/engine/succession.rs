@@ -1,8 +1,8 @@
-//! Another member's server becomes the source: by the death of the one before, or as an operator asks.
+//! Changes of the source: failover and switchover.
 //!
-//! Durable before anybody hears of it; from then on only the successor's agent is granted an epoch, and
-//! the fence list of that grant covers whatever the one before may have committed (I6). So this step is
-//! all that a promotion needs here: whoever restarts the coordinator goes on with it.
+//! A change is durable before it is announced. From then on only the successor's agent is granted an epoch,
+//! and that grant's fence list covers whatever the old source may have committed (I6). So a promotion needs
+//! only this step here, and a restarted coordinator continues it.
 
 use plimsoll_node::cluster::{MemberName, Shipper};
 use plimsoll_node::explain::{Code, Coded};
@@ -15,51 +15,46 @@ use super::{Asker, Command, Engine};
 /// A change of source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accession {
-    /// Whose server was the source.
+    /// The old source.
     pub from: MemberName,
-    /// Whose is to be.
+    /// The new source.
     pub to: MemberName,
-    /// How far it is.
     pub step: Step,
     /// When it began: microseconds since 1970 UTC, by the coordinator's clock.
     pub at: i64,
 }
 
-/// How far a change of source is.
+/// The progress of a change of source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
-    /// Planned: the old source takes no more writes and lets those under way end.
+    /// In a switchover, the old source stops new writes and lets those in progress finish.
     Closing,
-    /// The new one fences, fetches, drains.
+    /// The new source fences, fetches the log and applies it.
     Opening,
-    /// It takes writes.
+    /// The new source takes writes.
     Open,
 }
 
-/// A server died as source.
+/// A failure of a source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fall {
-    /// Whose.
     pub member: MemberName,
     /// When: microseconds since 1970 UTC.
     pub at: i64,
 }
 
-/// More say nothing new: a penalty decays within hours.
+/// Older failures do not matter, because their penalty decays within hours.
 const FALLS_MAX: usize = 32;
 
-/// What became of a wish to switch over.
+/// The outcome of a switchover request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Switching {
-    /// The old source is told to close.
+    /// The old source is asked to stop its writes.
     Started {
-        /// Whose server is the source.
         from: MemberName,
-        /// Whose will be.
         to: MemberName,
     },
-    /// Not now, and why.
     Refused(Coded),
 }
 
@@ -88,7 +83,7 @@ impl Engine {
         }
     }
 
-    /// The source is dead: `to` takes over.
+    /// The source has failed, and `to` takes over.
     pub(super) fn succeed(&mut self, to: MemberName, now: i64) -> Vec<Command> {
         if self.why_not_source(&to).is_some() {
             return Vec::new();
@@ -102,7 +97,7 @@ impl Engine {
         vec![self.save(), Command::Publish]
     }
 
-    /// An operator wants `to` to take over; the old source closes first.
+    /// Starts a switchover to `to`. The old source stops its writes first.
     pub(super) fn switch(&mut self, asker: Asker, to: MemberName, now: i64) -> Vec<Command> {
         let refused = |text: String| {
             let why = Coded::new(Code::SWITCHOVER, text);
@@ -131,8 +126,8 @@ impl Engine {
         vec![self.save(), Command::Publish, Command::Switching(asker, started)]
     }
 
-    /// The old source is closed and everything that it took is committed (`why_not` is `None`), or it
-    /// could not be closed, and goes on.
+    /// The old source has stopped its writes and all of them are committed (`why_not` is `None`). Or it could
+    /// not stop them, and stays the source.
     pub(super) fn handed_over(
         &mut self,
         asker: Asker,
@@ -144,7 +139,7 @@ impl Engine {
         }
         let known = self.state.succession.as_mut();
         if known.as_ref().is_some_and(|known| known.step == Step::Opening) && why_not.is_none() {
-            // Said again: the answer was lost.
+            // A repeated request: the answer was lost.
             return vec![Command::Answer(asker, Reply::Noted)];
         }
         let Some(closing) = known.filter(|known| known.step == Step::Closing) else {

@@ -70,7 +70,7 @@ fn registration(index: usize, number: u8, tail: Option<LogPoint>) -> Registratio
     }
 }
 
-/// An engine with a store that keeps what it is told to, and looks that nothing is answered before.
+/// An engine with a store in memory. Checks that no answer precedes its save.
 struct Rig {
     engine: Engine,
     stored: Option<State>,
@@ -400,7 +400,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What shippers may have committed under and no later completion covers, kept apart from the engine.
+/// The configurations that shippers may have committed under and no later completion covers, tracked
+/// independently of the engine.
 #[derive(Default)]
 struct Owed {
     shippers: Vec<Shipper>,

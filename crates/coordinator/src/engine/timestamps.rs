@@ -1,5 +1,5 @@
-//! Who hosts the timestamp servers. How one set of them follows another is `timestamp`'s
-//! [`Succession`](plimsoll_replication::timestamp::Succession); here it is kept, and who comes into question is known.
+//! Chooses the members that host timestamp servers, and stores that choice. The protocol for changing the set
+//! is [`Succession`](plimsoll_replication::timestamp::Succession).
 
 use std::collections::BTreeMap;
 
@@ -14,21 +14,20 @@ use super::grow::FULL;
 use super::{Asker, Command, Engine, Member, Replacing};
 
 impl Engine {
-    /// A member has registered, perhaps with news of its timestamp server. `true` if that changed what
-    /// is to be saved.
+    /// Processes the timestamp server state in a member's registration. Returns whether the state must be saved.
     pub(super) fn note_timestamps(&mut self, member: &MemberName) -> bool {
         if self.state.timestamps.in_force.is_none() {
             return self.appoint();
         }
         let standing = self.registered.get(member).and_then(|known| known.timestamps);
         let news = standing.is_some_and(|standing| self.state.timestamps.hear(standing));
-        // One more that could give the time may be what a weakened cluster lacks.
+        // One more host for a timestamp server may be all that a degraded cluster lacks.
         let weakened = self.state.degraded.is_some();
         self.restore();
         news || weakened && self.state.degraded.is_none()
     }
 
-    /// The first timestamp servers, once the members that count are known and enough of them host one.
+    /// Appoints the first timestamp servers, once the voters are known and enough of them can host one.
     fn appoint(&mut self) -> bool {
         if self.state.config.is_none() {
             return false;
@@ -41,15 +40,15 @@ impl Engine {
         enough
     }
 
-    /// Who would give the time, as far as they have registered.
+    /// The registered members that should host the timestamp servers.
     pub(super) fn hosts(&self) -> Vec<(MemberName, Incarnation)> {
         let mut members: Vec<&Member> = self.state.members.iter().collect();
-        // Whoever was left out may be gone for good.
+        // A member that was left out may be lost for good.
         let stays = |name: &MemberName| self.state.counts(name) && !self.state.leaves(name);
         members.retain(|one| self.host(&one.name).is_some() && stays(&one.name));
         members.retain(|one| self.vacated.as_ref() != Some(&one.name));
         members.sort_by_key(|member| self.rank(member));
-        // One of each failure domain before a second one of any: the time shall outlive a domain.
+        // One from each failure domain before a second from any, so that the service survives the loss of a domain.
         let mut seen: BTreeMap<&DomainName, usize> = BTreeMap::new();
         members.sort_by_cached_key(|member| {
             let count = member.domain.as_ref().map(|domain| seen.entry(domain).or_default());
@@ -57,14 +56,15 @@ impl Engine {
         });
         let hosts = members.into_iter().filter_map(|member| self.host(&member.name));
         let mut hosts: Vec<_> = hosts.take(self.timestamp_servers).collect();
-        // The first ones are asked first: the source's own agent is near.
+        // Clients ask them in this order, and the source's own agent is the nearest.
         hosts.sort_by_key(|(member, _)| *member != self.state.source);
         hosts
     }
 
-    /// With too few timestamp servers of those who are `here`, one of them alone gives the time from now on: nobody
-    /// knows how far the others had come, so it begins above whatever that may be. The limits that members registered with are
-    /// as old as their processes, and the counter has followed the clock since. So the time `at` counts as a limit too.
+    /// If the members in `here` have too few timestamp servers, one of them continues alone. It is unknown
+    /// how far the others had come, so it begins above any possible value. The limits that members registered
+    /// with are as old as their processes, and the counter has followed the clock since. So the time `at`
+    /// counts as a limit too.
     pub(super) fn keep_time(&mut self, here: &[Voter], at: i64) {
         if self.has_time(here) {
             return;
@@ -84,7 +84,7 @@ impl Engine {
         }
     }
 
-    /// Whether those who are `here` can give the time, or nobody has to yet.
+    /// Whether the members in `here` run enough timestamp servers, or none are appointed yet.
     pub(super) fn has_time(&self, here: &[Voter]) -> bool {
         let there = |seat: &&Seat| {
             is_among(&seat.member, here)
@@ -94,7 +94,7 @@ impl Engine {
         self.state.timestamps.in_force.as_ref().is_none_or(enough)
     }
 
-    /// As many give the time as before, or are about to. `false`: too few members could.
+    /// Restores the former number of timestamp servers, or starts to. `false` if that is not possible yet.
     pub(super) fn keep_time_again(&mut self) -> bool {
         let enough = |servers: usize| servers >= self.timestamp_servers;
         let timestamps = &self.state.timestamps;
@@ -111,8 +111,8 @@ impl Engine {
         begins
     }
 
-    /// Witnesses first, which have nothing else to do, and the source last: a single server shall
-    /// outlive it. Unless COMMITs need nobody but the source: then they shall need nobody else for this.
+    /// Witnesses come first, because they are idle. The source comes last, so that a single server survives
+    /// it. But if COMMITs need only the source, it comes first, so that timestamps add no dependency.
     fn rank(&self, member: &Member) -> u8 {
         let alone = self.state.config.as_ref().is_some_and(|config| rule::may_be_lost(config) == 0);
         match (member.name == self.state.source, member.has_server) {
@@ -128,8 +128,9 @@ impl Engine {
         Some((member.clone(), standing.instance))
     }
 
-    /// A server makes way only for a configuration that is in the store, unless the store is an older copy.
-    /// That could give the number to another configuration, for which those servers have not made way (I10).
+    /// A timestamp server stops only for a stored configuration, so a higher number means that the store is
+    /// an older copy. It could reuse that number for a configuration that those servers have not stopped for
+    /// (I10).
     fn lacks_configuration(&self) -> Option<String> {
         let told = self.registered.values().filter_map(|known| known.timestamps);
         let told = told.map(|standing| standing.configuration).max()?;
@@ -190,7 +191,7 @@ impl Engine {
         Err(MOVING)
     }
 
-    /// Starts the change that has the timestamp server of `with` follow the one of `member`.
+    /// Starts to replace the timestamp server of `member` with that of `with`.
     pub(super) fn replace_timestamps(
         &mut self,
         asker: Asker,

@@ -22,7 +22,7 @@ pub(super) fn view(
             http: known.map(|known| known.http.clone()),
             has_server: member.has_server,
             standing: standing(state, registered, &member.name),
-            // Reports are not the engine's: filled in when it is sent.
+            // The engine has no reports. This is filled in when the view is sent.
             reached: None,
         }
     });
@@ -49,7 +49,7 @@ pub(super) fn view(
     }
 }
 
-/// Whether the log that a member's agent has now counts (I16).
+/// Whether the member's current log is a voter (I16).
 pub(super) fn standing(
     state: &State,
     registered: &BTreeMap<MemberName, Registration>,

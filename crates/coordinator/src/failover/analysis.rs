@@ -1,4 +1,5 @@
-//! Whether the source is replaced, and by whom. Failover, switchover, `risks` and `--if-source-died` all ask here.
+//! Decides whether the source is replaced, and by which member. Failover, switchover, `risks` and
+//! `--if-source-died` all use this.
 
 use std::time::Duration;
 
@@ -18,11 +19,12 @@ use crate::observed::delays::Delays;
 const USUAL_PROMOTION: Duration = Duration::from_secs(1);
 /// In [`Candidate::falls`]: one failure as source within the last hour.
 const FAILED_RECENTLY: f64 = 0.5;
-/// About three.
+/// About three recent failures.
 const FAILED_REPEATEDLY: f64 = 2.5;
 /// How much faster a slow source's successor must be expected to commit.
 const FASTER: u64 = 10;
-/// A replica whose own disk is slow lags by more. One that keeps up hears of an idle source's commit point a second late.
+/// A replica whose own disk is slow lags by more. One that keeps up learns an idle source's commit point a
+/// second late.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy)]

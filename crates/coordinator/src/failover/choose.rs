@@ -1,13 +1,15 @@
-//! Choose: whose server would follow the source, and why.
+//! Ranks the candidates for promotion, with reasons.
 //!
-//! Eligible first: it counts (I16), has a server that applies without an error, and that server could be
-//! a source. Any such one is safe, because the successor adopts the greatest log whoever it is (I7).
-//! Findings against its data exclude a replica; one that a lock blocks, or whose server seems not to work, ranks last.
-//! Among those that are writable soon, logical slots and `agent.promotion` come next.
-//! Then who is writable soonest: what it has still to apply, by the pace that its agent has seen
-//! ([`plimsoll_replication::performance`]), and how fast its server answers. Then who fell less as source, where a COMMIT would take least, and the name. Where
-//! nobody is eligible, also a server that was the source before this one and waits to follow: only a source can tell
-//! it how, and it can be that itself.
+//! A member is eligible if it is a voter (I16), its server applies without an error, and that server could be
+//! a source. Any eligible member is safe, because the successor always adopts the greatest log (I7). Findings
+//! against its data exclude a replica. One that a lock blocks, or whose server seems not to work, ranks last.
+//!
+//! Among those that would be writable soon, logical slots and `agent.promotion` come next. Then the time
+//! until writable: the backlog at the measured apply rate ([`plimsoll_replication::performance`]), and the
+//! server's response time. Then fewer recent failures as source, lower COMMIT latency, and the name.
+//!
+//! If no member is eligible, a former source that is waiting to rejoin is considered too. It can rejoin only
+//! with the help of a source, and it can be that source itself.
 
 use std::cmp::Ordering;
 
@@ -27,17 +29,17 @@ use crate::observed::snapshot::Snapshot;
 
 const NEVER_PROMOTED: &str = "a PostgreSQL replica is never promoted";
 
-/// Writes wait at most so long for a member that is preferred, or has more logical slots.
+/// The longest that writes wait for a member that is preferred, or has more logical slots.
 const PREFERENCE_SECONDS: f64 = 30.0;
-/// An ordinary record that takes so long suggests a server or a disk that hangs.
+/// An ordinary record that takes this long suggests a server or a disk that hangs.
 const HANGS_AFTER_MS: u64 = 15_000;
-/// A penalty halves within so long.
+/// The half-life of the penalty for a failure as source.
 const HALF_LIFE_SECONDS: f64 = 3600.0;
-/// Half of this is as good as nothing, and a difference of less than half says nothing.
+/// Estimates are compared in steps: half of this counts as zero, and each step is 50% larger than the last.
 const NOISE_SECONDS: f64 = 0.1;
 const NOISE_MICROS: f64 = 200.0;
 const STEP: f64 = 1.5;
-/// About so many a successor's agent asks its server, one after the other, until that is open.
+/// About how many sequential queries a successor's agent sends before its server is writable.
 const QUESTIONS: f64 = 40.0;
 
 /// A failover candidate.
@@ -62,7 +64,7 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// The least is the best; what is equal here is left to the next.
+    /// The sort key: lower is better, and each element breaks the ties of the one before.
     fn merits(&self, reports: &Reports) -> [f64; 9] {
         let report = reports.member(&self.member).map(|entry| &entry.report);
         let slots =
@@ -123,7 +125,7 @@ fn steps(value: f64, noise: f64) -> f64 {
     (1.0 + value / noise).log(STEP).floor()
 }
 
-/// Everybody but the source, the best first.
+/// All members but the source, the best first.
 pub fn rank(snapshot: &Snapshot, reports: &Reports, now: Instant, wall: i64) -> Vec<Candidate> {
     let candidates = |former: bool| -> Vec<Candidate> {
         let others = snapshot.state.members.iter().filter(|one| one.name != snapshot.state.source);
@@ -148,7 +150,7 @@ pub fn rank(snapshot: &Snapshot, reports: &Reports, now: Instant, wall: i64) -> 
     all
 }
 
-/// A ranking for people.
+/// A ranking as text, one line per member.
 pub fn lines(ranking: &[Candidate]) -> Vec<String> {
     let line = |(place, one): (usize, &Candidate)| match &one.why_not {
         Some(why) => format!("not {}: {why}", one.member),
@@ -174,7 +176,7 @@ pub fn lines(ranking: &[Candidate]) -> Vec<String> {
     ranking.iter().enumerate().map(line).collect()
 }
 
-/// What it has still to do, and how it fared.
+/// Estimates a member's backlog, its time until writable, and its recent failures.
 fn candidate(
     member: &Member,
     snapshot: &Snapshot,
@@ -186,7 +188,7 @@ fn candidate(
     let applied = report.and_then(|report| report.applied).map(|mark| mark.lsn);
     let backlog = reports.backlog(applied);
     let (seconds, doubt) = match reports.member(&member.name) {
-        // When reports happen to come must not decide.
+        // The timing of reports must not decide the ranking.
         Some(entry) if backlog > 0 && !reports.keeps_up(applied, now) => {
             time_to_apply(reports, entry, applied)
         }
@@ -236,7 +238,7 @@ fn other_results(member: &MemberName, source: &MemberName, reports: &Reports) ->
     ))
 }
 
-/// What speaks against a member by its own reports, whether or not its log counts.
+/// Why a member's own reports rule out its promotion, whether or not it is a voter.
 pub(super) fn not_ready(
     member: &MemberName,
     reports: &Reports,

@@ -1,9 +1,9 @@
-//! Detect: is the source dead?
+//! Detects whether the source has failed.
 //!
-//! The agent beside the server sees its process end and says so at once: its port then refuses
-//! connections, which a server that is full, slow or locked does not. Of a host that is gone nothing is
-//! heard; an agent that is gone alone shows by its server's port, which somebody still reaches. Whether
-//! a failed source may be replaced is decided in `analysis`.
+//! The source's agent sees the server's process end, and reports it at once. The port then refuses
+//! connections, unlike that of a server that is full, slow or locked. A lost host sends nothing. If only the
+//! agent is down, another member still reaches the server's port. `analysis` decides whether a failed source
+//! may be replaced.
 
 use std::time::Duration;
 
@@ -12,42 +12,40 @@ use plimsoll_replication::report::ServerFault;
 use super::cause::Cause;
 use super::policy::Policy;
 
-/// What is seen of the source.
+/// The observations of the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
-    /// Its agent says that the server takes no connections, or commits nothing.
+    /// Its agent reports that the server takes no connections, or commits nothing.
     pub gone: bool,
     /// What its agent has measured at a server that runs.
     pub fault: ServerFault,
-    /// How long nothing was heard of its agent.
+    /// The time since its agent's last report.
     pub silence: Duration,
-    /// How long no record was committed, as the members say. An idle source commits one each second.
+    /// The time since the members last reported a new commit. An idle source commits a record each second.
     pub still: Duration,
-    /// Whether anybody reaches the server's port; `None` while not all have tried.
+    /// Whether any probe reaches the server's port. `None` until all have tried.
     pub reached: Option<bool>,
     /// A successor that is not writable and makes no progress, although its quorum is there.
     pub stuck: bool,
-    /// Its agent runs, and says that it cannot start an epoch.
+    /// Its agent runs, and reports that it cannot start an epoch.
     pub cannot_start: bool,
     /// For long enough, nothing was committed and its agent could not connect to a quorum.
     pub cut_off: bool,
 }
 
-/// What one thinks of the source.
+/// The verdict on the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sight {
-    /// It lives.
     Well,
-    /// Nothing is heard: who reaches its server?
+    /// Its agent is silent, so its server must be probed.
     Doubted,
-    /// Another one is needed.
+    /// It must be replaced.
     Dead(Cause),
 }
 
-/// An agent that lives finds a coordinator that was started again by then: it tries every few seconds.
+/// A running agent finds a restarted coordinator within this time, because it retries every few seconds.
 pub const REGISTERS_WITHIN: Duration = Duration::from_secs(10);
 
-/// Judges.
 pub fn detect(seen: &Seen, policy: &Policy) -> Sight {
     if seen.fault == ServerFault::Failed {
         return Sight::Dead(Cause::CannotCommit);
@@ -67,7 +65,7 @@ pub fn detect(seen: &Seen, policy: &Policy) -> Sight {
     if seen.silence < policy.silence {
         return Sight::Well;
     }
-    // What is silent here may ship all the same.
+    // An agent that does not reach this coordinator may still be shipping.
     let away = seen.silence.min(seen.still);
     let grace = match seen.reached {
         Some(false) => return Sight::Dead(Cause::HostLost),

@@ -6,10 +6,10 @@ use wal::Lsn;
 
 use crate::observed::reports::{Entry, Reports};
 
-/// For a record, at a server that was never seen to be behind.
+/// The assumed apply time per record, for a server whose rate was never measured.
 const GUESS_SECONDS: f64 = 0.001;
 
-/// Seconds until a server that has `applied` has all committed records, and why it may well be more.
+/// The seconds until a server at `applied` has all committed records, and why it may take longer.
 #[expect(clippy::cast_precision_loss, reason = "an estimate")]
 pub fn time_to_apply(
     reports: &Reports,
@@ -23,7 +23,7 @@ pub fn time_to_apply(
     let others = reports.entries().filter_map(|other| other.report.applying.long).filter(is_ahead);
     let later = others.filter(|long| own.is_none_or(|own| own.first != long.first));
     let later_ms = later.map(|long| long.total_ms).min().unwrap_or(0);
-    // What is overdue, or has no estimate, is expected to take as long again.
+    // A transaction that is overdue, or has no estimate, is expected to take as long again.
     let current_ms = own.map_or(0, |long| long.total_ms).abs_diff(busy_ms);
     let records = reports.backlog(own.map(|long| long.last).or(applied));
     let record = pace.map_or(GUESS_SECONDS, |pace| pace.record_ns as f64 / 1e9);

@@ -1,4 +1,4 @@
-//! What a promotion by force would lose, told before it is done. Pure.
+//! Predicts what a forced promotion would lose. Pure.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub struct Outlook {
     pub here: Vec<MemberName>,
 }
 
-/// Whoever is taking over already, and waits for promises; or the best.
+/// The member that is already being promoted and waits for promises, or else `to`, or else the best candidate.
 fn successor(
     snapshot: &Snapshot,
     reports: &Reports,
@@ -64,10 +64,7 @@ fn successor(
     }
 }
 
-/// Looks ahead; to whom is asked for, or to the best.
-///
-/// # Errors
-/// Why nobody can take over, not even so.
+/// Plans a forced promotion of `to`, or of the best candidate. The error says why even that is impossible.
 pub fn outlook(
     snapshot: &Snapshot,
     reports: &Reports,
@@ -79,7 +76,7 @@ pub fn outlook(
     let to = successor(snapshot, reports, to, now, wall)?;
     let here = reports.here(now);
     let returning = state.returning(&to, &here);
-    // Also who is on its way out.
+    // Includes members that are being removed.
     let configs = state.fence.iter().chain(&state.config).chain(&state.incoming);
     let voters: BTreeSet<&Voter> =
         configs.flat_map(|config| &config.voters).chain(&returning).collect();
@@ -103,8 +100,8 @@ pub fn outlook(
     Ok(Outlook { to, kept: applied.and_then(|mark| mark.timestamp), lost, here })
 }
 
-/// What is known to be committed against what those who are `there` have. A record of a later epoch lies behind every
-/// one of an earlier, whatever their numbers (I7).
+/// Compares the known commits with the logs of the members in `there`. A record of a later epoch comes after
+/// all those of an earlier one, whatever their LSNs (I7).
 fn compared(snapshot: &Snapshot, reports: &Reports, there: &[&Voter], names: &str) -> String {
     let flushed = |voter: &&Voter| reports.member(&voter.member)?.report.flushed;
     let kept = there.iter().filter_map(flushed).max();

@@ -37,43 +37,36 @@ use crate::observed::delays::Delays;
 use crate::observed::reports::Reports;
 use crate::observed::snapshot::Snapshot;
 
-/// A successor that has its quorum, and makes no progress for so long, is given up for another.
+/// A successor that has its quorum, and makes no progress for this long, is given up for another.
 const STALLED_FOR: Duration = Duration::from_secs(15);
 
-/// What is to be done.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Act {
-    /// Every member, and the coordinator itself, is to try this server's port; `None`: no more.
+    /// Every member, and the coordinator itself, must probe this server's port. `None` ends the probes.
     Doubt(Option<String>),
-    /// This member's server is the source from now on.
+    /// Makes the server of `to` the source.
     Promote {
-        /// Whose.
         to: MemberName,
-        /// Why the one before is given up.
+        /// Why the old source is replaced.
         why: String,
         /// The same without the source's name, for the event history.
         cause: String,
         /// All members, the best first, each with its reason.
         ranking: Vec<String>,
     },
-    /// What a person must know; `None`: nothing any more.
+    /// Raises the alarm for a failed source that is not replaced. `None` clears it.
     Tell(Option<Coded>),
     /// The successor takes writes.
     Opened(Shipper),
-    /// The source is well, and is to hand over to a better one.
-    Move {
-        /// To whom.
-        to: MemberName,
-        /// Why.
-        why: String,
-    },
+    /// The source works, but must hand over to a better one.
+    Move { to: MemberName, why: String },
 }
 
-/// What was seen so far; lost with the process, and seen again within a second.
+/// The failure detector's state. It is not stored, and is rebuilt within a second.
 #[derive(Debug)]
 pub struct Failover {
     policy: Policy,
-    /// Nobody can have been heard before.
+    /// No report can be older than this.
     began: Instant,
     /// A coordinator led until just before, so the cluster is not starting up.
     pub took_over: bool,
@@ -86,7 +79,6 @@ pub struct Failover {
 }
 
 impl Failover {
-    /// Of a coordinator that starts now.
     pub fn new(policy: Policy, now: Instant) -> Failover {
         let rebalance = Rebalance::default();
         Failover {
@@ -101,7 +93,7 @@ impl Failover {
         }
     }
 
-    /// Checks the source, and says what to do.
+    /// Checks the source, and returns the actions to take.
     pub fn look(&mut self, observed: Observed<'_>) -> Vec<Act> {
         let Observed { snapshot, reports, now, .. } = observed;
         let mut acts = Vec::new();
@@ -117,7 +109,8 @@ impl Failover {
             }
         }
         self.cut_off.look(observed);
-        // Before anything was committed there is nothing to take over; and an old store does not know from whom.
+        // Before the first commit there is nothing to take over. An older copy of the store may name the
+        // wrong source.
         let begun = snapshot.registered.values().any(|known| known.tail.is_some());
         let nothing = !begun && snapshot.state.reached.is_empty() && reports.commit().is_none();
         let nothing = nothing || snapshot.old.is_some();
@@ -171,7 +164,7 @@ impl Failover {
 
     /// Decides on an operator's switchover.
     pub fn switchover(&self, observed: Observed<'_>, to: Option<&MemberName>) -> Action {
-        // A source that this leader does not hear cannot be asked to hand over, even if it commits.
+        // A source that does not report to this leader cannot be asked to hand over, even if it commits.
         let seen = self.seen(observed);
         let is_sick = seen.fault != ServerFault::None
             || observed.source_health().is_some_and(|health| health.login_fails);
@@ -184,7 +177,7 @@ impl Failover {
         analyze(observed, &self.policy, Question::Switchover { to, failed }).action
     }
 
-    /// Whether every agent that lives has had the time to find this coordinator.
+    /// Whether every running agent has had the time to find this coordinator.
     pub fn has_heard_all(&self, now: Instant) -> bool {
         now.duration_since(self.began) >= REGISTERS_WITHIN
     }
@@ -196,13 +189,13 @@ impl Failover {
         let heard = entry.and_then(|entry| entry.reported_at).unwrap_or(self.began);
         let silence = now.duration_since(heard);
         let connected = entry.is_some_and(|entry| entry.connected);
-        // Of the source before this one the answers say nothing.
+        // Probes of an earlier source do not count.
         let doubted =
             self.doubted.as_ref().filter(|(doubted, _)| Some(doubted) == observed.source_address());
         let asked = doubted.map(|(_, since)| now.duration_since(*since));
         let opening =
             snapshot.state.succession.as_ref().filter(|known| known.step == Step::Opening);
-        // By another coordinator's clock, perhaps; and while nobody led, it could get no epoch.
+        // The promotion's start may be by another coordinator's clock, and without a leader it could get no epoch.
         let stalled = now.duration_since(self.progress.1);
         let stalled =
             opening.map(|known| Duration::from_micros(wall.abs_diff(known.at)).min(stalled));
@@ -214,7 +207,7 @@ impl Failover {
             fault: said
                 .and_then(|report| report.health.as_ref())
                 .map_or(ServerFault::None, |health| health.fault),
-            // That a connection ended is a word of its own.
+            // A closed connection counts as silence at once.
             silence: if connected { silence } else { silence.max(self.policy.silence) },
             still,
             cut_off: self.cut_off.is_confirmed(still, &self.policy, now),

@@ -1,4 +1,4 @@
-//! What keeps a source from being replaced, and how alarms, refusals and risks say so.
+//! The obstacles to replacing a source, and their wording in alarms, refusals and risks.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Rebalance: whether a source that is well should make room for a much better one. Pure.
+//! Decides whether a working source should hand over to a much faster server. Pure.
 //!
-//! Only where it is asked for (`coordinator.rebalance`), and only where COMMITs would long have been much faster
-//! elsewhere: each move stops the writes for a moment, and figures change with the hour.
+//! This needs `coordinator.rebalance`, and a large advantage over a long time: each move stops writes for a
+//! moment, and the measurements vary over the day.
 
 use std::time::Duration;
 
@@ -12,21 +12,21 @@ use super::choose::Candidate;
 use crate::observed::delays::{Delays, millis};
 use crate::observed::snapshot::Snapshot;
 
-/// COMMITs must take so many times as long here...
+/// COMMITs at the source must take this many times as long...
 const SLOWER: u64 = 2;
-/// ... and so much longer: less is noticed by nobody.
+/// ... and this much longer, because a smaller difference goes unnoticed.
 const NOTICED_US: u64 = 2000;
-/// All that time.
+/// The advantage must last this long.
 const STEADY: Duration = Duration::from_secs(600);
-/// After any change of source there is none for so long.
+/// The pause after any change of source.
 const REST: Duration = Duration::from_secs(3600);
 
-/// Since when somebody would have been better.
+/// Since when another server would have been faster.
 #[derive(Debug, Default)]
 pub struct Rebalance(Option<Instant>);
 
 impl Rebalance {
-    /// To whom to hand over now, and why. `ranking`: the others, the best first.
+    /// The member to hand over to now, and why. `ranking`: the other members, the best first.
     pub fn look(
         &mut self,
         snapshot: &Snapshot,

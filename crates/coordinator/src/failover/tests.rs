@@ -25,7 +25,7 @@ fn name(text: &str) -> MemberName {
     MemberName::new(text).unwrap()
 }
 
-/// s1 (source), s2 and s3 with servers, w1 a witness; all well, an epoch complete.
+/// A healthy cluster with a complete epoch: s1 (source), s2 and s3 with servers, and the witness w1.
 struct Rig {
     engine: Engine,
     controls: Controls,
@@ -34,7 +34,7 @@ struct Rig {
     now: Instant,
     wall: i64,
     grants: u64,
-    /// What each log ends with, as agents register.
+    /// The tail that agents register with.
     tail: Option<LogPoint>,
 }
 
@@ -81,7 +81,7 @@ impl Rig {
         rig
     }
 
-    /// The coordinator is started again, and hears of `members` only.
+    /// Restarts the coordinator. Only `members` register again.
     fn restart(&mut self, members: &[&str]) {
         self.restart_with(self.engine.state().clone(), members);
     }
@@ -164,7 +164,7 @@ impl Rig {
         Observed { snapshot, reports: &self.reports, now: self.now, wall: self.wall }
     }
 
-    /// Looks, and carries out what concerns the engine.
+    /// Runs one check, and executes the actions that concern the engine.
     fn look(&mut self) -> Vec<Act> {
         self.controls = veto::record(self.observed(&self.snapshot()));
         let snapshot = &self.snapshot();
@@ -351,7 +351,7 @@ fn promotes_at_once(evidence: fn(&mut Rig)) {
     assert!(rig.promoted().is_some());
 }
 
-/// What was committed is not known then, until the next source says so.
+/// The commit point is then unknown until the next source reports it.
 #[test]
 fn a_source_that_died_with_the_store_is_followed() {
     let mut rig = Rig::new(Policy::default());
@@ -516,7 +516,7 @@ fn a_former_source_that_waits_to_follow_is_the_last_resort() {
     assert_eq!(rig.promoted().as_deref(), Some("s1"), "nobody else can");
 }
 
-/// On the way to native replication and back COMMITs wait for nobody: a source without its agent goes on.
+/// During an attach or detach COMMITs bypass the quorum, so a source keeps committing without its agent.
 #[test]
 fn a_source_whose_commits_wait_for_nobody_is_followed_only_once_its_server_is_gone() {
     let mut rig = Rig::new(Policy::default());

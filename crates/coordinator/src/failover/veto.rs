@@ -62,7 +62,8 @@ pub(crate) struct Evidence {
     agent_runs: bool,
     /// That agent has inspected the server.
     inspected: bool,
-    /// This leader has heard its agent. Otherwise it may have been released, and written to, while the cluster was down.
+    /// Its agent has registered with this leader. Otherwise the server may have been released, and written
+    /// to, while the cluster was down.
     heard: bool,
 }
 

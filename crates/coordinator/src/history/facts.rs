@@ -1,4 +1,4 @@
-//! The parts of the stored state whose changes are events, and the words for those changes. Pure.
+//! The parts of the stored state whose changes are events, and the texts of those events. Pure.
 
 use plimsoll_node::cluster::{LogFormat, MemberName, Voter};
 use plimsoll_node::wall_clock::Time;

@@ -49,7 +49,7 @@ pub(crate) struct Causes {
     pub canceled: Option<(i64, String)>,
 }
 
-/// What is stored.
+/// The stored history.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct History {

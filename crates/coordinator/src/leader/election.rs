@@ -22,12 +22,12 @@ use crate::store::{Configured, DocumentStore, Error, Lease};
 
 /// Between two renewals of the lease: several may fail before it runs out.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
-/// Between two looks at another one's lease.
+/// The interval between checks of another coordinator's lease.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A leader that has lost its lease leaves it free for so long. The others ask several times meanwhile.
+/// A leader that has lost its lease leaves it free for this long. The others ask several times meanwhile.
 const STAND_ASIDE: Duration = Duration::from_secs(1);
 
-/// What the ports get from whichever store is in use.
+/// The channels to the ports, which outlive a change of store.
 pub(crate) struct Outputs {
     pub leadership: watch::Sender<Leadership>,
     pub recorded: watch::Sender<recorder::Current>,
@@ -57,7 +57,7 @@ impl Outputs {
     }
 }
 
-/// Leads whenever the lease is to be had.
+/// Leads whenever the lease is free.
 pub(crate) struct Turns<S> {
     pub config: CoordinatorConfig,
     pub store: S,
@@ -65,7 +65,7 @@ pub(crate) struct Turns<S> {
 }
 
 impl<S: DocumentStore> Turns<S> {
-    /// Until `stop`, or until the store fails in a way that does not pass.
+    /// Runs until `stop`, or until a fatal error of the store.
     pub async fn take(self, stop: CancellationToken) -> Result<(), Error> {
         let mut known = None;
         // When a coordinator was first and last seen to lead, without a long gap in between.
@@ -89,7 +89,7 @@ impl<S: DocumentStore> Turns<S> {
                 }
                 Ok(Lease::Theirs(leader)) => {
                     followed = Some((followed.map_or(now, |(first, _)| first), now));
-                    // Its own lease is still there if it could not give that back.
+                    // Its own lease is still there if it could not release it.
                     has_failed &=
                         leader.listen == self.config.listen && leader.http == self.config.http;
                     self.sit(Leadership::Behind(leader));
@@ -99,7 +99,7 @@ impl<S: DocumentStore> Turns<S> {
             };
             match ended {
                 Err(error) if error.class() == ErrorClass::Fatal => break Err(error),
-                // Another one may lead by now: seen at the next look.
+                // Another coordinator may lead by now. The next check shows that.
                 Err(error) if error.class() == ErrorClass::Fenced => {}
                 Err(error) => self.sit(Leadership::Blind(causes(&error))),
                 Ok(()) => {}
@@ -126,7 +126,7 @@ impl<S: DocumentStore> Turns<S> {
         self.store.lease().await
     }
 
-    /// Tells it once.
+    /// Publishes the state, and logs it if it has changed.
     fn sit(&self, leadership: Leadership) {
         let before = self.leadership.borrow().clone();
         match (&before, &leadership) {
@@ -188,7 +188,7 @@ impl<S: DocumentStore> Turns<S> {
         ended
     }
 
-    /// Returns when the lease has run out, or is another's.
+    /// Returns when the lease has expired, or another coordinator has it.
     async fn renew(&self, renewed: watch::Sender<Instant>) {
         loop {
             sleep(RENEW_EVERY).await;
@@ -197,7 +197,7 @@ impl<S: DocumentStore> Turns<S> {
                 Ok(Ok(Lease::Ours(until))) => drop(renewed.send_replace(until)),
                 Ok(Ok(Lease::Theirs(_))) | Err(_) => return,
                 Ok(Err(error)) if error.class() == ErrorClass::Fenced => return,
-                // Until it has run out, another try may succeed.
+                // A retry may succeed before the lease expires.
                 Ok(Err(error)) => debug!(error = causes(&error), "cannot renew the lease"),
             }
         }

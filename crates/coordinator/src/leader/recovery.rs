@@ -1,4 +1,4 @@
-//! Carries out what [`Failover`](crate::failover::Failover) decides, and what an operator asks of it.
+//! Executes the decisions of [`Failover`](crate::failover::Failover), and an operator's switchover.
 
 use plimsoll_mysql::reach::{port_is_open, probe_pause, reachable};
 use plimsoll_node::cluster::MemberName;
@@ -18,7 +18,7 @@ use crate::observed::cluster::Observed;
 use crate::store::{DocumentStore, Error};
 
 impl<S: DocumentStore> Core<S> {
-    /// Looks at the source, and acts.
+    /// Checks the source, and executes the resulting actions.
     pub(crate) async fn watch(&mut self) -> Result<(), Error> {
         self.check_tenure()?;
         let wall = Time::now().micros();
@@ -29,7 +29,7 @@ impl<S: DocumentStore> Core<S> {
             told.filter(|told| *told != state.loose)
         };
         if let Some(loose) = loose {
-            // Known also to whoever leads next.
+            // Stored, so that the next leader knows it too.
             self.handle(Event::Loose(loose), Answering::Nobody).await?;
             self.publish();
         }
@@ -83,7 +83,7 @@ impl<S: DocumentStore> Core<S> {
                     self.handle(event, Answering::Nobody).await?;
                 }
                 Act::Opened(shipper) => {
-                    // First: a coordinator that ends in between begins here again.
+                    // Before the step is stored, so that a coordinator that dies in between repeats it.
                     self.opened();
                     self.reports.lock().protected_at = Some(Instant::now());
                     self.handle(Event::Opened(shipper), Answering::Nobody).await?;
@@ -176,7 +176,7 @@ impl<S: DocumentStore> Core<S> {
         Ok(())
     }
 
-    /// Routers have the view; everybody else is told by the operator's own command.
+    /// Runs `on_promoted`. Routers learn the new source from the view; other clients need this hook.
     fn opened(&self) {
         let snapshot = self.snapshot.borrow();
         let Some(known) = snapshot.state.succession.clone() else { return };

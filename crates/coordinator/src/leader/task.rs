@@ -1,4 +1,4 @@
-//! The engine's task: one event after the other, each command carried out before the next.
+//! The engine's task. It handles one event at a time, and executes each command before the next.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -22,33 +22,32 @@ use crate::observed::reports::Reports;
 use crate::observed::snapshot::Snapshot;
 use crate::store::{Document, DocumentStore, Error, Revision};
 
-/// Requests that wait for the store's fsync. Each agent has one at a time, operators a few: more would
-/// only wait at their own end.
+/// The queue of requests that wait for the store's fsync. Each agent has one at a time, and operators a few.
+/// Further senders wait.
 const INBOX: usize = 64;
 
-/// How often the points that logs have reached are written. A log shortened by less than this goes
-/// unnoticed by the coordinator (its shipper still sees it).
+/// How often the logs' reached points are stored. The coordinator does not notice a log that loses less than
+/// this interval, but its shipper does.
 const REACHED_EVERY: Duration = Duration::from_secs(1);
 
-/// How often the source is looked at, when nothing happens that asks for a look.
+/// How often the source is checked, unless a report triggers a check earlier.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 const TOO_EARLY: &str = "cannot yet tell what would be lost: COMMITs returned a moment ago, or this coordinator has \
      been the leader for less than ten seconds and running members may not have connected yet. \
      Try again shortly; as long as COMMITs return, other members can reach the source";
 
-/// How long this coordinator may answer. Looked at before whatever a stopped process would say late.
+/// The end of this leader's lease. Checked before each answer, in case the process was suspended.
 #[derive(Debug, Clone)]
 pub(crate) struct LeaseDeadline(pub watch::Receiver<Instant>);
 
 impl LeaseDeadline {
-    /// Not beyond the end of the lease.
     pub fn holds(&self) -> bool {
         Instant::now() < *self.0.borrow()
     }
 }
 
-/// The reports, shared between the connections that write them and those who read them.
+/// The reports, shared between the connections that write them and their readers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SharedReports {
     reports: Arc<Mutex<Reports>>,
@@ -56,7 +55,7 @@ pub(crate) struct SharedReports {
 }
 
 impl SharedReports {
-    /// Something was written that may mean that the source is dead, or a new one open.
+    /// Triggers a check: a report may show that the source has failed, or that a new one is writable.
     pub(crate) fn alert(&self) {
         self.alert.notify_one();
     }
@@ -67,7 +66,7 @@ impl SharedReports {
     }
 }
 
-/// A request to the engine, with the way back.
+/// A request to the engine, with the channel for its answer.
 pub(crate) enum LeaderRequest {
     Agent {
         ask: Box<Ask>,
@@ -89,14 +88,14 @@ pub(crate) enum LeaderRequest {
         change: Box<dyn FnOnce(&mut Controls) + Send>,
         answer: oneshot::Sender<()>,
     },
-    /// `None`: whoever is the best.
+    /// `None` means the best candidate.
     Switch {
         to: Option<MemberName>,
         answer: oneshot::Sender<Switching>,
     },
 }
 
-/// What the connections and HTTP hold.
+/// The handle that connections and HTTP handlers use.
 #[derive(Debug, Clone)]
 pub(crate) struct CoreHandle {
     wishes: mpsc::Sender<LeaderRequest>,
@@ -173,15 +172,15 @@ pub(crate) enum Answering {
     Nobody,
 }
 
-/// What a term is made of.
+/// The inputs of a term.
 pub(crate) struct Parts<S> {
     pub store: S,
     pub reports: SharedReports,
     pub lease_deadline: LeaseDeadline,
     pub policy: Policy,
-    /// Run when a new source is open.
+    /// The command to run when a new source is writable.
     pub on_promoted: Option<String>,
-    /// What the store knew when this process led last.
+    /// What the store knew when this process last led.
     pub known: Option<Knowledge>,
     /// A new cluster starts in observe mode.
     pub observe: bool,
@@ -203,12 +202,12 @@ pub(crate) struct Core<S> {
     wishes: mpsc::Receiver<LeaderRequest>,
     pub(crate) snapshot: watch::Sender<Arc<Snapshot>>,
     pub(crate) failover: Failover,
-    /// Run when a new source is open.
+    /// The command to run when a new source is writable.
     pub(crate) on_promoted: Option<String>,
 }
 
 impl<S: DocumentStore> Core<S> {
-    /// Loads or makes the cluster.
+    /// Loads or creates the cluster.
     pub(crate) async fn start(
         parts: Parts<S>,
         settings: &Settings,
@@ -274,7 +273,7 @@ impl<S: DocumentStore> Core<S> {
         Ok((core, CoreHandle { wishes: sender, snapshot: snapshot_receiver }))
     }
 
-    /// Until `stop`, or until the store fails: then nothing more may be answered.
+    /// Runs until `stop`, or until the store fails. Nothing may be answered after that.
     pub(crate) async fn run(mut self, stop: CancellationToken) -> Result<(), Error> {
         let mut reached = poll::interval(REACHED_EVERY);
         let mut look = poll::interval(LOOK_EVERY);
@@ -299,13 +298,13 @@ impl<S: DocumentStore> Core<S> {
             };
             match wish {
                 None => return Ok(()),
-                // Who gave up asks again; carrying it out now would at best be of no use.
+                // The agent has given up and will ask again, so executing this request is useless at best.
                 Some(LeaderRequest::Agent { answer, .. }) if answer.is_closed() => {}
                 Some(LeaderRequest::Agent { ask, answer }) => self.agent(*ask, answer).await?,
                 Some(LeaderRequest::Change { wanted: Wanted::Forced { .. }, answer })
                     if self.too_early() =>
                 {
-                    // Gone: the operator broke off.
+                    // The operator may have stopped waiting.
                     let _ = answer
                         .send(Replacing::Refused(Coded::new(Code::CHANGE_REFUSED, TOO_EARLY)));
                 }
@@ -315,7 +314,7 @@ impl<S: DocumentStore> Core<S> {
                     let begins = granted.is_none_or(|granted| !granted.complete);
                     let ready = match &wanted {
                         Wanted::Forced { .. } => self.reports.lock().here(Instant::now()),
-                        // Nobody ships: whoever lacks something cannot catch up before an epoch begins.
+                        // No shipper runs, so a lagging member cannot catch up before an epoch begins.
                         Wanted::Degraded { .. } if begins => {
                             self.reports.lock().here(Instant::now())
                         }
@@ -363,7 +362,7 @@ impl<S: DocumentStore> Core<S> {
         self.carry_out(commands, Answering::Nobody).await
     }
 
-    /// Who is here is not known yet, or somebody still has COMMITs acknowledged.
+    /// Whether running members may not have registered yet, or COMMITs are still being acknowledged.
     fn too_early(&self) -> bool {
         let now = Instant::now();
         !self.failover.has_heard_all(now) || self.reports.lock().commits(now)
@@ -374,7 +373,7 @@ impl<S: DocumentStore> Core<S> {
         let event = match ask {
             Ask::Register(registration) => Event::Registers { asker, registration },
             Ask::Grant { member, incarnation } => {
-                // The new shipper is told of every point that was ever reported (I16).
+                // The new shipper must get every point that was ever reported (I16).
                 self.note_reached().await?;
                 let fresh = GrantId(rand::random());
                 Event::AsksGrant { asker, member, incarnation, fresh }
@@ -385,7 +384,7 @@ impl<S: DocumentStore> Core<S> {
             }
             Ask::Consumer(ask) => Event::AsksConsumer { asker, ask, now: Time::now().micros() },
             Ask::HandedOver { shipper, why_not } => {
-                // The successor is told of every point that was ever reported (I16).
+                // The successor must get every point that was ever reported (I16).
                 self.note_reached().await?;
                 if let Some(why) = &why_not {
                     self.note_canceled(why);
@@ -412,7 +411,8 @@ impl<S: DocumentStore> Core<S> {
         self.carry_out(commands, answering).await
     }
 
-    /// In order; the first failure ends everything, with nothing told that is not durable.
+    /// Executes the commands in order and stops at the first failure, so no answer reveals state that is not
+    /// durable.
     pub(super) async fn carry_out(
         &mut self,
         commands: Vec<Command>,
@@ -428,7 +428,7 @@ impl<S: DocumentStore> Core<S> {
                     if let Answering::Agent(to) =
                         std::mem::replace(&mut answering, Answering::Nobody)
                     {
-                        // Gone: its connection ended.
+                        // The agent's connection may have ended.
                         let _ = to.send(reply);
                     }
                 }
@@ -440,7 +440,7 @@ impl<S: DocumentStore> Core<S> {
                     if let Answering::Replacer(to) =
                         std::mem::replace(&mut answering, Answering::Nobody)
                     {
-                        // Gone: the operator broke off.
+                        // The operator may have stopped waiting.
                         let _ = to.send(outcome);
                     }
                 }
@@ -449,7 +449,7 @@ impl<S: DocumentStore> Core<S> {
                     if let Answering::Switcher(to) =
                         std::mem::replace(&mut answering, Answering::Nobody)
                     {
-                        // Gone: the operator broke off.
+                        // The operator may have stopped waiting.
                         let _ = to.send(outcome);
                     }
                 }
@@ -458,7 +458,7 @@ impl<S: DocumentStore> Core<S> {
                     if let Answering::Finalizer(to) =
                         std::mem::replace(&mut answering, Answering::Nobody)
                     {
-                        // Gone: the operator broke off.
+                        // The operator may have stopped waiting.
                         let _ = to.send(outcome);
                     }
                 }
@@ -491,7 +491,7 @@ impl<S: DocumentStore> Core<S> {
         Ok(())
     }
 
-    /// A process that was stopped for a while goes on where it was.
+    /// Fails if the lease has expired, as it may have while the process was suspended.
     pub(crate) fn check_tenure(&self) -> Result<(), Error> {
         if self.lease_deadline.holds() { Ok(()) } else { Err(Error::Deposed) }
     }

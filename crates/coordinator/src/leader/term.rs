@@ -1,4 +1,4 @@
-//! Whether this coordinator leads, and what whoever asks it is told if it does not.
+//! Whether this coordinator leads, and how it refuses requests if it does not.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use tokio_util::sync::CancellationToken;
 use crate::leader::task::{CoreHandle, LeaseDeadline, SharedReports};
 use crate::store::Leader;
 
-/// One time of leading: begun with what the store holds.
+/// One period as leader, which starts from the stored state.
 #[derive(Debug)]
 pub(crate) struct Term {
     pub core: CoreHandle,
     pub reports: SharedReports,
     pub lease_deadline: LeaseDeadline,
-    /// Cancelled at its end, and with it every connection of an agent.
+    /// Cancelled when the term ends, which closes every agent's connection.
     pub over: CancellationToken,
     /// `coordinator.http`.
     pub http: String,
@@ -53,10 +53,9 @@ impl Term {
     }
 }
 
-/// What this coordinator is at the moment.
+/// This coordinator's current role.
 #[derive(Debug, Clone)]
 pub(crate) enum Leadership {
-    /// It decides.
     Leads(Arc<Term>),
     /// It has just started.
     Begins,
@@ -64,14 +63,14 @@ pub(crate) enum Leadership {
     Behind(Leader),
     /// The store does not answer.
     Blind(String),
-    /// It has no store, and hears no leader.
+    /// It has no store, and knows of no leader.
     Alone,
 }
 
-/// A coordinator that takes longer to begin, or to see who leads now, says so.
+/// How long a request waits for a starting coordinator to learn which one leads.
 const BEGINS_WITHIN: Duration = Duration::from_secs(1);
 
-/// The seat of now; waits a moment where that is about to be known.
+/// The current role. Waits briefly while that is still unknown.
 pub(crate) async fn settled(mut leaderships: watch::Receiver<Leadership>) -> Leadership {
     let known = leaderships.wait_for(|leadership| !matches!(leadership, Leadership::Begins));
     match timeout(BEGINS_WITHIN, known).await {

@@ -16,7 +16,7 @@ use crate::store::{Error, EtcdStore};
 const REMOVE_AFTER: Duration = Duration::from_secs(3);
 /// Lets the former source see the new one, and keeps handovers apart.
 const RESIGN_AFTER: Duration = Duration::from_secs(2);
-/// Coordinators that have started together have heard each other by then.
+/// Coordinators that have started together have exchanged hellos by then.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 /// Longer than an election or a node's start.
 const ALARM_AFTER: Duration = Duration::from_secs(5);
@@ -43,7 +43,7 @@ impl Steady<bool> {
     }
 }
 
-/// The leader's memory between two looks.
+/// The leader's state between checks.
 #[derive(Debug, Default)]
 pub(super) struct Duties {
     step: Steady<Option<Step>>,
@@ -54,7 +54,7 @@ pub(super) struct Duties {
     has_routers: bool,
 }
 
-/// What a look has found.
+/// The result of a check.
 #[derive(Debug, Default)]
 pub(super) struct Due {
     pub resign: bool,

@@ -49,7 +49,8 @@ fn next_step(own: &Hello, others: &[Hello], listed: &[String]) -> Option<Step> {
     (is_lost && is_first).then_some(Step::Rebuild)
 }
 
-/// The rebuild waits for each member's registered log. Without one, a node that still runs is the best that is left.
+/// The rebuild waits for each member's registered log. If one is missing, a node that still runs is the best
+/// copy left.
 fn has_its_log(managed: &ManagedEtcd) -> bool {
     let files = std::fs::read_dir(managed.agent_dir.join("log"));
     files.is_ok_and(|mut files| files.next().is_some())

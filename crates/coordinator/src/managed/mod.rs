@@ -4,9 +4,9 @@
 //! new node and renames the store's file. That rename is the commit point: before it, the node is scratch.
 //! The leader then adds the others, one learner at a time. etcd does all consensus.
 //!
-//! [`peers`]: what the coordinators tell each other. [`plan`]: the leader's decisions, which [`leader`] carries
-//! out. [`node`]: this host's etcd. [`transfer`]: the embedded store's way to another host.
-//! [`lost_store`]: the way out when no node works. This file: which store the coordinator uses.
+//! [`peers`]: the messages between coordinators. [`plan`]: the leader's decisions, which [`leader`] executes.
+//! [`node`]: this host's etcd. [`transfer`]: moves the embedded store to another host. [`lost_store`]:
+//! recovery when no node works. This file: which store the coordinator uses.
 
 mod leader;
 mod lost_store;
@@ -328,7 +328,7 @@ impl Manager {
         Ok(Local { config, store, seeds })
     }
 
-    /// Names the leader to whoever asks, until that has added a node for this host.
+    /// Redirects requests to the leader, until the leader has added a node for this host.
     async fn wait_as_spare(&self) -> Node {
         let (own, began) = (self.peers.own(), tokio::time::Instant::now());
         loop {

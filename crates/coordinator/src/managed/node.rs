@@ -29,10 +29,10 @@ const AUTHORITIES: &str = "ca.pem";
 const CERTIFICATE: &str = "certificate.pem";
 const KEY: &str = "key.pem";
 const RESTART_PAUSE: Duration = Duration::from_secs(3);
-/// A node cannot start if it has exited with an error so often in a row, each time so soon.
+/// A node cannot start if it has exited with an error this many times in a row, each within `STARTS_WITHIN`.
 const FAILED_STARTS: u32 = 6;
 const STARTS_WITHIN: Duration = Duration::from_secs(20);
-/// For passing its leadership on. It loses nothing if it is killed.
+/// The time for etcd to hand over its leadership. It loses nothing if it is killed.
 const STOP_WITHIN: Duration = Duration::from_secs(2);
 
 /// The state is rewritten every second. Without these limits, etcd would keep every version, and 100,000 in memory.
@@ -113,7 +113,7 @@ impl Directory {
         self.path.join("data/member/wal").exists()
     }
 
-    /// Whether `node.json` is there, and holds something else.
+    /// Whether `node.json` exists, but cannot be parsed.
     pub fn is_corrupt(&self) -> bool {
         fs::read(self.path.join(NODE))
             .is_ok_and(|json| serde_json::from_slice::<Node>(&json).is_err())

@@ -1,4 +1,5 @@
-//! What the coordinators of a managed etcd tell each other. Each sends its [`Hello`] to every address that it knows.
+//! The messages between the coordinators of a managed etcd. Each sends its [`Hello`] to every address that it
+//! knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,7 +31,7 @@ const SEND_EVERY: Duration = Duration::from_millis(500);
 const LIVE_FOR: Duration = Duration::from_secs(2);
 /// Ends a connection. A takeover needs the other nodes to be silent for as long.
 const SILENCE: Duration = Duration::from_secs(5);
-/// For so long after a leader has gone, clients are told to try again.
+/// For this long after a leader has gone, clients are told to try again.
 const ELECTED_WITHIN: Duration = Duration::from_secs(8);
 const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 /// Until then a silent coordinator gets hellos, even if no leader lists it.
@@ -57,7 +58,7 @@ pub(super) struct Hello {
     pub etcd: String,
     /// Its host has the etcd program, in a usable version.
     pub installed: bool,
-    /// Of that program. An older release does not say.
+    /// That program's version. An older release does not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<Version>,
     /// The id of its etcd node, once it has one.
@@ -75,7 +76,7 @@ pub(super) struct Hello {
     pub unreachable: bool,
     /// The values of [`SHARED_KEYS`].
     pub settings: Vec<String>,
-    /// The coordinators that it hears.
+    /// The coordinators whose hellos it receives.
     pub hears: BTreeSet<String>,
     /// Only from the leader.
     pub roster: Option<Roster>,
@@ -122,7 +123,7 @@ struct Shared {
     configured: Vec<String>,
     /// When this host got its node, or that gained or lost its quorum.
     node_changed: Mutex<Instant>,
-    /// When a leader was last heard, this coordinator included, and its routers.
+    /// The time of the last hello from a leader, this coordinator included, and that leader's routers.
     led: Mutex<Option<(Instant, Vec<KnownRouter>)>>,
     takeover: Notify,
     /// The last address that an operator has named for the embedded store.
@@ -197,7 +198,7 @@ impl Peers {
         }
     }
 
-    /// When a leader was last heard, and its routers.
+    /// The time of the last hello from a leader, and that leader's routers.
     pub(super) fn last_routers(&self) -> Option<(Instant, Vec<KnownRouter>)> {
         lock(&self.0.led).clone()
     }
@@ -249,7 +250,7 @@ impl Peers {
         Redirect { leader, coordinators: self.addresses().into_iter().collect() }
     }
 
-    /// What an HTTP client is told in place of `why`, and the leader's HTTP address.
+    /// The refusal for an HTTP client in place of `why`, and the leader's HTTP address.
     pub fn refusal(&self, why: Coded) -> (Coded, Option<String>) {
         if let Some((Hello { address: Leader { http, .. }, .. }, _)) = self.leader() {
             let text =
@@ -280,7 +281,7 @@ impl Peers {
             && recent.iter().all(|one| one.node.is_none() && one.roster.is_none())
     }
 
-    /// Has etcd continue with this host's node alone. `false`: it is not the last one.
+    /// Makes etcd continue with this host's node alone. `false` if it is not the last one.
     pub fn take_over(&self) -> bool {
         let allowed = self.is_last();
         if allowed {
@@ -303,7 +304,7 @@ impl Peers {
         *lock(&self.0.recovery) = Some(answers);
     }
 
-    /// Has the leader move the embedded store to the host of `to`. An error says why not.
+    /// Asks the leader to move the embedded store to the host of `to`. An error says why not.
     pub fn request_move(&self, to: &MemberName) -> Result<(), String> {
         if self.own().roster.is_some_and(|roster| !has_one_copy(&roster.nodes)) {
             return Err("the store is in etcd, and the leader leaves the source's host by itself"
@@ -406,7 +407,7 @@ async fn send(address: String, identity: Identity, mut own: watch::Receiver<Hell
             let mut sender = sender.with_deadline(SILENCE);
             loop {
                 let hello = own.borrow_and_update().clone();
-                // TCP retries ever more seldom on a dead connection. A new one finds a restarted host at once.
+                // TCP backs off on a dead connection. A new connection finds a restarted host at once.
                 if sender.send_json(HELLO, &hello).await.is_err()
                     || !hello.hears.contains(&address) && began.elapsed() > LIVE_FOR
                 {

@@ -1,4 +1,4 @@
-//! The leader's decisions about etcd's nodes and about who should lead. [pure]
+//! The leader's decisions about etcd's nodes, and about which coordinator should lead. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 

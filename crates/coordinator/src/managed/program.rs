@@ -33,7 +33,7 @@ pub(super) fn path() -> Option<PathBuf> {
     std::env::split_paths(&path).map(|folder| folder.join("etcd")).find(|file| file.is_file())
 }
 
-/// Runs the program only if it has changed. `None` if it is missing, or does not say.
+/// Runs the program only if it has changed. `None` if it is missing, or prints no version.
 pub(super) fn version() -> Option<Version> {
     static KNOWN: Mutex<Option<(SystemTime, Option<Version>)>> = Mutex::new(None);
     let path = path()?;

@@ -26,7 +26,7 @@ const INCOMING: &str = "incoming";
 const SEND_EVERY: Duration = Duration::from_millis(500);
 const SENT_WITHIN: Duration = Duration::from_secs(5);
 
-/// A store's content, on its way.
+/// A store's content in transit.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Transfer {
     id: u64,
@@ -48,7 +48,7 @@ impl Transfer {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// The one that this host has begun. It is committed only if the store's file is gone.
+    /// The transfer that this host has begun. It is committed only if the store's file is gone.
     pub fn pending(folder: &Path) -> anyhow::Result<Option<Transfer>> {
         let path = folder.join(FILE);
         let read = match fs::read(&path) {
@@ -68,7 +68,7 @@ impl Transfer {
         }
     }
 
-    /// Sends it again and again, until it is dropped.
+    /// Sends the transfer repeatedly, until the future is dropped.
     pub async fn send(&self, identity: &Identity) {
         let mut logged = None;
         loop {
@@ -94,7 +94,7 @@ impl Transfer {
         }
     }
 
-    /// Makes it the embedded store of a host that has none. `false`: that has happened before.
+    /// Installs the content as the embedded store of a host that has none. `false` if it was installed before.
     pub async fn install(&self, folder: &Path) -> anyhow::Result<bool> {
         let received = folder.join(format!("received-{:016x}", self.id));
         if !received.exists() {

@@ -1,8 +1,8 @@
-//! How long a COMMIT would take if another server were the source, and whose log should weigh how much. Pure.
+//! Estimates the COMMIT latency with another source, and orders the members for quorum weights. Pure.
 //!
-//! Arithmetic on what members measure ([`plimsoll_replication::performance`]). The server writes its binlog to disk first, which
-//! takes as long as its agent's fsync; then each member has the transaction after a round trip and an fsync, and the
-//! COMMIT returns when those who have it are a quorum.
+//! It uses the members' measurements ([`plimsoll_replication::performance`]). The server first writes its
+//! binlog to disk, which takes as long as its agent's fsync. Each member then has the transaction after a
+//! round trip and an fsync, and the COMMIT returns when a quorum has it.
 
 use plimsoll_node::cluster::{MemberName, QuorumConfig, Voter};
 use plimsoll_replication::performance::Performance;
@@ -13,12 +13,11 @@ use crate::engine::State;
 use crate::observed::reports::Reports;
 use crate::observed::snapshot::Snapshot;
 
-/// A member that is so much faster than one which weighs more is worth a word. Less changes with the hour.
+/// A member is reported if it is this much faster than one with more weight. Smaller ratios vary over the day.
 const FASTER: f64 = 1.5;
-/// Nor is what nobody notices.
+/// A smaller difference goes unnoticed, and is not reported either.
 const NOTICED_US: u64 = 500;
 
-/// What is known at one moment.
 #[derive(Clone, Copy)]
 pub struct Delays<'a> {
     snapshot: &'a Snapshot,
@@ -27,7 +26,6 @@ pub struct Delays<'a> {
 }
 
 impl<'a> Delays<'a> {
-    /// Of this moment.
     pub fn new(snapshot: &'a Snapshot, reports: &'a Reports, now: Instant) -> Delays<'a> {
         Delays { snapshot, reports, now }
     }
@@ -47,12 +45,12 @@ impl<'a> Delays<'a> {
         Some(flush.saturating_add(*trip))
     }
 
-    /// Microseconds for a COMMIT at `to`, when the source of now is lost; `None` where too little was measured.
+    /// Microseconds for a COMMIT at `to` if the current source is lost. `None` if measurements are missing.
     pub fn commit_at(&self, to: &MemberName) -> Option<u64> {
         self.commit_without(to, Some(&self.snapshot.state.source))
     }
 
-    /// The same with everybody there, also at the source of now.
+    /// The same with all members up, including the current source.
     pub fn commit_beside(&self, at: &MemberName) -> Option<u64> {
         self.commit_without(at, None)
     }
@@ -68,9 +66,10 @@ impl<'a> Delays<'a> {
         Some(quorum.saturating_add(own.flush?.half_us).saturating_add(own.answer_us.unwrap_or(0)))
     }
 
-    /// By whom logs are to weigh. Where they do already, and nothing is wrong with it, as they do: figures change from
-    /// one moment to the next, and who asks twice wants it once. Else everybody who counts, the source first, then
-    /// whoever has a transaction on disk soonest; whoever was not measured comes last. `None`: nobody was.
+    /// The order for weighting the voters. Existing weights keep their order unless something is wrong with
+    /// them, so that a repeated request changes nothing although measurements vary. Otherwise the source
+    /// comes first, then the members by flush latency, then those without measurements. `None` if none has
+    /// any.
     pub fn order(&self) -> Option<Vec<MemberName>> {
         let source = &self.snapshot.state.source;
         let config = self.snapshot.state.newest()?;
@@ -87,7 +86,7 @@ impl<'a> Delays<'a> {
         Some(std::iter::once(source.clone()).chain(order).collect())
     }
 
-    /// What is wrong with the weights, as far as it matters; `None` also where nothing weighs.
+    /// Why the weights should be recomputed. `None` also if the policy has no weights.
     pub fn misweighed(&self) -> Option<String> {
         let slower = || self.slower_and_heavier(self.snapshot.state.newest()?);
         let what = outweighed(&self.snapshot.state).or_else(slower)?;
@@ -96,7 +95,8 @@ impl<'a> Delays<'a> {
 
     fn slower_and_heavier(&self, config: &QuorumConfig) -> Option<String> {
         let (source, rule) = (&self.snapshot.state.source, &config.rule);
-        // One that stands with a heavier member weighs less for that: only its like are compared with it.
+        // A member weighs less if it shares a failure domain with a heavier one, so compare only members of
+        // the same domain, or of the same rank in theirs.
         let beside = |one: &MemberName| {
             let heavier = |other: &&Voter| {
                 let other = &other.member;
@@ -130,11 +130,11 @@ impl<'a> Delays<'a> {
     }
 }
 
-/// The way out.
 pub const WEIGH_ANEW: &str =
     "`plimsoll quorum set --weighted` recomputes the weights from current measurements";
 
-/// Since logs were weighed another one has become the source; `None` also where nothing weighs.
+/// Reports a source that is not the heaviest member, as after a change of source. `None` also if the policy
+/// has no weights.
 pub fn outweighed(state: &State) -> Option<String> {
     let (source, config) = (&state.source, state.newest()?);
     let weight = |voter: &&Voter| config.rule.weight(&voter.member);
@@ -143,7 +143,6 @@ pub fn outweighed(state: &State) -> Option<String> {
     (weight(&heaviest) > config.rule.weight(source)).then_some(text)
 }
 
-/// For people.
 #[expect(clippy::cast_precision_loss, reason = "an estimate")]
 pub fn millis(micros: u64) -> f64 {
     micros as f64 / 1000.0

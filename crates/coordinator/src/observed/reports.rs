@@ -1,7 +1,6 @@
 //! The newest report of each member, and how long ago the commit point passed a record.
 //!
-//! In: connections that come and go, reports, the time. Out: facts for status, routing and I16. Plain
-//! data, lost with the process: it fills again within a second.
+//! Status, routing and I16 use these facts. They are not stored: reports restore them within a second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,18 +18,18 @@ use crate::observed::activity::Activity;
 use crate::observed::coordinators::CoordinatorStatus;
 use crate::observed::routers::Routers;
 
-/// A member whose newest report is older is not counted on: five reports are missing.
+/// A member whose newest report is older is not live: it has missed five reports.
 pub const FRESH_FOR: Duration = Duration::from_secs(1);
 
-/// A log that lacks no more than what was committed in this time makes no COMMIT wait for longer. An idle
-/// source tells a commit point with its next heartbeat, a second later.
+/// A log that lags by no more than this makes no COMMIT wait for longer. An idle source sends its commit
+/// point with the next heartbeat, a second later.
 const KEEPS_UP: Duration = Duration::from_secs(2);
 
-/// An idle source commits a heartbeat each second: three are missing.
+/// An idle source commits a heartbeat each second, so three are missing.
 const STANDS_STILL: Duration = Duration::from_secs(3);
 
-/// So much older than the commit point may be what a server that keeps up said last: agents report each 200 ms at
-/// least, and lags are counted in steps of 50 ms.
+/// The lag that a server that keeps up can appear to have: agents report at least every 200 ms, and lag is
+/// counted in steps of 50 ms.
 const REPORTED: Duration = Duration::from_millis(250);
 
 /// Numbers the connections of this process.
@@ -42,13 +41,13 @@ pub struct ConnectionId(pub u64);
 pub struct Entry {
     /// Its newest connection.
     pub connection: ConnectionId,
-    /// That one is still there.
+    /// That connection is still open.
     pub connected: bool,
     /// The log it registered with.
     pub incarnation: Option<Incarnation>,
     /// The newest report, or an empty one.
     pub report: Report,
-    /// When it came.
+    /// When the report arrived.
     pub reported_at: Option<Instant>,
 }
 
@@ -73,16 +72,16 @@ impl Entry {
 pub struct Reports {
     members: BTreeMap<MemberName, Entry>,
     commit: Option<Mark>,
-    /// When it grew last.
+    /// When the commit point last advanced.
     grew: Option<Instant>,
-    /// When it last grew after it had stood still.
+    /// When it last advanced after a stall.
     resumed: Option<Instant>,
     history: History<Lsn>,
-    /// The source's server, while its agent is silent: members are to try its port.
+    /// The address of the source's server while its agent is silent. Members must probe that port.
     doubted: Option<String>,
-    /// Whether the coordinator reached it, and when it tried.
+    /// When the coordinator last probed that server, and whether it reached it.
     reached: Option<(Instant, bool)>,
-    /// What keeps a dead source from being followed.
+    /// Why a failed source is not being replaced.
     trouble: Option<Coded>,
     /// When a source last reported that it is protected, or was promoted, unless a check has failed since.
     pub(crate) protected_at: Option<Instant>,
@@ -97,32 +96,33 @@ pub struct Reports {
     pub(crate) unattended_nodes: Vec<String>,
     /// Members whose coordinator would not take over, although its etcd node may vote.
     pub(crate) unable_to_lead: Vec<MemberName>,
-    /// The members whose coordinator this process has heard, and hears no longer. Their hosts are not just starting.
+    /// The members whose coordinator has stopped sending hellos to this process. So their hosts are not just
+    /// starting.
     pub(crate) lost_hosts: Vec<MemberName>,
     pub(crate) routers: Routers,
 }
 
-/// A member that has not said by then whether it reaches a doubted server will not.
+/// How long to wait for a member's probe of a doubted server.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 impl Reports {
-    /// Whom every member is to try.
+    /// The server that every member must probe.
     pub fn doubted(&self) -> Option<&str> {
         self.doubted.as_deref()
     }
 
-    /// Begins to doubt a server, or ends it.
+    /// Starts the probes of a server, or ends them.
     pub fn doubt(&mut self, address: Option<String>) {
         (self.doubted, self.reached) = (address, None);
     }
 
-    /// The coordinator has tried the doubted server itself.
+    /// Records the coordinator's own probe of the doubted server.
     pub fn tried(&mut self, reached: bool, now: Instant) {
         self.reached = Some((now, reached));
     }
 
-    /// Whether anybody reaches the doubted server of `source`, having been asked for `asked`; `None`
-    /// while somebody who could is still trying.
+    /// Whether any probe reaches the doubted server of `source`, `asked` after the probes began. `None` while
+    /// answers are outstanding.
     pub fn reached_by(&self, source: &MemberName, asked: Duration, now: Instant) -> Option<bool> {
         let others = self.members.iter().filter(|(name, entry)| *name != source && entry.live(now));
         let answers = others.map(|(_, entry)| entry.report.reaches);
@@ -135,12 +135,11 @@ impl Reports {
         (all && answers.contains(&Some(false))).then_some(false)
     }
 
-    /// What keeps a dead source from being followed.
+    /// Why a failed source is not being replaced.
     pub fn trouble(&self) -> Option<&Coded> {
         self.trouble.as_ref()
     }
 
-    /// Says it, or that it is over.
     pub fn tell(&mut self, trouble: Option<Coded>) {
         self.trouble = trouble;
     }
@@ -153,7 +152,7 @@ impl Reports {
         incarnation: Option<Incarnation>,
     ) {
         let known = self.members.remove(&member);
-        // The same process on a new connection: what it last said is still the best that is known.
+        // The same log on a new connection: its last report is still the best information.
         let report =
             known.filter(|known| known.incarnation.is_none_or(|known| Some(known) == incarnation));
         let (report, reported_at) =
@@ -162,14 +161,12 @@ impl Reports {
         self.members.insert(member, entry);
     }
 
-    /// A connection has ended.
     pub fn gone(&mut self, member: &MemberName, connection: ConnectionId) {
         if let Some(entry) = self.members.get_mut(member) {
             entry.connected &= entry.connection != connection;
         }
     }
 
-    /// A report came in.
     pub fn report(
         &mut self,
         member: &MemberName,
@@ -226,8 +223,8 @@ impl Reports {
         Some(server)
     }
 
-    /// The last record that a member has in its log and, where it has one, in its server; `None`
-    /// where it has not said so to this process. A source's server has what its binlog has.
+    /// The last record that a member has in its log and, if it has a server, in that too. `None` if it has
+    /// not reported that to this process. A source's server has everything in its binlog.
     pub fn has(&self, member: &MemberName, has_server: bool) -> Option<Lsn> {
         let entry = self.members.get(member)?;
         let report = &entry.report;
@@ -238,24 +235,24 @@ impl Reports {
         report.applied.map(|applied| flushed.min(applied.lsn))
     }
 
-    /// The highest commit point anybody reported.
+    /// The highest commit point that any member has reported.
     pub fn commit(&self) -> Option<Mark> {
         self.commit
     }
 
-    /// When that grew last.
+    /// When the commit point last advanced.
     pub fn grew(&self) -> Option<Instant> {
         self.grew
     }
 
-    /// The newest shipper that anybody follows or is, and who says so.
+    /// The newest shipper that any member follows or is, and the member that reports it.
     pub fn shipper(&self) -> Option<(MemberName, Shipper)> {
         let said =
             |(member, entry): (&MemberName, &Entry)| Some((member.clone(), entry.report.shipper?));
         self.members.iter().filter_map(said).max_by_key(|(_, shipper)| shipper.epoch)
     }
 
-    /// Whether COMMITs at this source wait for nobody; `None` where it does not say so now.
+    /// Whether this source's COMMITs bypass the quorum. `None` unless it currently reports as the source.
     pub fn is_loose(&self, source: &MemberName, now: Instant) -> Option<bool> {
         let entry = self.member(source).filter(|entry| entry.live(now))?;
         let report = &entry.report;
@@ -263,7 +260,7 @@ impl Reports {
         (report.role == MemberRole::Source).then_some(told)
     }
 
-    /// Whether anything was committed a moment ago, as far as anybody says.
+    /// Whether any member has recently reported a new commit.
     pub fn commits(&self, now: Instant) -> bool {
         self.grew.is_some_and(|at| now.duration_since(at) < STANDS_STILL)
     }
@@ -273,7 +270,7 @@ impl Reports {
         self.commits(now) && self.resumed.is_none_or(|at| self.grew >= Some(at + STANDS_STILL))
     }
 
-    /// How far each log has come, for the store (I16). What a report says about itself only.
+    /// How far each log is committed and matched, for the store (I16). Only a member's own report counts.
     pub fn reached(&self) -> Vec<(Voter, LogPoint)> {
         let reached = |(member, entry): (&MemberName, &Entry)| {
             let report = &entry.report;
@@ -284,8 +281,7 @@ impl Reports {
         self.members.iter().filter_map(reached).collect()
     }
 
-    /// Logs that lack next to nothing, of members that report now; `applied`: whose servers do so, too, where
-    /// they have one.
+    /// The caught-up logs of live members. With `applied`, a replica's server must have caught up too.
     pub fn ready(&self, applied: bool, now: Instant) -> Vec<Voter> {
         let ready = |(member, entry): (&MemberName, &Entry)| {
             let report = entry.live(now).then_some(&entry.report)?;
@@ -304,7 +300,7 @@ impl Reports {
         self.members.iter().filter_map(ready).collect()
     }
 
-    /// Logs of members that report now.
+    /// The logs of live members.
     pub fn here(&self, now: Instant) -> Vec<Voter> {
         let live = self.members.iter().filter(|(_, entry)| entry.live(now));
         let voter = |(member, entry): (&MemberName, &Entry)| {
@@ -313,7 +309,7 @@ impl Reports {
         live.filter_map(voter).collect()
     }
 
-    /// Whether who said last that it has `applied` lacks nothing, as far as reports can tell.
+    /// Whether a member that last reported `applied` is caught up, within the precision of reports.
     pub fn keeps_up(&self, applied: Option<Lsn>, now: Instant) -> bool {
         self.within(REPORTED, applied, now)
     }

@@ -16,7 +16,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(300);
 /// A running router has found a new leader by then.
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(3);
 
-/// A router in service, as a leader tells its standbys.
+/// A router in service, as a leader reports it to its standbys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownRouter {
     peer: SocketAddr,

@@ -1,4 +1,4 @@
-//! What status, routing and metrics are made from: the engine's side of things, at one moment.
+//! The engine's state at one moment, for status, routing and metrics.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +15,11 @@ use crate::engine::{Engine, Member, State};
 pub struct Snapshot {
     /// The durable state.
     pub state: State,
-    /// What each agent said when it last registered.
+    /// Each agent's last registration.
     pub registered: BTreeMap<MemberName, Registration>,
     /// How the configuration file differs.
     pub differences: Vec<String>,
-    /// The store is an older copy: nothing is decided by it, and no agent told.
+    /// Set if the store is an older copy. Then nothing is decided, and no view is sent.
     pub old: Option<Coded>,
     /// The view that agents have.
     pub view: View,
@@ -28,7 +28,6 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// The engine as it is now.
     pub fn of(engine: &Engine, revision: u64) -> Snapshot {
         Snapshot {
             state: engine.state().clone(),
@@ -40,7 +39,7 @@ impl Snapshot {
         }
     }
 
-    /// What the rule in force rests on. `automatic`: another server takes over by itself.
+    /// The context for explaining the active quorum policy. `automatic`: failover needs no operator.
     pub fn setting(&self, automatic: bool) -> Setting {
         let State { source, ack, members, timestamps, .. } = &self.state;
         let party = |member: &Member| Party {
@@ -48,7 +47,7 @@ impl Snapshot {
             has_server: member.has_server,
             domain: member.domain.clone(),
         };
-        // A new one helps nobody yet.
+        // A new member does not count before it is a voter.
         let members = members.iter().filter(|member| self.state.counts(&member.name));
         let timestamps = timestamps.in_force.iter().flat_map(|now| &now.servers);
         let voters = self.state.config.iter().flat_map(|config| config.voters.iter().cloned());

@@ -1,8 +1,8 @@
-//! `plimsoll coordinator recover`: a lost or restored store is rebuilt from the members.
+//! `plimsoll coordinator recover`: rebuilds a lost or restored store from the members.
 //!
-//! In: agents, which find this process where they look for a coordinator, and tell it what they know.
-//! Out: a store from which the next coordinator goes on. Nothing is written before enough have answered, and
-//! nothing that is not known is guessed. Does not: lead, or answer an agent's questions.
+//! It listens at the coordinator's address, and each agent that connects reports what it knows. The result is
+//! a store that the next coordinator continues from. Nothing is written before enough members have answered,
+//! and nothing is guessed. It does not lead, and answers no other requests.
 
 pub(crate) mod rebuild;
 
@@ -31,23 +31,23 @@ use crate::engine::{Settings, State};
 use crate::leader::election::settings;
 use crate::store::{Configured, Document, DocumentStore, Error, Lease, Store};
 
-/// An agent that says less in this time comes again.
+/// An agent that has not answered by then is disconnected, and reconnects.
 const TELLS_WITHIN: Duration = Duration::from_secs(5);
 /// The lease of a coordinator that was killed has run out by then.
 const LEASE_OVER: Duration = Duration::from_secs(6);
 /// Between two renewals of the lease.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
-/// Once the answers are enough, agents that come so soon after are heard, too: they try every two seconds, and one whose
-/// log does not count may have heard the last view all the same.
+/// How long to wait for further agents once the answers are enough. Agents retry every two seconds, and even
+/// one that is not a voter may have the last view.
 const LATE: Duration = Duration::from_secs(3);
-/// Answers that wait for the one before to be weighed.
+/// The queue of answers that wait to be processed.
 const TOLD: usize = 16;
 
-/// Listens for the agents until what they know makes a state, writes it, and says what it is; `None` if it was
-/// stopped before. `lost`: members that will never answer.
+/// Collects the agents' answers until they determine the state, writes it, and returns a summary. `None` if
+/// it was stopped first. `lost`: members that will never answer.
 ///
 /// # Errors
-/// A coordinator runs; the store cannot be used, or is as new as the members.
+/// A coordinator is running, the store cannot be used, or it is as new as the members.
 pub async fn recover(
     config: CoordinatorConfig,
     lost: BTreeSet<MemberName>,
@@ -103,7 +103,7 @@ async fn lead(store: &Configured) -> anyhow::Result<()> {
                 );
                 return Err(Coded::new(Code::RECOVER, text).into());
             }
-            // The next look says who has it.
+            // The next attempt shows which coordinator has the lease.
             Ok(Lease::Theirs(_)) | Err(Error::Deposed) => {}
             Err(error) => return Err(error.into()),
         }
@@ -137,7 +137,7 @@ async fn accept(listener: &Listener, tell: Answers) -> plimsoll_node::wire::Erro
     }
 }
 
-/// Until the answers are enough, and nobody else comes.
+/// Returns the rebuilt store once the answers are enough, and late agents have had their time.
 pub(crate) async fn hear(
     telling: &mut mpsc::Receiver<(Told, Controls)>,
     lost: &BTreeSet<MemberName>,
@@ -192,14 +192,14 @@ pub(crate) async fn hear(
 /// Asks the member on `connection` what it knows.
 pub(crate) async fn collect(connection: Connection, tell: Answers) {
     match timeout(TELLS_WITHIN, ask(connection)).await {
-        // Gone: it is over.
+        // The rebuild may have ended.
         Ok(Ok(told)) => drop(tell.send(told).await),
         Ok(Err(why)) => debug!(why, "no answer"),
         Err(_) => debug!("no answer in time"),
     }
 }
 
-/// A member registers; the refusal has it tell what it knows.
+/// The member registers, and the refusal makes it send what it knows.
 async fn ask(connection: Connection) -> Result<(Told, Controls), String> {
     let words = |error: plimsoll_node::wire::Error| error.to_string();
     let peer = connection.peer().clone();
@@ -223,7 +223,7 @@ async fn ask(connection: Connection) -> Result<(Told, Controls), String> {
     Ok((Told { registration: *registration, view }, controls.unwrap_or_default()))
 }
 
-/// Over whatever older or empty state there is.
+/// Overwrites an empty or older store.
 async fn write(store: &Configured, document: &Document) -> anyhow::Result<()> {
     let state = &document.state;
     let (revision, before) = store.load().await?.unzip();

@@ -1,9 +1,9 @@
-//! A store's state out of what the members know [pure].
+//! Rebuilds the store's state from what the members know. Pure.
 //!
-//! Why that is all of it: a configuration counts only once the shipper has heard of it, and every agent keeps
-//! what it heard before it acts on it. The shipper is a member that counts in the configuration before; so
-//! when all those have answered, none of them knowing a newer one, there is none. An epoch that was granted
-//! is known to its own shipper, which is one of them, too.
+//! The members know all of it. A configuration takes effect only once the shipper has received it, and every
+//! agent saves a view before it acts on it. The shipper is a voter of the previous configuration. So if all
+//! those voters have answered and none knows a newer configuration, there is none. A granted epoch is known
+//! to its own shipper, which is one of them too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,24 +14,24 @@ use wal::Epoch;
 
 use crate::engine::{Accession, Granted, Member, Settings, State, Step};
 
-/// What one member says.
+/// One member's answer.
 #[derive(Debug, Clone)]
 pub struct Told {
     /// Its log, promise and timestamp server.
     pub registration: Registration,
-    /// What it last heard of the cluster; `None`: nothing yet.
+    /// Its last view, if it has received one.
     pub view: Option<View>,
 }
 
-/// Members that are lost for good may have been granted epochs of which nobody else knows: the next one is
-/// so far above what is known.
+/// Members that are lost for good may have been granted epochs that no other knows. So the next epoch is this
+/// far above the highest known one.
 const LOST_MAY_HAVE: u32 = 1000;
 
-/// The state, or what is missing for it. `lost`: who will never answer. `fresh`: random. `now`: microseconds
+/// Rebuilds the state. `lost`: members that will never answer. `fresh`: a random id. `now`: microseconds
 /// since 1970 UTC.
 ///
 /// # Errors
-/// For a person. More answers may repair it.
+/// A message for the operator. More answers may resolve it.
 pub fn rebuild(
     told: &BTreeMap<MemberName, Told>,
     lost: &BTreeSet<MemberName>,
@@ -54,7 +54,8 @@ pub fn rebuild(
     everybody_answered(newest, told, lost)?;
     let mut state = State::new(settings, newest.cluster);
     state.source = newest.source.clone();
-    // Until it is open it may lack what others have: `quorum degrade` must not take it for whole.
+    // Until the new source is writable it may lack records that others have, so `quorum degrade` must not
+    // treat it as complete.
     let opening =
         |from| Accession { from, to: newest.source.clone(), step: Step::Opening, at: now };
     state.succession = newest.succeeds.clone().map(opening);
@@ -76,8 +77,8 @@ pub fn rebuild(
     state.granted = granted(newest, told, !lost.is_empty(), fresh)?;
     let mut configs = newest.config.iter().cloned();
     (state.config, state.incoming) = (configs.next(), configs.next());
-    // Whatever a shipper may have committed under since the last complete epoch: a rule is only left when
-    // the next one has committed (`State::narrow`), and never taken back.
+    // This covers every policy that a shipper may have committed under since the last complete epoch: a
+    // policy is dropped only when the next one has committed (`State::narrow`), and a change is never undone.
     state.widen();
     state.degraded.clone_from(&newest.degraded);
     if state.is_weakening() {
@@ -88,11 +89,11 @@ pub fn rebuild(
     Ok(state)
 }
 
-/// The newest of each part that only grows, whoever knows it: one that has heard of a later epoch from an older
-/// store may know an older rule.
+/// Merges the newest version of each part that only grows. A member that got a later epoch from an older
+/// store may know an older policy.
 fn newest(told: &BTreeMap<MemberName, Told>) -> Option<View> {
     let views = || told.values().filter_map(|told| told.view.as_ref());
-    // The newest number first: it is there before it is in force.
+    // Compare the newest number first, because a configuration exists before it is active.
     let age = |[in_force, newest]: [u64; 2]| [newest, in_force];
     let rule = |view: &View| age(Knowledge::from(view).generations);
     let time = |view: &View| age(Knowledge::from(view).timestamps);
@@ -110,7 +111,7 @@ fn newest(told: &BTreeMap<MemberName, Told>) -> Option<View> {
     })
 }
 
-/// All whose logs count, and before the first configuration all members.
+/// Checks that all voters have answered, or all members before the first configuration.
 fn everybody_answered(
     newest: &View,
     told: &BTreeMap<MemberName, Told>,
@@ -132,7 +133,7 @@ fn everybody_answered(
         let waiting: Vec<String> = waiting.into_iter().collect();
         return Err(format!("waiting for {}", waiting.join(", ")));
     }
-    // Where too many are lost for a fence, the rebuilt store has the rule that says so: only a person gets past that.
+    // If too many are lost for a fence, the rebuilt store's policy says so. Only an operator can override that.
     Ok(())
 }
 
@@ -142,7 +143,7 @@ fn lacks(voter: &Voter, told: &BTreeMap<MemberName, Told>) -> Option<String> {
     (!same).then(|| format!("{} (with its registered log directory)", voter.member))
 }
 
-/// The present epoch goes on, if nobody knows of a later one.
+/// The current epoch continues, unless a member knows of a later one.
 fn granted(
     newest: &View,
     told: &BTreeMap<MemberName, Told>,
@@ -194,7 +195,7 @@ fn known(member: &MemberView, newest: &View, settings: &Settings) -> Member {
     }
 }
 
-/// Whatever anybody has heard of: it is never taken back.
+/// The union of all members' lists, because an entry is never removed.
 fn given_up(state: &State, told: &BTreeMap<MemberName, Told>) -> Vec<GivenUp> {
     let views = told.values().filter_map(|told| told.view.as_ref());
     let views = views.filter(|view| view.cluster == state.cluster);
@@ -202,7 +203,7 @@ fn given_up(state: &State, told: &BTreeMap<MemberName, Told>) -> Vec<GivenUp> {
     all.into_iter().collect()
 }
 
-/// Whoever has heard of one is right: such a log never counts again, and the newest view may be of an older store.
+/// The union of all members' lists: such a log never votes again, and the newest view may come from an older store.
 fn shortened(state: &State, told: &BTreeMap<MemberName, Told>) -> Vec<Voter> {
     let views = told.values().filter_map(|told| told.view.as_ref());
     let views = views.filter(|view| view.cluster == state.cluster);

@@ -1,4 +1,4 @@
-//! What the members of a real engine's cluster know, and the state that comes of it.
+//! Rebuilds the state from the views of a real engine's members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +59,7 @@ fn registration(number: u8, life: u8) -> Registration {
     }
 }
 
-/// A cluster in its first epoch, and what all members have heard of it.
+/// A cluster in its first epoch, and each member's answer.
 struct Known {
     engine: Engine,
     shipper: Shipper,
@@ -88,7 +88,7 @@ impl Known {
         known
     }
 
-    /// Its agent has the view of now.
+    /// Gives the member the current view.
     fn hears(&mut self, number: u8, revision: u64) {
         let view = Some(self.engine.view(revision));
         self.told.insert(name(number), Told { registration: registration(number, 1), view });
@@ -133,8 +133,8 @@ fn who_counts_is_waited_for_unless_lost() {
     let other = Told { registration: registration(3, 2), ..third };
     known.told.insert(name(3), other);
     assert!(known.rebuild(&[]).unwrap_err().contains("s3 (with its registered log directory)"));
-    // Two logs of three may have been all that had the last COMMIT: the rule that says so stays, and only a person gets
-    // past it.
+    // Two of three logs may have been the only ones with the last COMMIT. The policy that says so stays, and
+    // only an operator can override it.
     known.told.remove(&name(2));
     let state = known.rebuild(&[2, 3]).unwrap();
     let left = |voter: &Voter| voter.member == name(1);
@@ -162,7 +162,7 @@ fn a_change_that_only_the_source_has_heard_of_goes_on() {
     let state = known.rebuild(&[]).unwrap();
     assert_eq!(&state, known.engine.state());
     assert_eq!((state.commit().len(), state.fence.len()), (2, 2));
-    // Its end, too.
+    // The same for the end of the change.
     let committed =
         Event::ConfigCommitted { asker: Asker(0), shipper: known.shipper, generation: 2 };
     known.engine.handle(committed);
@@ -188,7 +188,7 @@ fn an_epoch_that_was_only_promised_is_not_granted_again() {
     let granted = |known: &Known| known.rebuild(&[]).unwrap().granted.unwrap();
     let above = Shipper { epoch: Epoch::new(3).unwrap(), grant: GrantId(6) };
     assert_eq!((granted(&known).shipper, granted(&known).complete), (above, false));
-    // Whoever knows the grant, too, says who goes on.
+    // If a member knows the grant too, that shipper continues.
     let shipper = Shipper { epoch: second, grant: GrantId(9) };
     known.knows(2, shipper);
     assert_eq!((granted(&known).shipper, granted(&known).complete), (shipper, false));
@@ -197,7 +197,7 @@ fn an_epoch_that_was_only_promised_is_not_granted_again() {
     assert_eq!(granted(&known).shipper, above);
 }
 
-/// What an agent heard from an older store has the later epoch, and the older rule.
+/// A view from an older store has the later epoch, but the older policy.
 #[test]
 fn each_part_is_taken_from_whoever_knows_the_newest() {
     let mut known = Known::new();

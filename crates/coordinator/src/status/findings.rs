@@ -1,4 +1,4 @@
-//! What is wrong, the worst first, and for whom one waits.
+//! The alarms, the worst first, and the members that the cluster waits for.
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
@@ -59,7 +59,7 @@ pub(super) fn look(observed: Observed<'_>, members: &[MemberStatus]) -> Findings
     found
 }
 
-/// For whom commits would wait, as far as reports tell.
+/// The voters that commits would wait for, according to the reports.
 fn missing(observed: Observed<'_>) -> Option<Missing> {
     let configs = observed.snapshot.state.commit();
     configs
@@ -130,13 +130,13 @@ impl Findings {
             );
             self.alarm(Code::CHANGE_UNDER_WAY, text);
         }
-        // Mostly because the heaviest is lost: with the next one COMMITs wait that need not.
+        // Usually because the heaviest member was lost. COMMITs at its successor then wait longer than necessary.
         if let Some(text) = outweighed(state) {
             self.alarm(Code::WEIGHTS_OLD, format!("{text}: {WEIGH_ANEW}"));
         }
     }
 
-    /// Until a rule asks for as much again.
+    /// The alarm stays until the policy is as strict as before.
     fn degraded(&mut self, snapshot: &Snapshot) {
         let Some(degraded) = &snapshot.state.degraded else { return };
         let domains = match degraded.domains {
@@ -188,7 +188,7 @@ impl Findings {
         }
     }
 
-    /// One that has lost its state is one less to lose.
+    /// A timestamp server that has lost its state reduces the failures that the service survives.
     pub(super) fn timestamps(&mut self, now: &TimestampStatus) {
         for lost in now.servers.iter().filter(|server| server.state == "lost") {
             let text = format!(

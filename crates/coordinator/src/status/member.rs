@@ -92,7 +92,7 @@ fn not_relaxed(member: &Member, observed: Observed<'_>, flushing: Flushing) -> O
     })
 }
 
-/// Its standing in a word, and why it does not count.
+/// Its voter status, and why it is excluded.
 pub(super) fn standing(member: &Member, snapshot: &Snapshot) -> (Voting, Option<Coded>) {
     match snapshot.view.member(&member.name).map(|view| &view.standing) {
         Some(VoterStatus::Counts) => (Voting::Counts, None),

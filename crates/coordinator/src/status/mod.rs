@@ -31,7 +31,6 @@ pub use types::{
     ConsumerStatus, MemberStatus, Mode, RouterStatus, ServerStatus, SourceChange, Status, Voting,
 };
 
-/// The status of now.
 pub fn status(name: &str, observed: Observed<'_>, policy: &Policy) -> Status {
     let Observed { snapshot, reports, now, .. } = observed;
     let (state, controls) = (&snapshot.state, &snapshot.controls);

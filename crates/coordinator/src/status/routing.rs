@@ -1,4 +1,4 @@
-//! `/v1/replica`: who can serve a read after a timestamp. Pure.
+//! `/v1/replica`: the replicas that can serve a read after a timestamp. Pure.
 
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::{MemberRole, PostgresServer};
@@ -77,9 +77,7 @@ pub struct Nearest {
 }
 
 /// All replicas of `engine` whose server has applied everything up to `after`, in the configuration's order.
-///
-/// # Errors
-/// [`NoRoute`]: why there is none, and who is nearest.
+/// If there is none, [`NoRoute`] says why and names the nearest.
 pub fn routes(
     snapshot: &Snapshot,
     reports: &Reports,

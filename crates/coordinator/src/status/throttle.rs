@@ -1,4 +1,4 @@
-//! `/v1/throttle`: may a migration (gh-ost) go on, as far as all replicas are concerned? Pure.
+//! `/v1/throttle`: whether the lag of all replicas lets a migration (gh-ost) continue. Pure.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub struct Throttle {
     pub max_lag_seconds: f64,
 }
 
-/// The worst replica decides; one that does not serve reads lags without end. PostgreSQL replicas are
+/// The worst replica decides, and one that does not serve reads has infinite lag. PostgreSQL replicas are
 /// left out: a migration must not wait for their copies, which it may cause itself.
 pub fn throttle(members: &[MemberStatus], max_lag: Duration) -> Throttle {
     let replicas = members.iter().filter(|member| member.role == MemberRole::Replica);

@@ -119,7 +119,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// As `healthy`, but a router's trouble does not count. That alarm is raised only while the source works.
+    /// As `healthy`, but a router's problem does not count. That alarm is raised only while the source works.
     pub fn source_works(&self) -> bool {
         self.healthy
             || self.complete && self.alarms.iter().any(|alarm| alarm.code == Code::ROUTER_UNUSABLE)

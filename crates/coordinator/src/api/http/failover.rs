@@ -207,7 +207,7 @@ async fn move_store(leading: Leading, Query(To { to }): Query<To>) -> Response {
     }
 }
 
-/// Refuses what would make an external source wait, or replace it.
+/// Refuses requests that would make an external source wait, or replace it.
 pub(super) fn unless_external(api: &Leading) -> Result<(), Coded> {
     let snapshot = api.core.snapshot();
     let text = format!(

@@ -1,4 +1,4 @@
-//! The HTTP API. Of several coordinators one answers; the others refuse, and name it as `leader`.
+//! The HTTP API. Only the leader answers; a standby refuses, and names it as `leader`.
 
 pub mod bodies;
 mod dashboard;
@@ -36,14 +36,14 @@ use crate::observed::cluster::Observed;
 use crate::observed::delays::Delays;
 use crate::status::{Status, slow_failover, status};
 
-/// No request has a body that means anything.
+/// No request needs a body.
 const BODY_BYTES: usize = 1024;
-/// How long requests under way may take when the coordinator stops.
+/// How long requests in progress may take when the coordinator stops.
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
 
 const STANDBY: (u16, &str) = (503, "This coordinator is not the leader, or is stopping.");
 
-/// What the handlers see.
+/// The handlers' shared state.
 pub(crate) struct Api {
     name: String,
     leaderships: watch::Receiver<Leadership>,
@@ -82,7 +82,7 @@ impl Api {
     }
 }
 
-/// What only the leading coordinator answers. The others say who that is.
+/// An extractor for routes that only the leader serves. A standby rejects the request and names the leader.
 struct Leading {
     api: Arc<Api>,
     term: Arc<Term>,
@@ -134,7 +134,7 @@ impl Leading {
         status
     }
 
-    /// Who is to weigh the most, by what is measured now.
+    /// The members in the order of their weights, by current measurements.
     fn order(&self) -> Option<Vec<MemberName>> {
         Delays::new(&self.core.snapshot(), &self.reports.lock(), Instant::now()).order()
     }

@@ -60,7 +60,7 @@ pub(super) fn routes(api: &mut Routes<Arc<Api>>) {
 
 async fn get_status(api: Leading) -> Response {
     if api.api.peers.is_some() {
-        // Agents that register later would not change these.
+        // Agents that register later would not change these alarms.
         let measured = [Code::SOURCE_STALLED, Code::COMMITS_STUCK];
         let is_known = || {
             let status = api.status();
@@ -121,7 +121,7 @@ async fn get_replica(api: Leading, Query(query): Query<After>) -> Response {
     };
     match routes {
         Ok(routes) => {
-            // In turn, so that readers spread over all replicas that are fresh enough.
+            // Round-robin, so that readers spread over all replicas that are fresh enough.
             let turn = api.api.turn.fetch_add(1, Ordering::Relaxed) % routes.len().max(1);
             match routes.get(turn) {
                 Some(route) => Json(route).into_response(),

@@ -1,4 +1,4 @@
-//! What agents and coordinator say to each other, and the store that is made from what agents know.
+//! Messages between agents and the coordinator, and the rebuild of the store from the agents.
 
 use super::*;
 use crate::recover::rebuild::{Told, rebuild};
@@ -21,7 +21,7 @@ impl World {
         }
     }
 
-    /// All that it has heard, promised and been granted.
+    /// The agent's knowledge from views, promises and grants.
     fn knows(&self, index: usize) -> Knowledge {
         let own = self.ships.iter().filter(|ship| ship.at == index);
         let granted = own.map(|ship| ship.grant.shipper).max_by_key(|shipper| shipper.epoch);
@@ -30,14 +30,15 @@ impl World {
         self.heard[index].as_ref().map_or(known, |view| known.and(&Knowledge::from(view)))
     }
 
-    /// With the answer comes a view, mostly.
+    /// The agent usually gets a view with the answer.
     pub(super) fn register(&mut self, index: usize) {
         let registration = self.registration(index);
         self.handle(Event::Registers { asker: Asker(0), registration: registration.into() });
         self.hears(index);
     }
 
-    /// Whether the agent takes the view of now: an old store tells none, and none older than before is taken.
+    /// Whether the agent accepts the current view. An older store sends none, and an agent rejects one that
+    /// is older than its own.
     pub(super) fn hears(&mut self, index: usize) -> bool {
         let view = self.engine.view(0);
         let now = Knowledge::from(&view);
@@ -50,7 +51,7 @@ impl World {
         takes
     }
 
-    /// Somebody puts an older store back. Whoever runs has heard the last view of the newer one.
+    /// Restores an older copy of the store. Every agent has first received the newer store's last view.
     pub(super) fn restore_copy(&mut self) {
         for index in 0..MEMBERS {
             self.hears(index);
@@ -60,7 +61,7 @@ impl World {
         self.restored += 1;
     }
 
-    /// The same, and everything is asked of it before all have registered.
+    /// Restores the copy, and requests a change and a grant before all members have registered.
     pub(super) fn ask_a_copy(&mut self) {
         if self.copy.is_none() || self.engine.store_is_old().is_some() {
             return;
@@ -126,7 +127,7 @@ impl World {
         }
     }
 
-    /// The next coordinator has nothing but what the agents know, if that is enough.
+    /// Rebuilds the store from what the agents know, if that is enough.
     pub(super) fn lose_store(&mut self) {
         let told = (0..MEMBERS).map(|index| {
             let (registration, view) = (self.registration(index), self.heard[index].clone());

@@ -1,15 +1,15 @@
-//! What operators ask for meanwhile, and which disks they may lose.
+//! Operator requests during a run, and which disks may be lost.
 
 use super::*;
 
 impl World {
-    /// An operator asks, and everybody is said to have caught up: what is safe must not rest on that.
+    /// Requests a change, and claims that all members have caught up: safety must not depend on that.
     pub(super) fn ask(&mut self, wanted: Wanted) {
         let ready = (0..MEMBERS).map(|index| self.voter(index)).collect();
         self.handle(Event::AsksChange { asker: Asker(0), wanted, ready });
     }
 
-    /// A member more or less, or another rule: none that a single lost disk would break.
+    /// Adds or removes a member, or changes the policy to one that survives a lost disk.
     pub(super) fn change(&mut self, index: usize) {
         let rule = |tolerate, domains, weights| Wanted::QuorumPolicy { tolerate, domains, weights };
         let wanted = match self.below(6) {
@@ -21,7 +21,7 @@ impl World {
             _ => Wanted::Added(member(index)),
         };
         self.ask(wanted);
-        // It is known from now on, perhaps.
+        // The member may have just been added.
         self.register(index);
         if self.bug == Bug::AtOnce && self.engine.state.incoming.is_some() {
             self.engine.state.config = self.engine.state.incoming.take();
@@ -30,8 +30,7 @@ impl World {
         }
     }
 
-    /// One log lost at a time: the next only when the last is counted in again, or gone, and only where the
-    /// others can commit that.
+    /// Only one log may be lost at a time, and only if the others can commit its replacement.
     pub(super) fn may_lose(&self, index: usize) -> bool {
         // An older store does not say what the others must have.
         if self.engine.store_is_old().is_some() {

@@ -1,21 +1,21 @@
-//! Worlds by the thousand, and orders of events that each world must bear.
+//! Random runs, and fixed orders of events that the protocol must survive.
 
 use super::*;
 
-/// What was seen committed.
+/// What the runs covered.
 #[derive(Debug, Default)]
 struct Seen {
     epochs: usize,
     changes: u64,
     recovered: usize,
     restored: usize,
-    /// Members, those that a COMMIT needs, and in how many racks.
+    /// For each final policy: the voters, how many a COMMIT needs, and in how many racks.
     rules: BTreeSet<(usize, usize, usize)>,
-    /// So many ended with logs that weigh.
+    /// The runs that ended with a weighted policy.
     weighed: usize,
 }
 
-/// Runs `seeds` worlds; gives the first violation, too.
+/// Does one run per seed. Also returns the first violation.
 fn run(bug: Bug, seeds: std::ops::Range<u64>, steps: usize) -> (Option<String>, Seen) {
     let mut seen = Seen::default();
     for seed in seeds {
@@ -68,7 +68,7 @@ fn planted_bugs_are_found() {
 }
 
 impl World {
-    /// Everything of this shipper reaches the member, is flushed there and reported.
+    /// Delivers this shipper's log to the member, which flushes and reports it.
     fn through(&mut self, ship: usize, index: usize) -> Result<(), String> {
         (0..20).for_each(|_| self.append(ship, index));
         self.logs[index].flushed = self.logs[index].entries.len();
@@ -142,7 +142,7 @@ impl World {
 }
 
 impl World {
-    /// s1 commits alone under a new rule; before that somebody copied the store.
+    /// The store is copied, and then s1 commits alone under a new policy.
     fn commit_alone(&mut self) -> Result<(), String> {
         let first = 0;
         self.ask_grant();
@@ -175,7 +175,7 @@ impl World {
         self.without_s1()
     }
 
-    /// Or the copy is put back, and s1 dies; the operator rebuilds the store, if he is told to.
+    /// Or the copy is restored, and s1 dies. The operator rebuilds the store if the coordinator says to.
     fn older_store_behind_a_change(&mut self) -> Result<(), String> {
         self.commit_alone()?;
         self.restore_copy();
@@ -200,14 +200,14 @@ impl World {
     }
 }
 
-/// Why an agent keeps a new rule before it acts on it.
+/// Shows why an agent saves a new policy before it acts on it.
 #[test]
 fn a_rebuilt_store_knows_under_what_was_committed() {
     assert_eq!(World::new(3, 1, Bug::None).lost_store_behind_a_change(), Ok(()));
     World::new(3, 1, Bug::Forgets).lost_store_behind_a_change().unwrap_err();
 }
 
-/// Why agents tell all that they know, and take no view that knows less: also within one epoch.
+/// Shows why agents register all that they know, and reject a view that knows less, even within one epoch.
 #[test]
 fn an_older_store_does_not_forget_under_what_was_committed() {
     assert_eq!(World::new(3, 1, Bug::None).older_store_behind_a_change(), Ok(()));
@@ -227,8 +227,8 @@ fn a_server_has_nothing_that_was_never_committed() {
     }
 }
 
-/// Why only the shipper that a view names may take up the change in it: the fence of the one after it
-/// was granted before the change began, and does not meet the new configuration.
+/// Shows why only the shipper that a view names may act on the change in it. Its successor's fence was
+/// granted before the change began, and need not intersect the new configuration.
 #[test]
 fn a_superseded_shipper_must_not_take_up_a_change() {
     assert_eq!(World::new(3, 1, Bug::None).change_behind_a_zombie(), Ok(()));
@@ -254,7 +254,7 @@ impl World {
     }
 }
 
-/// Random runs rarely reach this order. It loses a commit if either rule alone can commit or fence.
+/// Random runs rarely reach this order. It loses a commit if either policy alone can commit or fence.
 #[test]
 fn a_joint_change_commits_and_fences_under_both_rules() {
     assert_eq!(World::new(3, 1, Bug::None).failover_during_a_stricter_rule(), Ok(()));

@@ -1,10 +1,10 @@
-//! A person has the cluster go on with those who are left: what only the others had is given up, and nothing else.
+//! An operator degrades the cluster to the remaining members. Only records that none of them has may be lost.
 
 use super::*;
 
 impl World {
-    /// Those who are `left` go on alone, the others are never seen again. Gives those who count then; `None`: it was
-    /// refused. `blind`: whoever is asked first may speak for all.
+    /// Continues with the members in `left`; the others never return. Returns the new voters, or `None` if it
+    /// was refused. `blind` plants a bug: the next fence need not ask all of them.
     fn weaken(&mut self, left: &[usize], blind: bool) -> Option<Vec<usize>> {
         let generation =
             |world: &World| world.engine.state().newest().map(|config| config.generation);
@@ -57,7 +57,7 @@ impl World {
     }
 }
 
-/// The first violation, how often the cluster went on with fewer, and how often something was committed then.
+/// Returns the first violation, how many runs were degraded, and how many of those committed afterwards.
 fn run(seeds: std::ops::Range<u64>, blind: bool) -> (Option<String>, usize, usize) {
     let (mut weakened, mut went_on) = (0, 0);
     for seed in seeds {

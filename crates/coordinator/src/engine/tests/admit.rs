@@ -1,4 +1,4 @@
-//! The source's engine decides the log format, and who may be a member.
+//! The source's engine decides the log format, and which agents may be members.
 
 use plimsoll_node::cluster::LogFormat;
 use plimsoll_replication::report::ServerAddress;

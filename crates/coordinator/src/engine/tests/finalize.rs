@@ -1,4 +1,4 @@
-//! The log's format in force.
+//! The active log format.
 
 use plimsoll_node::cluster::LogFormat;
 

@@ -1,4 +1,4 @@
-//! A log in the place of another, and one that came back shorter.
+//! Replaced logs, and logs that came back shorter.
 
 use plimsoll_node::cluster::DomainName;
 

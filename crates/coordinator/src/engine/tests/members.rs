@@ -1,4 +1,4 @@
-//! Members come and go, and the rule changes: by a joint change each time (I6).
+//! Joint changes of the members and the quorum policy (I6).
 
 use std::collections::{HashSet, VecDeque};
 
@@ -22,7 +22,7 @@ fn in_domains(count: usize) -> Wanted {
     Wanted::QuorumPolicy { tolerate: None, domains: Some(count), weights: Weighing::Stays }
 }
 
-/// By this order; none of them: every log counts the same.
+/// Weights in this order, or equal weights if it is empty.
 fn weighed(order: &[usize]) -> Wanted {
     let by = Weighing::By(order.iter().map(|index| name(*index)).collect());
     let weights = if order.is_empty() { Weighing::Equal } else { by };
@@ -30,7 +30,7 @@ fn weighed(order: &[usize]) -> Wanted {
 }
 
 impl Rig {
-    /// Everybody who has registered has caught up.
+    /// Treats every registered member as caught up.
     pub(super) fn change(&mut self, wanted: Wanted) -> Vec<String> {
         let known = self.engine.registered().values();
         let ready = known.filter_map(|known| {
@@ -51,7 +51,7 @@ impl Rig {
     }
 }
 
-/// The source ships, and everybody is there.
+/// The source ships, and all members are up.
 fn shipping() -> (Rig, Shipper) {
     let mut rig = Rig::three();
     let shipper = rig.granted(0, 1).shipper;
@@ -93,7 +93,7 @@ fn a_member_that_was_removed_may_come_back() {
     assert_eq!(rig.change(removed()), ["save", "started 2", "publish"]);
     assert_eq!(rig.change(removed()), ["started 2"]);
     assert_eq!(rig.fence(), [1, 2]);
-    // Whoever leaves is no successor any more: the cluster could not do without it.
+    // A member that is being removed cannot be promoted: the cluster could not remove its source.
     assert!(rig.engine.why_not_source(&name(2)).unwrap().contains("being removed"));
     assert_eq!(rig.handle(Event::Succeeds { to: name(2), now: 0 }), []);
     assert_eq!(rig.changed(shipper, 2), ["save", "noted", "publish"]);
@@ -105,13 +105,13 @@ fn a_member_that_was_removed_may_come_back() {
     assert_eq!(rig.change(Wanted::Added(member(2, None))), ["save", "started 3", "publish"]);
     assert_eq!(rig.changed(shipper, 2), ["noted"], "the first answer was lost");
     assert_eq!(rig.changed(shipper, 3), ["save", "noted", "publish"]);
-    // One that never counted is gone at once.
+    // A member that never became a voter is removed at once.
     rig.change(Wanted::Added(member(3, None)));
     assert_eq!(rig.change(Wanted::Removed(name(3))), ["save", "counts 3", "publish"]);
     assert_eq!(rig.engine.state().members.len(), 3);
 }
 
-/// Of several coordinators' files one may be old: only a verb moves a member then.
+/// One of several coordinators' files may be outdated, so only a subcommand changes a member's address.
 #[test]
 fn a_member_moves_when_it_is_said() {
     let (mut rig, _) = shipping();
@@ -140,7 +140,7 @@ fn a_person_may_go_on_with_fewer_until_it_is_undone() {
     rig.change(Wanted::Removed(name(2)));
     let early = rig.change_while(Wanted::Degraded { commits: true, now: 7 }, alone());
     assert!(early[0].starts_with("expected: COMMITs are returning"), "{early:?}");
-    // Also out of the middle of a change that cannot be committed any more.
+    // This works even during a change that can no longer be committed.
     assert_eq!(rig.change_while(fewer(), alone()), ["save", "started 4", "publish"]);
     assert_eq!(rig.change_while(fewer(), alone()), ["started 4"]);
     assert!(rig.engine.state().fence.iter().all(|config| config.voters == alone()));
@@ -185,8 +185,7 @@ fn a_person_may_have_another_server_take_over_with_what_it_has() {
     }
 }
 
-/// Under a rule that the few can hold one promise may be a fence; but the record that was acknowledged last may be in the
-/// other log.
+/// Under the degraded policy one promise may be a fence, but the last acknowledged record may be in the other log.
 #[test]
 fn until_the_weaker_rule_has_committed_an_epoch_asks_everybody_who_is_left() {
     let mut rig = Rig::new(4, 3);
@@ -200,7 +199,7 @@ fn until_the_weaker_rule_has_committed_an_epoch_asks_everybody_who_is_left() {
     rig.complete(shipper);
     let grant = rig.granted(1, 1);
     assert!(!fenced(&grant, &left()[..1]) && fenced(&grant, &left()));
-    // Its start may be committed under the new rule, or, by a shipper of before, under the old one.
+    // Its EpochStart may be committed under the new policy or, by an earlier shipper, under the old one.
     rig.complete(grant.shipper);
     assert!(!fenced(&rig.granted(1, 1), &left()[..1]));
     let grant = rig.granted(1, 1);
@@ -209,7 +208,7 @@ fn until_the_weaker_rule_has_committed_an_epoch_asks_everybody_who_is_left() {
     assert!(fenced(&rig.granted(1, 1), &left()[..1]));
 }
 
-/// Who leaves is on no new rule, but may be the only one that has what was acknowledged last.
+/// A member that is being removed is in no new policy, but may be the only one with the last acknowledged record.
 #[test]
 fn somebody_who_was_being_removed_is_asked_as_well() {
     let mut rig = Rig::new(4, 2);
@@ -298,7 +297,7 @@ fn witnesses_apply_nothing() {
     assert_eq!(rig.change(tolerate(0))[1], "started 2");
 }
 
-/// Rules under which a shipper may have committed something: every one of a list at a time.
+/// The policies that a shipper may have committed under. Those in one inner list apply together.
 type Conditions = Vec<Vec<QuorumConfig>>;
 
 /// A shipper that commits under old and new may go over to the new alone.
@@ -307,7 +306,7 @@ fn conditions(configs: Vec<QuorumConfig>) -> Conditions {
     vec![configs, new]
 }
 
-/// One order of events, as far as it has come.
+/// The state after one order of events.
 #[derive(Clone)]
 struct Course {
     engine: Engine,
@@ -360,7 +359,7 @@ impl Course {
         self.shippers = vec![(shipper, conditions(vec![incoming]))];
     }
 
-    /// What may come of it does not depend on more.
+    /// The part of the state that determines all later outcomes.
     fn outlook(&self) -> (Vec<QuorumConfig>, Vec<QuorumConfig>, usize, Vec<Conditions>) {
         let state = self.engine.state();
         let conditions = self.shippers.iter().map(|(_, conditions)| conditions.clone());
@@ -456,7 +455,7 @@ fn every_chain_of_changes_and_epochs_is_fenced() {
     assert!(found.is_some(), "a fence by the newest rule alone hides");
 }
 
-/// The same where logs weigh: whoever is heavy today may be light tomorrow, and two of four are enough.
+/// The same with weights, which can move between members, and where two of four are enough.
 #[test]
 fn weights_change_by_a_joint_change_alone() {
     let four = || {
@@ -493,7 +492,7 @@ fn weights_stay_in_their_order_when_members_come_and_go() {
     assert_eq!(rig.change(weighed(&[]))[1], "started 4");
 }
 
-/// Two witnesses are among the heaviest: whoever applies is counted all the same.
+/// Two witnesses are among the heaviest, but the members that apply count all the same.
 #[test]
 fn weights_ask_no_more_of_those_who_apply() {
     let mut settings = settings(5, 2);

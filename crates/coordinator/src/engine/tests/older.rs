@@ -1,4 +1,4 @@
-//! A store that was put back from an older copy.
+//! A store that was restored from an older copy.
 
 use plimsoll_replication::report::Knowledge;
 
@@ -22,7 +22,7 @@ fn a_store_that_is_an_older_copy_grants_nothing() {
     );
 }
 
-/// Also where it is older by its rule alone, or granted an epoch again; whoever says it, and when.
+/// Even if it lacks only a policy, or has granted an epoch again, and whichever member reports that.
 #[test]
 fn an_older_copy_is_known_by_whatever_it_lacks() {
     let mut rig = Rig::three();

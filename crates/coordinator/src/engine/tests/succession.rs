@@ -69,7 +69,7 @@ fn a_planned_change_waits_until_the_old_source_is_closed() {
     assert!(matches!(rig.switch(2), Switching::Refused(_)), "one at a time");
     assert_eq!(rig.engine.view(1).handover, Some(name(1)));
     assert_eq!(rig.engine.state().source, name(0), "it takes writes until it is closed");
-    // It could not be closed.
+    // The source could not stop its writes.
     let taken = ["save", "noted", "publish"];
     assert_eq!(rig.handed_over(shipper, Some("a long statement")), taken);
     assert_eq!((rig.step(), rig.engine.view(1).handover), (None, None));

@@ -1,4 +1,4 @@
-//! Who hosts the timestamp servers.
+//! The choice of the members that host timestamp servers.
 
 use plimsoll_node::cluster::Voter;
 use plimsoll_replication::timestamp::TimestampState;
@@ -6,7 +6,7 @@ use plimsoll_replication::timestamp::TimestampState;
 use super::*;
 
 impl Rig {
-    /// A member registers, its timestamp server with the state `life`.
+    /// Registers a member. Its timestamp server has the instance `number`, and this configuration and limit.
     fn tells_time(&mut self, index: usize, number: u8, stands: (u64, u64)) -> Vec<String> {
         let (instance, (configuration, limit)) = (life(number), stands);
         let timestamps = Some(TimestampState { instance, configuration, limit });
@@ -18,7 +18,7 @@ impl Rig {
         told(&self.handle(Event::AsksTimestamps { asker: Asker(1), member, with }))
     }
 
-    /// Number, start, and who hosts them.
+    /// The configuration's number, its lower bound, and its hosts.
     fn time(&self) -> Option<(u64, u64, Vec<String>)> {
         let now = self.engine.state().timestamps.in_force.clone()?;
         let members = now.servers.iter().map(|seat| seat.member.to_string());
@@ -87,7 +87,8 @@ fn a_lost_server_is_replaced_whatever_restarts_meanwhile() {
     assert_eq!(rig.replace_time(1, 6), ["unknown"]);
 }
 
-/// Else it would give the number to another configuration, and take those who made way for the first one.
+/// Otherwise it would reuse the number for another configuration, and count the servers that stopped for the
+/// first one.
 #[test]
 fn a_store_that_is_an_older_copy_begins_no_configuration() {
     let mut rig = Rig::new(3, 2);
@@ -100,7 +101,7 @@ fn a_store_that_is_an_older_copy_begins_no_configuration() {
     );
 }
 
-/// Whoever was left out may be gone for good, and would take the time with it.
+/// A member that was left out may be lost for good, and its timestamp server with it.
 #[test]
 fn after_a_weakening_nobody_who_was_left_out_gives_the_time() {
     let mut rig = Rig::new(4, 2);
@@ -113,7 +114,7 @@ fn after_a_weakening_nobody_who_was_left_out_gives_the_time() {
     rig.handle(Event::AsksChange { asker: Asker(1), wanted, ready: here });
     let (number, _, alone) = rig.time().unwrap();
     assert_eq!(alone, names(&["s1"]));
-    // Its server has heard of it, and so has the coordinator.
+    // Its timestamp server learns of the configuration, and reports that.
     rig.tells_time(0, 1, (number, 70));
     rig.tells_time(0, 1, (number + 1, 80));
     assert_eq!(rig.time().unwrap().2, names(&["s1"]));

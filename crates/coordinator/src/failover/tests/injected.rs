@@ -1,4 +1,5 @@
-//! One of two replicas is under load: is whoever the ranking names writable as soon as with other ways to choose?
+//! One of two replicas is under load. Checks that the ranking's choice is writable as soon as that of other
+//! strategies.
 
 use plimsoll_replication::performance::Meter;
 use plimsoll_replication::performance::pressure::Pressure;
@@ -21,7 +22,7 @@ impl Server {
         self.calm_us + self.calm_us * u64::from(cpu) / 20
     }
 
-    /// It is so many records behind and applies them, looked at as an agent does.
+    /// Applies a backlog of `records`, and samples the progress as an agent does.
     fn catches_up(&mut self, records: u64, cpu: u8) {
         let (since, from, to) = (self.now, self.applied, self.applied + records);
         let pressure = Some(Pressure { cpu, disk: Some(0) });
@@ -37,7 +38,7 @@ impl Server {
     }
 }
 
-/// Where each way to choose leads, in seconds: the ranking, least behind, and anybody.
+/// The seconds until writable for each strategy: the ranking, the least lag, and an arbitrary replica.
 fn choices(mut below: impl FnMut(u64) -> u64) -> [f64; 3] {
     let mut rig = Rig::new(Policy::default());
     let committed = 100_000;
@@ -76,7 +77,7 @@ fn whoever_is_named_is_writable_soonest() {
     for round in 0..100 {
         let took = choices(&mut below);
         let [ours, nearest, anybody] = took;
-        // What is as good as equal is left to the rest of the ranking.
+        // Near ties are decided by the rest of the ranking.
         let worst = nearest.min(anybody) * 1.6 + 0.15;
         assert!(ours <= worst, "round {round}: {took:?}");
         sums.iter_mut().zip(took).for_each(|(sum, took)| *sum += took);

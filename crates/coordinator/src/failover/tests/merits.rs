@@ -1,4 +1,4 @@
-//! Whom the figures put first, and what they say of weights.
+//! How measurements affect the ranking and the weights.
 
 use plimsoll_node::config::Promotion;
 use plimsoll_replication::performance::apply::Pace;
@@ -10,7 +10,7 @@ use crate::observed::delays::Delays;
 
 const ALL: [&str; 4] = ["s1", "s2", "s3", "w1"];
 
-/// Everybody is a millisecond from everybody.
+/// Every round trip takes a millisecond.
 fn measured(flush_us: u64) -> Performance {
     Performance {
         flush: Some(Quantiles { half_us: flush_us, most_us: flush_us * 9 }),
@@ -141,7 +141,7 @@ fn the_replica_with_the_least_left_of_a_long_transaction_comes_first() {
     assert_eq!(alarm(21), None);
 }
 
-/// Weights are asked for, and stay: what is measured later is only told.
+/// Weights change only on request. Later measurements are only reported.
 #[test]
 fn weights_follow_the_figures_when_somebody_says_so() {
     let mut rig = Rig::new(Policy::default());
@@ -175,7 +175,7 @@ fn weights_follow_the_figures_when_somebody_says_so() {
     assert_eq!(order[0], name("s2"), "measured anew");
 }
 
-/// Both keep up. That s2 reported last, and so seems to lack less, must not have it follow: it fell before.
+/// Both keep up. s2 reported last and so seems less behind, but must not win: it has failed as source before.
 #[test]
 fn what_came_since_a_report_is_no_backlog() {
     let mut rig = Rig::new(Policy::default());

@@ -10,7 +10,7 @@ impl Rig {
         self.amend("s2", |report| report.probe = probe);
     }
 
-    /// The agent of s1 stays away beyond `agent_grace`; says whether that leads to a promotion.
+    /// The agent of s1 stays down beyond `agent_grace`. Returns whether that leads to a promotion.
     fn without_agent(&mut self, reaches: bool, probe: Probe) -> bool {
         self.reports.gone(&name("s1"), ConnectionId(1));
         self.look();
