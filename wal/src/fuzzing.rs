@@ -56,24 +56,24 @@ fn read_frame(bytes: &[u8]) {
 
 /// An archive object: unchanged, and with its cluster, length and header checksum corrected.
 pub fn parcel(bytes: &[u8]) {
-    read_parcel(bytes);
+    read_archive_object(bytes);
     let mut signed = bytes.to_vec();
     if crate::format::parcel::sign(&mut signed, CLUSTER).is_some() {
-        read_parcel(&signed);
+        read_archive_object(&signed);
     }
 }
 
-fn read_parcel(bytes: &[u8]) {
-    let Ok(parcel) = ArchiveObject::read("parcel", Bytes::copy_from_slice(bytes), CLUSTER) else {
+fn read_archive_object(bytes: &[u8]) {
+    let Ok(object) = ArchiveObject::read("parcel", Bytes::copy_from_slice(bytes), CLUSTER) else {
         return;
     };
-    let mut next = parcel.label().first;
-    for frame in parcel.frames(next) {
+    let mut next = object.label().first;
+    for frame in object.frames(next) {
         let records = frame.and_then(|frame| frame.records()).expect("it was read to its end");
         assert_eq!(records.first().map(|first| first.lsn), Some(next));
         next = next.plus(records.len() as u64);
     }
-    assert_eq!(next.previous(), Some(parcel.label().last.lsn));
+    assert_eq!(next.previous(), Some(object.label().last.lsn));
 }
 
 /// The uncompressed body of a frame: records.
@@ -257,9 +257,9 @@ impl Files {
     fn cut(bytes: &[u8]) -> Files {
         let mut rest = bytes;
         let mut small = |magic: &[u8], length: usize| {
-            let (file, behind) = rest.split_at(rest.len().min(length));
+            let (file, after) = rest.split_at(rest.len().min(length));
             let there = file.starts_with(magic);
-            rest = if there { behind } else { rest };
+            rest = if there { after } else { rest };
             there.then(|| file.to_vec())
         };
         let identity = small(folder::IDENTITY_MAGIC, 46);

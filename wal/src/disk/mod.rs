@@ -105,7 +105,7 @@ impl Disk {
 
     /// Creates or truncates a file, for reading and writing.
     pub(crate) fn create(&self, path: &Path) -> Result<File, Error> {
-        self.open_as(path, Open::Anew, "create")
+        self.open_as(path, Open::Truncate, "create")
     }
 
     /// The whole file, or `None` if it does not exist.
@@ -147,8 +147,8 @@ impl Disk {
     }
 
     /// The inode and length, which change when a file is replaced or sealed. `None` if it does not exist.
-    pub(crate) fn look(&self, path: &Path) -> Result<Option<(u64, u64)>, Error> {
-        match on!(&self.0, Kind, names => names.look(path)) {
+    pub(crate) fn stat(&self, path: &Path) -> Result<Option<(u64, u64)>, Error> {
+        match on!(&self.0, Kind, names => names.stat(path)) {
             Ok(found) => Ok(Some(found)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(Error::io("read", path, error)),
@@ -169,7 +169,7 @@ impl Disk {
     pub fn create_folders(&self, path: &Path) -> Result<(), Error> {
         let mut missing: Vec<&Path> = Vec::new();
         for folder in path.ancestors().filter(|folder| folder.file_name().is_some()) {
-            if self.look(folder)?.is_some() {
+            if self.stat(folder)?.is_some() {
                 // A process may have created it and been killed before the fsync.
                 self.sync_name(folder)?;
                 break;
@@ -179,7 +179,7 @@ impl Disk {
         for folder in missing.into_iter().rev() {
             // Another thread may have created it meanwhile.
             if let Err(error) = self.create_folder(folder)
-                && self.look(folder)?.is_none()
+                && self.stat(folder)?.is_none()
             {
                 return Err(error);
             }

@@ -17,7 +17,7 @@ pub(crate) enum Open {
     /// As `Write`, but creates a missing file.
     OrCreate,
     /// As `OrCreate`, but truncates the file.
-    Anew,
+    Truncate,
 }
 
 /// Operations on paths.
@@ -31,7 +31,7 @@ pub(crate) trait Names {
     /// The entries of a directory, in any order.
     fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>>;
     /// The inode and the length.
-    fn look(&self, path: &Path) -> io::Result<(u64, u64)>;
+    fn stat(&self, path: &Path) -> io::Result<(u64, u64)>;
     /// Replaces an existing `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove(&self, path: &Path) -> io::Result<()>;
@@ -84,8 +84,8 @@ impl Names for System {
         OpenOptions::new()
             .read(true)
             .write(how != Open::Read)
-            .create(matches!(how, Open::OrCreate | Open::Anew))
-            .truncate(how == Open::Anew)
+            .create(matches!(how, Open::OrCreate | Open::Truncate))
+            .truncate(how == Open::Truncate)
             // A log has every row of its source.
             .mode(0o600)
             .open(path)
@@ -99,7 +99,7 @@ impl Names for System {
         fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect()
     }
 
-    fn look(&self, path: &Path) -> io::Result<(u64, u64)> {
+    fn stat(&self, path: &Path) -> io::Result<(u64, u64)> {
         let file = fs::metadata(path)?;
         Ok((file.ino(), file.len()))
     }

@@ -55,7 +55,7 @@ pub fn is_same(one: &Frame, other: &Frame) -> bool {
 }
 
 /// Crashes with a random fate for each pending change.
-pub fn by_chance(platter: &Platter, random: &mut Random) -> Platter {
+pub fn crash_randomly(platter: &Platter, random: &mut Random) -> Platter {
     let pending = platter.pending();
     let fates: Vec<(u64, Fate)> = pending
         .iter()

@@ -3,7 +3,7 @@
 use crate::sim::{Fate, Pending, Platter};
 
 use super::Random;
-use super::check::{by_chance, check, fate_of};
+use super::check::{check, crash_randomly, fate_of};
 use super::history::{Act, History, bases, script};
 use super::open;
 
@@ -16,17 +16,17 @@ fn run() -> History {
 }
 
 /// Visits the disk after each step of a history, with the number of steps taken.
-pub fn each_step(history: &History, mut look: impl FnMut(usize, &Platter)) {
+pub fn each_step(history: &History, mut visit: impl FnMut(usize, &Platter)) {
     let mut platter = Platter::default();
-    look(0, &platter);
+    visit(0, &platter);
     for (index, step) in history.disk.journal().iter().enumerate() {
         platter.apply(step);
-        look(index + 1, &platter);
+        visit(index + 1, &platter);
     }
 }
 
 #[test]
-fn the_history_goes_through_what_it_should() {
+fn the_script_covers_many_segments_and_steps() {
     let mut history = History::new();
     let mut segments = 0;
     for act in script() {
@@ -76,7 +76,7 @@ pub fn any_subset(history: &History) -> u64 {
 }
 
 #[test]
-fn a_last_write_torn_at_every_byte_is_found_out() {
+fn a_last_write_torn_at_any_byte_is_detected() {
     let history = run();
     each_step(&history, |steps, platter| {
         let pending = platter.pending();
@@ -102,13 +102,13 @@ fn a_last_write_torn_at_every_byte_is_found_out() {
 }
 
 #[test]
-fn pieces_of_all_writes_by_chance_and_a_second_crash_in_the_recovery() {
+fn random_partial_writes_and_a_second_crash_during_recovery() {
     let history = run();
     each_step(&history, |steps, platter| {
         for sample in 0..12 {
             let seed = (steps as u64) << 8 | sample;
             let mut random = Random::new(seed);
-            let image = by_chance(platter, &mut random);
+            let image = crash_randomly(platter, &mut random);
             let mark = history.at(steps);
             check(image.clone(), mark, &|| format!("step {steps}, seed {seed:#x}"));
             if sample > 1 {
@@ -119,7 +119,7 @@ fn pieces_of_all_writes_by_chance_and_a_second_crash_in_the_recovery() {
             let mut again = image;
             for (index, step) in disk.journal().iter().enumerate() {
                 again.apply(step);
-                let crashed = by_chance(&again, &mut random);
+                let crashed = crash_randomly(&again, &mut random);
                 let what = || format!("step {steps}, seed {seed:#x}, step {index} of recovery");
                 check(crashed, mark, &what);
             }
@@ -143,7 +143,7 @@ fn what_a_killed_process_wrote_is_flushed_by_the_next() {
         check(lost, &mark, &|| format!("killed at step {steps}, then nothing kept"));
         for sample in 0..4 {
             let seed = (steps as u64) << 8 | sample;
-            let image = by_chance(&platter, &mut Random::new(seed));
+            let image = crash_randomly(&platter, &mut Random::new(seed));
             check(image, &mark, &|| format!("killed at step {steps}, then seed {seed:#x}"));
         }
     });

@@ -26,7 +26,7 @@ fn live(log: &mut Log, taken: &mut Vec<crate::Frame>, flushed: &mut usize) -> Re
 }
 
 #[test]
-fn a_failed_fsync_ends_the_log_wherever_it_is_and_is_never_tried_again() {
+fn any_failed_fsync_poisons_the_log_and_is_never_retried() {
     let mut failures = 0;
     for succeed in 0.. {
         let disk = SimDisk::new();

@@ -49,7 +49,7 @@ fn a_full_disk_leaves_the_log_as_it_was_and_it_goes_on() {
 }
 
 #[test]
-fn a_full_disk_at_a_new_epoch_or_a_cut_changes_nothing() {
+fn a_full_disk_at_a_new_epoch_or_a_truncation_changes_nothing() {
     for space in 0..700 {
         let disk = SimDisk::new();
         let mut log = create(&disk);

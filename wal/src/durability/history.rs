@@ -121,7 +121,7 @@ impl History {
                     recompressor.recompress(base, 3, |_| true).unwrap();
                 }
             }
-            Act::Fix => mend(&mut log),
+            Act::Fix => repair_all(&mut log),
             Act::Remove(count) => {
                 self.gone = count;
                 self.mark(flushed, self.frames.clone());
@@ -141,12 +141,12 @@ impl History {
 
     /// The expectations after `steps` disk steps.
     pub fn at(&self, steps: usize) -> &Mark {
-        let behind = self.marks.partition_point(|mark| mark.step <= steps);
-        &self.marks[behind - 1]
+        let after = self.marks.partition_point(|mark| mark.step <= steps);
+        &self.marks[after - 1]
     }
 }
 
-fn mend(log: &mut Log) {
+fn repair_all(log: &mut Log) {
     let all = frames(log);
     for segment in log.reader().segments() {
         let name = segment.path.file_name().unwrap().to_str().unwrap();

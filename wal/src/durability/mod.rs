@@ -38,7 +38,7 @@ fn open(disk: &SimDisk) -> Result<Log, crate::Error> {
 /// The next frame for `log`: one record of `bytes` bytes, different for each `salt`. LZ4 cannot shrink it.
 /// Zstandard can if `salt` is odd.
 fn next(log: &Log, epoch: u32, bytes: usize, salt: u64) -> Frame {
-    let (position, event) = (place(log), noise(log, bytes, salt));
+    let (position, event) = (next_position(log), noise(log, bytes, salt));
     seal(log, epoch, &Body::FormatDescription { position, event })
 }
 
@@ -51,7 +51,7 @@ fn start(log: &Log, epoch: u32) -> Frame {
             member: "s1".to_owned(),
             server_uuid: "uuid".to_owned(),
             server_version: "10.11".to_owned(),
-            position: place(log),
+            position: next_position(log),
             last_gtid: None,
             end_crc: None,
             format_description: noise(log, 40, 0),
@@ -59,12 +59,12 @@ fn start(log: &Log, epoch: u32) -> Frame {
     )
 }
 
-fn place(log: &Log) -> BinlogPosition {
+fn next_position(log: &Log) -> BinlogPosition {
     BinlogPosition::new("bin.000001", Lsn::after(log.tail().map(|tail| tail.lsn)).get())
 }
 
 fn noise(log: &Log, bytes: usize, salt: u64) -> Bytes {
-    let mut random = Random::new(place(log).offset ^ (salt << 32));
+    let mut random = Random::new(next_position(log).offset ^ (salt << 32));
     let kept = if salt % 2 == 1 { 0x0f } else { 0xff };
     (0..bytes).map(|_| random.next() as u8 & kept).collect()
 }

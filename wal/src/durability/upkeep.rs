@@ -3,7 +3,7 @@
 use crate::sim::SimDisk;
 use crate::{Codec, Disk, Frame, Log, Lsn, Repairer, verify_on};
 
-use super::check::{by_chance, check, is_same};
+use super::check::{check, crash_randomly, is_same};
 use super::crash::{any_subset, each_step};
 use super::history::{History, upkeep};
 use super::{Random, create, dir, frames, next, open};
@@ -33,16 +33,16 @@ fn nothing_flushed_is_missing_whatever_was_done_to_old_segments() {
     each_step(&history, |steps, platter| {
         for sample in 0..2 {
             let seed = (steps as u64) << 8 | sample;
-            let image = by_chance(platter, &mut Random::new(seed));
+            let image = crash_randomly(platter, &mut Random::new(seed));
             check(image, history.at(steps), &|| format!("step {steps}, seed {seed:#x}"));
         }
     });
 }
 
 /// Repairs every corrupt segment from intact frames.
-fn mend(disk: &SimDisk, sound: &[Frame]) -> usize {
+fn repair_all(disk: &SimDisk, sound: &[Frame]) -> usize {
     let repairer = Repairer::open_on(&Disk::simulated(disk), dir()).unwrap();
-    let mut mended = 0;
+    let mut repaired = 0;
     while let Some((damage, _)) = repairer.find(Lsn::FIRST).unwrap() {
         let (first, last) = damage.records();
         let mut repair = damage.begin().unwrap();
@@ -50,9 +50,9 @@ fn mend(disk: &SimDisk, sound: &[Frame]) -> usize {
             repair.take(frame).unwrap();
         }
         repairer.publish(repair.finish().unwrap()).unwrap();
-        mended += 1;
+        repaired += 1;
     }
-    mended
+    repaired
 }
 
 fn append(log: &mut Log, bytes: usize, salt: u64) {
@@ -61,7 +61,7 @@ fn append(log: &mut Log, bytes: usize, salt: u64) {
 }
 
 #[test]
-fn a_repair_that_broke_off_is_done_by_the_next() {
+fn an_interrupted_repair_is_finished_by_the_next() {
     let disk = SimDisk::new();
     let mut log = create(&disk);
     (0..9).for_each(|salt| append(&mut log, 400, salt));
@@ -79,13 +79,13 @@ fn a_repair_that_broke_off_is_done_by_the_next() {
     }
     let mut platter = disk.platter();
     let disk = SimDisk::starting_with(platter.clone());
-    assert_eq!(mend(&disk, &sound), 2);
+    assert_eq!(repair_all(&disk, &sound), 2);
     for (index, step) in disk.journal().iter().enumerate() {
         platter.apply(step);
         for sample in 0..8 {
             let seed = (index as u64) << 8 | sample;
-            let again = SimDisk::starting_with(by_chance(&platter, &mut Random::new(seed)));
-            mend(&again, &sound);
+            let again = SimDisk::starting_with(crash_randomly(&platter, &mut Random::new(seed)));
+            repair_all(&again, &sound);
             verify_on(&Disk::simulated(&again), dir()).unwrap();
             let found = frames(&open(&again).unwrap());
             assert_eq!(found.len(), sound.len(), "step {index}, seed {seed:#x}");

@@ -33,17 +33,17 @@ pub struct Beginning {
 }
 
 impl Beginning {
-    /// The state before `segment`. Fails as [`Beginning::behind`] does.
+    /// The state before `segment`. Fails as [`Beginning::after`] does.
     pub(crate) fn before(reader: &LogReader, segment: &Segment) -> Result<Beginning, Error> {
         let header = &segment.header;
-        Beginning::behind(reader, Link::before(header), header.context.clone(), &segment.path)
+        Beginning::after(reader, Link::before(header), header.context.clone(), &segment.path)
     }
 
     /// The state after `link`, which lies in the segment at `path` or at its start.
     ///
     /// # Errors
     /// [`Error::Gone`] if the format description in effect there is deleted.
-    pub(crate) fn behind(
+    pub(crate) fn after(
         reader: &LogReader,
         link: Link,
         context: Option<SourceContext>,
@@ -169,7 +169,7 @@ impl Beginning {
         cluster: ClusterId,
     ) -> Result<Option<Beginning>, Error> {
         let path = dir.join(NAME);
-        let length = disk.look(&path)?.map(|(_, length)| length);
+        let length = disk.stat(&path)?.map(|(_, length)| length);
         if let Some(found) = length.filter(|&length| length > MAX_BYTES) {
             return Err(Error::damaged(&path, 0, Fault::Bounds { what: "beginning", found }));
         }

@@ -45,7 +45,7 @@ pub(crate) trait Sink {
         self.put(bytes);
     }
 
-    fn position(&mut self, at: Place<'_>) {
+    fn position(&mut self, at: PositionRef<'_>) {
         at.file.with(|name| self.block(name.as_bytes()));
         self.varint(at.offset);
     }
@@ -115,16 +115,16 @@ impl FileName<'_> {
 
 /// A [`BinlogPosition`] that borrows its file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place<'a> {
+pub(crate) struct PositionRef<'a> {
     pub file: FileName<'a>,
     pub offset: u64,
 }
 
-impl<'a> Place<'a> {
-    pub fn of(position: &'a BinlogPosition) -> Place<'a> {
+impl<'a> PositionRef<'a> {
+    pub fn of(position: &'a BinlogPosition) -> PositionRef<'a> {
         let timeline = postgres::timeline_of(&position.file);
         let file = timeline.map_or(FileName::Text(&position.file), FileName::Timeline);
-        Place { file, offset: position.offset }
+        PositionRef { file, offset: position.offset }
     }
 
     pub fn position(self) -> BinlogPosition {
@@ -230,14 +230,14 @@ impl<'a> Input<'a> {
         std::str::from_utf8(bytes).map_err(|_| what)
     }
 
-    pub fn position(&mut self, what: Bad) -> Result<Place<'a>, Bad> {
-        Ok(Place { file: FileName::Text(self.text(what)?), offset: self.varint(what)? })
+    pub fn position(&mut self, what: Bad) -> Result<PositionRef<'a>, Bad> {
+        Ok(PositionRef { file: FileName::Text(self.text(what)?), offset: self.varint(what)? })
     }
 
-    pub fn wal_location(&mut self) -> Result<Place<'a>, Bad> {
+    pub fn wal_location(&mut self) -> Result<PositionRef<'a>, Bad> {
         let timeline = Some(self.varint_u32("timeline")?).filter(|timeline| *timeline > 0);
         let file = FileName::Timeline(timeline.ok_or("timeline")?);
-        Ok(Place { file, offset: self.varint("WAL location")? })
+        Ok(PositionRef { file, offset: self.varint("WAL location")? })
     }
 
     pub fn gtid(&mut self) -> Result<Option<Gtid>, Bad> {

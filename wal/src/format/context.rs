@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::codec::{Bad, Input, Place, Sink};
+use crate::format::codec::{Bad, Input, PositionRef, Sink};
 use crate::format::encoding::{Content, Head, Start};
 use crate::segment::{FIRST_VERSION, WAL_VERSION};
 use crate::{BinlogPosition, Fault, Gtid, Lsn, postgres};
@@ -40,7 +40,7 @@ impl SourceContext {
         out.block(self.server_version.as_bytes());
         out.varint(self.epoch_start.get());
         out.varint(self.format_lsn.get());
-        out.position(Place::of(&self.position));
+        out.position(PositionRef::of(&self.position));
         out.gtid(self.last_gtid.as_ref());
         out.optional_u32(self.end_crc);
         match &self.last_transaction {
@@ -48,7 +48,7 @@ impl SourceContext {
             Some((lsn, start)) => {
                 out.u8(1);
                 out.varint(lsn.get());
-                out.position(Place::of(start));
+                out.position(PositionRef::of(start));
             }
         }
     }
@@ -150,7 +150,7 @@ impl Trace {
         }
     }
 
-    fn reach(&mut self, end: Place<'_>) {
+    fn reach(&mut self, end: PositionRef<'_>) {
         end.store(self.position.get_or_insert_with(|| BinlogPosition::new("", 0)));
     }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::format::codec::{Bad, Count, FileName, Input, MAX_TEXT, Place, Sink};
+use crate::format::codec::{Bad, Count, FileName, Input, MAX_TEXT, PositionRef, Sink};
 use crate::{Body, EpochStart, Gtid, Timestamp, Transaction, TransactionClass};
 
 const TRANSACTION: u8 = 1;
@@ -28,7 +28,7 @@ pub(crate) const MIN_RECORD: u64 = 3;
 pub(crate) enum Content<'a> {
     Transaction(Head<'a>),
     EpochStart(Start<'a>),
-    FormatDescription { position: Place<'a>, event: &'a [u8] },
+    FormatDescription { position: PositionRef<'a>, event: &'a [u8] },
     Heartbeat(Timestamp),
     Membership(&'a [u8]),
     Chunk(&'a [u8]),
@@ -39,8 +39,8 @@ pub(crate) enum Content<'a> {
 #[derive(Debug, Clone)]
 pub(crate) struct Head<'a> {
     pub class: TransactionClass,
-    pub start: Place<'a>,
-    pub end: Place<'a>,
+    pub start: PositionRef<'a>,
+    pub end: PositionRef<'a>,
     pub gtid: Option<Cow<'a, Gtid>>,
     pub commit_micros: i64,
     pub end_crc: u32,
@@ -53,7 +53,7 @@ pub(crate) struct Start<'a> {
     pub member: &'a str,
     pub server_uuid: &'a str,
     pub server_version: &'a str,
-    pub position: Place<'a>,
+    pub position: PositionRef<'a>,
     pub last_gtid: Option<Cow<'a, Gtid>>,
     pub end_crc: Option<u32>,
     pub format_description: &'a [u8],
@@ -224,7 +224,7 @@ fn take_head(mut inner: Input<'_>) -> Result<Head<'_>, Bad> {
     Ok(Head {
         class,
         start,
-        end: Place { file, offset: inner.varint("end position")? },
+        end: PositionRef { file, offset: inner.varint("end position")? },
         gtid: inner.gtid()?.map(Cow::Owned),
         commit_micros: inner.u64("commit time")?.cast_signed(),
         end_crc: inner.u32("end checksum")?,
@@ -237,7 +237,8 @@ fn take_wal(mut inner: Input<'_>) -> Result<Head<'_>, Bad> {
     let commit_micros = inner.u64("time")?.cast_signed();
     let end_crc = inner.u32("page checksum")?;
     let events = inner.rest();
-    let end = Place { offset: wal_end(start.offset, events).ok_or("end of the WAL")?, ..start };
+    let end =
+        PositionRef { offset: wal_end(start.offset, events).ok_or("end of the WAL")?, ..start };
     Ok(Head {
         class: TransactionClass::Rows,
         start,
@@ -262,12 +263,13 @@ impl<'a> Content<'a> {
         match self {
             Content::Transaction(head) => {
                 let FileName::Timeline(timeline) = head.start.file else { return None };
-                let end = Place { offset: wal_end(head.start.offset, head.events)?, ..head.start };
+                let end =
+                    PositionRef { offset: wal_end(head.start.offset, head.events)?, ..head.start };
                 let plain = head.class == TransactionClass::Rows && head.gtid.is_none();
                 (plain && head.end == end).then_some(timeline)
             }
             Content::FormatDescription {
-                position: Place { file: FileName::Timeline(timeline), .. },
+                position: PositionRef { file: FileName::Timeline(timeline), .. },
                 ..
             } => Some(*timeline),
             _ => None,
@@ -301,13 +303,13 @@ impl<'a> Content<'a> {
                 member: &start.member,
                 server_uuid: &start.server_uuid,
                 server_version: &start.server_version,
-                position: Place::of(&start.position),
+                position: PositionRef::of(&start.position),
                 last_gtid: start.last_gtid.as_ref().map(Cow::Borrowed),
                 end_crc: start.end_crc,
                 format_description: &start.format_description,
             }),
             Body::FormatDescription { position, event } => {
-                Content::FormatDescription { position: Place::of(position), event }
+                Content::FormatDescription { position: PositionRef::of(position), event }
             }
             Body::Heartbeat { closed } => Content::Heartbeat(*closed),
             Body::Membership(bytes) => Content::Membership(bytes),
@@ -318,7 +320,7 @@ impl<'a> Content<'a> {
     /// Whether every string is short enough to be decoded again.
     pub fn texts_fit(&self) -> bool {
         let fit = |text: &str| text.len() <= MAX_TEXT;
-        let named = |at: Place<'_>| !matches!(at.file, FileName::Text(name) if !fit(name));
+        let named = |at: PositionRef<'_>| !matches!(at.file, FileName::Text(name) if !fit(name));
         match self {
             Content::Transaction(head) | Content::ChunkEnd(head) => {
                 let tag = match head.gtid.as_deref() {
@@ -366,8 +368,8 @@ impl<'a> Head<'a> {
     fn of(transaction: &'a Transaction) -> Head<'a> {
         Head {
             class: transaction.class,
-            start: Place::of(&transaction.start),
-            end: Place::of(&transaction.end),
+            start: PositionRef::of(&transaction.start),
+            end: PositionRef::of(&transaction.end),
             gtid: transaction.gtid.as_ref().map(Cow::Borrowed),
             commit_micros: transaction.commit_micros,
             end_crc: transaction.end_crc,

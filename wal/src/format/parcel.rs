@@ -66,7 +66,7 @@ impl LogReader {
             recover::whole(&segment, &scan)?;
             return Err(Error::NotABoundary(previous));
         }
-        Beginning::behind(self, scan.link, scan.context, &segment.path).map(Some)
+        Beginning::after(self, scan.link, scan.context, &segment.path).map(Some)
     }
 
     /// Packs frames from record `first`, which must start a frame, into an archive object. Stops at record
@@ -154,10 +154,10 @@ impl ArchiveObject {
     /// Reads and fully checks an archive object of `cluster`. `name` is for [`Error::Damaged`].
     pub fn read(name: &str, bytes: Bytes, cluster: ClusterId) -> Result<ArchiveObject, Error> {
         let damaged = |offset, fault| Error::damaged(Path::new(name), offset, fault);
-        let parcel = ArchiveObject::open(bytes, cluster).map_err(|fault| damaged(0, fault))?;
-        let (at, led) = parcel.walk(cluster);
+        let object = ArchiveObject::open(bytes, cluster).map_err(|fault| damaged(0, fault))?;
+        let (at, led) = object.walk(cluster);
         led.map_err(|fault| damaged(at as u64, fault))?;
-        Ok(parcel)
+        Ok(object)
     }
 
     /// Reads and checks only the header.
@@ -325,13 +325,13 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::Refused`] if the object does not continue the log. Others as [`Log::append`].
-    pub fn take(&mut self, parcel: &ArchiveObject) -> Result<(), Error> {
+    pub fn take(&mut self, object: &ArchiveObject) -> Result<(), Error> {
         if self.tail().is_none()
-            && let Some(before) = parcel.beginning()
+            && let Some(before) = object.beginning()
         {
             self.begin(before.clone())?;
         }
         let next = Lsn::after(self.tail().map(|tail| tail.lsn));
-        parcel.frames(next).try_for_each(|frame| self.append(&frame?))
+        object.frames(next).try_for_each(|frame| self.append(&frame?))
     }
 }

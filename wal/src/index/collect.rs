@@ -6,7 +6,7 @@ use super::{
     GtidSource, Interval, MAX_FILES, MAX_RUN_SOURCES, MAX_SOURCES, RUN_BYTES, Run, SegmentIndex,
     Span, Spot, number,
 };
-use crate::format::codec::Place;
+use crate::format::codec::PositionRef;
 use crate::format::encoding::{Content, Head};
 use crate::format::frame::visit;
 use crate::segment::SegmentHeader;
@@ -79,7 +79,7 @@ impl SegmentIndex {
     }
 
     /// Widens the run's span.
-    fn reach(&mut self, start: Place<'_>, end: Place<'_>) {
+    fn reach(&mut self, start: PositionRef<'_>, end: PositionRef<'_>) {
         let spots = self.spot(start).zip(self.spot(end));
         let Some(span) = self.runs.last().map(|run| run.span) else { return };
         let wider = match (span, spots) {
@@ -97,18 +97,18 @@ impl SegmentIndex {
         }
     }
 
-    fn spot(&mut self, place: Place<'_>) -> Option<Spot> {
+    fn spot(&mut self, borrowed: PositionRef<'_>) -> Option<Spot> {
         // Search from the end: it is usually the newest file.
-        let known = place.file.with(|name| self.files.iter().rposition(|file| file == name));
+        let known = borrowed.file.with(|name| self.files.iter().rposition(|file| file == name));
         let index = match known {
             Some(index) => index,
             None if self.files.len() < MAX_FILES => {
-                self.files.push(place.file.with(str::to_owned));
+                self.files.push(borrowed.file.with(str::to_owned));
                 self.files.len() - 1
             }
             None => return None,
         };
-        Some(Spot { file: u16::try_from(index).ok()?, offset: place.offset })
+        Some(Spot { file: u16::try_from(index).ok()?, offset: borrowed.offset })
     }
 
     fn lesser(&self, one: Spot, other: Spot) -> Spot {

@@ -156,14 +156,14 @@ impl SegmentIndex {
 
     /// Start and first record of the run that `lsn` is in.
     pub fn run_of(&self, lsn: Lsn) -> Option<(u64, Lsn)> {
-        let behind = self.runs.partition_point(|run| run.first <= lsn);
-        self.runs.get(behind.checked_sub(1)?).map(|run| (run.offset, run.first))
+        let after = self.runs.partition_point(|run| run.first <= lsn);
+        self.runs.get(after.checked_sub(1)?).map(|run| (run.offset, run.first))
     }
 
     /// From where to look for the first record at or after `wanted`.
     pub fn at_timestamp(&self, wanted: Timestamp) -> Option<Lsn> {
-        let behind = self.runs.partition_point(|run| run.timestamp <= wanted);
-        self.runs.get(behind.saturating_sub(1)).map(|run| run.first)
+        let after = self.runs.partition_point(|run| run.timestamp <= wanted);
+        self.runs.get(after.saturating_sub(1)).map(|run| run.first)
     }
 
     /// Stretches with a transaction committed at or after `wanted`, oldest first.
@@ -188,8 +188,8 @@ impl SegmentIndex {
     pub fn with_position(&self, wanted: &BinlogPosition) -> Vec<Stretch> {
         let origin = |file: &String| BinlogPosition::new(file.as_str(), 0);
         // Compare each file name with the wanted one once, not once per run.
-        let place = BinlogPosition::new(wanted.file.as_str(), 0);
-        let orders: Vec<_> = self.files.iter().map(|file| origin(file).cmp(&place)).collect();
+        let wanted_file = BinlogPosition::new(wanted.file.as_str(), 0);
+        let orders: Vec<_> = self.files.iter().map(|file| origin(file).cmp(&wanted_file)).collect();
         let order = |spot: &Spot| {
             let file = orders.get(usize::from(spot.file)).copied();
             file.map(|file| file.then(spot.offset.cmp(&wanted.offset)))

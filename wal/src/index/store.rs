@@ -70,9 +70,9 @@ pub(crate) fn run_of(shared: &Arc<Shared>, base: Lsn, lsn: Lsn) -> Option<(u64, 
 
 fn sealed(shared: &Shared, base: Lsn) -> Option<Sealed> {
     let view = shared.read();
-    let place = view.segment_of(base)?;
-    let next = view.segments.get(place + 1)?;
-    let segment = view.segments.get(place).filter(|segment| segment.header.base == base)?;
+    let at = view.segment_of(base)?;
+    let next = view.segments.get(at + 1)?;
+    let segment = view.segments.get(at).filter(|segment| segment.header.base == base)?;
     Some(Sealed {
         generation: view.generation,
         header: segment.header.clone(),
@@ -90,7 +90,8 @@ impl Sealed {
         (*base, *epoch, *end) == (self.header.base, self.header.epoch, self.end)
             && *last == self.next.previous()
             && *chains == (self.header.before.chain, self.after.chain)
-            && self.header.rewritten.map_or(self.end, |anew| anew.sealed) == self.after.bytes
+            && self.header.rewritten.map_or(self.end, |rewritten| rewritten.sealed)
+                == self.after.bytes
     }
 }
 
@@ -106,7 +107,7 @@ impl Indexes {
     /// Loads the index file, if it is valid and belongs to this segment.
     fn load(&self, shared: &Shared, sealed: &Sealed) -> Option<Arc<SegmentIndex>> {
         let path = sealed.path.with_extension(EXTENSION);
-        let (_, length) = shared.disk.look(&path).ok()??;
+        let (_, length) = shared.disk.stat(&path).ok()??;
         if length > bytes::MAX_BYTES {
             return None;
         }
@@ -229,13 +230,13 @@ impl LogReader {
         let (Some(last), next) = (last, Lsn::after(index.last)) else { return Ok(true) };
         let mut cursor = match self.cursor(next) {
             Ok(cursor) => cursor,
-            Err(error) => return went(error),
+            Err(error) => return false_if_removed(error),
         };
         while index.last < Some(last) {
             let frame = match cursor.next_frame(last) {
                 Ok(Some(frame)) => frame,
                 Ok(None) => return Ok(false),
-                Err(error) => return went(error),
+                Err(error) => return false_if_removed(error),
             };
             let at = cursor.place().map(|(path, _)| path.to_owned()).unwrap_or_default();
             let growing = Arc::make_mut(index);
@@ -309,7 +310,7 @@ impl LogReader {
 }
 
 /// A concurrent truncation or deletion is not an error.
-fn went(error: Error) -> Result<bool, Error> {
+fn false_if_removed(error: Error) -> Result<bool, Error> {
     match error {
         Error::Cut(_) | Error::Gone { .. } => Ok(false),
         error => Err(error),

@@ -18,7 +18,7 @@ pub struct Cursor {
     generation: u64,
     open: Option<Open>,
     /// The end of the frames returned so far. `None` before the first.
-    behind: Option<Link>,
+    returned: Option<Link>,
 }
 
 /// An open segment, and the position in it.
@@ -44,7 +44,7 @@ enum Limit {
 impl Cursor {
     pub(crate) fn new(shared: Arc<Shared>, from: Lsn) -> Cursor {
         let generation = shared.read().generation;
-        Cursor { shared, next: from, generation, open: None, behind: None }
+        Cursor { shared, next: from, generation, open: None, returned: None }
     }
 
     /// The next written frame that starts at or before `up_to`, or `None` if there is none yet. The caller
@@ -134,7 +134,7 @@ impl Cursor {
     fn pass(&mut self, mut frame: Frame) -> Frame {
         if let Some(open) = self.open.as_mut() {
             open.pass(frame.header());
-            self.behind = Some(open.link);
+            self.returned = Some(open.link);
         }
         self.next = frame.header().last_lsn().next();
         let is_large = frame.header().raw_len >= FRAME_TARGET_RAW;
@@ -161,8 +161,8 @@ impl Cursor {
             open.jump(offset, first, segment.end)?;
         }
         while open.skip_before(self.next, segment.end)? {}
-        if let Some(behind) = &self.behind {
-            let checked = continues(behind, &open.link);
+        if let Some(returned) = &self.returned {
+            let checked = continues(returned, &open.link);
             checked.map_err(|fault| Error::damaged(&segment.path, open.offset, fault))?;
         }
         Ok(open)
@@ -196,7 +196,7 @@ impl Cursor {
 
     /// The last record returned.
     pub fn last(&self) -> Option<LogPoint> {
-        self.behind.and_then(|link| link.last)
+        self.returned.and_then(|link| link.last)
     }
 }
 
@@ -218,11 +218,11 @@ fn limit(shared: &Shared, open: &Open) -> Limit {
 }
 
 /// Checks that the position found by a seek continues the frames already returned.
-fn continues(behind: &Link, link: &Link) -> Result<(), Fault> {
-    if behind.chain == link.chain {
+fn continues(returned: &Link, link: &Link) -> Result<(), Fault> {
+    if returned.chain == link.chain {
         Ok(())
     } else {
-        Err(Fault::Chain { expected: behind.chain, found: link.chain })
+        Err(Fault::Chain { expected: returned.chain, found: link.chain })
     }
 }
 

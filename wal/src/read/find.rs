@@ -3,7 +3,7 @@
 //! Headers and summaries select the segments, and indexes the runs of frames. The result is always read from
 //! a frame.
 
-use crate::format::codec::Place;
+use crate::format::codec::PositionRef;
 use crate::format::encoding::{Content, Head};
 use crate::format::frame::visit;
 use crate::index::{SegmentIndex, Stretch, Summary};
@@ -77,8 +77,8 @@ impl LogReader {
         // The record is in the last segment whose predecessor ends before `wanted`.
         let before = |segment: &Segment| segment.header.before.timestamp;
         let (first, base) = self.view(|view| {
-            let behind = view.segments.partition_point(|one| before(one) < Some(wanted));
-            let base = behind.checked_sub(1).and_then(|index| view.segments.get(index));
+            let after = view.segments.partition_point(|one| before(one) < Some(wanted));
+            let base = after.checked_sub(1).and_then(|index| view.segments.get(index));
             (view.segments.first().map(|one| one.header.base), base.map(|one| one.header.base))
         });
         let (Some(first), Some(written)) = (first, self.written()) else {
@@ -176,7 +176,7 @@ impl Seen<'_> {
     }
 
     fn covers(&self, wanted: &BinlogPosition) -> bool {
-        let at = |place: Place<'_>| place.position();
+        let at = |borrowed: PositionRef<'_>| borrowed.position();
         match &self.content {
             Content::Transaction(head) | Content::ChunkEnd(head) => {
                 at(head.start) < *wanted && *wanted <= at(head.end)

@@ -66,8 +66,8 @@ impl LogReader {
 
     /// As [`LogReader::open`], on the given disk.
     pub fn open_on(disk: &Disk, dir: &Path) -> Result<LogReader, Error> {
-        let looked = recover::beside_writer(disk, dir, || recover::read_only(disk, dir, false));
-        let (identity, view) = looked?;
+        let opened = recover::beside_writer(disk, dir, || recover::read_only(disk, dir, false));
+        let (identity, view) = opened?;
         Ok(LogReader { shared: Shared::new(disk.clone(), dir.to_owned(), identity, view) })
     }
 
@@ -77,8 +77,8 @@ impl LogReader {
         let disk = Disk::system();
         // First, because a running writer raises it. The next step reports a failure.
         let flushed = folder::flushed(&disk, dir).ok().flatten().and_then(|flushed| flushed.last);
-        let looked = recover::beside_writer(&disk, dir, || recover::read_only(&disk, dir, true));
-        let (identity, view) = looked?;
+        let opened = recover::beside_writer(&disk, dir, || recover::read_only(&disk, dir, true));
+        let (identity, view) = opened?;
         let missing = flushed.filter(|last| Some(*last) > view.written.map(|end| end.lsn));
         Ok((LogReader { shared: Shared::new(disk, dir.to_owned(), identity, view) }, missing))
     }
@@ -246,8 +246,8 @@ impl LogReader {
         &self.shared
     }
 
-    pub(crate) fn view<T>(&self, look: impl FnOnce(&View) -> T) -> T {
-        look(&self.shared.read())
+    pub(crate) fn view<T>(&self, inspect: impl FnOnce(&View) -> T) -> T {
+        inspect(&self.shared.read())
     }
 
     /// Bytes of headers and frames.

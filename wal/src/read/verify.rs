@@ -60,11 +60,11 @@ fn verify_once(disk: &Disk, dir: &Path, passed: &(dyn Fn(u64) + Sync)) -> Result
         Ok::<_, Error>((scan, frames))
     });
     let mut verified = Verified::default();
-    let mut behind: Option<Link> = None;
+    let mut previous: Option<Link> = None;
     let newest = segments.len().saturating_sub(1);
     for (index, (segment, scan)) in segments.iter().zip(scans).enumerate() {
-        if let Some(behind) = &behind {
-            recover::joins(behind, segment)?;
+        if let Some(previous) = &previous {
+            recover::joins(previous, segment)?;
         }
         let (scan, frames) = scan?;
         if index < newest {
@@ -77,8 +77,8 @@ fn verify_once(disk: &Disk, dir: &Path, passed: &(dyn Fn(u64) + Sync)) -> Result
         verified.bytes += scan.end;
         let first = segment.header.base.get();
         verified.records += scan.link.next().get() - first;
-        behind = Some(scan.link);
+        previous = Some(scan.link);
     }
-    verified.last = behind.and_then(|link| link.last);
+    verified.last = previous.and_then(|link| link.last);
     Ok(verified)
 }

@@ -184,7 +184,7 @@ impl View {
 
     /// Where to start looking for `lsn` in the newest segment.
     pub fn hint(&self, lsn: Lsn) -> Option<(u64, Lsn)> {
-        let behind = self.index.partition_point(|&(first, _)| first <= lsn);
-        self.index.get(behind.checked_sub(1)?).map(|&(first, offset)| (offset, first))
+        let after = self.index.partition_point(|&(first, _)| first <= lsn);
+        self.index.get(after.checked_sub(1)?).map(|&(first, offset)| (offset, first))
     }
 }

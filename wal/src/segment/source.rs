@@ -23,7 +23,7 @@ enum Stored {
     File {
         file: File,
         /// The bytes read last, which start at offset `at`.
-        piece: Bytes,
+        buffer: Bytes,
         at: u64,
     },
     Map {
@@ -46,7 +46,7 @@ impl Source {
         let path = segment.path.clone();
         let bytes = match segment.sealed {
             true => Stored::Map { map: file.map(segment.end)?, file, read: 0 },
-            false => Stored::File { file, piece: Bytes::new(), at: 0 },
+            false => Stored::File { file, buffer: Bytes::new(), at: 0 },
         };
         Ok((segment, Source { path, bytes }))
     }
@@ -79,17 +79,17 @@ impl Source {
 
     /// `count` bytes; the caller has checked that they end at or before `limit`.
     pub fn read(&mut self, offset: u64, count: u64, limit: u64) -> Result<Bytes, Error> {
-        let Stored::File { file, piece, at } = &mut self.bytes else {
+        let Stored::File { file, buffer, at } = &mut self.bytes else {
             return self.mapped(offset, count);
         };
-        if let Some(bytes) = slice(piece, offset.checked_sub(*at), count) {
+        if let Some(bytes) = slice(buffer, offset.checked_sub(*at), count) {
             return Ok(bytes);
         }
         let length = count.max(READ_BYTES.min(limit.saturating_sub(offset)));
         let mut fresh = BytesMut::zeroed(usize::try_from(length).unwrap_or(usize::MAX));
         file.read_at(&mut fresh, offset)?;
-        (*piece, *at) = (fresh.freeze(), offset);
-        Ok(slice(piece, Some(0), count).unwrap_or_default())
+        (*buffer, *at) = (fresh.freeze(), offset);
+        Ok(slice(buffer, Some(0), count).unwrap_or_default())
     }
 
     fn mapped(&mut self, offset: u64, count: u64) -> Result<Bytes, Error> {

@@ -25,14 +25,14 @@ pub(crate) struct Identity {
 pub(crate) fn create(disk: &Disk, dir: &Path, identity: Identity) -> Result<(), Error> {
     let occupied = match disk.list(dir) {
         Ok(entries) => !entries.is_empty(),
-        Err(_) => disk.look(dir)?.is_some(),
+        Err(_) => disk.stat(dir)?.is_some(),
     };
     if occupied {
         return Err(Error::Exists(dir.to_owned()));
     }
     disk.create_folders(disk::parent(dir))?;
     let temporary = disk::temporary(dir);
-    if disk.look(&temporary)?.is_some() {
+    if disk.stat(&temporary)?.is_some() {
         disk.remove_folder(&temporary)?;
     }
     disk.create_folder(&temporary)?;

@@ -89,12 +89,12 @@ impl Recompressor {
             Err(error) => return Err(error),
         };
         let temporary = made.file.path().to_owned();
-        let placed = self.place(&segment, made);
-        if !matches!(placed, Ok(Recompressed::Done { .. })) {
+        let replaced = self.replace(&segment, made);
+        if !matches!(replaced, Ok(Recompressed::Done { .. })) {
             // Best effort: a leftover is removed when the log is next opened.
             let _ = self.shared.disk.remove(&temporary);
         }
-        placed
+        replaced
     }
 
     /// The segment with this base, if it is sealed, not the newest, and not yet rewritten.
@@ -106,7 +106,7 @@ impl Recompressor {
     }
 
     /// Renames the file over the segment's, unless the segment was truncated or deleted meanwhile.
-    fn place(&self, segment: &Segment, made: Made) -> Result<Recompressed, Error> {
+    fn replace(&self, segment: &Segment, made: Made) -> Result<Recompressed, Error> {
         let _files = self.shared.lock_files();
         let unchanged = |now: &Segment| now.header == segment.header && now.end == segment.end;
         if !self.candidate(segment.header.base).as_ref().is_some_and(unchanged) {
@@ -117,9 +117,9 @@ impl Recompressor {
         // Update the view even if the directory's fsync failed: it must match the file that has the name now.
         let (now, _) = Source::open(&self.shared.disk, segment.clone())?;
         let mut view = self.shared.write();
-        let place = view.segments.iter_mut().find(|old| old.header.base == now.header.base);
-        if let Some(place) = place {
-            *place = now;
+        let entry = view.segments.iter_mut().find(|old| old.header.base == now.header.base);
+        if let Some(entry) = entry {
+            *entry = now;
             view.generation += 1;
         }
         published.map(|_| Recompressed::Done { before: segment.end, after: made.end })
@@ -141,19 +141,19 @@ fn make(
     header.version = header.version.max(REWRITTEN_VERSION);
     header.rewritten = Some(Rewritten { sealed: segment.end, bytes: 0, chain: 0 });
     // The header is written last, but its length does not depend on its values.
-    let mut writing = Writing { end: header.encode().len() as u64, synced: 0, behind: None };
+    let mut writing = Writing { end: header.encode().len() as u64, synced: 0, last_link: None };
     // A temporary name of its own, because the writer may be truncating this segment.
     let beside = segment.path.with_extension("smaller");
     let file = disk.prepare(&beside, |file| {
         writing.frames((disk, segment), level, file, go_on)?;
-        let Some(link) = writing.behind else { return Ok(()) };
+        let Some(link) = writing.last_link else { return Ok(()) };
         let (bytes, chain) = (writing.end, link.chain);
         header.rewritten = Some(Rewritten { sealed: segment.end, bytes, chain });
         file.write_at(&header.encode(), 0)?;
         file.date_as(&disk.open(&segment.path)?)
     })?;
     let made = Made { file, header, end: writing.end };
-    let checked = match writing.behind {
+    let checked = match writing.last_link {
         Some(link) => read_back(disk, &made, &link).map(|()| true),
         None => Ok(false),
     };
@@ -171,7 +171,7 @@ struct Writing {
     /// Fsynced up to here.
     synced: u64,
     /// The link after the last frame, once all are written.
-    behind: Option<Link>,
+    last_link: Option<Link>,
 }
 
 impl Writing {
@@ -206,7 +206,7 @@ impl Writing {
                 return Ok(());
             }
         }
-        self.behind = Some(link);
+        self.last_link = Some(link);
         Ok(())
     }
 }

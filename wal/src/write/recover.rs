@@ -274,25 +274,25 @@ pub(crate) fn view(mut segments: Vec<Segment>, scan: Option<&Scan>) -> View {
 pub(crate) fn beside_writer<T>(
     disk: &Disk,
     dir: &Path,
-    mut look: impl FnMut() -> Result<T, Error>,
+    mut attempt: impl FnMut() -> Result<T, Error>,
 ) -> Result<T, Error> {
     const TRIES: u32 = 20;
     for _ in 1..TRIES {
         let before = files(disk, dir)?;
-        match look() {
+        match attempt() {
             // A segment can be created and deleted between the two listings, which are then equal.
             Err(error) if error.is_not_found() || files(disk, dir)? != before => {}
-            looked => return looked,
+            result => return result,
         }
     }
-    look()
+    attempt()
 }
 
 /// The segments, each with its inode and length, which change when it is replaced or sealed.
 fn files(disk: &Disk, dir: &Path) -> Result<Vec<(PathBuf, u64, u64)>, Error> {
     let mut files = Vec::new();
     for path in folder::segments(disk, dir)? {
-        if let Some((file, length)) = disk.look(&path)? {
+        if let Some((file, length)) = disk.stat(&path)? {
             files.push((path, file, length));
         }
     }
@@ -368,13 +368,13 @@ pub(crate) fn check(disk: &Disk, segment: &Segment, next: Option<&Segment>) -> R
 }
 
 /// Checks that `segment` continues the log that ends at `previous`.
-pub(crate) fn joins(behind: &Link, segment: &Segment) -> Result<(), Error> {
+pub(crate) fn joins(previous: &Link, segment: &Segment) -> Result<(), Error> {
     let before = Link::before(&segment.header);
-    let fault = if before.next() != behind.next() {
-        Fault::Lsn { expected: behind.next(), found: before.next() }
-    } else if before.chain != behind.chain {
-        Fault::Chain { expected: behind.chain, found: before.chain }
-    } else if before != *behind {
+    let fault = if before.next() != previous.next() {
+        Fault::Lsn { expected: previous.next(), found: before.next() }
+    } else if before.chain != previous.chain {
+        Fault::Chain { expected: previous.chain, found: before.chain }
+    } else if before != *previous {
         Fault::Field("end of the log before")
     } else {
         return Ok(());

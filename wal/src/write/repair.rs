@@ -139,7 +139,7 @@ impl Repair {
             Goal::Sealed { bytes, .. } if end == bytes && needs <= damage.header.version => {}
             Goal::Sealed { sealed, .. } => {
                 damage.header.version = damage.header.version.max(needs);
-                end = written_anew(&mut damage.header, &file, (sealed, end), link.chain)?;
+                end = mark_rewritten(&mut damage.header, &file, (sealed, end), link.chain)?;
             }
             // Without space the next frame begins a segment.
             Goal::Newest { bytes, .. } => match file.allocate(bytes) {
@@ -168,7 +168,7 @@ impl Repair {
 
 /// Marks the header as rewritten (`FORMAT.md`, "Written anew"), and moves the frames, which end at `end`, to
 /// make room for it. Returns their new end.
-fn written_anew(
+fn mark_rewritten(
     header: &mut SegmentHeader,
     file: &File,
     (sealed, end): (u64, u64),
@@ -182,12 +182,12 @@ fn written_anew(
     header.rewritten = Some(Rewritten { sealed, bytes: end + moved, chain });
     // From the back, so that nothing is written over before it is read.
     let mut at = end;
-    let mut piece = Vec::new();
+    let mut buffer = Vec::new();
     while moved > 0 && at > start {
         let from = at.saturating_sub(MOVE_BYTES).max(start);
-        piece.resize(usize::try_from(at - from).unwrap_or(usize::MAX), 0);
-        file.read_at(&mut piece, from)?;
-        file.write_at(&piece, from + moved)?;
+        buffer.resize(usize::try_from(at - from).unwrap_or(usize::MAX), 0);
+        file.read_at(&mut buffer, from)?;
+        file.write_at(&buffer, from + moved)?;
         at = from;
     }
     Ok(end + moved)
@@ -239,9 +239,9 @@ impl Log {
     /// Durably replaces the corrupt segment with the repaired one. Readers that have the old file open keep
     /// it. `false` if an adoption has truncated the segment meanwhile. A failed replacement leaves the log
     /// [`Error::Poisoned`].
-    pub fn publish(&mut self, mended: RepairedSegment) -> Result<bool, Error> {
+    pub fn publish(&mut self, repaired: RepairedSegment) -> Result<bool, Error> {
         self.usable()?;
-        let RepairedSegment { path, was, header, file, end } = mended;
+        let RepairedSegment { path, was, header, file, end } = repaired;
         let same = |one: &Segment| one.header == was.0 && one.sealed && one.end == was.1;
         let shared = Arc::clone(&self.shared);
         let _files = shared.lock_files();

@@ -16,7 +16,7 @@ use crate::write::recover::{self, Scan};
 use crate::{Error, Log, LogPoint, Lsn, index};
 
 /// A prepared truncation.
-struct Place {
+struct Truncation {
     /// Index of the segment that becomes the newest.
     segment: usize,
     /// Its header from then on.
@@ -42,26 +42,29 @@ impl Log {
         let shared = Arc::clone(&self.shared);
         let _files = shared.lock_files();
         let first = self.shared.read().segments.first().map(|segment| segment.header.base);
-        let place = match keep {
+        let truncation = match keep {
             // Every segment is removed.
             keep if first.is_some_and(|first| keep == first.previous()) => None,
-            Some(keep) => Some(self.place_of(keep).map_err(|error| self.poison_if_sync(error))?),
+            Some(keep) => {
+                Some(self.prepare_truncation(keep).map_err(|error| self.poison_if_sync(error))?)
+            }
             None => return Err(first.map_or(Error::Cut(Lsn::FIRST), |first| Error::Gone { first })),
         };
-        if place.is_none() && !self.begins_at(first) {
+        if truncation.is_none() && !self.begins_at(first) {
             return Err(first.map_or(Error::Cut(Lsn::FIRST), |first| Error::Gone { first }));
         }
         // Lower the flush mark first, so that it is never too high.
-        let flushed = place.as_ref().map_or(Flushed::NOTHING, |place| self.kept(place));
+        let flushed =
+            truncation.as_ref().map_or(Flushed::NOTHING, |truncation| self.kept(truncation));
         let lowered = self.flushed_file.set(&self.shared.disk, flushed);
         if let Err(error) = lowered {
-            if let Some((file, _)) = place.and_then(|place| place.cut) {
+            if let Some((file, _)) = truncation.and_then(|truncation| truncation.cut) {
                 // Best effort: the next opening removes it too.
                 let _ = self.shared.disk.remove(file.path());
             }
             return Err(self.poison_unless_full(error));
         }
-        let cut = self.cut(place);
+        let cut = self.cut(truncation);
         cut.map_err(|error| self.poison(error))
     }
 
@@ -72,7 +75,7 @@ impl Log {
         beginning.map(|beginning| beginning.last().lsn) == before
     }
 
-    fn place_of(&self, keep: Lsn) -> Result<Place, Error> {
+    fn prepare_truncation(&self, keep: Lsn) -> Result<Truncation, Error> {
         let view = self.shared.read();
         let index = view.segment_of(keep);
         let beyond = view.written.is_none_or(|written| keep > written.lsn);
@@ -103,14 +106,14 @@ impl Log {
                 Some(prefix(&self.shared.disk, &segment, (&bytes, frames), room)?)
             }
         };
-        Ok(Place { segment: index, header, scan, cut })
+        Ok(Truncation { segment: index, header, scan, cut })
     }
 
-    fn cut(&mut self, place: Option<Place>) -> Result<(), Error> {
+    fn cut(&mut self, truncation: Option<Truncation>) -> Result<(), Error> {
         let disk = self.shared.disk.clone();
-        let keep = place.as_ref().and_then(|place| place.scan.link.last);
-        let kept = place.as_ref().map_or(0, |place| place.segment + 1);
-        let gone = self.cut_view(kept, keep, place.as_ref());
+        let keep = truncation.as_ref().and_then(|truncation| truncation.scan.link.last);
+        let kept = truncation.as_ref().map_or(0, |truncation| truncation.segment + 1);
+        let gone = self.cut_view(kept, keep, truncation.as_ref());
         self.live = None;
         // Newest first: after a crash what is left is a prefix.
         for path in gone.iter().rev() {
@@ -118,7 +121,7 @@ impl Log {
             disk.remove(path)?;
             disk.sync_folder(&self.dir)?;
         }
-        let Some(Place { scan, cut, segment, .. }) = place else {
+        let Some(Truncation { scan, cut, segment, .. }) = truncation else {
             let beginning = self.shared.read().beginning.clone();
             (self.link, self.context) = origin(self.cluster(), beginning.as_deref());
             self.flushed = self.link.last;
@@ -149,24 +152,29 @@ impl Log {
     }
 
     /// The flush mark after the truncation.
-    fn kept(&self, place: &Place) -> Flushed {
+    fn kept(&self, truncation: &Truncation) -> Flushed {
         let view = self.shared.read();
-        let base = view.segments.get(place.segment).map_or(Lsn::FIRST, |one| one.header.base);
-        let last = place.scan.link.last.map(|point| point.lsn);
-        Flushed { base, offset: place.scan.end, last }
+        let base = view.segments.get(truncation.segment).map_or(Lsn::FIRST, |one| one.header.base);
+        let last = truncation.scan.link.last.map(|point| point.lsn);
+        Flushed { base, offset: truncation.scan.end, last }
     }
 
     /// Shows readers the truncation before any file changes. Returns the files to delete.
-    fn cut_view(&self, kept: usize, keep: Option<LogPoint>, place: Option<&Place>) -> Vec<PathBuf> {
+    fn cut_view(
+        &self,
+        kept: usize,
+        keep: Option<LogPoint>,
+        truncation: Option<&Truncation>,
+    ) -> Vec<PathBuf> {
         let mut view = self.shared.write();
         let gone = view.segments.iter().skip(kept).map(|segment| segment.path.clone()).collect();
         drop_segments(&mut view, kept);
         view.cut(keep);
-        if let (Some(place), Some(newest)) = (place, view.segments.last_mut()) {
-            newest.end = place.scan.end;
-            newest.header = place.header.clone();
+        if let (Some(truncation), Some(newest)) = (truncation, view.segments.last_mut()) {
+            newest.end = truncation.scan.end;
+            newest.header = truncation.header.clone();
             // Its new file will grow; the old one, where mapped, does not change.
-            newest.sealed = place.cut.is_none();
+            newest.sealed = truncation.cut.is_none();
         }
         gone
     }
@@ -198,14 +206,14 @@ fn prefix(
 
 /// `from` and `to` are each a file and an offset.
 fn copy(from: (&File, u64), to: (&File, u64), bytes: u64) -> Result<(), Error> {
-    const PIECE: u64 = 256 << 10;
-    let mut piece = Vec::new();
+    const BUFFER_BYTES: u64 = 256 << 10;
+    let mut buffer = Vec::new();
     let mut done = 0;
     while done < bytes {
-        let count = PIECE.min(bytes - done);
-        piece.resize(usize::try_from(count).unwrap_or_default(), 0);
-        from.0.read_at(&mut piece, from.1 + done)?;
-        to.0.write_at(&piece, to.1 + done)?;
+        let count = BUFFER_BYTES.min(bytes - done);
+        buffer.resize(usize::try_from(count).unwrap_or_default(), 0);
+        from.0.read_at(&mut buffer, from.1 + done)?;
+        to.0.write_at(&buffer, to.1 + done)?;
         done += count;
     }
     Ok(())

@@ -101,7 +101,7 @@ impl State {
     }
 
     fn put(&mut self, path: &Path, node: Node) -> io::Result<()> {
-        let (folder, name) = self.now.place(path)?;
+        let (folder, name) = self.now.parent_and_name(path)?;
         let put = Some((name.to_owned(), node));
         self.step(Step::Names(folder, NameChange { gone: None, put }));
         Ok(())
@@ -127,7 +127,7 @@ impl Names for SimDisk {
             }
             Err(error) => return Err(error),
         };
-        if how == Open::Anew && !state.now.content(file).is_empty() {
+        if how == Open::Truncate && !state.now.content(file).is_empty() {
             state.step(Step::File(file, FileChange::Length(0)));
         }
         drop(state);
@@ -146,7 +146,7 @@ impl Names for SimDisk {
         Ok(state.now.names(inner).map(|name| folder.join(name)).collect())
     }
 
-    fn look(&self, path: &Path) -> io::Result<(u64, u64)> {
+    fn stat(&self, path: &Path) -> io::Result<(u64, u64)> {
         let state = self.state();
         Ok(match state.now.node(path)? {
             Node::File(file) => (file as u64, state.now.content(file).len() as u64),
@@ -157,7 +157,8 @@ impl Names for SimDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state();
         let node = state.now.node(from)?;
-        let ((folder, gone), (same, name)) = (state.now.place(from)?, state.now.place(to)?);
+        let ((folder, gone), (same, name)) =
+            (state.now.parent_and_name(from)?, state.now.parent_and_name(to)?);
         assert_eq!(folder, same, "a log renames within a folder only");
         let (gone, put) = (Some(gone.to_owned()), Some((name.to_owned(), node)));
         state.step(Step::Names(folder, NameChange { gone, put }));
@@ -167,7 +168,7 @@ impl Names for SimDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.now.file(path)?;
-        let (folder, name) = state.now.place(path)?;
+        let (folder, name) = state.now.parent_and_name(path)?;
         state.step(Step::Names(folder, NameChange { gone: Some(name.to_owned()), put: None }));
         Ok(())
     }
@@ -187,7 +188,7 @@ impl Names for SimDisk {
             self.remove(&inner)?;
         }
         let mut state = self.state();
-        let (folder, name) = state.now.place(path)?;
+        let (folder, name) = state.now.parent_and_name(path)?;
         state.step(Step::Names(folder, NameChange { gone: Some(name.to_owned()), put: None }));
         Ok(())
     }

@@ -215,13 +215,13 @@ impl Platter {
     }
 
     /// Splits a path into its parent directory and its last component.
-    pub(super) fn place<'a>(&self, path: &'a Path) -> io::Result<(usize, &'a OsStr)> {
+    pub(super) fn parent_and_name<'a>(&self, path: &'a Path) -> io::Result<(usize, &'a OsStr)> {
         let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
         Ok((self.folder(disk::parent(path))?, name))
     }
 
     pub(super) fn node(&self, path: &Path) -> io::Result<Node> {
-        let (folder, name) = self.place(path)?;
+        let (folder, name) = self.parent_and_name(path)?;
         let node = self.folders[folder].now.get(name);
         node.copied().ok_or_else(|| io::ErrorKind::NotFound.into())
     }

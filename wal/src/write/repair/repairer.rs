@@ -22,7 +22,7 @@ pub struct Repairer {
 }
 
 /// The end of an intact segment.
-struct Behind {
+struct SegmentEnd {
     version: u16,
     base: Lsn,
     /// Its length as it was sealed.
@@ -39,7 +39,7 @@ struct Found {
     bytes: u64,
 }
 
-impl Behind {
+impl SegmentEnd {
     fn next(&self) -> Lsn {
         self.link.next()
     }
@@ -76,15 +76,15 @@ impl Repairer {
         let found = self.found()?;
         let from = found.partition_point(|one| one.base <= from).saturating_sub(1);
         // Start one segment earlier, because this one must continue it.
-        let mut behind: Option<Behind> = None;
+        let mut previous: Option<SegmentEnd> = None;
         for (index, one) in found.iter().enumerate().skip(from.saturating_sub(1)) {
             let next = found.get(index + 1);
-            match self.look(one, next, behind.as_ref(), flushed) {
-                Ok(sound) => behind = Some(sound),
+            match self.check(one, next, previous.as_ref(), flushed) {
+                Ok(sound) => previous = Some(sound),
                 Err(error @ Error::Damaged { .. }) => {
-                    let damage = match self.lost_before(one, behind.as_ref()) {
+                    let damage = match self.lost_before(one, previous.as_ref()) {
                         Some(damage) => Some(damage),
-                        None => self.describe(one, next, behind.as_ref(), flushed)?,
+                        None => self.describe(one, next, previous.as_ref(), flushed)?,
                     };
                     return match damage {
                         Some(damage) => Ok(Some((damage, error))),
@@ -98,8 +98,8 @@ impl Repairer {
     }
 
     /// Durably replaces the corrupt segment with the repaired one.
-    pub fn publish(&self, mended: RepairedSegment) -> Result<(), Error> {
-        self.disk.publish(mended.file, &mended.path).map(drop)
+    pub fn publish(&self, repaired: RepairedSegment) -> Result<(), Error> {
+        self.disk.publish(repaired.file, &repaired.path).map(drop)
     }
 
     fn found(&self) -> Result<Vec<Found>, Error> {
@@ -122,13 +122,13 @@ impl Repairer {
     }
 
     /// Scans a whole segment, and returns its end if it is intact.
-    fn look(
+    fn check(
         &self,
         one: &Found,
         next: Option<&Found>,
-        behind: Option<&Behind>,
+        previous: Option<&SegmentEnd>,
         flushed: Option<Flushed>,
-    ) -> Result<Behind, Error> {
+    ) -> Result<SegmentEnd, Error> {
         let header = one.header.clone().map_err(|fault| Error::damaged(&one.path, 0, fault))?;
         let after = next.and_then(|next| next.header.as_ref().ok());
         // The next segment's header has this one's length, unless a segment is missing between them.
@@ -142,8 +142,8 @@ impl Repairer {
         }
         let path = one.path.clone();
         let segment = Segment { header, path, end, sealed: next.is_some() };
-        if let Some(behind) = behind {
-            recover::joins(&behind.link, &segment)?;
+        if let Some(previous) = previous {
+            recover::joins(&previous.link, &segment)?;
         }
         let scan = recover::scan(&self.disk, &segment, None)?;
         match next {
@@ -152,7 +152,7 @@ impl Repairer {
         }
         let Scan { link, context, end, .. } = scan;
         let end = segment.header.rewritten.map_or(end, |rewritten| rewritten.sealed);
-        Ok(Behind { version: segment.header.version, base: one.base, end, link, context })
+        Ok(SegmentEnd { version: segment.header.version, base: one.base, end, link, context })
     }
 
     /// Describes the segment's repair. `None` if it cannot be repaired.
@@ -160,19 +160,19 @@ impl Repairer {
         &self,
         one: &Found,
         next: Option<&Found>,
-        behind: Option<&Behind>,
+        previous: Option<&SegmentEnd>,
         flushed: Option<Flushed>,
     ) -> Result<Option<Damage>, Error> {
         let after = next.map(|next| next.header.as_ref().ok());
         let follows = |header: &&SegmentHeader| {
-            behind.is_none_or(|behind| Link::before(header) == behind.link)
+            previous.is_none_or(|previous| Link::before(header) == previous.link)
         };
         let epoch = after.and_then(|after| after?.before.epoch);
         let own = one.header.as_ref().ok().filter(follows);
         let rebuilt = own.is_none();
         let header = match own {
             Some(header) => Some(header.clone()),
-            None => epoch.and_then(|epoch| self.header_behind(one.base, epoch, behind)),
+            None => epoch.and_then(|epoch| self.rebuild_header(one.base, epoch, previous)),
         };
         let Some(header) = header else { return Ok(None) };
         let goal = match after {
@@ -187,14 +187,16 @@ impl Repairer {
     }
 
     /// Rebuilds the original header of the segment that starts at `base`.
-    fn header_behind(
+    fn rebuild_header(
         &self,
         base: Lsn,
         epoch: Epoch,
-        behind: Option<&Behind>,
+        previous: Option<&SegmentEnd>,
     ) -> Option<SegmentHeader> {
-        let (link, context, before) = match behind {
-            Some(behind) => (behind.link, behind.context.clone(), (Some(behind.base), behind.end)),
+        let (link, context, before) = match previous {
+            Some(previous) => {
+                (previous.link, previous.context.clone(), (Some(previous.base), previous.end))
+            }
             None if base == Lsn::FIRST => (empty_link(self.cluster), None, (None, 0)),
             None => return None,
         };
@@ -205,7 +207,7 @@ impl Repairer {
             base: before.0,
             bytes: before.1,
         };
-        let version = behind.map_or(FIRST_VERSION, |behind| behind.version);
+        let version = previous.map_or(FIRST_VERSION, |previous| previous.version);
         let cluster = self.cluster;
         let rewritten = None;
         let header =
@@ -214,10 +216,11 @@ impl Repairer {
     }
 
     /// The repair of the segment before `one`, if that segment's file is lost.
-    fn lost_before(&self, one: &Found, behind: Option<&Behind>) -> Option<Damage> {
+    fn lost_before(&self, one: &Found, previous: Option<&SegmentEnd>) -> Option<Damage> {
         let after = one.header.as_ref().ok()?;
-        let base = after.before.base.filter(|&base| Some(base) == behind.map(Behind::next))?;
-        let header = self.header_behind(base, after.before.epoch?, behind)?;
+        let base =
+            after.before.base.filter(|&base| Some(base) == previous.map(SegmentEnd::next))?;
+        let header = self.rebuild_header(base, after.before.epoch?, previous)?;
         let path = self.dir.join(SegmentHeader::file_name(base));
         let (disk, goal) = (self.disk.clone(), sealed(&header, after));
         (base < one.base).then_some(Damage { disk, path, header, rebuilt: true, goal })
