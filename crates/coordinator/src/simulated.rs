@@ -24,7 +24,7 @@ use crate::store::{
 };
 
 /// The round trip of a request to the store.
-const AWAY: Duration = Duration::from_millis(2);
+const STORE_ROUND_TRIP: Duration = Duration::from_millis(2);
 /// How often the operator repeats a request.
 const ASKS_EVERY: Duration = Duration::from_millis(200);
 const LEASE: Duration = Duration::from_secs(4);
@@ -94,23 +94,23 @@ struct PendingChange {
 }
 
 impl Desk {
-    fn wishes(&self) -> MutexGuard<'_, VecDeque<PendingChange>> {
+    fn pending(&self) -> MutexGuard<'_, VecDeque<PendingChange>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Queues a change. Changes are requested one at a time.
     pub fn want(&self, wanted: Wanted) {
-        self.wishes().push_back(PendingChange { wanted, begun: false });
+        self.pending().push_back(PendingChange { wanted, begun: false });
     }
 
     pub fn is_clear(&self) -> bool {
-        self.wishes().is_empty()
+        self.pending().is_empty()
     }
 
     async fn ask(self, leaderships: watch::Receiver<Leadership>) {
         loop {
             sleep(ASKS_EVERY).await;
-            let (wanted, term) = (self.wishes().front().cloned(), leaderships.borrow().term());
+            let (wanted, term) = (self.pending().front().cloned(), leaderships.borrow().term());
             let (Some(PendingChange { wanted, begun }), Ok(term)) = (wanted, term) else {
                 continue;
             };
@@ -119,8 +119,8 @@ impl Desk {
                 // After a log is lost, the old one is still the voter until its agent has registered again.
                 Some(Replacing::Counts { .. }) => begun || !lost,
                 Some(Replacing::Started { .. }) => {
-                    if let Some(wish) = self.wishes().front_mut() {
-                        wish.begun = true;
+                    if let Some(change) = self.pending().front_mut() {
+                        change.begun = true;
                     }
                     false
                 }
@@ -129,7 +129,7 @@ impl Desk {
                 _ => false,
             };
             if done {
-                self.wishes().pop_front();
+                self.pending().pop_front();
             }
         }
     }
@@ -148,7 +148,7 @@ fn now() -> Duration {
 impl Store for Client {
     async fn lease(&self) -> Result<Lease, Error> {
         let asked = Instant::now();
-        sleep(AWAY).await;
+        sleep(STORE_ROUND_TRIP).await;
         let mut inside = self.shelf.inside();
         if inside.cut_off.contains(&self.me.listen) {
             return Err(Error::Etcd { doing: "take the lease", why: "no quorum".to_owned() });
@@ -171,7 +171,7 @@ impl Store for Client {
     }
 
     async fn stand_aside(&self) -> Result<Option<Leader>, Error> {
-        sleep(AWAY).await;
+        sleep(STORE_ROUND_TRIP).await;
         let mut inside = self.shelf.inside();
         if inside.cut_off.contains(&self.me.listen) {
             return Err(Error::Etcd { doing: "look for the leader", why: "no quorum".to_owned() });
@@ -195,7 +195,7 @@ impl Store for Client {
 
 impl DocumentStore for Client {
     async fn load_document(&self) -> Result<Option<(Revision, Document)>, Error> {
-        sleep(AWAY).await;
+        sleep(STORE_ROUND_TRIP).await;
         Ok(self.shelf.inside().state.clone())
     }
 
@@ -204,7 +204,7 @@ impl DocumentStore for Client {
         expected: Option<Revision>,
         document: &Document,
     ) -> Result<Revision, Error> {
-        sleep(AWAY).await;
+        sleep(STORE_ROUND_TRIP).await;
         let mut inside = self.shelf.inside();
         if inside.cut_off.contains(&self.me.listen)
             || inside

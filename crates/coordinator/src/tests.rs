@@ -106,11 +106,11 @@ impl Running {
     }
 
     /// Polls until the status satisfies the condition.
-    async fn until(&self, what: &str, wished: impl Fn(&Status) -> bool) -> Status {
+    async fn until(&self, what: &str, condition: impl Fn(&Status) -> bool) -> Status {
         let asked = async {
             loop {
                 let status = self.status().await;
-                if wished(&status) {
+                if condition(&status) {
                     return status;
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -157,8 +157,8 @@ impl Agent {
         Agent { handle, view, registration }
     }
 
-    async fn view(&mut self, wished: impl FnMut(&Option<View>) -> bool) -> View {
-        let view = tokio::time::timeout(SOON, self.view.wait_for(wished)).await;
+    async fn view(&mut self, condition: impl FnMut(&Option<View>) -> bool) -> View {
+        let view = tokio::time::timeout(SOON, self.view.wait_for(condition)).await;
         view.unwrap().unwrap().clone().unwrap()
     }
 
@@ -312,7 +312,7 @@ async fn a_killed_coordinator_is_found_again_with_all_it_promised() {
 
 /// The agent keeps what it knows whatever the older store says, also after a restart.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_store_tells_agents_nothing() {
+async fn an_older_store_sends_agents_no_view() {
     let folder = tempfile::tempdir().unwrap();
     let coordinator = Running::start(config(folder.path(), "127.0.0.1:0", 1)).await;
     let address = coordinator.agents.clone();
@@ -396,7 +396,7 @@ async fn silence_shows_within_seconds_and_says_for_whom_commits_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_and_false_names_get_nothing() {
+async fn unknown_peers_and_false_names_get_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let coordinator = Running::start(config(folder.path(), "127.0.0.1:0", 2)).await;
     let address = [coordinator.agents.as_str()];
@@ -421,7 +421,7 @@ async fn strangers_and_false_names_get_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_newest_format_is_in_force_once_every_member_reads_it() {
+async fn the_newest_format_is_active_once_every_member_reads_it() {
     let folder = tempfile::tempdir().unwrap();
     let coordinator = Running::start(config(folder.path(), "127.0.0.1:0", 1)).await;
     coordinator.status().await;
@@ -451,7 +451,7 @@ async fn the_newest_format_is_in_force_once_every_member_reads_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rule_with_domains_explains_itself() {
+async fn a_policy_with_domains_is_explained() {
     let folder = tempfile::tempdir().unwrap();
     let mut config = config(folder.path(), "127.0.0.1:0", 2);
     for (member, domain) in config.members.iter_mut().zip(["a", "b"]) {

@@ -123,12 +123,12 @@ impl Session {
     async fn run(&mut self, mut receiver: Receiver) -> String {
         let mut sign_of_life = poll::interval(VIEW_EVERY);
         let mut registered = false;
-        let mut heard = Instant::now();
+        let mut last_seen = Instant::now();
         loop {
             // `next` and `changed` are cancel-safe.
             let done = tokio::select! {
                 message = receiver.next() => {
-                    heard = Instant::now();
+                    last_seen = Instant::now();
                     match message {
                         Ok(Some(message)) => self.take(message, &mut registered).await,
                         Ok(None) => Err("closed".to_owned()),
@@ -140,7 +140,7 @@ impl Session {
                     Err(_) => Err("stopping".to_owned()),
                 },
                 _ = sign_of_life.tick(), if registered => self.push_view().await,
-                () = sleep_until(heard + SILENCE) => {
+                () = sleep_until(last_seen + SILENCE) => {
                     Err(format!("no message received for {} s", SILENCE.as_secs()))
                 }
             };

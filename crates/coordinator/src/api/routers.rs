@@ -35,8 +35,8 @@ async fn exchange(
     let (mut views, mut heartbeat) = (term.core.watch(), tokio::time::interval(VIEW_EVERY));
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // `None` for a router that does not answer each view.
-    let mut heard: Option<Instant> = None;
-    while heard.is_none_or(|at| at.elapsed() < SILENCE) {
+    let mut last_seen: Option<Instant> = None;
+    while last_seen.is_none_or(|at| at.elapsed() < SILENCE) {
         let received = tokio::select! {
             message = receiver.next() => Some(message?),
             Ok(()) = views.changed() => None,
@@ -45,8 +45,8 @@ async fn exchange(
         match received {
             Some(Some(message)) if message.kind == ROUTER_PORTS => {
                 let ports: RouterPorts = message.json()?;
-                let stops = heard.is_some() && !ports.in_service;
-                heard = ports.in_service.then(Instant::now);
+                let stops = last_seen.is_some() && !ports.in_service;
+                last_seen = ports.in_service.then(Instant::now);
                 term.reports.lock().routers.report(*peer, ports, Instant::now());
                 if stops {
                     return Ok("it is stopping".to_owned());

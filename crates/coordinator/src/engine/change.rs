@@ -68,8 +68,8 @@ impl Engine {
     fn begin(&mut self, wanted: Wanted, ready: &[Voter]) -> Result<u64, Replacing> {
         // A forced promotion cannot wait for the old source to register.
         let forced = matches!(wanted, Wanted::Forced { .. });
-        let unheard = || self.unheard_shipper().filter(|_| !forced);
-        if let Some(why) = self.store_is_old().or_else(unheard) {
+        let unregistered = || self.unregistered_shipper().filter(|_| !forced);
+        if let Some(why) = self.store_is_old().or_else(unregistered) {
             return Err(Replacing::Refused(why));
         }
         let Some(config) = self.state.config.clone() else {
@@ -148,7 +148,7 @@ impl Engine {
                 }
             }
             Wanted::Removed(member) => {
-                self.let_go(&member, config.generation, ready)?;
+                self.check_removal(&member, config.generation, ready)?;
                 voters.retain(|voter| voter.member != member);
             }
             Wanted::QuorumPolicy { tolerate, domains, weights } => {
@@ -171,11 +171,11 @@ impl Engine {
         if least <= 1 {
             return QuorumPolicy::Any { k };
         }
-        let place = |voter: &Voter| {
+        let domain_of = |voter: &Voter| {
             let member = self.state.member(&voter.member)?;
             Some((member.name.clone(), member.domain.clone()?))
         };
-        QuorumPolicy::Domains { k, least, of: voters.iter().filter_map(place).collect() }
+        QuorumPolicy::Domains { k, least, of: voters.iter().filter_map(domain_of).collect() }
     }
 
     /// The member's currently registered log.
@@ -255,7 +255,7 @@ impl Engine {
     }
 
     /// Checks that the member can be removed. One that is not a voter is removed at once.
-    fn let_go(
+    fn check_removal(
         &mut self,
         member: &MemberName,
         generation: u64,

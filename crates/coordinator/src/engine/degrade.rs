@@ -58,7 +58,7 @@ impl Engine {
         let commits = |config| rule::missing_for_commit(config, there).is_none();
         if before.fence.iter().chain(&before.config).all(fenced)
             && before.commit().iter().all(commits)
-            && self.has_time(here)
+            && self.has_timestamp_quorum(here)
         {
             let asked = before.degraded.as_ref().and(before.newest()).filter(|_| named);
             return Err(match asked {
@@ -120,7 +120,7 @@ impl Engine {
         let commits = |config| rule::missing_for_commit(config, there).is_none();
         !state.commit().iter().all(commits)
             || begins && !state.fence.iter().all(fences)
-            || !self.has_time(here)
+            || !self.has_timestamp_quorum(here)
     }
 
     /// Replaces the active policy and its fence with one that the members in `here` can satisfy.
@@ -152,7 +152,7 @@ impl Engine {
         self.state.ask_all_that_are_left();
         // Cancel a switchover that has not handed over: its members may be left out now.
         self.state.succession.take_if(|known| known.step == Step::Closing);
-        self.keep_time(here, at);
+        self.ensure_timestamp_quorum(here, at);
         Ok(generation)
     }
 
@@ -187,7 +187,7 @@ impl Engine {
         let (Some(degraded), Some(config)) = (&self.state.degraded, &self.state.config) else {
             return;
         };
-        if degraded.is_undone_by(&config.rule) && self.keep_time_again() {
+        if degraded.is_undone_by(&config.rule) && self.restore_timestamp_servers() {
             self.state.degraded = None;
         }
     }

@@ -6,7 +6,7 @@ use plimsoll_replication::quorum::rule;
 use plimsoll_replication::report::{Reply, VoterStatus};
 use wal::{Epoch, LogPoint, Lsn};
 
-use super::view::standing;
+use super::view::voter_status;
 use super::{Asker, Command, Engine, Granted, refused};
 
 /// A point that no log reaches. A grant lists it for a voter whose log was truncated, because that voter's
@@ -66,29 +66,29 @@ impl Engine {
             return Some(Coded::new(Code::COORDINATOR_ANSWER, text));
         }
         if let VoterStatus::Excluded { code, reason } =
-            standing(&self.state, &self.registered, member)
+            voter_status(&self.state, &self.registered, member)
         {
             return Some(Coded::new(code, format!("{member} is not a voter: {reason}")));
         }
-        self.unheard()
+        self.unregistered_fence()
     }
 
     /// If this store is an older copy, some member of each fence knows what was committed since. So a grant
     /// waits until a fence quorum has registered. The shipper needs their promises anyway (I6).
-    fn unheard(&self) -> Option<Coded> {
-        let heard = |voter: &Voter| {
+    fn unregistered_fence(&self) -> Option<Coded> {
+        let is_registered = |voter: &Voter| {
             let log = self.registered.get(&voter.member).and_then(|known| known.log);
             log.is_some_and(|log| log.incarnation == voter.incarnation)
                 && !self.state.shortened.contains(voter)
         };
         let mut configs = self.state.fence.iter().chain(&self.state.config);
-        let missing = configs.find_map(|config| rule::missing_for_fence(config, heard))?;
+        let missing = configs.find_map(|config| rule::missing_for_fence(config, is_registered))?;
         Some(waits_for(&missing.to_string()))
     }
 
     /// The last shipper knows every configuration that was used. Until it has registered, the next generation
     /// number may already be taken.
-    pub(super) fn unheard_shipper(&self) -> Option<Coded> {
+    pub(super) fn unregistered_shipper(&self) -> Option<Coded> {
         let member = &self.state.granted.as_ref()?.voter.member;
         (!self.registered.contains_key(member)).then(|| waits_for(member.as_str()))
     }

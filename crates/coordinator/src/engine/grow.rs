@@ -60,7 +60,7 @@ impl Engine {
         self.timestamp_servers = FULL;
         let hosts = self.hosts();
         let up = hosts.iter().filter(|(host, _)| ready.iter().any(|voter| voter.member == *host));
-        if up.count() < FULL || self.unheard_shipper().is_some() {
+        if up.count() < FULL || self.unregistered_shipper().is_some() {
             return Vec::new();
         }
         self.state.timestamps.follow(hosts);

@@ -34,7 +34,7 @@ impl Engine {
         {
             return self.try_change(Wanted::Replaced(new.member.clone()), ready);
         }
-        match candidates.find(has_lost_timestamps).filter(|_| self.has_time(ready)) {
+        match candidates.find(has_lost_timestamps).filter(|_| self.has_timestamp_quorum(ready)) {
             Some(Voter { member, .. }) => {
                 super::if_saved(self.replace_timestamps(Asker(0), member, member))
             }

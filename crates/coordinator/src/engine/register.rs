@@ -67,14 +67,14 @@ impl Engine {
     /// copy. Continuing from it could grant an epoch twice, or fence under a superseded policy.
     fn note_ahead(&mut self, registration: &Registration) {
         let known = registration.known.and_then(|known| known.beyond(&self.state.knowledge()));
-        let told = registration.promised.max(registration.tail.map(|tail| tail.epoch));
-        let told = told.filter(|told| Some(*told) > self.state.epoch());
-        let known = known.or(told.map(|epoch| format!("epoch {epoch}")));
-        self.is_behind(&registration.member, known);
+        let reported = registration.promised.max(registration.tail.map(|tail| tail.epoch));
+        let reported = reported.filter(|reported| Some(*reported) > self.state.epoch());
+        let known = known.or(reported.map(|epoch| format!("epoch {epoch}")));
+        self.mark_store_old(&registration.member, known);
     }
 
     /// Marks the store as an older copy for this engine's lifetime: its answers since may depend on the old state.
-    fn is_behind(&mut self, member: &MemberName, known: Option<String>) {
+    fn mark_store_old(&mut self, member: &MemberName, known: Option<String>) {
         if let Some(known) = known.filter(|_| self.ahead.is_none()) {
             self.ahead = Some(format!("{member} knows {known}"));
         }
@@ -85,8 +85,8 @@ impl Engine {
         if self.ahead.is_some() {
             return Vec::new();
         }
-        let told = Knowledge::of_grant(self.state.cluster, Some(shipper));
-        self.is_behind(member, told.beyond(&self.state.knowledge()));
+        let reported = Knowledge::of_grant(self.state.cluster, Some(shipper));
+        self.mark_store_old(member, reported.beyond(&self.state.knowledge()));
         if self.ahead.is_some() { vec![Command::Publish] } else { Vec::new() }
     }
 

@@ -89,7 +89,7 @@ enum Bug {
     /// An agent accepts any view, even one from an older store.
     TakesOlder,
     /// An agent registers its epoch, but not the configuration that it knows.
-    TellsEpochOnly,
+    ReportsEpochOnly,
 }
 
 #[derive(Debug, Clone)]
@@ -147,7 +147,7 @@ struct World {
     bug: Bug,
     logs: Vec<Log>,
     /// The last view that each agent has saved.
-    heard: Vec<Option<View>>,
+    views: Vec<Option<View>>,
     servers: Vec<Server>,
     last_write: u64,
     ships: Vec<Ship>,
@@ -180,8 +180,8 @@ impl World {
     /// Starts with the first `members` members.
     fn new(members: usize, seed: u64, bug: Bug) -> World {
         let members: Vec<Member> = (0..members).map(member).collect();
-        let place = |one: &Member| Some((one.name.clone(), one.domain.clone()?));
-        let of = members.iter().filter_map(place).collect();
+        let domain_of = |one: &Member| Some((one.name.clone(), one.domain.clone()?));
+        let of = members.iter().filter_map(domain_of).collect();
         // Every third run requires both racks.
         let rule = match seed % 3 {
             2 => QuorumPolicy::Domains { k: 2, least: 2, of },
@@ -196,7 +196,7 @@ impl World {
             settings,
             bug,
             logs: vec![Log::new(1); MEMBERS],
-            heard: vec![None; MEMBERS],
+            views: vec![None; MEMBERS],
             servers: vec![Server { follows: true, rows: vec![] }; MEMBERS],
             last_write: FIRST_WRITE,
             ships: Vec::new(),
@@ -280,11 +280,12 @@ impl World {
         }
         let seen = log.entries[..log.flushed].to_vec();
         let ship = &mut self.ships[ship];
-        let standing = MemberLog { voter: voter.clone(), tail: tail(&seen), epochs: epochs(&seen) };
-        if adopt::counts(&ship.grant, &standing).is_err() {
+        let member_log =
+            MemberLog { voter: voter.clone(), tail: tail(&seen), epochs: epochs(&seen) };
+        if adopt::counts(&ship.grant, &member_log).is_err() {
             return;
         }
-        ship.fence.promised(standing);
+        ship.fence.promised(member_log);
         ship.answers.insert(voter, seen);
         let mut grant = ship.grant.clone();
         match self.bug {
@@ -454,7 +455,7 @@ impl World {
                 let life = self.logs[index].life;
                 let life = if self.bug == Bug::SameLife { life } else { life + 1 };
                 self.logs[index] = Log::new(life);
-                self.heard[index] = None;
+                self.views[index] = None;
                 self.register(index);
             }
             (7..=15, _) => self.ask(Wanted::Replaced(name(index))),

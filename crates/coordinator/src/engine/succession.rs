@@ -9,7 +9,7 @@ use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{Reply, VoterStatus};
 use serde::{Deserialize, Serialize};
 
-use super::view::standing;
+use super::view::voter_status;
 use super::{Asker, Command, Engine};
 
 /// A change of source.
@@ -73,7 +73,7 @@ impl Engine {
         if *to == self.state.source {
             return Some(format!("{to} is the source"));
         }
-        match standing(&self.state, &self.registered, to) {
+        match voter_status(&self.state, &self.registered, to) {
             VoterStatus::Counts if self.state.config.is_some() => None,
             VoterStatus::Counts | VoterStatus::Unknown => {
                 Some("the cluster is still being set up".to_owned())

@@ -132,7 +132,9 @@ impl Rig {
     }
 
     fn register_with(&mut self, registration: Registration) -> Vec<String> {
-        told(&self.handle(Event::Registers { asker: Asker(1), registration: registration.into() }))
+        described(
+            &self.handle(Event::Registers { asker: Asker(1), registration: registration.into() }),
+        )
     }
 
     fn ask_grant(&mut self, index: usize, number: u8) -> Vec<Command> {
@@ -144,12 +146,12 @@ impl Rig {
 
     fn granted(&mut self, index: usize, number: u8) -> Grant {
         let commands = self.ask_grant(index, number);
-        grant_in(&commands).unwrap_or_else(|| panic!("{:?}", told(&commands)))
+        grant_in(&commands).unwrap_or_else(|| panic!("{:?}", described(&commands)))
     }
 
     fn complete(&mut self, shipper: Shipper) -> Vec<String> {
         let lsn = Lsn::FIRST;
-        told(&self.handle(Event::EpochComplete { asker: Asker(1), shipper, lsn }))
+        described(&self.handle(Event::EpochComplete { asker: Asker(1), shipper, lsn }))
     }
 
     fn replace(&mut self, index: usize) -> Vec<String> {
@@ -157,14 +159,14 @@ impl Rig {
     }
 
     fn changed(&mut self, shipper: Shipper, generation: u64) -> Vec<String> {
-        told(&self.handle(Event::ConfigCommitted { asker: Asker(1), shipper, generation }))
+        described(&self.handle(Event::ConfigCommitted { asker: Asker(1), shipper, generation }))
     }
 
     fn fence(&self) -> Vec<u64> {
         generations(&self.engine.state().fence)
     }
 
-    fn standing(&self, index: usize) -> VoterStatus {
+    fn voter_status(&self, index: usize) -> VoterStatus {
         self.engine.view(1).member(&name(index)).unwrap().standing.clone()
     }
 }
@@ -181,7 +183,7 @@ fn generations(configs: &[QuorumConfig]) -> Vec<u64> {
 }
 
 /// Command lists as short texts.
-fn told(commands: &[Command]) -> Vec<String> {
+fn described(commands: &[Command]) -> Vec<String> {
     let text = |command: &Command| match command {
         Command::Save(_) => "save".to_owned(),
         Command::Publish => "publish".to_owned(),
@@ -220,8 +222,8 @@ fn bootstrap_waits_for_everybody_once() {
     assert_eq!(rig.register(0, 1), ["registered", "publish"]);
     let waiting =
         "refused: the cluster is being set up: waiting for the first registration of s2, s3";
-    assert_eq!(told(&rig.ask_grant(0, 1)), [waiting]);
-    assert_eq!(rig.standing(1), VoterStatus::Unknown);
+    assert_eq!(described(&rig.ask_grant(0, 1)), [waiting]);
+    assert_eq!(rig.voter_status(1), VoterStatus::Unknown);
     let mut without_log = registration(1, 1, None);
     without_log.log = None;
     assert_eq!(rig.register_with(without_log), ["registered", "publish"]);
@@ -231,7 +233,10 @@ fn bootstrap_waits_for_everybody_once() {
     let config = rig.engine.state().config.clone().unwrap();
     assert_eq!(config.voters, [voter(0, 1), voter(1, 1), voter(2, 1)], "in the file's order");
     rig.register(0, 1);
-    assert_eq!(told(&rig.ask_grant(0, 1)), ["save", "granted 1 commit [1] fence [1]", "publish"]);
+    assert_eq!(
+        described(&rig.ask_grant(0, 1)),
+        ["save", "granted 1 commit [1] fence [1]", "publish"]
+    );
 }
 
 #[test]
@@ -246,26 +251,26 @@ fn before_the_bootstrap_ends_the_newest_log_counts() {
 #[test]
 fn only_the_sources_counted_log_is_granted() {
     let mut rig = Rig::three();
-    assert_eq!(told(&rig.ask_grant(1, 1)), ["refused: the source is s1, not s2"]);
+    assert_eq!(described(&rig.ask_grant(1, 1)), ["refused: the source is s1, not s2"]);
     assert_eq!(
-        told(&rig.ask_grant(0, 2)),
+        described(&rig.ask_grant(0, 2)),
         ["refused: s1 has not registered with this log directory"]
     );
     rig.register(0, 2);
     let excluded =
         "refused: s1 is not a voter: its log directory is new; run `plimsoll member replace s1`";
-    assert_eq!(told(&rig.ask_grant(0, 2)), [excluded]);
+    assert_eq!(described(&rig.ask_grant(0, 2)), [excluded]);
     assert_eq!(
-        told(&rig.ask_grant(0, 1)),
+        described(&rig.ask_grant(0, 1)),
         ["refused: s1 has not registered with this log directory"]
     );
     rig.restart();
     assert_eq!(
-        told(&rig.ask_grant(0, 1)),
+        described(&rig.ask_grant(0, 1)),
         ["refused: s1 has not registered with this log directory"]
     );
     rig.register(0, 1);
-    let alone = told(&rig.ask_grant(0, 1));
+    let alone = described(&rig.ask_grant(0, 1));
     assert!(alone[0].starts_with("refused: waiting for 1 of s2, s3 to register"), "{alone:?}");
     rig.register(2, 1);
     assert_eq!(rig.granted(0, 1).shipper.epoch, Epoch::FIRST);
@@ -287,7 +292,7 @@ fn each_start_takes_a_new_epoch_and_fences_the_older() {
 }
 
 #[test]
-fn strangers_and_foreign_logs_are_refused() {
+fn unknown_members_and_foreign_logs_are_refused() {
     let mut rig = Rig::three();
     let texts = rig.register(7, 1);
     assert!(texts[0].starts_with("refused: s8 is not a member"), "{texts:?}");
@@ -305,10 +310,10 @@ fn a_new_log_counts_after_a_joint_change() {
     rig.complete(first);
     assert_eq!(rig.replace(2), ["counts 1"]);
     rig.register(2, 2);
-    assert!(matches!(rig.standing(2), VoterStatus::Excluded { .. }));
+    assert!(matches!(rig.voter_status(2), VoterStatus::Excluded { .. }));
     assert_eq!(rig.replace(2), ["save", "started 2", "publish"]);
     assert_eq!(rig.replace(2), ["started 2"]);
-    assert_eq!(rig.standing(2), VoterStatus::Joining);
+    assert_eq!(rig.voter_status(2), VoterStatus::Joining);
     assert_eq!(generations(&rig.engine.view(1).config), [1, 2]);
     assert_eq!(rig.engine.view(1).joint().unwrap().generation, 2);
     assert_eq!(rig.fence(), [1, 2]);
@@ -324,7 +329,7 @@ fn a_new_log_counts_after_a_joint_change() {
     assert_eq!(rig.changed(first, 2), ["noted"]);
     assert_eq!(rig.fence(), [2]);
     rig.register(2, 2);
-    assert_eq!(rig.standing(2), VoterStatus::Counts);
+    assert_eq!(rig.voter_status(2), VoterStatus::Counts);
     assert_eq!(rig.engine.state().config.as_ref().unwrap().voters[2], voter(2, 2));
 }
 
@@ -335,13 +340,13 @@ fn a_change_outlives_its_shipper_and_the_fence_stays_wide() {
     rig.complete(first);
     rig.register(1, 2);
     rig.replace(1);
-    assert_eq!(told(&rig.ask_grant(0, 1))[1], "granted 2 commit [1, 2] fence [1, 2]");
+    assert_eq!(described(&rig.ask_grant(0, 1))[1], "granted 2 commit [1, 2] fence [1, 2]");
     assert_eq!(rig.changed(first, 2), ["fenced"]);
     let third = rig.granted(0, 1).shipper;
     assert_eq!(rig.complete(third), ["save", "noted", "publish"]);
     assert_eq!(rig.fence(), [1, 2]);
     rig.changed(third, 2);
-    assert_eq!(told(&rig.ask_grant(0, 1))[1], "granted 4 commit [2] fence [2]");
+    assert_eq!(described(&rig.ask_grant(0, 1))[1], "granted 4 commit [2] fence [2]");
 }
 
 #[test]
@@ -366,7 +371,7 @@ fn the_store_wins_over_the_file_and_says_so() {
     rig.settings.members[1].listen = "moved:1".to_owned();
     let (engine, commands) =
         Engine::start(rig.stored.clone(), &rig.settings, ClusterId::from_bytes([1; 16]));
-    assert_eq!(told(&commands), ["save"]);
+    assert_eq!(described(&commands), ["save"]);
     assert_eq!(engine.state().members[1].listen, "moved:1");
     assert_eq!(engine.state().source, name(0));
     assert_eq!(engine.differences().len(), 5, "{:#?}", engine.differences());

@@ -19,8 +19,9 @@ impl Engine {
         if self.state.timestamps.in_force.is_none() {
             return self.appoint();
         }
-        let standing = self.registered.get(member).and_then(|known| known.timestamps);
-        let news = standing.is_some_and(|standing| self.state.timestamps.hear(standing));
+        let server_state = self.registered.get(member).and_then(|known| known.timestamps);
+        let news =
+            server_state.is_some_and(|server_state| self.state.timestamps.hear(server_state));
         // One more host for a timestamp server may be all that a degraded cluster lacks.
         let weakened = self.state.degraded.is_some();
         self.restore();
@@ -65,37 +66,39 @@ impl Engine {
     /// how far the others had come, so it begins above any possible value. The limits that members registered
     /// with are as old as their processes, and the counter has followed the clock since. So the time `at`
     /// counts as a limit too.
-    pub(super) fn keep_time(&mut self, here: &[Voter], at: i64) {
-        if self.has_time(here) {
+    pub(super) fn ensure_timestamp_quorum(&mut self, here: &[Voter], at: i64) {
+        if self.has_timestamp_quorum(here) {
             return;
         }
         let source = self.state.source.clone();
         let hosts = [&source].into_iter().chain(here.iter().map(|voter| &voter.member));
         let host =
             hosts.filter(|member| is_among(member, here)).find_map(|member| self.host(member));
-        let told = self.registered.values().filter_map(|known| known.timestamps);
+        let reported = self.registered.values().filter_map(|known| known.timestamps);
         if let Some(host) = host {
             let clock = TimestampState {
                 instance: host.1,
                 configuration: 0,
                 limit: at.max(0).unsigned_abs(),
             };
-            self.state.timestamps.begin_anew(host, told.chain([clock]));
+            self.state.timestamps.begin_anew(host, reported.chain([clock]));
         }
     }
 
     /// Whether the members in `here` run enough timestamp servers, or none are appointed yet.
-    pub(super) fn has_time(&self, here: &[Voter]) -> bool {
-        let there = |seat: &&Seat| {
-            is_among(&seat.member, here)
-                && self.host(&seat.member).is_some_and(|(_, instance)| instance == seat.instance)
+    pub(super) fn has_timestamp_quorum(&self, here: &[Voter]) -> bool {
+        let there = |server: &&Seat| {
+            is_among(&server.member, here)
+                && self
+                    .host(&server.member)
+                    .is_some_and(|(_, instance)| instance == server.instance)
         };
         let enough = |now: &Configuration| now.servers.iter().filter(there).count() >= now.needed();
         self.state.timestamps.in_force.as_ref().is_none_or(enough)
     }
 
     /// Restores the former number of timestamp servers, or starts to. `false` if that is not possible yet.
-    pub(super) fn keep_time_again(&mut self) -> bool {
+    pub(super) fn restore_timestamp_servers(&mut self) -> bool {
         let enough = |servers: usize| servers >= self.timestamp_servers;
         let timestamps = &self.state.timestamps;
         let now = timestamps.in_force.as_ref().is_none_or(|now| enough(now.servers.len()));
@@ -124,22 +127,22 @@ impl Engine {
     }
 
     fn host(&self, member: &MemberName) -> Option<(MemberName, Incarnation)> {
-        let standing = self.registered.get(member)?.timestamps?;
-        Some((member.clone(), standing.instance))
+        let server_state = self.registered.get(member)?.timestamps?;
+        Some((member.clone(), server_state.instance))
     }
 
     /// A timestamp server stops only for a stored configuration, so a higher number means that the store is
     /// an older copy. It could reuse that number for a configuration that those servers have not stopped for
     /// (I10).
     fn lacks_configuration(&self) -> Option<String> {
-        let told = self.registered.values().filter_map(|known| known.timestamps);
-        let told = told.map(|standing| standing.configuration).max()?;
+        let reported = self.registered.values().filter_map(|known| known.timestamps);
+        let reported = reported.map(|server_state| server_state.configuration).max()?;
         let timestamps = &self.state.timestamps;
         let in_force = timestamps.in_force.as_ref()?.number;
         let known = timestamps.change.as_ref().map_or(in_force, |change| change.number);
-        (told > known).then(|| {
+        (reported > known).then(|| {
             format!(
-                "a member knows timestamp server configuration {told}, but this coordinator's \
+                "a member knows timestamp server configuration {reported}, but this coordinator's \
                  store has only {known}: the store is an older copy; restore the newest one"
             )
         })
@@ -173,7 +176,7 @@ impl Engine {
         others.retain(|one| is_among(&one.name, ready));
         others.sort_by_key(|one| (timestamps.needs(&one.name), in_domain(one), self.rank(one)));
         let best = others.iter().find_map(|one| self.host(&one.name));
-        match best.filter(|_| self.has_time(ready)) {
+        match best.filter(|_| self.has_timestamp_quorum(ready)) {
             Some((with, instance)) if !timestamps.needs(&with) => {
                 self.state.timestamps.replace(member, &with, instance);
             }
@@ -214,7 +217,7 @@ impl Engine {
             ));
         };
         let lacks = self.lacks_configuration().map(|text| Coded::new(Code::STORE_OLD, text));
-        if let Some(why) = self.store_is_old().or(lacks).or_else(|| self.unheard_shipper()) {
+        if let Some(why) = self.store_is_old().or(lacks).or_else(|| self.unregistered_shipper()) {
             return answer(Replacing::Refused(why));
         }
         let under_way = self.state.timestamps.change.is_some();

@@ -21,7 +21,7 @@ pub(super) fn view(
             listen: member.listen.clone(),
             http: known.map(|known| known.http.clone()),
             has_server: member.has_server,
-            standing: standing(state, registered, &member.name),
+            standing: voter_status(state, registered, &member.name),
             // The engine has no reports. This is filled in when the view is sent.
             reached: None,
         }
@@ -50,7 +50,7 @@ pub(super) fn view(
 }
 
 /// Whether the member's current log is a voter (I16).
-pub(super) fn standing(
+pub(super) fn voter_status(
     state: &State,
     registered: &BTreeMap<MemberName, Registration>,
     name: &MemberName,

@@ -152,7 +152,7 @@ pub fn rank(snapshot: &Snapshot, reports: &Reports, now: Instant, wall: i64) -> 
 
 /// A ranking as text, one line per member.
 pub fn lines(ranking: &[Candidate]) -> Vec<String> {
-    let line = |(place, one): (usize, &Candidate)| match &one.why_not {
+    let line = |(index, one): (usize, &Candidate)| match &one.why_not {
         Some(why) => format!("not {}: {why}", one.member),
         None => {
             let fell = match one.falls {
@@ -166,7 +166,7 @@ pub fn lines(ranking: &[Candidate]) -> Vec<String> {
             };
             format!(
                 "{}. {}: {} records to apply, about {:.1} s{doubt}{fell}{commit}",
-                place + 1,
+                index + 1,
                 one.member,
                 one.backlog,
                 one.seconds

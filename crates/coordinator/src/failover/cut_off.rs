@@ -21,7 +21,7 @@ pub(super) struct CutOff {
 }
 
 impl CutOff {
-    pub fn look(&mut self, observed: Observed<'_>) {
+    pub fn check(&mut self, observed: Observed<'_>) {
         let reaches_quorum = |member| why_cut_off(observed, member, None).is_none();
         // The clients of an unprotected source do not need the quorum.
         let is_cut_off = observed.source_is_protected()

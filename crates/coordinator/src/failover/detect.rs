@@ -35,7 +35,7 @@ pub struct Seen {
 
 /// The verdict on the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sight {
+pub enum Verdict {
     Well,
     /// Its agent is silent, so its server must be probed.
     Doubted,
@@ -46,33 +46,33 @@ pub enum Sight {
 /// A running agent finds a restarted coordinator within this time, because it retries every few seconds.
 pub const REGISTERS_WITHIN: Duration = Duration::from_secs(10);
 
-pub fn detect(seen: &Seen, policy: &Policy) -> Sight {
+pub fn detect(seen: &Seen, policy: &Policy) -> Verdict {
     if seen.fault == ServerFault::Failed {
-        return Sight::Dead(Cause::CannotCommit);
+        return Verdict::Dead(Cause::CannotCommit);
     }
     if seen.gone {
-        return Sight::Dead(Cause::ServerDown);
+        return Verdict::Dead(Cause::ServerDown);
     }
     if seen.stuck {
-        return Sight::Dead(Cause::PromotionStalled);
+        return Verdict::Dead(Cause::PromotionStalled);
     }
     if seen.cannot_start {
-        return Sight::Dead(Cause::CannotStart);
+        return Verdict::Dead(Cause::CannotStart);
     }
     if seen.cut_off {
-        return Sight::Dead(Cause::CutOff);
+        return Verdict::Dead(Cause::CutOff);
     }
     if seen.silence < policy.silence {
-        return Sight::Well;
+        return Verdict::Well;
     }
     // An agent that does not reach this coordinator may still be shipping.
     let away = seen.silence.min(seen.still);
     let grace = match seen.reached {
-        Some(false) => return Sight::Dead(Cause::HostLost),
+        Some(false) => return Verdict::Dead(Cause::HostLost),
         Some(true) => policy.agent_grace,
         None => policy.agent_grace.max(REGISTERS_WITHIN),
     };
-    if away >= grace { Sight::Dead(Cause::AgentDown) } else { Sight::Doubted }
+    if away >= grace { Verdict::Dead(Cause::AgentDown) } else { Verdict::Doubted }
 }
 
 #[cfg(test)]
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_death_has_its_own_patience() {
+    fn each_kind_of_failure_has_its_own_timeout() {
         let policy = Policy::default();
         let ms = Duration::from_millis;
         let seen = |gone, silence, reached| Seen {
@@ -93,22 +93,22 @@ mod tests {
             cannot_start: false,
             cut_off: false,
         };
-        for (seen, sight) in [
-            (seen(false, ms(599), None), Sight::Well),
-            (seen(true, ms(0), None), Sight::Dead(Cause::ServerDown)),
-            (seen(false, ms(600), None), Sight::Doubted),
-            (seen(false, ms(600), Some(false)), Sight::Dead(Cause::HostLost)),
-            (seen(false, ms(9_999), Some(true)), Sight::Doubted),
-            (seen(false, ms(10_000), Some(true)), Sight::Dead(Cause::AgentDown)),
-            (seen(false, ms(9_999), None), Sight::Doubted),
-            (seen(false, ms(10_000), None), Sight::Dead(Cause::AgentDown)),
-            (Seen { still: ms(900), ..seen(false, ms(60_000), Some(true)) }, Sight::Doubted),
+        for (seen, verdict) in [
+            (seen(false, ms(599), None), Verdict::Well),
+            (seen(true, ms(0), None), Verdict::Dead(Cause::ServerDown)),
+            (seen(false, ms(600), None), Verdict::Doubted),
+            (seen(false, ms(600), Some(false)), Verdict::Dead(Cause::HostLost)),
+            (seen(false, ms(9_999), Some(true)), Verdict::Doubted),
+            (seen(false, ms(10_000), Some(true)), Verdict::Dead(Cause::AgentDown)),
+            (seen(false, ms(9_999), None), Verdict::Doubted),
+            (seen(false, ms(10_000), None), Verdict::Dead(Cause::AgentDown)),
+            (Seen { still: ms(900), ..seen(false, ms(60_000), Some(true)) }, Verdict::Doubted),
             (
                 Seen { stuck: true, ..seen(false, ms(0), None) },
-                Sight::Dead(Cause::PromotionStalled),
+                Verdict::Dead(Cause::PromotionStalled),
             ),
         ] {
-            assert_eq!(detect(&seen, &policy), sight, "{seen:?}");
+            assert_eq!(detect(&seen, &policy), verdict, "{seen:?}");
         }
     }
 }

@@ -28,7 +28,7 @@ use self::analysis::{Action, Analysis, Question, analyze};
 use self::cause::Cause;
 use self::cut_off::CutOff;
 pub use self::detect::REGISTERS_WITHIN;
-use self::detect::{Seen, Sight};
+use self::detect::{Seen, Verdict};
 use self::policy::Policy;
 use self::rebalance::Rebalance;
 use crate::engine::Step;
@@ -55,7 +55,7 @@ pub enum Act {
         ranking: Vec<String>,
     },
     /// Raises the alarm for a failed source that is not replaced. `None` clears it.
-    Tell(Option<Coded>),
+    Alarm(Option<Coded>),
     /// The successor takes writes.
     Opened(Shipper),
     /// The source works, but must hand over to a better one.
@@ -71,7 +71,7 @@ pub struct Failover {
     /// A coordinator led until just before, so the cluster is not starting up.
     pub took_over: bool,
     doubted: Option<(String, Instant)>,
-    told: Option<Coded>,
+    last_alarm: Option<Coded>,
     rebalance: Rebalance,
     cut_off: CutOff,
     /// The source's last `promotion_steps`, and when that changed, or it last waited for its quorum or to hand over.
@@ -86,7 +86,7 @@ impl Failover {
             began: now,
             took_over: false,
             doubted: None,
-            told: None,
+            last_alarm: None,
             rebalance,
             cut_off: CutOff::default(),
             progress: (0, now),
@@ -94,7 +94,7 @@ impl Failover {
     }
 
     /// Checks the source, and returns the actions to take.
-    pub fn look(&mut self, observed: Observed<'_>) -> Vec<Act> {
+    pub fn check(&mut self, observed: Observed<'_>) -> Vec<Act> {
         let Observed { snapshot, reports, now, .. } = observed;
         let mut acts = Vec::new();
         acts.extend(opened(snapshot, reports).map(Act::Opened));
@@ -108,36 +108,36 @@ impl Failover {
                 self.progress = (steps, now);
             }
         }
-        self.cut_off.look(observed);
+        self.cut_off.check(observed);
         // Before the first commit there is nothing to take over. An older copy of the store may name the
         // wrong source.
         let begun = snapshot.registered.values().any(|known| known.tail.is_some());
         let nothing = !begun && snapshot.state.reached.is_empty() && reports.commit().is_none();
         let nothing = nothing || snapshot.old.is_some();
-        let sight = match nothing {
-            true => Sight::Well,
+        let verdict = match nothing {
+            true => Verdict::Well,
             false => detect::detect(&self.seen(observed), &self.policy),
         };
-        self.doubt(sight != Sight::Well, observed, &mut acts);
+        self.doubt(verdict != Verdict::Well, observed, &mut acts);
         let is_slow =
             observed.source_health().is_some_and(|health| health.fault == ServerFault::Slow);
-        let trouble = match sight {
-            Sight::Dead(cause) => self.replace(cause, observed, &mut acts),
-            Sight::Well if self.policy.replace_slow_source && is_slow => {
+        let failover_alarm = match verdict {
+            Verdict::Dead(cause) => self.replace(cause, observed, &mut acts),
+            Verdict::Well if self.policy.replace_slow_source && is_slow => {
                 // It has not failed, so an obstacle raises no further alarm.
                 self.replace(Cause::Slow, observed, &mut acts);
                 None
             }
-            Sight::Well | Sight::Doubted => None,
+            Verdict::Well | Verdict::Doubted => None,
         };
-        if trouble != self.told {
-            self.told.clone_from(&trouble);
-            acts.push(Act::Tell(trouble));
+        if failover_alarm != self.last_alarm {
+            self.last_alarm.clone_from(&failover_alarm);
+            acts.push(Act::Alarm(failover_alarm));
         }
         let manual =
             !self.policy.automatic || snapshot.controls.paused || snapshot.controls.observe;
         let settled = snapshot.state.succession.as_ref().is_none_or(|last| last.step == Step::Open);
-        if !manual && sight == Sight::Well && !nothing && settled && acts.is_empty() {
+        if !manual && verdict == Verdict::Well && !nothing && settled && acts.is_empty() {
             acts.extend(self.planned_move(observed));
         }
         acts
@@ -158,7 +158,7 @@ impl Failover {
         }
         ranking.retain(|one| choose::gives_up_nothing(observed.source(), &one.member, reports));
         let delays = Delays::new(snapshot, reports, now);
-        let (to, why) = self.rebalance.look(snapshot, &delays, &ranking, (now, wall))?;
+        let (to, why) = self.rebalance.check(snapshot, &delays, &ranking, (now, wall))?;
         Some(Act::Move { to, why })
     }
 
@@ -169,16 +169,16 @@ impl Failover {
         let is_sick = seen.fault != ServerFault::None
             || observed.source_health().is_some_and(|health| health.login_fails);
         let failed = match detect::detect(&Seen { still: seen.silence, ..seen }, &self.policy) {
-            Sight::Dead(cause) => Some(cause),
+            Verdict::Dead(cause) => Some(cause),
             // It would not become read-only in time. A fence loses nothing if its COMMITs wait for the quorum.
-            Sight::Well if is_sick && observed.source_is_protected() => Some(Cause::CannotCommit),
-            Sight::Well | Sight::Doubted => None,
+            Verdict::Well if is_sick && observed.source_is_protected() => Some(Cause::CannotCommit),
+            Verdict::Well | Verdict::Doubted => None,
         };
         analyze(observed, &self.policy, Question::Switchover { to, failed }).action
     }
 
     /// Whether every running agent has had the time to find this coordinator.
-    pub fn has_heard_all(&self, now: Instant) -> bool {
+    pub fn agents_had_time_to_register(&self, now: Instant) -> bool {
         now.duration_since(self.began) >= REGISTERS_WITHIN
     }
 
@@ -186,8 +186,8 @@ impl Failover {
         let Observed { snapshot, reports, now, wall } = observed;
         let source = &snapshot.state.source;
         let entry = reports.member(source);
-        let heard = entry.and_then(|entry| entry.reported_at).unwrap_or(self.began);
-        let silence = now.duration_since(heard);
+        let last_report = entry.and_then(|entry| entry.reported_at).unwrap_or(self.began);
+        let silence = now.duration_since(last_report);
         let connected = entry.is_some_and(|entry| entry.connected);
         // Probes of an earlier source do not count.
         let doubted =
@@ -199,12 +199,13 @@ impl Failover {
         let stalled = now.duration_since(self.progress.1);
         let stalled =
             opening.map(|known| Duration::from_micros(wall.abs_diff(known.at)).min(stalled));
-        let said = entry.map(|entry| &entry.report).filter(|_| connected);
+        let connected_report = entry.map(|entry| &entry.report).filter(|_| connected);
         let was_up = entry.is_some() || reports.lost_hosts.contains(source);
         let still = now.duration_since(reports.grew().unwrap_or(self.began));
         Seen {
-            gone: said.is_some_and(|report| report.role == MemberRole::Source && report.gone),
-            fault: said
+            gone: connected_report
+                .is_some_and(|report| report.role == MemberRole::Source && report.gone),
+            fault: connected_report
                 .and_then(|report| report.health.as_ref())
                 .map_or(ServerFault::None, |health| health.fault),
             // A closed connection counts as silence at once.
@@ -213,13 +214,14 @@ impl Failover {
             cut_off: self.cut_off.is_confirmed(still, &self.policy, now),
             // A host that starts together with this coordinator gets the time to register.
             reached: asked
-                .filter(|_| was_up || self.took_over || self.has_heard_all(now))
+                .filter(|_| was_up || self.took_over || self.agents_had_time_to_register(now))
                 .and_then(|asked| reports.reached_by(source, asked, now)),
             cannot_start: observed
                 .source_report()
                 .is_some_and(|now| now.cannot_start || snapshot.has_lost_log(source)),
             stuck: stalled.is_some_and(|stalled| stalled > STALLED_FOR)
-                && said.is_some_and(|report| !report.serving && report.waiting_for.is_empty()),
+                && connected_report
+                    .is_some_and(|report| !report.serving && report.waiting_for.is_empty()),
         }
     }
 

@@ -27,7 +27,7 @@ pub struct Rebalance(Option<Instant>);
 
 impl Rebalance {
     /// The member to hand over to now, and why. `ranking`: the other members, the best first.
-    pub fn look(
+    pub fn check(
         &mut self,
         snapshot: &Snapshot,
         delays: &Delays<'_>,

@@ -165,12 +165,12 @@ impl Rig {
     }
 
     /// Runs one check, and executes the actions that concern the engine.
-    fn look(&mut self) -> Vec<Act> {
+    fn check(&mut self) -> Vec<Act> {
         self.controls = veto::record(self.observed(&self.snapshot()));
         let snapshot = &self.snapshot();
         let observed =
             Observed { snapshot, reports: &self.reports, now: self.now, wall: self.wall };
-        let acts = self.failover.look(observed);
+        let acts = self.failover.check(observed);
         for act in &acts {
             match act {
                 Act::Promote { to, .. } => {
@@ -178,40 +178,40 @@ impl Rig {
                 }
                 Act::Opened(shipper) => drop(self.engine.handle(Event::Opened(*shipper))),
                 Act::Doubt(address) => self.reports.doubt(address.clone()),
-                Act::Tell(_) | Act::Move { .. } => {}
+                Act::Alarm(_) | Act::Move { .. } => {}
             }
         }
         acts
     }
 
     fn promoted(&mut self) -> Option<String> {
-        self.look().into_iter().find_map(|act| match act {
+        self.check().into_iter().find_map(|act| match act {
             Act::Promote { to, .. } => Some(to.to_string()),
             _ => None,
         })
     }
 
-    fn trouble(&mut self) -> Option<String> {
-        self.look().into_iter().find_map(|act| match act {
-            Act::Tell(trouble) => trouble.map(|trouble| trouble.text),
+    fn failover_alarm(&mut self) -> Option<String> {
+        self.check().into_iter().find_map(|act| match act {
+            Act::Alarm(failover_alarm) => failover_alarm.map(|failover_alarm| failover_alarm.text),
             _ => None,
         })
     }
 }
 
 #[test]
-fn a_server_that_died_is_followed_at_once_by_whoever_is_writable_soonest() {
+fn a_dead_server_is_replaced_at_once_by_the_replica_that_is_writable_soonest() {
     let mut rig = Rig::new(Policy::default());
-    assert_eq!(rig.look(), []);
+    assert_eq!(rig.check(), []);
     rig.report("s2", MemberRole::Replica, 400, |_| {});
     rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
     assert_eq!(rig.promoted().as_deref(), Some("s3"));
     assert_eq!(rig.promoted(), None, "s3 is the source now, and well so far");
     let shipper = rig.begin_epoch("s3");
     rig.report("s3", MemberRole::Source, 1000, |report| report.serving = false);
-    assert!(!rig.look().iter().any(|act| matches!(act, Act::Opened(_))));
+    assert!(!rig.check().iter().any(|act| matches!(act, Act::Opened(_))));
     rig.report("s3", MemberRole::Source, 1000, |report| report.shipper = Some(shipper));
-    assert!(rig.look().contains(&Act::Opened(shipper)));
+    assert!(rig.check().contains(&Act::Opened(shipper)));
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn a_silent_host_is_given_up_only_when_nobody_reaches_its_server() {
     };
     rig.later(650);
     others(&mut rig, None);
-    assert_eq!(rig.look(), [Act::Doubt(Some("s1:3306".to_owned()))]);
+    assert_eq!(rig.check(), [Act::Doubt(Some("s1:3306".to_owned()))]);
     rig.reports.tried(false, rig.now);
     assert_eq!(rig.promoted(), None, "the others have not tried yet");
     others(&mut rig, Some(true));
@@ -239,14 +239,14 @@ fn a_silent_host_is_given_up_only_when_nobody_reaches_its_server() {
 
     let mut rig = Rig::new(Policy::default());
     rig.reports.gone(&name("s1"), ConnectionId(1));
-    rig.look();
+    rig.check();
     rig.reports.tried(false, rig.now);
     others(&mut rig, Some(false));
     assert!(rig.promoted().is_some(), "agent and server died together: nobody waits for a silence");
 }
 
 #[test]
-fn a_brake_keeps_sources_from_flapping_but_not_a_promotion_from_its_end() {
+fn the_promotion_pause_prevents_flapping_but_not_an_unfinished_promotion() {
     let mut rig = Rig::new(Policy::default());
     let gone = |report: &mut Report| report.gone = true;
     rig.report("s1", MemberRole::Source, 1000, gone);
@@ -255,11 +255,11 @@ fn a_brake_keeps_sources_from_flapping_but_not_a_promotion_from_its_end() {
     assert_eq!(rig.promoted().as_deref(), Some("s3"), "s2 never took a write");
     let shipper = rig.begin_epoch("s3");
     rig.report("s3", MemberRole::Source, 1000, |report| report.shipper = Some(shipper));
-    rig.look();
+    rig.check();
     rig.report("s1", MemberRole::Replica, 1000, |_| {});
     rig.report("s2", MemberRole::Replica, 1000, |_| {});
     rig.report("s3", MemberRole::Source, 1000, gone);
-    assert!(rig.trouble().unwrap().contains("waiting"));
+    assert!(rig.failover_alarm().unwrap().contains("waiting"));
     rig.later(900);
     rig.report("s1", MemberRole::Replica, 1000, |_| {});
     rig.report("s2", MemberRole::Replica, 1000, |_| {});
@@ -269,7 +269,7 @@ fn a_brake_keeps_sources_from_flapping_but_not_a_promotion_from_its_end() {
 }
 
 #[test]
-fn a_person_is_told_why_nobody_follows() {
+fn an_alarm_says_why_no_replica_is_promoted() {
     let manual = Policy { automatic: false, ..Policy::default() };
     for (policy, words) in [(manual, "plimsoll switchover"), (Policy::default(), "no replica can")]
     {
@@ -278,17 +278,20 @@ fn a_person_is_told_why_nobody_follows() {
             rig.report(member, MemberRole::Replica, 1000, |report| report.serving = false);
         }
         rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
-        let trouble = rig.trouble().unwrap();
-        assert!(trouble.contains(words), "{trouble}");
+        let failover_alarm = rig.failover_alarm().unwrap();
+        assert!(failover_alarm.contains(words), "{failover_alarm}");
         rig.all_well("s1");
-        assert!(rig.look().contains(&Act::Tell(None)), "the server is back");
+        assert!(rig.check().contains(&Act::Alarm(None)), "the server is back");
     }
     let mut rig = Rig::new(Policy::default());
     rig.later(1500);
     rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
     rig.report("s2", MemberRole::Replica, 1000, |_| {});
-    let trouble = rig.trouble().unwrap();
-    assert!(trouble.contains("would wait for"), "two of four make no fence: {trouble}");
+    let failover_alarm = rig.failover_alarm().unwrap();
+    assert!(
+        failover_alarm.contains("would wait for"),
+        "two of four make no fence: {failover_alarm}"
+    );
 }
 
 #[test]
@@ -312,7 +315,7 @@ fn the_ranking_gives_its_reasons() {
 #[test]
 fn a_coordinator_that_never_met_the_source_gives_it_time_to_register_and_no_more() {
     let mut rig = Rig::new(Policy { agent_grace: Duration::ZERO, ..Policy::default() });
-    rig.look();
+    rig.check();
     rig.restart(&["s2", "s3", "w1"]);
     let others = |rig: &mut Rig| {
         rig.report("s2", MemberRole::Replica, 1000, |_| {});
@@ -322,7 +325,7 @@ fn a_coordinator_that_never_met_the_source_gives_it_time_to_register_and_no_more
     others(&mut rig);
     rig.later(9900);
     others(&mut rig);
-    rig.look();
+    rig.check();
     rig.reports.tried(false, rig.now);
     assert_eq!(rig.promoted(), None, "it may live");
     rig.later(1200);
@@ -338,10 +341,10 @@ fn a_new_leader_does_not_wait_for_a_lost_host_to_register() {
 
 fn promotes_at_once(evidence: fn(&mut Rig)) {
     let mut rig = Rig::new(Policy::default());
-    rig.look();
+    rig.check();
     rig.restart(&["s2", "s3", "w1"]);
     evidence(&mut rig);
-    rig.look();
+    rig.check();
     rig.reports.tried(false, rig.now);
     for (member, role) in
         [("s2", MemberRole::Replica), ("s3", MemberRole::Replica), ("w1", MemberRole::Witness)]
@@ -353,7 +356,7 @@ fn promotes_at_once(evidence: fn(&mut Rig)) {
 
 /// The commit point is then unknown until the next source reports it.
 #[test]
-fn a_source_that_died_with_the_store_is_followed() {
+fn a_source_that_died_with_the_store_is_replaced() {
     let mut rig = Rig::new(Policy::default());
     let mut state = rig.engine.state().clone();
     state.reached.clear();
@@ -395,7 +398,7 @@ fn an_older_store_decides_nothing() {
     rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
     let shipper = Shipper { epoch: Epoch::new(9).unwrap(), grant: GrantId(9) };
     rig.engine.handle(Event::Follows(name("s2"), shipper));
-    assert_eq!(rig.look(), []);
+    assert_eq!(rig.check(), []);
     let ranking = choose::rank(&Snapshot::of(&rig.engine, 1), &rig.reports, rig.now, rig.wall);
     assert!(ranking.iter().all(|one| one.why_not.as_ref().unwrap().contains("older copy")));
 }
@@ -422,7 +425,7 @@ fn a_source_that_ships_is_not_replaced_because_only_the_coordinator_does_not_hea
 fn what_was_seen_of_one_source_says_nothing_of_the_next() {
     let mut rig = Rig::new(Policy::default());
     rig.reports.gone(&name("s1"), ConnectionId(1));
-    rig.look();
+    rig.check();
     rig.later(2000);
     rig.reports.tried(false, rig.now);
     rig.report("s3", MemberRole::Replica, 1000, |report| report.reaches = Some(false));
@@ -495,14 +498,14 @@ fn a_clock_that_was_set_back_holds_nothing_up() {
     assert_eq!(rig.promoted().as_deref(), Some("s2"));
     let shipper = rig.begin_epoch("s2");
     rig.report("s2", MemberRole::Source, 1000, |report| report.shipper = Some(shipper));
-    rig.look();
+    rig.check();
     rig.wall -= 60 * SECOND;
     rig.report("s2", MemberRole::Source, 1000, gone);
     assert_eq!(rig.promoted().as_deref(), Some("s3"));
 }
 
 #[test]
-fn a_former_source_that_waits_to_follow_is_the_last_resort() {
+fn a_former_source_that_waits_to_rejoin_is_the_last_resort() {
     let mut rig = Rig::new(Policy::default());
     let gone = |report: &mut Report| report.gone = true;
     let waits = |report: &mut Report| (report.serving, report.former) = (false, true);
@@ -518,7 +521,7 @@ fn a_former_source_that_waits_to_follow_is_the_last_resort() {
 
 /// During an attach or detach COMMITs bypass the quorum, so a source keeps committing without its agent.
 #[test]
-fn a_source_whose_commits_wait_for_nobody_is_followed_only_once_its_server_is_gone() {
+fn a_source_that_bypasses_the_quorum_is_replaced_only_once_its_server_is_down() {
     let mut rig = Rig::new(Policy::default());
     rig.engine.handle(Event::Loose(true));
     rig.reports.gone(&name("s1"), ConnectionId(1));
@@ -527,16 +530,16 @@ fn a_source_whose_commits_wait_for_nobody_is_followed_only_once_its_server_is_go
         for member in ["s2", "s3"] {
             rig.report(member, MemberRole::Replica, 1000, |report| report.reaches = Some(true));
         }
-        let told = rig.trouble();
-        if let Some(told) = told {
-            assert!(told.contains("do not wait for the quorum"), "{told}");
+        let alarm = rig.failover_alarm();
+        if let Some(alarm) = alarm {
+            assert!(alarm.contains("do not wait for the quorum"), "{alarm}");
         }
         assert_eq!(rig.engine.state().source, name("s1"));
     }
     rig.register("s1");
     rig.report("w1", MemberRole::Witness, 0, |_| {});
     rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
-    let acts = rig.look();
+    let acts = rig.check();
     let promoted = acts.iter().any(|act| matches!(act, Act::Promote { .. }));
     assert!(promoted, "its process has ended: {acts:?}");
 }

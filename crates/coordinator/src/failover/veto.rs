@@ -64,7 +64,7 @@ pub(crate) struct Evidence {
     inspected: bool,
     /// Its agent has registered with this leader. Otherwise the server may have been released, and written
     /// to, while the cluster was down.
-    heard: bool,
+    registered: bool,
 }
 
 impl Evidence {
@@ -79,7 +79,7 @@ impl Evidence {
             reachable: observed.reports.reached_by(source, Duration::ZERO, observed.now),
             agent_runs: report.is_some(),
             inspected: report.is_some_and(|report| report.commits.is_some()),
-            heard: observed.reports.member(source).is_some(),
+            registered: observed.reports.member(source).is_some(),
         }
     }
 
@@ -148,7 +148,7 @@ impl Evidence {
     /// account statement has that effect, and also locks out the restarted agent.
     fn has_not_shut_down(&self, cause: Cause) -> bool {
         let holding = cause == Cause::AgentDown && self.probes.contains(&Probe::Holding);
-        holding || self.heard && self.probes.contains(&Probe::Frozen)
+        holding || self.registered && self.probes.contains(&Probe::Frozen)
     }
 
     /// `None` if a probe shows that the server has stopped committing.
@@ -157,7 +157,7 @@ impl Evidence {
         for probe in &self.probes {
             match probe {
                 Probe::Holding => return None,
-                Probe::ReadOnly | Probe::Frozen if self.heard => return None,
+                Probe::ReadOnly | Probe::Frozen if self.registered => return None,
                 Probe::Unknown(error) => doubt = Doubt::ProbeRefused(error.clone()),
                 _ => {}
             }

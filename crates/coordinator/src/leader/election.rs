@@ -23,7 +23,7 @@ use crate::store::{Configured, DocumentStore, Error, Lease};
 /// Between two renewals of the lease: several may fail before it runs out.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// The interval between checks of another coordinator's lease.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A leader that has lost its lease leaves it free for this long. The others ask several times meanwhile.
 const STAND_ASIDE: Duration = Duration::from_secs(1);
 
@@ -92,7 +92,7 @@ impl<S: DocumentStore> Turns<S> {
                     // Its own lease is still there if it could not release it.
                     has_failed &=
                         leader.listen == self.config.listen && leader.http == self.config.http;
-                    self.sit(Leadership::Behind(leader));
+                    self.set_leadership(Leadership::Standby(leader));
                     Ok(())
                 }
                 Err(error) => Err(error),
@@ -101,10 +101,10 @@ impl<S: DocumentStore> Turns<S> {
                 Err(error) if error.class() == ErrorClass::Fatal => break Err(error),
                 // Another coordinator may lead by now. The next check shows that.
                 Err(error) if error.class() == ErrorClass::Fenced => {}
-                Err(error) => self.sit(Leadership::Blind(causes(&error))),
+                Err(error) => self.set_leadership(Leadership::StoreUnusable(causes(&error))),
                 Ok(()) => {}
             }
-            if stop.run_until_cancelled(sleep(LOOK_EVERY)).await.is_none() {
+            if stop.run_until_cancelled(sleep(CHECK_EVERY)).await.is_none() {
                 break Ok(());
             }
         };
@@ -121,19 +121,19 @@ impl<S: DocumentStore> Turns<S> {
                 return Ok(Lease::Theirs(leader));
             }
             free_since.get_or_insert_with(Instant::now);
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_EVERY).await;
         }
         self.store.lease().await
     }
 
     /// Publishes the state, and logs it if it has changed.
-    fn sit(&self, leadership: Leadership) {
+    fn set_leadership(&self, leadership: Leadership) {
         let before = self.leadership.borrow().clone();
         match (&before, &leadership) {
-            (Leadership::Behind(known), Leadership::Behind(leader)) if known == leader => return,
-            (_, Leadership::Behind(leader)) => info!(leader = leader.http, "standing by"),
-            (Leadership::Blind(_), Leadership::Blind(_)) => {}
-            (_, Leadership::Blind(why)) => {
+            (Leadership::Standby(known), Leadership::Standby(leader)) if known == leader => return,
+            (_, Leadership::Standby(leader)) => info!(leader = leader.http, "standing by"),
+            (Leadership::StoreUnusable(_), Leadership::StoreUnusable(_)) => {}
+            (_, Leadership::StoreUnusable(why)) => {
                 warn!(code = %Code::ETCD, why, "cannot become the leader: the store is unusable");
             }
             _ => {}
@@ -308,7 +308,7 @@ mod tests {
     async fn a_slow_leader_leads_again_only_if_no_other_does() {
         let content = Arc::default();
         let first = start(&content, "first:1");
-        sleep(LOOK_EVERY).await;
+        sleep(CHECK_EVERY).await;
         let stall = async || {
             content.lock().unwrap().slow = Some("first:1".to_owned());
             sleep(LEASE + Duration::from_secs(2)).await;

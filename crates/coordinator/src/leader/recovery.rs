@@ -20,13 +20,13 @@ use crate::store::{DocumentStore, Error};
 impl<S: DocumentStore> Core<S> {
     /// Checks the source, and executes the resulting actions.
     pub(crate) async fn watch(&mut self) -> Result<(), Error> {
-        self.check_tenure()?;
+        self.check_lease()?;
         let wall = Time::now().micros();
         let loose = {
             let snapshot = self.snapshot.borrow();
             let state = &snapshot.state;
-            let told = self.reports.lock().is_loose(&state.source, Instant::now());
-            told.filter(|told| *told != state.loose)
+            let reported = self.reports.lock().is_loose(&state.source, Instant::now());
+            reported.filter(|reported| *reported != state.loose)
         };
         if let Some(loose) = loose {
             // Stored, so that the next leader knows it too.
@@ -47,7 +47,7 @@ impl<S: DocumentStore> Core<S> {
             .for_each(|address| dns::keep_resolved(address));
         let acts = {
             let snapshot = self.snapshot.borrow();
-            self.failover.look(Observed::now(&snapshot, &self.reports.lock()))
+            self.failover.check(Observed::now(&snapshot, &self.reports.lock()))
         };
         for act in acts {
             match act {
@@ -70,11 +70,11 @@ impl<S: DocumentStore> Core<S> {
                     let event = Event::Succeeds { to, now: wall };
                     self.handle(event, Answering::Nobody).await?;
                 }
-                Act::Tell(trouble) => {
-                    if let Some(Coded { code, text }) = &trouble {
+                Act::Alarm(failover_alarm) => {
+                    if let Some(Coded { code, text }) = &failover_alarm {
                         error!(%code, reason = text, "the failed source is not being replaced");
                     }
-                    self.reports.lock().tell(trouble);
+                    self.reports.lock().set_failover_alarm(failover_alarm);
                 }
                 Act::Move { to, why } => {
                     info!(%to, why, "starting a switchover");
@@ -122,7 +122,9 @@ impl<S: DocumentStore> Core<S> {
             view.shipper.filter(|_| view.handover.is_some())
         };
         let Some(shipper) = shipper else { return Ok(()) };
-        let Some(why) = self.reports.lock().trouble().map(|trouble| trouble.text.clone()) else {
+        let Some(why) =
+            self.reports.lock().failover_alarm().map(|failover_alarm| failover_alarm.text.clone())
+        else {
             return Ok(());
         };
         info!(why, "the switchover is canceled");

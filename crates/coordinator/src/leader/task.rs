@@ -31,7 +31,7 @@ const INBOX: usize = 64;
 const REACHED_EVERY: Duration = Duration::from_secs(1);
 
 /// How often the source is checked, unless a report triggers a check earlier.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 const TOO_EARLY: &str = "cannot yet tell what would be lost: COMMITs returned a moment ago, or this coordinator has \
      been the leader for less than ten seconds and running members may not have connected yet. \
@@ -98,7 +98,7 @@ pub(crate) enum LeaderRequest {
 /// The handle that connections and HTTP handlers use.
 #[derive(Debug, Clone)]
 pub(crate) struct CoreHandle {
-    wishes: mpsc::Sender<LeaderRequest>,
+    requests: mpsc::Sender<LeaderRequest>,
     snapshot: watch::Receiver<Arc<Snapshot>>,
 }
 
@@ -107,14 +107,14 @@ impl CoreHandle {
     pub(crate) async fn ask(&self, ask: Ask) -> Option<Reply> {
         let (answer, answered) = oneshot::channel();
         let ask = Box::new(ask);
-        self.wishes.send(LeaderRequest::Agent { ask, answer }).await.ok()?;
+        self.requests.send(LeaderRequest::Agent { ask, answer }).await.ok()?;
         answered.await.ok()
     }
 
     /// `None` when the coordinator is stopping.
     pub(crate) async fn change(&self, wanted: Wanted) -> Option<Replacing> {
         let (answer, answered) = oneshot::channel();
-        self.wishes.send(LeaderRequest::Change { wanted, answer }).await.ok()?;
+        self.requests.send(LeaderRequest::Change { wanted, answer }).await.ok()?;
         answered.await.ok()
     }
 
@@ -125,21 +125,21 @@ impl CoreHandle {
         with: MemberName,
     ) -> Option<Replacing> {
         let (answer, answered) = oneshot::channel();
-        self.wishes.send(LeaderRequest::Timestamps { member, with, answer }).await.ok()?;
+        self.requests.send(LeaderRequest::Timestamps { member, with, answer }).await.ok()?;
         answered.await.ok()
     }
 
     /// `None` when the coordinator is stopping.
     pub(crate) async fn finalize(&self) -> Option<Finalizing> {
         let (answer, answered) = oneshot::channel();
-        self.wishes.send(LeaderRequest::Finalize { answer }).await.ok()?;
+        self.requests.send(LeaderRequest::Finalize { answer }).await.ok()?;
         answered.await.ok()
     }
 
     /// `None` when the coordinator is stopping.
     pub(crate) async fn switch(&self, to: Option<MemberName>) -> Option<Switching> {
         let (answer, answered) = oneshot::channel();
-        self.wishes.send(LeaderRequest::Switch { to, answer }).await.ok()?;
+        self.requests.send(LeaderRequest::Switch { to, answer }).await.ok()?;
         answered.await.ok()
     }
 
@@ -150,7 +150,7 @@ impl CoreHandle {
     ) -> Option<()> {
         let change = Box::new(change);
         let (answer, answered) = oneshot::channel();
-        self.wishes.send(LeaderRequest::Control { change, answer }).await.ok()?;
+        self.requests.send(LeaderRequest::Control { change, answer }).await.ok()?;
         answered.await.ok()
     }
 
@@ -199,7 +199,7 @@ pub(crate) struct Core<S> {
     lease_deadline: LeaseDeadline,
     revision: Option<Revision>,
     pub(crate) reports: SharedReports,
-    wishes: mpsc::Receiver<LeaderRequest>,
+    requests: mpsc::Receiver<LeaderRequest>,
     pub(crate) snapshot: watch::Sender<Arc<Snapshot>>,
     pub(crate) failover: Failover,
     /// The command to run when a new source is writable.
@@ -251,7 +251,7 @@ impl<S: DocumentStore> Core<S> {
         }
         let snapshot = Arc::new(Snapshot::of(&engine, revision.unwrap_or(0)));
         let (snapshot, snapshot_receiver) = watch::channel(snapshot);
-        let (sender, wishes) = mpsc::channel(INBOX);
+        let (sender, requests) = mpsc::channel(INBOX);
         let failover = Failover::new(policy, Instant::now());
         let mut core = Core {
             engine,
@@ -261,7 +261,7 @@ impl<S: DocumentStore> Core<S> {
             lease_deadline,
             revision,
             reports,
-            wishes,
+            requests,
             snapshot,
             failover,
             on_promoted,
@@ -270,23 +270,23 @@ impl<S: DocumentStore> Core<S> {
         core.publish();
         let epoch = core.engine.state().epoch().map(wal::Epoch::get);
         info!(cluster = %core.engine.state().cluster, epoch, revision = core.revision, "ready");
-        Ok((core, CoreHandle { wishes: sender, snapshot: snapshot_receiver }))
+        Ok((core, CoreHandle { requests: sender, snapshot: snapshot_receiver }))
     }
 
     /// Runs until `stop`, or until the store fails. Nothing may be answered after that.
     pub(crate) async fn run(mut self, stop: CancellationToken) -> Result<(), Error> {
         let mut reached = poll::interval(REACHED_EVERY);
-        let mut look = poll::interval(LOOK_EVERY);
+        let mut check = poll::interval(CHECK_EVERY);
         let alert = self.reports.alert.clone();
         loop {
-            let wish = tokio::select! {
+            let request = tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                wish = self.wishes.recv() => wish,
+                request = self.requests.recv() => request,
                 _ = reached.tick() => {
                     self.note_reached().await?;
                     continue;
                 }
-                _ = look.tick() => {
+                _ = check.tick() => {
                     self.watch().await?;
                     self.grow().await?;
                     continue;
@@ -296,7 +296,7 @@ impl<S: DocumentStore> Core<S> {
                     continue;
                 }
             };
-            match wish {
+            match request {
                 None => return Ok(()),
                 // The agent has given up and will ask again, so executing this request is useless at best.
                 Some(LeaderRequest::Agent { answer, .. }) if answer.is_closed() => {}
@@ -365,7 +365,7 @@ impl<S: DocumentStore> Core<S> {
     /// Whether running members may not have registered yet, or COMMITs are still being acknowledged.
     fn too_early(&self) -> bool {
         let now = Instant::now();
-        !self.failover.has_heard_all(now) || self.reports.lock().commits(now)
+        !self.failover.agents_had_time_to_register(now) || self.reports.lock().commits(now)
     }
 
     async fn agent(&mut self, ask: Ask, answer: oneshot::Sender<Reply>) -> Result<(), Error> {
@@ -419,7 +419,7 @@ impl<S: DocumentStore> Core<S> {
         mut answering: Answering,
     ) -> Result<(), Error> {
         for command in commands {
-            self.check_tenure()?;
+            self.check_lease()?;
             match command {
                 Command::Save(state) => self.save(*state).await?,
                 Command::Publish => self.publish(),
@@ -483,7 +483,7 @@ impl<S: DocumentStore> Core<S> {
             {
                 info!(observe, paused, ?unprotected, "protection mode or failover pause changed");
             }
-            self.check_tenure()?;
+            self.check_lease()?;
             self.controls = controls;
             self.save(self.engine.state().clone()).await?;
             self.publish();
@@ -492,7 +492,7 @@ impl<S: DocumentStore> Core<S> {
     }
 
     /// Fails if the lease has expired, as it may have while the process was suspended.
-    pub(crate) fn check_tenure(&self) -> Result<(), Error> {
+    pub(crate) fn check_lease(&self) -> Result<(), Error> {
         if self.lease_deadline.holds() { Ok(()) } else { Err(Error::Deposed) }
     }
 

@@ -60,9 +60,9 @@ pub(crate) enum Leadership {
     /// It has just started.
     Begins,
     /// Another one leads.
-    Behind(Leader),
+    Standby(Leader),
     /// The store does not answer.
-    Blind(String),
+    StoreUnusable(String),
     /// It has no store, and knows of no leader.
     Alone,
 }
@@ -88,7 +88,7 @@ impl Leadership {
                 "this coordinator is no longer the leader: try again".to_owned()
             }
             Leadership::Begins => "this coordinator has just started: try again".to_owned(),
-            Leadership::Behind(Leader { http, .. }) => {
+            Leadership::Standby(Leader { http, .. }) => {
                 format!("this coordinator is a standby: send the request to the leader at {http}")
             }
             Leadership::Alone => {
@@ -96,7 +96,7 @@ impl Leadership {
                      copy of its store: start Plimsoll on the other hosts";
                 return Err(Coded::new(Code::COORDINATOR_UNREACHABLE, text));
             }
-            Leadership::Blind(why) => {
+            Leadership::StoreUnusable(why) => {
                 let text = format!(
                     "this coordinator cannot become the leader: {why}. COMMITs and reads \
                      continue; promotions, new epochs and configuration changes wait until a \
@@ -111,7 +111,7 @@ impl Leadership {
     /// Where to ask instead.
     pub fn leader(&self) -> Option<&Leader> {
         match self {
-            Leadership::Behind(leader) => Some(leader),
+            Leadership::Standby(leader) => Some(leader),
             _ => None,
         }
     }

@@ -64,7 +64,7 @@ pub(super) struct Due {
 
 impl Duties {
     /// Publishes the roster and the status, and takes the next step. `etcd` is `None` with the embedded store.
-    pub async fn look(&mut self, term: &Term, peers: &Peers, etcd: Option<&EtcdStore>) -> Due {
+    pub async fn check(&mut self, term: &Term, peers: &Peers, etcd: Option<&EtcdStore>) -> Due {
         if !std::mem::replace(&mut self.has_routers, true)
             && let Some((at, routers)) = peers.last_routers()
         {

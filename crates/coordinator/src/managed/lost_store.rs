@@ -18,7 +18,7 @@ use crate::leader::election::settings;
 use crate::recover;
 use crate::store::{DocumentStore, EmbeddedStore};
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Longer than an election, or the start of a sole node.
 const LASTS: Duration = Duration::from_secs(10);
 
@@ -58,7 +58,7 @@ fn has_its_log(managed: &ManagedEtcd) -> bool {
 }
 
 /// Also tells the others whether this host takes part.
-fn look(managed: &ManagedEtcd, peers: &Peers) -> Option<Step> {
+fn check(managed: &ManagedEtcd, peers: &Peers) -> Option<Step> {
     if peers.own().ready || peers.leader().is_some() {
         return None;
     }
@@ -71,8 +71,8 @@ fn look(managed: &ManagedEtcd, peers: &Peers) -> Option<Step> {
 pub(super) async fn until_due(managed: &ManagedEtcd, peers: &Peers, step: Step) {
     let mut since = Instant::now();
     while since.elapsed() < LASTS {
-        sleep(LOOK_EVERY).await;
-        if look(managed, peers) != Some(step) {
+        sleep(CHECK_EVERY).await;
+        if check(managed, peers) != Some(step) {
             since = Instant::now();
         }
     }
@@ -91,13 +91,13 @@ pub(super) async fn rebuild(
         let (answers, mut received) = recover::answers();
         peers.begin_recovery(answers);
         let called_off = async {
-            while look(managed, peers) == Some(Step::Rebuild) {
-                sleep(LOOK_EVERY).await;
+            while check(managed, peers) == Some(Step::Rebuild) {
+                sleep(CHECK_EVERY).await;
             }
         };
         let document = tokio::select! {
             () = called_off => continue,
-            document = recover::hear(&mut received, &none_lost, &settings) => document,
+            document = recover::rebuild_from_answers(&mut received, &none_lost, &settings) => document,
         };
         peers.update(|own| own.recovers = false);
         EmbeddedStore::open(&managed.data_dir)?.save_document(None, &document).await?;

@@ -43,11 +43,11 @@ use crate::store::{
 
 /// The embedded store's name after its content has moved to etcd, or to another host.
 const MOVED: &str = "coordinator.redb.moved";
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// For conditions that cost nothing to check.
 const POLL: Duration = Duration::from_millis(50);
 /// Running coordinators have sent a hello by then, and a standby has taken a released lease.
-const HEARD_WITHIN: Duration = Duration::from_secs(3);
+const HELLO_WAIT: Duration = Duration::from_secs(3);
 /// A node that has no quorum by then is reported.
 const QUORUM_WITHIN: Duration = Duration::from_secs(15);
 /// After a failed attempt to leave the embedded store.
@@ -190,7 +190,7 @@ impl Manager {
             return Ok(None);
         }
         // After the loss of its disk, this host must not create a second cluster with its server as the source.
-        sleep(HEARD_WITHIN).await;
+        sleep(HELLO_WAIT).await;
         if self.peers.live().iter().any(|other| other.node.is_some() || other.roster.is_some()) {
             return Ok(None);
         }
@@ -274,14 +274,14 @@ impl Manager {
     ) -> (Process, EtcdStore) {
         let due = tokio::sync::watch::Sender::new(false);
         let mut is_due = due.subscribe();
-        let looking = async {
+        let checking = async {
             let mut duties = Duties::default();
             loop {
                 let term = self.outputs.leadership.borrow().term();
                 if let Ok(term) = &term {
-                    due.send_replace(duties.look(term, &self.peers, None).await.start_etcd);
+                    due.send_replace(duties.check(term, &self.peers, None).await.start_etcd);
                 }
-                sleep(if term.is_ok() { LOOK_EVERY } else { POLL }).await;
+                sleep(if term.is_ok() { CHECK_EVERY } else { POLL }).await;
             }
         };
         let preparing = async {
@@ -295,7 +295,7 @@ impl Manager {
             }
         };
         tokio::select! {
-            never = looking => never,
+            never = checking => never,
             started = preparing => started,
         }
     }
@@ -334,7 +334,7 @@ impl Manager {
         loop {
             match self.peers.leader() {
                 Some((leader, roster)) => {
-                    self.outputs.leadership.send_replace(Leadership::Behind(leader.address));
+                    self.outputs.leadership.send_replace(Leadership::Standby(leader.address));
                     let (ours, others): (Vec<_>, Vec<_>) =
                         roster.nodes.into_iter().partition(|node| node.urls.contains(&own.url()));
                     // A node that has run before must not start again without its data.
@@ -349,7 +349,7 @@ impl Manager {
                         };
                     }
                 }
-                None if began.elapsed() < HEARD_WITHIN => {}
+                None if began.elapsed() < HELLO_WAIT => {}
                 None => drop(self.outputs.leadership.send_replace(Leadership::Alone)),
             }
             sleep(4 * POLL).await;
@@ -431,7 +431,7 @@ impl Manager {
         loop {
             let before = async move {
                 if resigned {
-                    drop(timeout(HEARD_WITHIN, self.another_leads()).await);
+                    drop(timeout(HELLO_WAIT, self.another_leads()).await);
                 }
                 wait_for_quorum(&local.store).await;
             };
@@ -458,7 +458,7 @@ impl Manager {
     /// A node without data has nothing to lose, and must not pass for a copy of the store.
     async fn until_replaceable(&self, node: &Node, directory: &Directory, process: &Process) {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_EVERY).await;
             self.peers.update(|own| own.node_fails = process.cannot_start());
             if process.has_failed_twice() && !directory.has_data() {
                 return;
@@ -493,7 +493,7 @@ impl Manager {
             let term = leadership.term();
             self.peers.update(|own| own.ready = term.is_ok() || leadership.leader().is_some());
             if let Ok(term) = term {
-                if duties.look(&term, &self.peers, Some(&local.store)).await.resign {
+                if duties.check(&term, &self.peers, Some(&local.store)).await.resign {
                     return Interruption::Resign;
                 }
             } else {
@@ -504,7 +504,7 @@ impl Manager {
                 }
                 self.keep_etcd_leader_off_the_source(&local.store, node).await;
             }
-            drop(timeout(LOOK_EVERY, leaderships.changed()).await);
+            drop(timeout(CHECK_EVERY, leaderships.changed()).await);
         }
         Interruption::NewSecret
     }

@@ -119,7 +119,7 @@ pub(crate) struct Peers(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     own: watch::Sender<Hello>,
-    heard: Mutex<BTreeMap<MemberName, (Instant, Hello)>>,
+    hellos: Mutex<BTreeMap<MemberName, (Instant, Hello)>>,
     configured: Vec<String>,
     /// When this host got its node, or that gained or lost its quorum.
     node_changed: Mutex<Instant>,
@@ -161,7 +161,7 @@ impl Peers {
         };
         Peers(Arc::new(Shared {
             own: watch::Sender::new(own),
-            heard: Mutex::default(),
+            hellos: Mutex::default(),
             configured: managed.coordinators.clone(),
             node_changed: Mutex::new(Instant::now()),
             led: Mutex::default(),
@@ -172,8 +172,8 @@ impl Peers {
         }))
     }
 
-    fn heard(&self) -> MutexGuard<'_, BTreeMap<MemberName, (Instant, Hello)>> {
-        lock(&self.0.heard)
+    fn hellos(&self) -> MutexGuard<'_, BTreeMap<MemberName, (Instant, Hello)>> {
+        lock(&self.0.hellos)
     }
 
     pub(super) fn own(&self) -> Hello {
@@ -203,20 +203,20 @@ impl Peers {
         lock(&self.0.led).clone()
     }
 
-    fn heard_within(&self, age: Duration) -> Vec<Hello> {
-        let heard = self.heard();
-        heard.values().filter(|(at, _)| at.elapsed() < age).map(|(_, one)| one.clone()).collect()
+    fn hellos_within(&self, age: Duration) -> Vec<Hello> {
+        let hellos = self.hellos();
+        hellos.values().filter(|(at, _)| at.elapsed() < age).map(|(_, one)| one.clone()).collect()
     }
 
     /// The other running coordinators.
     pub(super) fn live(&self) -> Vec<Hello> {
-        self.heard_within(LIVE_FOR)
+        self.hellos_within(LIVE_FOR)
     }
 
     /// The members whose coordinator has gone silent.
     pub(super) fn lost(&self) -> Vec<MemberName> {
-        let heard = self.heard();
-        heard
+        let hellos = self.hellos();
+        hellos
             .iter()
             .filter(|(_, (at, _))| at.elapsed() >= SILENCE)
             .map(|(member, _)| member.clone())
@@ -225,20 +225,20 @@ impl Peers {
 
     /// The leader, if that is another running coordinator.
     pub(super) fn leader(&self) -> Option<(Hello, Roster)> {
-        let heard = self.heard();
+        let hellos = self.hellos();
         let leaders =
-            heard.values().filter(|(at, one)| one.roster.is_some() && at.elapsed() < LIVE_FOR);
+            hellos.values().filter(|(at, one)| one.roster.is_some() && at.elapsed() < LIVE_FOR);
         let (_, newest) = leaders.max_by_key(|(at, _)| *at)?;
         Some((newest.clone(), newest.roster.clone()?))
     }
 
     /// Every other coordinator's address that is known here.
     fn addresses(&self) -> BTreeSet<String> {
-        let (own, heard) = (self.own(), self.heard_within(FORGET_AFTER));
-        let rosters = heard.iter().chain([&own]).filter_map(|one| one.roster.as_ref());
+        let (own, hellos) = (self.own(), self.hellos_within(FORGET_AFTER));
+        let rosters = hellos.iter().chain([&own]).filter_map(|one| one.roster.as_ref());
         let mut all: BTreeSet<String> = self.0.configured.iter().cloned().collect();
         all.extend(rosters.flat_map(|roster| roster.coordinators.clone()));
-        all.extend(heard.iter().map(|one| one.address.listen.clone()));
+        all.extend(hellos.iter().map(|one| one.address.listen.clone()));
         all.extend(self.live().into_iter().flat_map(|one| one.hears));
         all.remove(&own.address.listen);
         all
@@ -274,7 +274,7 @@ impl Peers {
 
     /// Whether this host has the only running etcd node, and that has no quorum.
     fn is_last(&self) -> bool {
-        let (own, recent) = (self.own(), self.heard_within(SILENCE));
+        let (own, recent) = (self.own(), self.hellos_within(SILENCE));
         own.node.is_some()
             && !own.ready
             && lock(&self.0.node_changed).elapsed() > SILENCE
@@ -351,7 +351,7 @@ impl Peers {
                 // A configured address can be another name of this host.
                 Ok(hello) if message.kind == HELLO && hello.member != own => {
                     self.note_leader(&hello);
-                    self.heard().insert(hello.member.clone(), (Instant::now(), hello));
+                    self.hellos().insert(hello.member.clone(), (Instant::now(), hello));
                 }
                 Err(error) if message.kind == HELLO && !std::mem::replace(&mut is_logged, true) => {
                     tracing::info!(%error, "cannot read another coordinator's hello, so it counts as down");

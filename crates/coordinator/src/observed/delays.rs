@@ -90,7 +90,7 @@ impl<'a> Delays<'a> {
     pub fn misweighed(&self) -> Option<String> {
         let slower = || self.slower_and_heavier(self.snapshot.state.newest()?);
         let what = outweighed(&self.snapshot.state).or_else(slower)?;
-        Some(format!("{what}: {WEIGH_ANEW}"))
+        Some(format!("{what}: {REWEIGH_ADVICE}"))
     }
 
     fn slower_and_heavier(&self, config: &QuorumConfig) -> Option<String> {
@@ -130,7 +130,7 @@ impl<'a> Delays<'a> {
     }
 }
 
-pub const WEIGH_ANEW: &str =
+pub const REWEIGH_ADVICE: &str =
     "`plimsoll quorum set --weighted` recomputes the weights from current measurements";
 
 /// Reports a source that is not the heaviest member, as after a change of source. `None` also if the policy

@@ -82,7 +82,7 @@ pub struct Reports {
     /// When the coordinator last probed that server, and whether it reached it.
     reached: Option<(Instant, bool)>,
     /// Why a failed source is not being replaced.
-    trouble: Option<Coded>,
+    failover_alarm: Option<Coded>,
     /// When a source last reported that it is protected, or was promoted, unless a check has failed since.
     pub(crate) protected_at: Option<Instant>,
     /// For the event history.
@@ -136,12 +136,12 @@ impl Reports {
     }
 
     /// Why a failed source is not being replaced.
-    pub fn trouble(&self) -> Option<&Coded> {
-        self.trouble.as_ref()
+    pub fn failover_alarm(&self) -> Option<&Coded> {
+        self.failover_alarm.as_ref()
     }
 
-    pub fn tell(&mut self, trouble: Option<Coded>) {
-        self.trouble = trouble;
+    pub fn set_failover_alarm(&mut self, failover_alarm: Option<Coded>) {
+        self.failover_alarm = failover_alarm;
     }
 
     /// A member registered on this connection; an older connection of it does not count any more.
@@ -247,17 +247,17 @@ impl Reports {
 
     /// The newest shipper that any member follows or is, and the member that reports it.
     pub fn shipper(&self) -> Option<(MemberName, Shipper)> {
-        let said =
+        let shipper_of =
             |(member, entry): (&MemberName, &Entry)| Some((member.clone(), entry.report.shipper?));
-        self.members.iter().filter_map(said).max_by_key(|(_, shipper)| shipper.epoch)
+        self.members.iter().filter_map(shipper_of).max_by_key(|(_, shipper)| shipper.epoch)
     }
 
     /// Whether this source's COMMITs bypass the quorum. `None` unless it currently reports as the source.
     pub fn is_loose(&self, source: &MemberName, now: Instant) -> Option<bool> {
         let entry = self.member(source).filter(|entry| entry.live(now))?;
         let report = &entry.report;
-        let told = report.alarms.iter().any(|alarm| alarm.code == Code::HANDED_BACK);
-        (report.role == MemberRole::Source).then_some(told)
+        let bypasses = report.alarms.iter().any(|alarm| alarm.code == Code::HANDED_BACK);
+        (report.role == MemberRole::Source).then_some(bypasses)
     }
 
     /// Whether any member has recently reported a new commit.
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_ready_that_lacks_next_to_nothing() {
+    fn a_log_is_ready_once_it_has_caught_up() {
         let (source, new) = (MemberName::new("s1").unwrap(), MemberName::new("s2").unwrap());
         let mut now = Instant::now();
         let mut reports = Reports::default();
@@ -405,12 +405,12 @@ mod tests {
         let mut reports = Reports::default();
         reports.connected(s1.clone(), ConnectionId(1), Some(Incarnation::from_bytes([1; 16])));
         let point = |number| Some(LogPoint { epoch: Epoch::FIRST, lsn: lsn(number) });
-        let mut said = report(9);
-        said.matched_committed = point(9);
-        reports.report(&s1, ConnectionId(1), said.clone(), now);
+        let mut sent = report(9);
+        sent.matched_committed = point(9);
+        reports.report(&s1, ConnectionId(1), sent.clone(), now);
         assert_eq!(reports.reached(), []);
-        said.flushed = point(10);
-        reports.report(&s1, ConnectionId(1), said, now);
+        sent.flushed = point(10);
+        reports.report(&s1, ConnectionId(1), sent, now);
         assert_eq!(reports.reached()[0].1, point(9).unwrap());
     }
 }

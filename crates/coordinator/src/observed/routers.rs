@@ -32,7 +32,7 @@ pub struct Routers(BTreeMap<SocketAddr, Router>);
 #[derive(Debug)]
 pub struct Router {
     pub ports: RouterPorts,
-    heard: Instant,
+    last_seen: Instant,
     pub connected: bool,
 }
 
@@ -42,22 +42,22 @@ impl Routers {
             self.0.retain(|known, router| {
                 let is_same = router.is((*known, peer), &ports);
                 router.connected && !router.is_silent(now)
-                    || !is_same && now - router.heard < FORGET_AFTER
+                    || !is_same && now - router.last_seen < FORGET_AFTER
             });
         }
-        self.0.insert(peer, Router { ports, heard: now, connected: true });
+        self.0.insert(peer, Router { ports, last_seen: now, connected: true });
     }
 
     /// Leaves out those that failed long ago, so that a restart of the leader retires them.
     pub fn for_successor(&self, now: Instant) -> Vec<KnownRouter> {
         self.0
             .iter()
-            .filter(|(_, router)| router.ports.in_service && now - router.heard < FORGET_AFTER)
+            .filter(|(_, router)| router.ports.in_service && now - router.last_seen < FORGET_AFTER)
             .map(|(peer, router)| KnownRouter {
                 peer: *peer,
                 listen: router.ports.listen.clone(),
                 member: router.ports.member.clone(),
-                silent_seconds: (now - router.heard).as_secs(),
+                silent_seconds: (now - router.last_seen).as_secs(),
             })
             .collect()
     }
@@ -70,8 +70,8 @@ impl Routers {
             let silent = silent.max((silent + age).min(SILENT_AFTER - RECONNECTS_WITHIN));
             let ports = RouterPorts { listen, member, in_service: true, ..RouterPorts::default() };
             if !self.0.iter().any(|(known, router)| router.is((*known, peer), &ports)) {
-                let heard = now.checked_sub(silent).unwrap_or(now);
-                self.0.insert(peer, Router { ports, heard, connected: false });
+                let last_seen = now.checked_sub(silent).unwrap_or(now);
+                self.0.insert(peer, Router { ports, last_seen, connected: false });
             }
         }
     }
@@ -119,7 +119,7 @@ impl Router {
     }
 
     fn is_silent(&self, now: Instant) -> bool {
-        self.ports.in_service && now - self.heard >= SILENT_AFTER
+        self.ports.in_service && now - self.last_seen >= SILENT_AFTER
     }
 }
 

@@ -55,7 +55,7 @@ impl Snapshot {
             source: source.clone(),
             ack: *ack,
             members: members.map(party).collect(),
-            timestamps: timestamps.map(|seat| seat.member.clone()).collect(),
+            timestamps: timestamps.map(|server| server.member.clone()).collect(),
             gone: voters.filter(|voter| self.is_gone(voter)).collect(),
             automatic,
         }
@@ -64,7 +64,7 @@ impl Snapshot {
     /// Whether a timestamp server's agent has registered with another state than the configured one.
     pub fn has_lost_state(&self, server: &Seat) -> bool {
         let known = self.registered.get(&server.member).and_then(|known| known.timestamps);
-        known.is_some_and(|standing| standing.instance != server.instance)
+        known.is_some_and(|server_state| server_state.instance != server.instance)
     }
 
     /// Whether the member votes with a log that its agent no longer has, and no change is replacing that (I16).

@@ -26,13 +26,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use self::rebuild::{Told, rebuild};
+use self::rebuild::{MemberAnswer, rebuild};
 use crate::engine::{Settings, State};
 use crate::leader::election::settings;
 use crate::store::{Configured, Document, DocumentStore, Error, Lease, Store};
 
 /// An agent that has not answered by then is disconnected, and reconnects.
-const TELLS_WITHIN: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The lease of a coordinator that was killed has run out by then.
 const LEASE_OVER: Duration = Duration::from_secs(6);
 /// Between two renewals of the lease.
@@ -41,7 +41,7 @@ const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// one that is not a voter may have the last view.
 const LATE: Duration = Duration::from_secs(3);
 /// The queue of answers that wait to be processed.
-const TOLD: usize = 16;
+const ANSWER_QUEUE: usize = 16;
 
 /// Collects the agents' answers until they determine the state, writes it, and returns a summary. `None` if
 /// it was stopped first. `lost`: members that will never answer.
@@ -61,10 +61,10 @@ pub async fn recover(
         loop {
             lead(&store).await?;
             info!(agents = %listener.local_addr(), "collecting state from the members");
-            let (tell, mut telling) = answers();
+            let (answer_sender, mut answer_receiver) = answers();
             let document = tokio::select! {
-                document = hear(&mut telling, &lost, &settings) => document,
-                error = accept(&listener, tell) => return Err(error.into()),
+                document = rebuild_from_answers(&mut answer_receiver, &lost, &settings) => document,
+                error = accept(&listener, answer_sender) => return Err(error.into()),
                 () = lease_lost(&store) => {
                     info!("another coordinator may have been the leader meanwhile; starting over");
                     continue;
@@ -112,14 +112,14 @@ async fn lead(store: &Configured) -> anyhow::Result<()> {
 }
 
 /// Where [`collect`] sends what a member knows.
-pub(crate) type Answers = mpsc::Sender<(Told, Controls)>;
+pub(crate) type Answers = mpsc::Sender<(MemberAnswer, Controls)>;
 
-pub(crate) fn answers() -> (Answers, mpsc::Receiver<(Told, Controls)>) {
-    mpsc::channel(TOLD)
+pub(crate) fn answers() -> (Answers, mpsc::Receiver<(MemberAnswer, Controls)>) {
+    mpsc::channel(ANSWER_QUEUE)
 }
 
 /// Returns only if the listener fails.
-async fn accept(listener: &Listener, tell: Answers) -> plimsoll_node::wire::Error {
+async fn accept(listener: &Listener, answer_sender: Answers) -> plimsoll_node::wire::Error {
     let mut connections = JoinSet::new();
     loop {
         let incoming = match listener.accept().await {
@@ -127,10 +127,10 @@ async fn accept(listener: &Listener, tell: Answers) -> plimsoll_node::wire::Erro
             Err(error) => return error,
         };
         while connections.try_join_next().is_some() {}
-        let tell = tell.clone();
+        let answer_sender = answer_sender.clone();
         connections.spawn(async move {
-            match timeout(TELLS_WITHIN, Box::pin(incoming.handshake())).await {
-                Ok(Ok(connection)) => collect(connection, tell).await,
+            match timeout(ANSWER_TIMEOUT, Box::pin(incoming.handshake())).await {
+                Ok(Ok(connection)) => collect(connection, answer_sender).await,
                 _ => debug!("no handshake"),
             }
         });
@@ -138,12 +138,12 @@ async fn accept(listener: &Listener, tell: Answers) -> plimsoll_node::wire::Erro
 }
 
 /// Returns the rebuilt store once the answers are enough, and late agents have had their time.
-pub(crate) async fn hear(
-    telling: &mut mpsc::Receiver<(Told, Controls)>,
+pub(crate) async fn rebuild_from_answers(
+    answer_receiver: &mut mpsc::Receiver<(MemberAnswer, Controls)>,
     lost: &BTreeSet<MemberName>,
     settings: &Settings,
 ) -> Document {
-    let mut told: BTreeMap<MemberName, Told> = BTreeMap::new();
+    let mut answered: BTreeMap<MemberName, MemberAnswer> = BTreeMap::new();
     let mut controls = Controls { lost: lost.clone(), ..Controls::default() };
     let mut lacking = String::new();
     let (mut found, mut late) = (None, tokio::time::Instant::now());
@@ -154,28 +154,28 @@ pub(crate) async fn hear(
                     return Document { state, controls };
                 }
             }
-            one = telling.recv() => {
-                let Some((one, heard)) = one else { return std::future::pending().await };
+            one = answer_receiver.recv() => {
+                let Some((one, reported)) = one else { return std::future::pending().await };
                 // Where members disagree, the setting that rules out automatic failover wins.
-                controls.observe |= heard.observe;
-                controls.paused |= heard.paused;
-                if told.is_empty() || heard.durability == Durability::Local {
-                    controls.durability = heard.durability;
+                controls.observe |= reported.observe;
+                controls.paused |= reported.paused;
+                if answered.is_empty() || reported.durability == Durability::Local {
+                    controls.durability = reported.durability;
                 }
-                controls.max_clock_skew = controls.max_clock_skew.max(heard.max_clock_skew);
-                controls.never_protected |= heard.never_protected;
-                controls.unprotected = controls.unprotected.take().or(heard.unprotected);
-                controls.event_scheduler = controls.event_scheduler.or(heard.event_scheduler);
-                controls.binlog_gap = controls.binlog_gap.take().or(heard.binlog_gap);
-                controls.servers.extend(heard.servers);
+                controls.max_clock_skew = controls.max_clock_skew.max(reported.max_clock_skew);
+                controls.never_protected |= reported.never_protected;
+                controls.unprotected = controls.unprotected.take().or(reported.unprotected);
+                controls.event_scheduler = controls.event_scheduler.or(reported.event_scheduler);
+                controls.binlog_gap = controls.binlog_gap.take().or(reported.binlog_gap);
+                controls.servers.extend(reported.servers);
                 info!(
                     member = %one.registration.member,
                     promised = ?one.registration.promised,
                     knows_epoch = ?one.view.as_ref().and_then(|view| view.epoch),
                     "a member has answered"
                 );
-                told.insert(one.registration.member.clone(), one);
-                let rebuilt = rebuild(&told, lost, settings, GrantId(rand::random()), Time::now().micros());
+                answered.insert(one.registration.member.clone(), one);
+                let rebuilt = rebuild(&answered, lost, settings, GrantId(rand::random()), Time::now().micros());
                 if let Some(why) = rebuilt.as_ref().err().filter(|why| **why != lacking) {
                     info!(why, "not enough members have answered yet");
                     lacking.clone_from(why);
@@ -190,17 +190,17 @@ pub(crate) async fn hear(
 }
 
 /// Asks the member on `connection` what it knows.
-pub(crate) async fn collect(connection: Connection, tell: Answers) {
-    match timeout(TELLS_WITHIN, ask(connection)).await {
+pub(crate) async fn collect(connection: Connection, answer_sender: Answers) {
+    match timeout(ANSWER_TIMEOUT, ask(connection)).await {
         // The rebuild may have ended.
-        Ok(Ok(told)) => drop(tell.send(told).await),
+        Ok(Ok(answer)) => drop(answer_sender.send(answer).await),
         Ok(Err(why)) => debug!(why, "no answer"),
         Err(_) => debug!("no answer in time"),
     }
 }
 
 /// The member registers, and the refusal makes it send what it knows.
-async fn ask(connection: Connection) -> Result<(Told, Controls), String> {
+async fn ask(connection: Connection) -> Result<(MemberAnswer, Controls), String> {
     let words = |error: plimsoll_node::wire::Error| error.to_string();
     let peer = connection.peer().clone();
     let (mut sender, receiver) = connection.split();
@@ -220,7 +220,7 @@ async fn ask(connection: Connection) -> Result<(Told, Controls), String> {
     }
     let known: Option<ViewMessage> = second.json().map_err(words)?;
     let (view, controls) = known.map(|known| (known.view, known.controls)).unzip();
-    Ok((Told { registration: *registration, view }, controls.unwrap_or_default()))
+    Ok((MemberAnswer { registration: *registration, view }, controls.unwrap_or_default()))
 }
 
 /// Overwrites an empty or older store.

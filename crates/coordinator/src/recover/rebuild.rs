@@ -16,7 +16,7 @@ use crate::engine::{Accession, Granted, Member, Settings, State, Step};
 
 /// One member's answer.
 #[derive(Debug, Clone)]
-pub struct Told {
+pub struct MemberAnswer {
     /// Its log, promise and timestamp server.
     pub registration: Registration,
     /// Its last view, if it has received one.
@@ -33,16 +33,16 @@ const LOST_MAY_HAVE: u32 = 1000;
 /// # Errors
 /// A message for the operator. More answers may resolve it.
 pub fn rebuild(
-    told: &BTreeMap<MemberName, Told>,
+    answers: &BTreeMap<MemberName, MemberAnswer>,
     lost: &BTreeSet<MemberName>,
     settings: &Settings,
     fresh: GrantId,
     now: i64,
 ) -> Result<State, String> {
-    let newest = newest(told).ok_or("no agent that knows the cluster has answered yet")?;
+    let newest = newest(answers).ok_or("no agent that knows the cluster has answered yet")?;
     let newest = &newest;
-    for (name, told) in told.iter().filter(|(name, _)| !lost.contains(*name)) {
-        let log = told.registration.log.filter(|log| log.cluster != newest.cluster);
+    for (name, answer) in answers.iter().filter(|(name, _)| !lost.contains(*name)) {
+        let log = answer.registration.log.filter(|log| log.cluster != newest.cluster);
         if let Some(log) = log {
             let ours = newest.cluster;
             return Err(format!(
@@ -51,7 +51,7 @@ pub fn rebuild(
             ));
         }
     }
-    everybody_answered(newest, told, lost)?;
+    everybody_answered(newest, answers, lost)?;
     let mut state = State::new(settings, newest.cluster);
     state.source = newest.source.clone();
     // Until the new source is writable it may lack records that others have, so `quorum degrade` must not
@@ -64,8 +64,8 @@ pub fn rebuild(
     state.log_format = newest.log_format;
     state.consumers.clone_from(&newest.consumers);
     state.timestamps = newest.timestamps.clone();
-    let servers = told.iter().filter_map(|(name, told)| {
-        let number = told.registration.timestamps?.configuration;
+    let servers = answers.iter().filter_map(|(name, answer)| {
+        let number = answer.registration.timestamps?.configuration;
         (number > Knowledge::from(newest).timestamps[1]).then_some((name, number))
     });
     if let Some((name, number)) = servers.max_by_key(|(_, number)| *number) {
@@ -74,7 +74,7 @@ pub fn rebuild(
              answered knows its servers"
         ));
     }
-    state.granted = granted(newest, told, !lost.is_empty(), fresh)?;
+    state.granted = granted(newest, answers, !lost.is_empty(), fresh)?;
     let mut configs = newest.config.iter().cloned();
     (state.config, state.incoming) = (configs.next(), configs.next());
     // This covers every policy that a shipper may have committed under since the last complete epoch: a
@@ -84,15 +84,15 @@ pub fn rebuild(
     if state.is_weakening() {
         state.ask_all_that_are_left();
     }
-    state.given_up = given_up(&state, told);
-    state.shortened = shortened(&state, told);
+    state.given_up = given_up(&state, answers);
+    state.shortened = shortened(&state, answers);
     Ok(state)
 }
 
 /// Merges the newest version of each part that only grows. A member that got a later epoch from an older
 /// store may know an older policy.
-fn newest(told: &BTreeMap<MemberName, Told>) -> Option<View> {
-    let views = || told.values().filter_map(|told| told.view.as_ref());
+fn newest(answers: &BTreeMap<MemberName, MemberAnswer>) -> Option<View> {
+    let views = || answers.values().filter_map(|answer| answer.view.as_ref());
     // Compare the newest number first, because a configuration exists before it is active.
     let age = |[in_force, newest]: [u64; 2]| [newest, in_force];
     let rule = |view: &View| age(Knowledge::from(view).generations);
@@ -114,7 +114,7 @@ fn newest(told: &BTreeMap<MemberName, Told>) -> Option<View> {
 /// Checks that all voters have answered, or all members before the first configuration.
 fn everybody_answered(
     newest: &View,
-    told: &BTreeMap<MemberName, Told>,
+    answers: &BTreeMap<MemberName, MemberAnswer>,
     lost: &BTreeSet<MemberName>,
 ) -> Result<(), String> {
     let stranger = lost.iter().find(|name| newest.member(name).is_none());
@@ -123,10 +123,10 @@ fn everybody_answered(
     }
     let counted = newest.config.iter().flat_map(|config| &config.voters);
     let counted = counted.filter(|voter| !lost.contains(&voter.member));
-    let mut waiting: BTreeSet<String> = counted.filter_map(|voter| lacks(voter, told)).collect();
+    let mut waiting: BTreeSet<String> = counted.filter_map(|voter| lacks(voter, answers)).collect();
     if newest.config.is_empty() {
         let names = newest.members.iter().map(|member| &member.member);
-        let silent = names.filter(|name| !told.contains_key(*name) && !lost.contains(*name));
+        let silent = names.filter(|name| !answers.contains_key(*name) && !lost.contains(*name));
         waiting.extend(silent.map(ToString::to_string));
     }
     if !waiting.is_empty() {
@@ -137,23 +137,23 @@ fn everybody_answered(
     Ok(())
 }
 
-fn lacks(voter: &Voter, told: &BTreeMap<MemberName, Told>) -> Option<String> {
-    let Some(told) = told.get(&voter.member) else { return Some(voter.member.to_string()) };
-    let same = told.registration.log.is_some_and(|log| log.incarnation == voter.incarnation);
+fn lacks(voter: &Voter, answers: &BTreeMap<MemberName, MemberAnswer>) -> Option<String> {
+    let Some(answer) = answers.get(&voter.member) else { return Some(voter.member.to_string()) };
+    let same = answer.registration.log.is_some_and(|log| log.incarnation == voter.incarnation);
     (!same).then(|| format!("{} (with its registered log directory)", voter.member))
 }
 
 /// The current epoch continues, unless a member knows of a later one.
 fn granted(
     newest: &View,
-    told: &BTreeMap<MemberName, Told>,
+    answers: &BTreeMap<MemberName, MemberAnswer>,
     somebody_lost: bool,
     fresh: GrantId,
 ) -> Result<Option<Granted>, String> {
-    let promised = told.values().flat_map(|Told { registration, .. }| {
+    let promised = answers.values().flat_map(|MemberAnswer { registration, .. }| {
         [registration.promised, registration.tail.map(|tail| tail.epoch)]
     });
-    let known = told.values().filter_map(|told| told.registration.known);
+    let known = answers.values().filter_map(|answer| answer.registration.known);
     let known = known.filter(|known| known.cluster == newest.cluster);
     let shippers: Vec<Shipper> =
         known.filter_map(|known| known.shipper).chain(newest.shipper).collect();
@@ -196,16 +196,16 @@ fn known(member: &MemberView, newest: &View, settings: &Settings) -> Member {
 }
 
 /// The union of all members' lists, because an entry is never removed.
-fn given_up(state: &State, told: &BTreeMap<MemberName, Told>) -> Vec<GivenUp> {
-    let views = told.values().filter_map(|told| told.view.as_ref());
+fn given_up(state: &State, answers: &BTreeMap<MemberName, MemberAnswer>) -> Vec<GivenUp> {
+    let views = answers.values().filter_map(|answer| answer.view.as_ref());
     let views = views.filter(|view| view.cluster == state.cluster);
     let all: BTreeSet<GivenUp> = views.flat_map(|view| view.given_up.iter().copied()).collect();
     all.into_iter().collect()
 }
 
 /// The union of all members' lists: such a log never votes again, and the newest view may come from an older store.
-fn shortened(state: &State, told: &BTreeMap<MemberName, Told>) -> Vec<Voter> {
-    let views = told.values().filter_map(|told| told.view.as_ref());
+fn shortened(state: &State, answers: &BTreeMap<MemberName, MemberAnswer>) -> Vec<Voter> {
+    let views = answers.values().filter_map(|answer| answer.view.as_ref());
     let views = views.filter(|view| view.cluster == state.cluster);
     let all: BTreeSet<&Voter> = views.flat_map(|view| &view.shortened).collect();
     all.into_iter().cloned().collect()

@@ -11,7 +11,7 @@ use plimsoll_replication::report::{Knowledge, LogIdentity, Registration, Reply};
 use plimsoll_replication::timestamp;
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn};
 
-use super::rebuild::{Told, rebuild};
+use super::rebuild::{MemberAnswer, rebuild};
 use crate::engine::{Asker, Command, Engine, Event, Member, Replacing, Settings, State, Wanted};
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([9; 16]);
@@ -63,7 +63,7 @@ fn registration(number: u8, life: u8) -> Registration {
 struct Known {
     engine: Engine,
     shipper: Shipper,
-    told: BTreeMap<MemberName, Told>,
+    answers: BTreeMap<MemberName, MemberAnswer>,
 }
 
 impl Known {
@@ -83,25 +83,26 @@ impl Known {
         });
         let shipper = shipper.unwrap();
         engine.handle(Event::EpochComplete { asker, shipper, lsn: Lsn::FIRST });
-        let mut known = Known { engine, shipper, told: BTreeMap::new() };
-        (1..=3).for_each(|number| known.hears(number, 10));
+        let mut known = Known { engine, shipper, answers: BTreeMap::new() };
+        (1..=3).for_each(|number| known.saves_view(number, 10));
         known
     }
 
     /// Gives the member the current view.
-    fn hears(&mut self, number: u8, revision: u64) {
+    fn saves_view(&mut self, number: u8, revision: u64) {
         let view = Some(self.engine.view(revision));
-        self.told.insert(name(number), Told { registration: registration(number, 1), view });
+        self.answers
+            .insert(name(number), MemberAnswer { registration: registration(number, 1), view });
     }
 
     fn knows(&mut self, number: u8, shipper: Shipper) {
-        let told = &mut self.told.get_mut(&name(number)).unwrap().registration;
-        told.known = Some(Knowledge::of_grant(CLUSTER, Some(shipper)));
+        let answers = &mut self.answers.get_mut(&name(number)).unwrap().registration;
+        answers.known = Some(Knowledge::of_grant(CLUSTER, Some(shipper)));
     }
 
     fn rebuild(&self, lost: &[u8]) -> Result<State, String> {
         let lost: BTreeSet<MemberName> = lost.iter().map(|number| name(*number)).collect();
-        rebuild(&self.told, &lost, &settings(), GrantId(6), 0)
+        rebuild(&self.answers, &lost, &settings(), GrantId(6), 0)
     }
 }
 
@@ -117,34 +118,34 @@ fn what_all_members_know_is_the_state() {
 #[test]
 fn the_log_format_is_the_highest_that_a_member_knows() {
     let mut known = Known::new();
-    known.hears(3, 9);
-    known.told.get_mut(&name(3)).unwrap().view.as_mut().unwrap().log_format = LogFormat::WAL;
+    known.saves_view(3, 9);
+    known.answers.get_mut(&name(3)).unwrap().view.as_mut().unwrap().log_format = LogFormat::WAL;
     assert_eq!(known.rebuild(&[]).unwrap().log_format, LogFormat::WAL);
 }
 
 #[test]
-fn who_counts_is_waited_for_unless_lost() {
+fn each_voter_is_waited_for_unless_lost() {
     let mut known = Known::new();
-    let third = known.told.remove(&name(3)).unwrap();
+    let third = known.answers.remove(&name(3)).unwrap();
     assert_eq!(known.rebuild(&[]).unwrap_err(), "waiting for s3");
     let state = known.rebuild(&[3]).unwrap();
     assert!(state.epoch().unwrap().get() > 1000, "s3 may have been granted epochs");
     assert!(known.rebuild(&[9]).unwrap_err().contains("s9"));
-    let other = Told { registration: registration(3, 2), ..third };
-    known.told.insert(name(3), other);
+    let other = MemberAnswer { registration: registration(3, 2), ..third };
+    known.answers.insert(name(3), other);
     assert!(known.rebuild(&[]).unwrap_err().contains("s3 (with its registered log directory)"));
     // Two of three logs may have been the only ones with the last COMMIT. The policy that says so stays, and
     // only an operator can override it.
-    known.told.remove(&name(2));
+    known.answers.remove(&name(2));
     let state = known.rebuild(&[2, 3]).unwrap();
     let left = |voter: &Voter| voter.member == name(1);
     assert!(state.fence.iter().all(|one| rule::missing_for_fence(one, left).is_some()));
-    known.told.clear();
+    known.answers.clear();
     assert!(known.rebuild(&[]).unwrap_err().contains("no agent"));
 }
 
 #[test]
-fn a_change_that_only_the_source_has_heard_of_goes_on() {
+fn a_change_that_only_the_source_knows_continues() {
     let mut known = Known::new();
     let ready = (1..=3).map(|number| Voter {
         member: name(number),
@@ -158,7 +159,7 @@ fn a_change_that_only_the_source_has_heard_of_goes_on() {
         matches!(command, Command::Replacing(_, Replacing::Started { generation: 2 }))
     });
     assert!(began);
-    known.hears(1, 11);
+    known.saves_view(1, 11);
     let state = known.rebuild(&[]).unwrap();
     assert_eq!(&state, known.engine.state());
     assert_eq!((state.commit().len(), state.fence.len()), (2, 2));
@@ -166,7 +167,7 @@ fn a_change_that_only_the_source_has_heard_of_goes_on() {
     let committed =
         Event::ConfigCommitted { asker: Asker(0), shipper: known.shipper, generation: 2 };
     known.engine.handle(committed);
-    known.hears(2, 12);
+    known.saves_view(2, 12);
     assert_eq!(&known.rebuild(&[]).unwrap(), known.engine.state());
 }
 
@@ -174,7 +175,7 @@ fn a_change_that_only_the_source_has_heard_of_goes_on() {
 fn a_promotion_under_way_goes_on() {
     let mut known = Known::new();
     known.engine.handle(Event::Succeeds { to: name(2), now: 0 });
-    known.hears(3, 11);
+    known.saves_view(3, 11);
     let state = known.rebuild(&[]).unwrap();
     assert!(state.succession.is_some());
     assert_eq!((state.source, &state.succession), (name(2), &known.engine.state().succession));
@@ -184,7 +185,7 @@ fn a_promotion_under_way_goes_on() {
 fn an_epoch_that_was_only_promised_is_not_granted_again() {
     let mut known = Known::new();
     let second = Epoch::new(2).unwrap();
-    known.told.get_mut(&name(2)).unwrap().registration.promised = Some(second);
+    known.answers.get_mut(&name(2)).unwrap().registration.promised = Some(second);
     let granted = |known: &Known| known.rebuild(&[]).unwrap().granted.unwrap();
     let above = Shipper { epoch: Epoch::new(3).unwrap(), grant: GrantId(6) };
     assert_eq!((granted(&known).shipper, granted(&known).complete), (above, false));
@@ -199,15 +200,15 @@ fn an_epoch_that_was_only_promised_is_not_granted_again() {
 
 /// A view from an older store has the later epoch, but the older policy.
 #[test]
-fn each_part_is_taken_from_whoever_knows_the_newest() {
+fn each_part_comes_from_the_member_that_knows_the_newest() {
     let mut known = Known::new();
-    let mut later = known.told[&name(3)].view.clone().unwrap();
+    let mut later = known.answers[&name(3)].view.clone().unwrap();
     let shipper = Shipper { epoch: Epoch::new(4).unwrap(), grant: GrantId(4) };
     (later.epoch, later.shipper) = (Some(shipper.epoch), Some(shipper));
     let gone = Voter { member: name(2), incarnation: Incarnation::from_bytes([1; 16]) };
     later.shortened.push(gone.clone());
-    known.told.get_mut(&name(3)).unwrap().view = Some(later);
-    let view = known.told.get_mut(&name(2)).unwrap().view.as_mut().unwrap();
+    known.answers.get_mut(&name(3)).unwrap().view = Some(later);
+    let view = known.answers.get_mut(&name(2)).unwrap().view.as_mut().unwrap();
     view.config[0].generation = 2;
     view.timestamps.in_force.as_mut().unwrap().number = 5;
     let state = known.rebuild(&[]).unwrap();
@@ -218,13 +219,13 @@ fn each_part_is_taken_from_whoever_knows_the_newest() {
 #[test]
 fn what_does_not_fit_together_is_refused() {
     let mut known = Known::new();
-    let told = known.told.get_mut(&name(2)).unwrap();
-    told.registration.timestamps.as_mut().unwrap().configuration = 2;
+    let answers = known.answers.get_mut(&name(2)).unwrap();
+    answers.registration.timestamps.as_mut().unwrap().configuration = 2;
     assert!(known.rebuild(&[]).unwrap_err().contains("timestamp server configuration"));
-    let told = known.told.get_mut(&name(2)).unwrap();
-    told.registration.log.as_mut().unwrap().cluster = ClusterId::from_bytes([8; 16]);
+    let answers = known.answers.get_mut(&name(2)).unwrap();
+    answers.registration.log.as_mut().unwrap().cluster = ClusterId::from_bytes([8; 16]);
     assert!(known.rebuild(&[]).unwrap_err().contains("belongs to cluster"));
     // Its disk was lost, and it has met a new cluster since.
-    known.told.get_mut(&name(2)).unwrap().registration.timestamps = None;
+    known.answers.get_mut(&name(2)).unwrap().registration.timestamps = None;
     known.rebuild(&[2]).unwrap();
 }

@@ -6,11 +6,11 @@ use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::quorum::rule::{self, Missing};
 use plimsoll_replication::report::phase::GONE;
 
-use super::member::standing;
+use super::member::voting;
 use super::{ConsumerStatus, MemberStatus, TimestampStatus, health};
 use crate::engine::Member;
 use crate::observed::cluster::Observed;
-use crate::observed::delays::{WEIGH_ANEW, outweighed};
+use crate::observed::delays::{REWEIGH_ADVICE, outweighed};
 use crate::observed::reports::Reports;
 use crate::observed::snapshot::Snapshot;
 
@@ -30,7 +30,7 @@ pub(super) struct Findings {
     pub(super) healthy: bool,
 }
 
-pub(super) fn look(observed: Observed<'_>, members: &[MemberStatus]) -> Findings {
+pub(super) fn find(observed: Observed<'_>, members: &[MemberStatus]) -> Findings {
     let Observed { snapshot, reports, .. } = observed;
     let state = &snapshot.state;
     let mut found = Findings::default();
@@ -39,7 +39,7 @@ pub(super) fn look(observed: Observed<'_>, members: &[MemberStatus]) -> Findings
     let missing = missing(observed)
         .filter(|missing| !(health.can_commit && health::still_acknowledge(observed, &missing.of)));
     found.quorum(missing.as_ref(), snapshot.controls.observe);
-    found.alarms.extend(reports.trouble().cloned());
+    found.alarms.extend(reports.failover_alarm().cloned());
     found.epoch(snapshot);
     found.degraded(snapshot);
     found.members(snapshot, members, health.can_commit);
@@ -132,7 +132,7 @@ impl Findings {
         }
         // Usually because the heaviest member was lost. COMMITs at its successor then wait longer than necessary.
         if let Some(text) = outweighed(state) {
-            self.alarm(Code::WEIGHTS_OLD, format!("{text}: {WEIGH_ANEW}"));
+            self.alarm(Code::WEIGHTS_OLD, format!("{text}: {REWEIGH_ADVICE}"));
         }
     }
 
@@ -239,7 +239,7 @@ impl Findings {
     fn members(&mut self, snapshot: &Snapshot, members: &[MemberStatus], can_commit: bool) {
         for (member, known) in members.iter().zip(&snapshot.state.members) {
             let name = &member.name;
-            match standing(known, snapshot).1 {
+            match voting(known, snapshot).1 {
                 Some(why) => self.alarms.push(why.of(format!("{name} is not a voter"))),
                 None if !member.live => {
                     let state = match member.state.as_str() {

@@ -23,7 +23,7 @@ pub(super) fn status(
 ) -> MemberStatus {
     let Observed { snapshot, reports, now, .. } = observed;
     let registered = snapshot.registered.get(&member.name);
-    let (standing, excluded) = standing(member, snapshot);
+    let (standing, excluded) = voting(member, snapshot);
     let entry = reports.member(&member.name);
     let live = entry.is_some_and(|entry| entry.live(now));
     let age = entry.and_then(|entry| Some(now.duration_since(entry.reported_at?)));
@@ -93,7 +93,7 @@ fn not_relaxed(member: &Member, observed: Observed<'_>, flushing: Flushing) -> O
 }
 
 /// Its voter status, and why it is excluded.
-pub(super) fn standing(member: &Member, snapshot: &Snapshot) -> (Voting, Option<Coded>) {
+pub(super) fn voting(member: &Member, snapshot: &Snapshot) -> (Voting, Option<Coded>) {
     match snapshot.view.member(&member.name).map(|view| &view.standing) {
         Some(VoterStatus::Counts) => (Voting::Counts, None),
         Some(VoterStatus::Unknown) | None => (Voting::Unknown, None),

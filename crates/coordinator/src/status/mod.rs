@@ -38,7 +38,7 @@ pub fn status(name: &str, observed: Observed<'_>, policy: &Policy) -> Status {
     let members = members(observed);
     let consumers: Vec<ConsumerStatus> =
         state.consumers.iter().map(|known| consumer(known, reports, now)).collect();
-    let mut found = findings::look(observed, &members);
+    let mut found = findings::find(observed, &members);
     let is_silent =
         |known: &Consumer| observed.wall - known.since > findings::CONSUMER_SILENT_MICROS;
     let silent = state.consumers.iter().zip(&consumers).filter(|(known, _)| is_silent(known));
@@ -62,7 +62,7 @@ pub fn status(name: &str, observed: Observed<'_>, policy: &Policy) -> Status {
         handing_over: snapshot.view.handover.is_some(),
         source_change: source_change(observed),
         failed_without_loss: !state.loose
-            && reports.trouble().is_some_and(|alarm| alarm.code == Code::NO_SUCCESSOR),
+            && reports.failover_alarm().is_some_and(|alarm| alarm.code == Code::NO_SUCCESSOR),
         rule: words.join(", and "),
         generation: state.config.as_ref().map(|config| config.generation),
         joining_generation: state.incoming.as_ref().map(|config| config.generation),

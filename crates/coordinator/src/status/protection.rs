@@ -40,6 +40,6 @@ fn stays_protected(observed: Observed<'_>) -> bool {
     let was_checked =
         reports.protected_at.is_some_and(|at| now.duration_since(at) < CHECK_VALID_FOR);
     observed.source_is_protected()
-        && reports.trouble().is_none()
+        && reports.failover_alarm().is_none()
         && (is_promoting || is_watched && was_checked)
 }

@@ -285,8 +285,8 @@ fn a_member_with_another_log_is_no_part_of_the_quorum() {
     let status = rig.status();
     assert_eq!(status.waiting_for, ["s2", "s3", "w1"]);
     assert_eq!(status.members[1].standing, Voting::Excluded);
-    let told = "s2 is not a voter: its log directory is new; run `plimsoll member replace s2`";
-    assert!(status.alarms.contains(&Coded::new(Code::LOG_NEW, told)), "{:#?}", status.alarms);
+    let text = "s2 is not a voter: its log directory is new; run `plimsoll member replace s2`";
+    assert!(status.alarms.contains(&Coded::new(Code::LOG_NEW, text)), "{:#?}", status.alarms);
     let wanted = Wanted::Replaced(name("s2"));
     rig.engine.handle(Event::AsksChange { asker: Asker(1), wanted, ready: vec![] });
     let status = rig.status();

@@ -37,32 +37,34 @@ pub struct TimestampServerStatus {
 pub(super) fn status(snapshot: &Snapshot, reports: &Reports, now: Instant) -> TimestampStatus {
     let succession = &snapshot.state.timestamps;
     let Some(in_force) = &succession.in_force else { return TimestampStatus::default() };
-    let state = |seat: &Seat| {
-        let live = reports.member(&seat.member).is_some_and(|entry| entry.live(now));
-        match snapshot.has_lost_state(seat) {
+    let state = |server: &Seat| {
+        let live = reports.member(&server.member).is_some_and(|entry| entry.live(now));
+        match snapshot.has_lost_state(server) {
             true => "lost",
             false if live => "serves",
             false => "away",
         }
     };
-    let server = |seat: &Seat| TimestampServerStatus {
-        member: seat.member.to_string(),
-        id: seat.id,
-        state: state(seat).to_owned(),
+    let to_status = |server: &Seat| TimestampServerStatus {
+        member: server.member.to_string(),
+        id: server.id,
+        state: state(server).to_owned(),
     };
-    let made_way = |seat: &&Seat| {
+    let made_way = |server: &&Seat| {
         let change = succession.change.as_ref();
         change.is_none_or(|change| {
-            change.made_way.iter().any(|known| known.instance == seat.instance)
+            change.made_way.iter().any(|known| known.instance == server.instance)
         })
     };
-    let waits =
-        in_force.servers.iter().filter(|seat| !made_way(seat) && !snapshot.has_lost_state(seat));
+    let waits = in_force
+        .servers
+        .iter()
+        .filter(|server| !made_way(server) && !snapshot.has_lost_state(server));
     TimestampStatus {
         configuration: Some(in_force.number),
         next: succession.change.as_ref().map(|change| change.number),
-        waiting_for: waits.map(|seat| seat.member.to_string()).collect(),
+        waiting_for: waits.map(|server| server.member.to_string()).collect(),
         needed: in_force.needed(),
-        servers: in_force.servers.iter().map(server).collect(),
+        servers: in_force.servers.iter().map(to_status).collect(),
     }
 }

@@ -128,7 +128,7 @@ async fn switch(api: Leading, To { to }: To) -> Response {
 
 /// What a promotion by force would lose.
 async fn outlook(api: Leading, Query(to): Query<To>) -> Response {
-    match look_ahead(&api, to) {
+    match plan_promotion(&api, to) {
         Ok(outlook) => Json(outlook).into_response(),
         Err(why) => refuse(StatusCode::CONFLICT, why.code, why.text),
     }
@@ -151,7 +151,7 @@ async fn promote(
         let mut named = named.split(',').filter(|name| !name.is_empty());
         named.any(|name| !here.iter().any(|one| one.as_str() == name))
     };
-    match look_ahead(&api, to) {
+    match plan_promotion(&api, to) {
         Ok(Outlook { here, .. }) if gone(&here) => {
             let text = "a member whose log was included in the loss estimate is no longer available: \
                  check again what would be lost";
@@ -164,7 +164,7 @@ async fn promote(
     }
 }
 
-fn look_ahead(api: &Leading, To { to }: To) -> Result<Outlook, Coded> {
+fn plan_promotion(api: &Leading, To { to }: To) -> Result<Outlook, Coded> {
     unless_external(api)?;
     let to = to.map(MemberName::new).transpose();
     let to = to.map_err(|bad| Coded::new(Code::WRONG_MEMBER, bad.to_string()))?;

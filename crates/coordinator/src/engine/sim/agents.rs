@@ -1,7 +1,7 @@
 //! Messages between agents and the coordinator, and the rebuild of the store from the agents.
 
 use super::*;
-use crate::recover::rebuild::{Told, rebuild};
+use crate::recover::rebuild::{MemberAnswer, rebuild};
 
 impl World {
     fn registration(&self, index: usize) -> Registration {
@@ -17,7 +17,7 @@ impl World {
             log_formats: LogFormats::OURS,
             timestamps: None,
             weights: true,
-            known: (self.bug != Bug::TellsEpochOnly).then(|| self.knows(index)),
+            known: (self.bug != Bug::ReportsEpochOnly).then(|| self.knows(index)),
         }
     }
 
@@ -27,26 +27,26 @@ impl World {
         let granted = own.map(|ship| ship.grant.shipper).max_by_key(|shipper| shipper.epoch);
         let of = |shipper| Knowledge::of_grant(CLUSTER, shipper);
         let known = of(granted).and(&of(self.logs[index].gate.promised()));
-        self.heard[index].as_ref().map_or(known, |view| known.and(&Knowledge::from(view)))
+        self.views[index].as_ref().map_or(known, |view| known.and(&Knowledge::from(view)))
     }
 
     /// The agent usually gets a view with the answer.
     pub(super) fn register(&mut self, index: usize) {
         let registration = self.registration(index);
         self.handle(Event::Registers { asker: Asker(0), registration: registration.into() });
-        self.hears(index);
+        self.accepts_view(index);
     }
 
     /// Whether the agent accepts the current view. An older store sends none, and an agent rejects one that
     /// is older than its own.
-    pub(super) fn hears(&mut self, index: usize) -> bool {
+    pub(super) fn accepts_view(&mut self, index: usize) -> bool {
         let view = self.engine.view(0);
         let now = Knowledge::from(&view);
-        let known = self.heard[index].as_ref().map(Knowledge::from);
+        let known = self.views[index].as_ref().map(Knowledge::from);
         let newest = known.is_none_or(|known| known.beyond(&now).is_none());
         let takes = newest && self.engine.store_is_old().is_none() || self.bug == Bug::TakesOlder;
         if takes {
-            self.heard[index] = Some(view);
+            self.views[index] = Some(view);
         }
         takes
     }
@@ -54,7 +54,7 @@ impl World {
     /// Restores an older copy of the store. Every agent has first received the newer store's last view.
     pub(super) fn restore_copy(&mut self) {
         for index in 0..MEMBERS {
-            self.hears(index);
+            self.accepts_view(index);
         }
         self.newest = std::mem::replace(&mut self.stored, self.copy.clone());
         (self.engine, _) = Engine::start(self.copy.clone(), &self.settings, CLUSTER);
@@ -82,15 +82,15 @@ impl World {
     /// The shipper sees the newest view, and tells the coordinator what it has committed.
     pub(super) fn talk(&mut self, ship: usize) {
         let at = self.ships[ship].at;
-        let kept = self.heard[at].clone();
+        let kept = self.views[at].clone();
         if !self.engine.registered().contains_key(&name(at)) {
             self.register(at);
         }
-        let told = self.hears(at);
+        let accepted = self.accepts_view(at);
         if self.bug == Bug::Forgets {
-            self.heard[at] = kept;
+            self.views[at] = kept;
         }
-        let current = told && self.current(ship);
+        let current = accepted && self.current(ship);
         let joint = self.engine.view(0).config;
         let Ship { grant, log, tracker, commit, start, .. } = &mut self.ships[ship];
         let (shipper, epoch) = (grant.shipper, grant.shipper.epoch.get());
@@ -116,7 +116,7 @@ impl World {
             self.open(ship);
         }
         let asker = Asker(0);
-        if !told {
+        if !accepted {
             return;
         }
         if complete {
@@ -129,12 +129,12 @@ impl World {
 
     /// Rebuilds the store from what the agents know, if that is enough.
     pub(super) fn lose_store(&mut self) {
-        let told = (0..MEMBERS).map(|index| {
-            let (registration, view) = (self.registration(index), self.heard[index].clone());
-            (name(index), Told { registration, view })
+        let answers = (0..MEMBERS).map(|index| {
+            let (registration, view) = (self.registration(index), self.views[index].clone());
+            (name(index), MemberAnswer { registration, view })
         });
         let fresh = GrantId(u64::MAX - self.ships.len() as u64);
-        let rebuilt = rebuild(&told.collect(), &BTreeSet::new(), &self.settings, fresh, 0).ok();
+        let rebuilt = rebuild(&answers.collect(), &BTreeSet::new(), &self.settings, fresh, 0).ok();
         // Where a log is missing, the newest store must be found.
         let old = self.engine.store_is_old().is_some();
         let Some(state) = rebuilt.or(self.newest.clone().filter(|_| old)) else { return };

@@ -81,7 +81,7 @@ impl World {
     }
 
     /// E2 is granted, and fences s3, before s3 loses its log and a change begins. E1's shipper lives on.
-    fn change_behind_a_zombie(&mut self) -> Result<(), String> {
+    fn change_with_a_zombie(&mut self) -> Result<(), String> {
         let (zombie, newer) = (0, 1);
         self.ask_grant();
         (0..2).for_each(|index| self.promise(zombie, index));
@@ -167,7 +167,7 @@ impl World {
     }
 
     /// Then the store is lost; s2 and s3 are there for the next epoch.
-    fn lost_store_behind_a_change(&mut self) -> Result<(), String> {
+    fn lost_store_after_a_change(&mut self) -> Result<(), String> {
         self.commit_alone()?;
         self.lose_store();
         assert_eq!(self.recovered, 1);
@@ -176,7 +176,7 @@ impl World {
     }
 
     /// Or the copy is restored, and s1 dies. The operator rebuilds the store if the coordinator says to.
-    fn older_store_behind_a_change(&mut self) -> Result<(), String> {
+    fn older_store_after_a_change(&mut self) -> Result<(), String> {
         self.commit_alone()?;
         self.restore_copy();
         (0..MEMBERS).for_each(|index| self.register(index));
@@ -202,17 +202,17 @@ impl World {
 
 /// Shows why an agent saves a new policy before it acts on it.
 #[test]
-fn a_rebuilt_store_knows_under_what_was_committed() {
-    assert_eq!(World::new(3, 1, Bug::None).lost_store_behind_a_change(), Ok(()));
-    World::new(3, 1, Bug::Forgets).lost_store_behind_a_change().unwrap_err();
+fn a_rebuilt_store_knows_the_last_committed_policy() {
+    assert_eq!(World::new(3, 1, Bug::None).lost_store_after_a_change(), Ok(()));
+    World::new(3, 1, Bug::Forgets).lost_store_after_a_change().unwrap_err();
 }
 
 /// Shows why agents register all that they know, and reject a view that knows less, even within one epoch.
 #[test]
-fn an_older_store_does_not_forget_under_what_was_committed() {
-    assert_eq!(World::new(3, 1, Bug::None).older_store_behind_a_change(), Ok(()));
-    for bug in [Bug::TakesOlder, Bug::TellsEpochOnly] {
-        let found = World::new(3, 1, bug).older_store_behind_a_change();
+fn an_older_store_cannot_undo_a_committed_policy() {
+    assert_eq!(World::new(3, 1, Bug::None).older_store_after_a_change(), Ok(()));
+    for bug in [Bug::TakesOlder, Bug::ReportsEpochOnly] {
+        let found = World::new(3, 1, bug).older_store_after_a_change();
         found.expect_err(&format!("{bug:?}"));
     }
 }
@@ -231,8 +231,8 @@ fn a_server_has_nothing_that_was_never_committed() {
 /// granted before the change began, and need not intersect the new configuration.
 #[test]
 fn a_superseded_shipper_must_not_take_up_a_change() {
-    assert_eq!(World::new(3, 1, Bug::None).change_behind_a_zombie(), Ok(()));
-    World::new(3, 1, Bug::ZombieViews).change_behind_a_zombie().unwrap_err();
+    assert_eq!(World::new(3, 1, Bug::None).change_with_a_zombie(), Ok(()));
+    World::new(3, 1, Bug::ZombieViews).change_with_a_zombie().unwrap_err();
 }
 
 impl World {

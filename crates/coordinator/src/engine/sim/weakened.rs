@@ -82,7 +82,7 @@ fn run(seeds: std::ops::Range<u64>, blind: bool) -> (Option<String>, usize, usiz
 }
 
 #[test]
-fn what_one_of_those_who_are_left_has_is_not_given_up() {
+fn a_degrade_loses_no_record_that_a_remaining_member_has() {
     let (violation, weakened, went_on) = run(0..400, false);
     assert_eq!(violation, None);
     assert!(weakened > 50 && went_on > weakened / 2, "{went_on} of {weakened} went on");

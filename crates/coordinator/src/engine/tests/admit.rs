@@ -42,7 +42,7 @@ fn a_postgres_source_raises_the_format_and_those_who_came_before_it_must_fit() {
         assert!(rig.register_server(index, MYSQL).contains("has a MySQL or MariaDB server"));
     }
     assert!(rig.register(3, 1).contains(&"registered".to_owned()), "a witness");
-    assert_eq!(told(&rig.handle(Event::AsksFinalize { asker: Asker(1) })), ["3 in force"]);
+    assert_eq!(described(&rig.handle(Event::AsksFinalize { asker: Asker(1) })), ["3 in force"]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn lsn(number: u64) -> Lsn {
 
 impl Rig {
     fn consumer(&mut self, ask: ConsumerAsk, now: i64) -> Vec<String> {
-        told(&self.handle(Event::AsksConsumer { asker: Asker(1), ask, now }))
+        described(&self.handle(Event::AsksConsumer { asker: Asker(1), ask, now }))
     }
 
     fn open(&mut self, name: &str, behind: Option<u64>) -> Vec<String> {
@@ -30,7 +30,7 @@ impl Rig {
 }
 
 #[test]
-fn a_place_is_durable_before_it_is_answered_and_only_moves_forward() {
+fn an_offset_is_durable_before_it_is_answered_and_only_moves_forward() {
     let mut rig = Rig::new(3, 2);
     assert_eq!(rig.consumer(ConsumerAsk::Find { name: named("a") }, 1), ["[]"]);
     assert_eq!(rig.open("a", Some(7)), ["save", r#"[("a", Some(7))]"#, "publish"]);
@@ -92,7 +92,7 @@ fn the_view_says_what_logs_must_keep() {
 }
 
 #[test]
-fn there_are_so_many_and_no_more() {
+fn the_number_of_consumers_is_limited() {
     let mut rig = Rig::new(3, 2);
     for number in 0..100 {
         assert_eq!(rig.open(&format!("c{number}"), None).len(), 3);

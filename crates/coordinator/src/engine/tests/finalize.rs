@@ -17,7 +17,7 @@ fn older(members: usize) -> Rig {
 
 impl Rig {
     fn finalize(&mut self) -> Vec<String> {
-        told(&self.handle(Event::AsksFinalize { asker: Asker(1) }))
+        described(&self.handle(Event::AsksFinalize { asker: Asker(1) }))
     }
 
     fn register_older(&mut self, index: usize) -> Vec<String> {
@@ -64,7 +64,7 @@ fn every_member_must_be_known_to_read_it() {
 }
 
 #[test]
-fn who_cannot_read_the_format_in_force_is_turned_away() {
+fn an_agent_that_cannot_read_the_active_format_is_refused() {
     let mut rig = Rig::three();
     let why = "refused: s2 cannot read the active log format 2: start its agent with the same \
              Plimsoll version as the other members";
@@ -74,14 +74,14 @@ fn who_cannot_read_the_format_in_force_is_turned_away() {
 }
 
 #[test]
-fn what_older_builds_say_is_the_first_format() {
-    let mut said = serde_json::to_value(registration(0, 1, None)).unwrap();
-    said.as_object_mut().unwrap().remove("log_formats").unwrap();
-    let read: Registration = serde_json::from_value(said).unwrap();
+fn a_missing_format_means_the_first_one() {
+    let mut json = serde_json::to_value(registration(0, 1, None)).unwrap();
+    json.as_object_mut().unwrap().remove("log_formats").unwrap();
+    let read: Registration = serde_json::from_value(json).unwrap();
     assert!(read.log_formats.read(LogFormat::FIRST));
     assert!(!read.log_formats.read(LogFormat::CURRENT));
-    let mut said = serde_json::to_value(Rig::new(1, 1).engine.view(1)).unwrap();
-    said.as_object_mut().unwrap().remove("log_format").unwrap();
-    let read: plimsoll_replication::report::View = serde_json::from_value(said).unwrap();
+    let mut json = serde_json::to_value(Rig::new(1, 1).engine.view(1)).unwrap();
+    json.as_object_mut().unwrap().remove("log_format").unwrap();
+    let read: plimsoll_replication::report::View = serde_json::from_value(json).unwrap();
     assert_eq!(read.log_format, LogFormat::FIRST);
 }

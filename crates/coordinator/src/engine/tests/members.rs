@@ -41,7 +41,7 @@ impl Rig {
     }
 
     fn change_while(&mut self, wanted: Wanted, ready: Vec<Voter>) -> Vec<String> {
-        told(&self.handle(Event::AsksChange { asker: Asker(1), wanted, ready }))
+        described(&self.handle(Event::AsksChange { asker: Asker(1), wanted, ready }))
     }
 
     fn refuses(&mut self, wanted: Wanted, why: &str) {
@@ -60,7 +60,7 @@ fn shipping() -> (Rig, Shipper) {
 }
 
 #[test]
-fn a_member_is_named_then_caught_up_then_counted() {
+fn a_member_is_listed_then_catches_up_then_votes() {
     let (mut rig, shipper) = shipping();
     assert!(rig.register(3, 1)[0].starts_with("refused: s4 is not a member"));
     let added = || Wanted::Added(member(3, None));
@@ -69,7 +69,7 @@ fn a_member_is_named_then_caught_up_then_counted() {
     assert_eq!(rig.change(added()), [start]);
     rig.restart();
     (0..4).for_each(|index| drop(rig.register(index, 1)));
-    assert!(matches!(rig.standing(3), VoterStatus::Excluded { .. }));
+    assert!(matches!(rig.voter_status(3), VoterStatus::Excluded { .. }));
     assert!(rig.engine.why_not_source(&name(3)).is_some());
     rig.refuses(Wanted::Replaced(name(3)), "s4 is a new member");
     let others = || (0..3).map(|index| voter(index, 1)).collect();
@@ -83,7 +83,7 @@ fn a_member_is_named_then_caught_up_then_counted() {
     assert_eq!(rig.changed(shipper, 2), ["save", "noted", "publish"]);
     assert_eq!(rig.change(added()), ["counts 2"]);
     assert_eq!(rig.engine.state().config.as_ref().unwrap().voters.len(), 4);
-    assert_eq!(rig.standing(3), VoterStatus::Counts);
+    assert_eq!(rig.voter_status(3), VoterStatus::Counts);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_member_that_was_removed_may_come_back() {
 
 /// One of several coordinators' files may be outdated, so only a subcommand changes a member's address.
 #[test]
-fn a_member_moves_when_it_is_said() {
+fn with_a_shared_store_an_address_changes_only_on_request() {
     let (mut rig, _) = shipping();
     rig.settings.shared = true;
     rig.settings.members[1].listen = "old:1".to_owned();
@@ -130,7 +130,7 @@ fn a_member_moves_when_it_is_said() {
 }
 
 #[test]
-fn a_person_may_go_on_with_fewer_until_it_is_undone() {
+fn an_operator_may_degrade_the_quorum_until_it_is_restored() {
     let (mut rig, shipper) = shipping();
     let fewer = || Wanted::Degraded { commits: false, now: 7 };
     rig.refuses(fewer(), "no need to degrade it");
@@ -158,7 +158,7 @@ fn a_person_may_go_on_with_fewer_until_it_is_undone() {
 }
 
 #[test]
-fn a_person_may_have_another_server_take_over_with_what_it_has() {
+fn an_operator_may_force_a_promotion() {
     let (mut rig, _) = shipping();
     let forced = || Wanted::Forced { to: name(1), kept: None, now: 7 };
     let alone = || vec![voter(1, 1)];
@@ -187,7 +187,7 @@ fn a_person_may_have_another_server_take_over_with_what_it_has() {
 
 /// Under the degraded policy one promise may be a fence, but the last acknowledged record may be in the other log.
 #[test]
-fn until_the_weaker_rule_has_committed_an_epoch_asks_everybody_who_is_left() {
+fn until_the_degraded_policy_commits_a_fence_needs_all_remaining_members() {
     let mut rig = Rig::new(4, 3);
     (0..4).for_each(|index| drop(rig.register(index, 1)));
     let shipper = rig.granted(0, 1).shipper;
@@ -210,7 +210,7 @@ fn until_the_weaker_rule_has_committed_an_epoch_asks_everybody_who_is_left() {
 
 /// A member that is being removed is in no new policy, but may be the only one with the last acknowledged record.
 #[test]
-fn somebody_who_was_being_removed_is_asked_as_well() {
+fn that_fence_includes_a_member_that_was_being_removed() {
     let mut rig = Rig::new(4, 2);
     (0..4).for_each(|index| drop(rig.register(index, 1)));
     let shipper = rig.granted(0, 1).shipper;
@@ -226,7 +226,7 @@ fn somebody_who_was_being_removed_is_asked_as_well() {
 
 /// Enough can commit, but the source's agent was started again, and its epoch waits for promises that do not come.
 #[test]
-fn an_epoch_that_cannot_begin_is_a_reason_to_go_on_with_fewer() {
+fn an_epoch_that_cannot_begin_is_a_reason_to_degrade() {
     let mut rig = Rig::new(5, 2);
     (0..5).for_each(|index| drop(rig.register(index, 1)));
     let three = || (0..3).map(|index| voter(index, 1)).collect::<Vec<_>>();
@@ -239,7 +239,7 @@ fn an_epoch_that_cannot_begin_is_a_reason_to_go_on_with_fewer() {
 }
 
 #[test]
-fn what_would_break_the_cluster_is_refused_with_the_way_out() {
+fn a_change_that_would_break_the_cluster_is_refused_with_a_resolution() {
     let (mut rig, shipper) = shipping();
     rig.refuses(Wanted::Removed(name(0)), "s1 is the source");
     rig.refuses(tolerate(3), "set tolerate to a value from 0 to 2");
@@ -274,7 +274,7 @@ fn what_would_break_the_cluster_is_refused_with_the_way_out() {
         texts[0].contains("under the active quorum policy, COMMITs would wait for 1 of s2, s3")
     );
     rig.change(Wanted::Removed(name(2)));
-    let texts = told(&rig.handle(Event::AsksTimestamps {
+    let texts = described(&rig.handle(Event::AsksTimestamps {
         asker: Asker(1),
         member: name(1),
         with: name(2),
@@ -312,13 +312,13 @@ struct Course {
     engine: Engine,
     /// Since the last epoch that is known to be complete, that one first.
     shippers: Vec<(Shipper, Conditions)>,
-    told: Vec<String>,
+    events: Vec<String>,
 }
 
 impl Course {
     /// A new shipper; `Err` where its fence would miss what another one may have committed.
     fn grant(&mut self, newest_only: bool) -> Result<(), String> {
-        let fresh = GrantId(self.told.len() as u64 + 1);
+        let fresh = GrantId(self.events.len() as u64 + 1);
         let (asker, member, incarnation) = (Asker(1), name(0), life(1));
         let event = Event::AsksGrant { asker, member, incarnation, fresh };
         let mut grant = grant_in(&self.engine.handle(event)).expect("granted");
@@ -327,7 +327,7 @@ impl Course {
         }
         let mut may_have_committed = self.shippers.iter().flat_map(|(_, conditions)| conditions);
         if !may_have_committed.all(|configs| meet(configs, &grant.fence)) {
-            return Err(format!("{:?}", self.told));
+            return Err(format!("{:?}", self.events));
         }
         self.shippers.push((grant.shipper, conditions(grant.commit)));
         Ok(())
@@ -404,18 +404,18 @@ fn walk(
     depth: usize,
     newest_only: bool,
 ) -> (Option<String>, usize) {
-    let mut first = Course { engine, shippers: vec![], told: vec![] };
+    let mut first = Course { engine, shippers: vec![], events: vec![] };
     first.grant(false).expect("nothing was committed yet");
     first.complete();
     let (mut seen, mut courses) = (HashSet::new(), VecDeque::from([first]));
     let mut grants = 0;
     while let Some(course) = courses.pop_front() {
-        if course.told.len() == depth || !seen.insert(course.outlook()) {
+        if course.events.len() == depth || !seen.insert(course.outlook()) {
             continue;
         }
         let after = |what: String, event: &mut dyn FnMut(&mut Course)| {
             let mut next = course.clone();
-            next.told.push(what);
+            next.events.push(what);
             event(&mut next);
             next
         };

@@ -11,7 +11,7 @@ fn a_store_that_is_an_older_copy_grants_nothing() {
     let mut ahead = registration(1, 1, Some(point(1, 5)));
     ahead.promised = Epoch::new(4);
     rig.register_with(ahead);
-    let texts = told(&rig.ask_grant(0, 1));
+    let texts = described(&rig.ask_grant(0, 1));
     assert!(texts[0].starts_with("refused: s2 knows epoch 4"), "{texts:?}");
     assert_eq!(rig.replace(1), texts);
     assert!(rig.engine.why_not_source(&name(1)).is_some_and(|why| texts[0].contains(&why)));

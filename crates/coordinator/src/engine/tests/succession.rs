@@ -18,7 +18,7 @@ impl Rig {
 
     fn handed_over(&mut self, shipper: Shipper, why_not: Option<&str>) -> Vec<String> {
         let why_not = why_not.map(str::to_owned);
-        told(&self.handle(Event::HandedOver { asker: Asker(1), shipper, why_not }))
+        described(&self.handle(Event::HandedOver { asker: Asker(1), shipper, why_not }))
     }
 
     fn step(&self) -> Option<Step> {
@@ -27,14 +27,14 @@ impl Rig {
 }
 
 #[test]
-fn a_dead_source_is_followed_and_a_restart_goes_on_with_it() {
+fn a_promotion_survives_a_coordinator_restart() {
     let mut rig = Rig::three();
     let first = rig.granted(0, 1).shipper;
     rig.complete(first);
     rig.succeeds(1, 7);
     rig.restart();
     (0..3).for_each(|index| drop(rig.register(index, 1)));
-    assert_eq!(told(&rig.ask_grant(0, 1)), ["refused: the source is s2, not s1"]);
+    assert_eq!(described(&rig.ask_grant(0, 1)), ["refused: the source is s2, not s1"]);
     let second = rig.granted(1, 1).shipper;
     assert_eq!(second.epoch, first.epoch.next().unwrap());
     assert_eq!(rig.complete(first), ["fenced"]);
@@ -48,7 +48,7 @@ fn a_dead_source_is_followed_and_a_restart_goes_on_with_it() {
 }
 
 #[test]
-fn only_whoever_counts_can_follow() {
+fn only_a_voter_can_be_promoted() {
     let mut rig = Rig::three();
     for wrong in [0, 7] {
         assert_eq!(rig.succeeds(wrong, 1), [], "s{}", wrong + 1);
@@ -59,7 +59,7 @@ fn only_whoever_counts_can_follow() {
 }
 
 #[test]
-fn a_planned_change_waits_until_the_old_source_is_closed() {
+fn a_switchover_waits_until_the_old_source_is_read_only() {
     let mut rig = Rig::three();
     let shipper = rig.granted(0, 1).shipper;
     assert!(matches!(rig.switch(1), Switching::Refused(_)), "its epoch is not complete");

@@ -59,13 +59,13 @@ fn reports_that_lag_behind_the_network_move_nothing() {
     let mut rig = Rig::new(Policy::default());
     assert!(rig.stalls(8, &outgoing).is_empty(), "the source is the first to notice");
     assert!(rig.stalls(30, &|_, _| true).is_empty());
-    let alarm = rig.failover.told.clone().unwrap();
+    let alarm = rig.failover.last_alarm.clone().unwrap();
     assert!(alarm.text.contains("not s2: it cannot connect to s1, s3, w1"), "{alarm}");
     let refused = rig.failover.switchover(rig.observed(&rig.snapshot()), Some(&name("s2")));
     assert!(matches!(refused, Action::Stay(_)), "{refused:?}");
     assert!(rig.stalls(5, &outgoing).is_empty(), "and the last to see the network return");
     assert!(rig.stalls(30, &|_, _| false).is_empty());
-    assert_eq!(rig.failover.told, None);
+    assert_eq!(rig.failover.last_alarm, None);
 }
 
 #[test]
@@ -89,5 +89,5 @@ fn a_pause_and_observe_mode_keep_the_source() {
     let mut rig = Rig::new(Policy::default());
     rig.controls.observe = true;
     assert!(rig.stalls(30, &outgoing).is_empty());
-    assert_eq!(rig.failover.told, None, "its clients commit");
+    assert_eq!(rig.failover.last_alarm, None, "its clients commit");
 }

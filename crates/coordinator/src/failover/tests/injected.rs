@@ -70,7 +70,7 @@ fn choices(mut below: impl FnMut(u64) -> u64) -> [f64; 3] {
 }
 
 #[test]
-fn whoever_is_named_is_writable_soonest() {
+fn the_first_ranked_replica_is_writable_soonest() {
     let mut random = SplitMix64::seed_from_u64(0);
     let mut below = |bound: u64| random.next_u64() % bound;
     let mut sums = [0.0; 3];

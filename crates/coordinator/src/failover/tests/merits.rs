@@ -34,8 +34,8 @@ impl Rig {
         choose::lines(&choose::rank(&snapshot, &self.reports, self.now, self.wall))
     }
 
-    fn delays<T>(&self, look: impl Fn(Delays<'_>) -> T) -> T {
-        look(Delays::new(&Snapshot::of(&self.engine, 1), &self.reports, self.now))
+    fn delays<T>(&self, inspect: impl Fn(Delays<'_>) -> T) -> T {
+        inspect(Delays::new(&Snapshot::of(&self.engine, 1), &self.reports, self.now))
     }
 }
 
@@ -78,7 +78,7 @@ fn slots_and_preference_count_unless_writes_would_wait_long() {
 }
 
 #[test]
-fn a_server_that_keeps_up_and_answers_slowly_comes_behind() {
+fn a_server_that_keeps_up_but_answers_slowly_ranks_lower() {
     let mut rig = Rig::new(Policy::default());
     rig.measures("s2", 1000, &Performance { answer_us: Some(10_000), ..measured(100) });
     rig.measures("s3", 1000, &Performance { answer_us: Some(200), ..measured(900) });
@@ -89,7 +89,7 @@ fn a_server_that_keeps_up_and_answers_slowly_comes_behind() {
 }
 
 #[test]
-fn pace_and_stability_come_before_the_commits() {
+fn apply_rate_and_stability_outrank_commit_latency() {
     let mut rig = Rig::new(Policy::default());
     let pace = |record_ns, new| Performance {
         pace: Some(Pace { record_ns, new }),
@@ -143,7 +143,7 @@ fn the_replica_with_the_least_left_of_a_long_transaction_comes_first() {
 
 /// Weights change only on request. Later measurements are only reported.
 #[test]
-fn weights_follow_the_figures_when_somebody_says_so() {
+fn weights_follow_the_measurements_only_on_request() {
     let mut rig = Rig::new(Policy::default());
     assert_eq!(rig.delays(|delays| delays.order()), None);
     let flushes = [("s1", 9000), ("s2", 3000), ("s3", 500), ("w1", 800)];
@@ -163,14 +163,14 @@ fn weights_follow_the_figures_when_somebody_says_so() {
     assert_eq!(rig.delays(|delays| delays.misweighed()), None, "hardly slower than w1");
     assert_eq!(rig.delays(|delays| delays.order()), Some(order), "who asks again wants the same");
     rig.measures("s3", 1000, &measured(8000));
-    let told = rig.delays(|delays| delays.misweighed()).unwrap();
+    let warning = rig.delays(|delays| delays.misweighed()).unwrap();
     assert!(
-        told.starts_with("s2 stores a transaction in 4.0 ms but has less weight than s3"),
-        "{told}"
+        warning.starts_with("s2 stores a transaction in 4.0 ms but has less weight than s3"),
+        "{warning}"
     );
     rig.engine.handle(Event::Succeeds { to: name("s2"), now: rig.wall });
-    let told = rig.delays(|delays| delays.misweighed()).unwrap();
-    assert!(told.starts_with("s2 is the source but has less weight than s1"), "{told}");
+    let warning = rig.delays(|delays| delays.misweighed()).unwrap();
+    assert!(warning.starts_with("s2 is the source but has less weight than s1"), "{warning}");
     let order = rig.delays(|delays| delays.order()).unwrap();
     assert_eq!(order[0], name("s2"), "measured anew");
 }
@@ -202,9 +202,9 @@ fn what_came_since_a_report_is_no_backlog() {
 }
 
 #[test]
-fn a_source_that_is_well_moves_only_for_a_much_better_one_and_not_at_once() {
+fn a_healthy_source_moves_only_for_a_much_better_one_and_not_at_once() {
     let moves = |rig: &mut Rig| {
-        rig.look().into_iter().any(|act| matches!(act, Act::Move { to, .. } if to == name("s3")))
+        rig.check().into_iter().any(|act| matches!(act, Act::Move { to, .. } if to == name("s3")))
     };
     for (rebalance, here, expected) in
         [(true, 30_000, true), (true, 700, false), (false, 30_000, false)]

@@ -48,7 +48,7 @@ fn cluster(holds: &[&str]) -> Rig {
         if holds.contains(&"asynchronous") { Commits::Asynchronous } else { Commits::Protected };
     rig.amend("s1", |report| report.commits = Some(commits));
     report_others(&mut rig, holds, None);
-    rig.look();
+    rig.check();
     rig
 }
 

@@ -48,7 +48,7 @@ fn a_switchover_fences_a_sick_source_only_if_that_loses_nothing() {
     for fault in [ServerFault::Stalled, ServerFault::Slow] {
         let mut rig = Rig::new(Policy::default());
         rig.sick(fault, true);
-        assert_eq!(rig.look(), []);
+        assert_eq!(rig.check(), []);
         assert_eq!(rig.switchover(), Action::Promote(name("s2")));
         rig.controls.observe = true;
         assert_eq!(rig.switchover(), Action::SwitchOver(name("s2")));

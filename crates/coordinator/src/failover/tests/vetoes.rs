@@ -13,7 +13,7 @@ impl Rig {
     /// The agent of s1 stays down beyond `agent_grace`. Returns whether that leads to a promotion.
     fn without_agent(&mut self, reaches: bool, probe: Probe) -> bool {
         self.reports.gone(&name("s1"), ConnectionId(1));
-        self.look();
+        self.check();
         self.later(11_000);
         for member in ["s2", "s3"] {
             self.report(member, MemberRole::Replica, 1000, |now| now.reaches = Some(reaches));
@@ -48,7 +48,7 @@ fn a_source_is_replaced_only_on_evidence_that_the_log_has_its_commits() {
     ] {
         let mut rig = Rig::new(Policy::default());
         rig.amend("s1", |report| report.commits = Some(commits));
-        rig.look();
+        rig.check();
         let case = format!("{commits:?} {reaches} {probe:?}");
         assert_eq!(rig.without_agent(reaches, probe), promoted, "{case}");
     }
@@ -63,10 +63,10 @@ fn a_source_that_was_seen_unguarded_is_not_replaced_when_it_dies() {
 }
 
 #[test]
-fn nobody_is_told_to_start_an_agent_that_runs() {
+fn no_alarm_advises_starting_an_agent_that_runs() {
     let mut rig = Rig::new(Policy::default());
     rig.amend("s1", |report| report.commits = Some(Commits::Asynchronous));
-    rig.look();
+    rig.check();
     rig.report("s2", MemberRole::Replica, 1000, |now| now.reaches = Some(true));
     let snapshot = Snapshot { controls: rig.controls.clone(), ..Snapshot::of(&rig.engine, 1) };
     let advice = |rig: &Rig| {
@@ -86,7 +86,7 @@ fn observe_mode_and_a_pause_rule_out_automatic_failover() {
         let mut rig = Rig::new(Policy::default());
         (rig.controls.observe, rig.controls.paused) = (observe, paused);
         rig.report("s1", MemberRole::Source, 1000, |report| report.gone = true);
-        assert!(rig.trouble().unwrap().contains(words));
+        assert!(rig.failover_alarm().unwrap().contains(words));
         assert_eq!(rig.engine.state().source, name("s1"));
     }
 }
@@ -103,8 +103,8 @@ fn a_pause_advises_a_switchover_only_if_that_works_and_loses_nothing() {
         rig.controls.paused = true;
         rig.amend("s1", |report| (report.gone, report.commits) = (true, Some(commits)));
         ["s2", "s3"].iter().for_each(|one| rig.amend(one, |report| report.serving = has_replica));
-        rig.look();
-        let alarm = rig.failover.told.clone().unwrap();
+        rig.check();
+        let alarm = rig.failover.last_alarm.clone().unwrap();
         assert!(alarm.code == code && alarm.text.contains(words), "{alarm}");
         assert!(alarm.text.contains("failover is paused"), "{alarm}");
         assert_eq!(alarm.text.contains("plimsoll resume"), words == "Neither loses", "{alarm}");
@@ -115,9 +115,9 @@ fn a_pause_advises_a_switchover_only_if_that_works_and_loses_nothing() {
 fn a_release_mark_switches_to_observe_mode_once() {
     let mut rig = Rig::new(Policy::default());
     rig.amend("s1", |report| report.released = Some("noon".to_owned()));
-    rig.look();
+    rig.check();
     assert!(std::mem::take(&mut rig.controls.observe));
-    rig.look();
+    rig.check();
     assert!(!rig.controls.observe, "`protect on` holds although the mark is still reported");
 }
 
@@ -135,14 +135,14 @@ fn a_source_that_cannot_start_is_not_replaced_by_a_replica_with_a_full_log_disk(
 fn a_restart_does_not_hide_what_a_server_may_have_acknowledged() {
     let mut rig = Rig::new(Policy::default());
     rig.amend("s1", |report| report.commits = Some(Commits::AgentStopped));
-    rig.look();
+    rig.check();
     assert!(!rig.without_agent(false, refused()));
     for probe in [Probe::Holding, Probe::Frozen] {
         assert!(!rig.without_agent(true, probe), "it was shut down without its agent");
     }
 
     let mut rig = Rig::new(Policy::default());
-    rig.look();
+    rig.check();
     rig.restart(&["s2", "s3", "w1"]);
     for probe in [Probe::ReadOnly, Probe::Frozen] {
         assert!(!rig.without_agent(true, probe), "it may have been released meanwhile");
@@ -155,7 +155,7 @@ fn a_source_that_only_the_leader_does_not_hear_is_healthy_while_commits_return()
     for (probe, healthy) in [(Probe::Committing, true), (Probe::Holding, false)] {
         let mut rig = Rig::new(Policy::default());
         rig.reports.gone(&name("s1"), ConnectionId(1));
-        rig.look();
+        rig.check();
         rig.probed(probe);
         let status =
             crate::status::status("orders", rig.observed(&rig.snapshot()), &Policy::default());
