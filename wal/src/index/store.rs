@@ -238,7 +238,7 @@ impl LogReader {
                 Ok(None) => return Ok(false),
                 Err(error) => return false_if_removed(error),
             };
-            let at = cursor.place().map(|(path, _)| path.to_owned()).unwrap_or_default();
+            let at = cursor.file_and_offset().map(|(path, _)| path.to_owned()).unwrap_or_default();
             let growing = Arc::make_mut(index);
             let offset = growing.end;
             growing.add(&frame).map_err(|error| match error {
