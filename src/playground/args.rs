@@ -203,7 +203,7 @@ impl Start {
         })
     }
 
-    /// Refuses what cannot be had, in one line with the way out.
+    /// Validates the options. The error is one line that says what to do.
     pub fn check(&self) -> Result<(), String> {
         if let Some(count) = self.cluster_count() {
             if count < self.server.len() {

@@ -1,7 +1,7 @@
 //! Ends the PostgreSQL servers that agents have started with `pg_ctl`, even if the playground is killed.
 //!
 //! The kernel ends only the playground's own children with it. So a second process, `playground cleanup`, waits until
-//! its standard input closes, and then kills whatever works on the data directories.
+//! its standard input closes, and then kills the processes that use the data directories.
 
 use std::io::{self, Read};
 use std::os::unix::process::CommandExt;
@@ -67,10 +67,7 @@ pub struct Cleanup {
 }
 
 impl Cleanup {
-    /// Starts it, and makes this process the parent of the servers that `pg_ctl` leaves behind.
-    ///
-    /// # Errors
-    /// It cannot be started.
+    /// Starts the cleanup process, and makes this process the parent of the servers that `pg_ctl` leaves behind.
     pub fn start(program: &Path, folder: &Folder, leftovers: Leftovers) -> Result<Cleanup> {
         set_child_subreaper(Some(getpid())).context("cannot adopt orphaned processes")?;
         let mut exits = signal(SignalKind::child()).context("cannot listen for SIGCHLD")?;
@@ -90,14 +87,14 @@ impl Cleanup {
         Ok(Cleanup { leftovers, process })
     }
 
-    /// Does its work now, and ends it. The agents must have exited.
+    /// Cleans up now, and ends the cleanup process. The agents must have exited.
     pub fn finish(mut self) {
         self.leftovers.remove();
         processes::reap_orphans();
         for orphan in processes::orphans(false) {
             processes::send(orphan, Signal::KILL);
         }
-        // Somebody else may have killed it.
+        // It may have been killed already.
         drop(self.process.kill());
         drop(self.process.wait());
     }

@@ -14,26 +14,22 @@ use tokio::sync::{mpsc, oneshot};
 use super::folder::{Folder, short};
 
 const SOCKET: &str = "control.sock";
-/// Bytes of a request or an answer; longer ones are nobody's.
+/// Size limit for a request or an answer, in bytes.
 const LINE_MAX: u64 = 16 * 1024;
-/// A request that is not there by then is none.
+/// Timeout for reading a request.
 const REQUEST_PATIENCE: Duration = Duration::from_secs(5);
-/// Restarts happen one after another; more than a few that wait are a mistake of the asker's.
+/// Restarts run one at a time, so only a few can sensibly be queued.
 const REQUESTS_MAX: usize = 16;
 
-/// Somebody wants a child started again.
+/// A request to restart a child.
 #[derive(Debug)]
 pub struct Request {
-    /// Name of the process.
     pub name: String,
     /// Where the outcome goes.
     pub answer: oneshot::Sender<Result<()>>,
 }
 
-/// Listens in the folder.
-///
-/// # Errors
-/// The socket cannot be made.
+/// Listens on the control socket in the folder.
 pub fn listen(folder: &Folder) -> Result<mpsc::Receiver<Request>> {
     let listener =
         UnixListener::bind(folder.short(SOCKET)).context("cannot create the control socket")?;
@@ -41,7 +37,7 @@ pub fn listen(folder: &Folder) -> Result<mpsc::Receiver<Request>> {
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let sender = sender.clone();
-            // An asker that went away is no concern of the playground's.
+            // A requester that disconnects is not an error.
             tokio::spawn(async move { drop(serve(stream, sender).await) });
         }
     });
@@ -67,10 +63,7 @@ async fn serve(stream: UnixStream, requests: mpsc::Sender<Request>) -> Result<()
     Ok(())
 }
 
-/// Asks the playground that runs in `dir` to start `name` again; returns when it is up.
-///
-/// # Errors
-/// No playground runs there, or it could not.
+/// Asks the playground that runs in `dir` to restart `name`, and returns when that is up.
 pub async fn ask_restart(dir: &Path, name: &str) -> Result<()> {
     if name.is_empty() || name.contains(['\n', '\r']) {
         bail!("{name:?} is not a process name");

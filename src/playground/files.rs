@@ -1,4 +1,4 @@
-//! Everything that children find when they start: data folders, options, configurations, secrets.
+//! Writes the files that children need at their start: data directories, options, configurations and secrets.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,10 +17,6 @@ use crate::setup::host::files::{PASSWORD, SECRET, create_dir, disk_size};
 /// Statements of a server's first start, in the folder of configurations.
 pub const ACCOUNTS: &str = "accounts.sql";
 
-/// Writes all of it.
-///
-/// # Errors
-/// A file cannot be written, or a data folder not be made.
 pub fn write(
     layout: &Layout,
     installation: Option<&Installation>,
@@ -96,10 +92,7 @@ fn create_mysql_directories(
         .with_context(|| format!("cannot create {}", temporary.display()))
 }
 
-/// A file that only we may read: it holds a password.
-///
-/// # Errors
-/// It cannot be made.
+/// Creates a file that only its owner may read, for a password.
 pub fn private_file(path: &Path) -> Result<File> {
     let mut options = File::options();
     options.write(true).create(true).truncate(true).mode(0o600);

@@ -1,4 +1,4 @@
-//! The playground's folder: ours alone, locked while we run, gone at the end.
+//! The playground's folder, which is locked while it runs and deleted at the end.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -23,10 +23,10 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Makes or takes over `wanted`; without it, a new folder for temporary files.
+    /// Creates or takes over `wanted`, or else a new temporary folder.
     ///
     /// # Errors
-    /// It holds something that is not the remains of a playground, or one runs in it.
+    /// It holds something other than the remains of a playground, or one is running in it.
     pub fn prepare(wanted: Option<&Path>, keep: bool) -> Result<Folder> {
         let path = match wanted {
             Some(dir) => std::path::absolute(dir).context("--dir")?,
@@ -46,7 +46,7 @@ impl Folder {
         if lock.try_lock().is_err() {
             bail!("a playground already runs in {shown}; stop it, or pass another --dir");
         }
-        // What is left of one that was killed.
+        // Clean up after a playground that was killed.
         if let Ok(cleanup) = File::open(path.join(CLEANUP_LOCK)) {
             cleanup.lock().context("cannot wait for the last playground's servers to end")?;
         }
@@ -60,15 +60,11 @@ impl Folder {
         Ok(Folder { path, handle, _lock: lock, keep })
     }
 
-    /// Absolute path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// The lock that the next playground in this folder waits for.
-    ///
-    /// # Errors
-    /// Its file cannot be created.
     pub fn lock_for_cleanup(&self) -> Result<File> {
         let path = self.path.join(CLEANUP_LOCK);
         let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));

@@ -1,5 +1,5 @@
-//! Processes on hosts of their own: network namespaces that somebody else has made and connected, so that
-//! cables can be cut between them. Without any, all is at 127.0.0.1.
+//! Runs processes in network namespaces that the caller has created and connected, so that network links between them
+//! can be cut. Without any, everything is at 127.0.0.1.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -9,27 +9,24 @@ use anyhow::{Result, bail};
 
 use super::ports::Reserved;
 
-/// One of them, as the command line gives it.
+/// One `--host` option.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
     /// A member, coordinator, router or etcd node.
     name: String,
     address: Ipv4Addr,
-    /// Who holds the namespace.
+    /// The process that holds the namespace.
     pid: u32,
 }
 
 impl Host {
-    /// Reads `NAME=ADDRESS@PID`.
-    ///
-    /// # Errors
-    /// It is none.
+    /// Parses `NAME=ADDRESS@PID`.
     pub fn parse(text: &str) -> Result<Host, String> {
         let parts = text.split_once('=').and_then(|(name, at)| Some((name, at.split_once('@')?)));
         let host = parts.and_then(|(name, (address, pid))| {
             Some(Host {
                 name: name.to_owned(),
-                // The playground's HTTP asks for nothing, and so is on loopback only.
+                // The playground's HTTP has no authentication, so it is on loopback only.
                 address: address.parse().ok().filter(Ipv4Addr::is_loopback)?,
                 pid: pid.parse().ok()?,
             })
@@ -38,7 +35,6 @@ impl Host {
     }
 }
 
-/// Who has one.
 #[derive(Debug, Default)]
 pub struct Hosts(BTreeMap<String, Host>);
 
@@ -48,10 +44,7 @@ impl Hosts {
         Hosts(hosts.iter().map(|host| (host.name.clone(), host.clone())).collect())
     }
 
-    /// Whether each is one of these.
-    ///
-    /// # Errors
-    /// One is not.
+    /// Fails if a host's name is not one of `names`.
     pub fn belong_to(&self, names: &[String]) -> Result<()> {
         match self.0.keys().find(|name| !names.contains(name)) {
             Some(name) => {
@@ -61,10 +54,7 @@ impl Hosts {
         }
     }
 
-    /// Takes a port for a process of `name`. Ports differ on all hosts together.
-    ///
-    /// # Errors
-    /// There is none.
+    /// Takes a port for a process of `name`. Ports are unique across all hosts.
     pub fn take(&self, name: &str, ports: &mut Reserved) -> Result<SocketAddrV4> {
         let address = self.0.get(name).map_or(Ipv4Addr::LOCALHOST, |host| host.address);
         Ok(SocketAddrV4::new(address, ports.take()?))
@@ -76,7 +66,7 @@ impl Hosts {
         let Some(host) = self.0.get(member) else { return command };
         let mut within = Command::new("nsenter");
         within.arg(format!("--net=/proc/{}/ns/net", host.pid));
-        // The same process: what it is told by signals reaches the program.
+        // `nsenter` execs the program, so signals reach it.
         within.arg(command.get_program()).args(command.get_args());
         within
     }

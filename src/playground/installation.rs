@@ -27,7 +27,6 @@ impl ServerFlavor {
 /// A server's programs on this machine.
 #[derive(Debug, Clone)]
 pub struct Installation {
-    /// Its flavor.
     pub flavor: ServerFlavor,
     /// As the server names it: `10.11.19-MariaDB-0+deb12u1`, `9.7.4-2`.
     pub version: String,
@@ -136,10 +135,7 @@ impl Installation {
         })
     }
 
-    /// Another program of this installation.
-    ///
-    /// # Errors
-    /// The installation lacks it.
+    /// The path of another program of this installation.
     pub fn program(&self, name: &str) -> Result<PathBuf> {
         let Place::Prefix(prefix) = &self.place else { return find_program(name) };
         let places = ["bin", "scripts"].map(|folder| prefix.join(folder).join(name));
@@ -208,10 +204,7 @@ pub fn is_version(version: &str, wanted: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '-']))
 }
 
-/// A program of the machine, also where only root's PATH would look.
-///
-/// # Errors
-/// It is nowhere: says how to get it.
+/// Finds a program, also in directories that only root's PATH has. The error names the package to install.
 pub fn find_program(name: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let usual = ["/usr/sbin", "/usr/local/sbin", "/usr/bin", "/usr/libexec"].map(PathBuf::from);

@@ -1,5 +1,4 @@
-//! Who is who in a playground: names, folders, ports. Plain data; [`Layout::plan`] is the only
-//! function that takes anything (ports).
+//! The names, folders and ports of a playground. Plain data; only [`Layout::plan`] takes a resource (ports).
 
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
@@ -15,15 +14,14 @@ use crate::cluster::AckWhen;
 
 /// Name of the cluster, in its tokens and in the ready file.
 const CLUSTER: &str = "playground";
-/// Account with all privileges, for whoever plays.
+/// The user's account, with all privileges.
 pub const USER: &str = "player";
 /// Account of the agents.
 pub const AGENT_USER: &str = "plimsoll";
 
-/// One may be lost.
+/// Tolerates the loss of one node.
 const ETCD_NODES: usize = 3;
 
-/// The whole cluster.
 #[derive(Debug)]
 pub struct Layout {
     /// `cluster.name`.
@@ -130,10 +128,7 @@ pub struct Router {
 }
 
 impl Layout {
-    /// Names everything and takes the ports.
-    ///
-    /// # Errors
-    /// There are no free ports, or a host is nobody's.
+    /// Names every process and reserves the ports. Fails if there are no free ports, or `--host` names no process.
     pub fn plan(start: &Start, dir: &Path, ports: &mut Reserved) -> Result<Layout> {
         let hosts = Hosts::new(&start.host);
         let mut take = |name: &str| hosts.take(name, ports);
@@ -209,13 +204,13 @@ impl Layout {
         self.dir.join(name)
     }
 
-    /// A server's folder for temporary tables. Its own: a MariaDB that starts removes what it finds
-    /// there, also what is another one's.
+    /// A server's own folder for temporary tables. A starting MariaDB removes what it finds there, even another
+    /// server's files.
     pub fn temporary(&self, server: &Server) -> PathBuf {
         self.dir.join(format!("{}-tmp", server.name))
     }
 
-    /// Where a process's words go.
+    /// The file with a process's output.
     pub fn log_of(&self, name: &str) -> PathBuf {
         self.dir.join("output").join(format!("{name}.log"))
     }
@@ -232,7 +227,6 @@ impl Layout {
         of_servers.chain(others.map(|agent| (agent, None)))
     }
 
-    /// The PostgreSQL replica of this name.
     pub fn postgres(&self, name: &str) -> Option<&Postgres> {
         self.postgres.iter().find(|replica| replica.name == name)
     }
@@ -278,12 +272,11 @@ impl Agent {
         })
     }
 
-    /// Its data folder.
     pub fn data_dir(&self, layout: &Layout) -> PathBuf {
         layout.home(&self.process)
     }
 
-    /// Its log folder: where an agent keeps the log within its data folder.
+    /// The log folder within its data folder.
     pub fn log_dir(&self, layout: &Layout) -> PathBuf {
         self.data_dir(layout).join("log")
     }

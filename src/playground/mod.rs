@@ -1,17 +1,17 @@
 //! `plimsoll playground`: a whole cluster on this machine, for trying, demonstrating and testing.
 //!
-//! In: a server flavor and how many of each role. Out: real servers and every role as an OS process of
-//! its own under one folder, and a ready file that says where they are. `playground restart` asks the
-//! running playground, over a socket in its folder, to start one of them again.
+//! It takes a server flavor and the number of each role. It runs real servers and every role as separate processes
+//! under one folder, and writes a ready file with their addresses. `playground restart` asks the running playground,
+//! over a socket in its folder, to restart one of them.
 //!
-//! Holds: a child never outlives the playground, however that ends; everything under the folder is gone
-//! after an orderly end; the ready file is only ever replaced whole.
+//! Invariants: a child never outlives the playground, however that ends; the folder is deleted after an orderly end;
+//! the ready file is only replaced atomically.
 //!
-//! Does not: restart a child by itself, decide anything about the cluster, or write to its servers
-//! beyond the accounts. Flow of a start: `installation` (which programs) -> `template` (a data folder
-//! made once) -> `layout` (names, ports, folders) -> `settings`, `roles`, `files` (what children find) -> `process`
-//! (children) -> `view` (is it usable, who is source) -> `ready` (the file); `cluster` holds it together.
-//! With a PostgreSQL source, the agents also start servers, which `cleanup` ends.
+//! It does not restart a child by itself, decide anything about the cluster, or write to its servers beyond the
+//! accounts. A start goes through `installation` (which programs) -> `template` (a data folder made once) -> `layout`
+//! (names, ports, folders) -> `settings`, `roles`, `files` (the children's files) -> `process` (children) -> `view`
+//! (readiness and roles) -> `ready` (the file). `cluster` drives these steps. With a PostgreSQL source, the agents
+//! also start servers, which `cleanup` ends.
 
 mod args;
 mod cleanup;
@@ -47,9 +47,6 @@ pub use {
 };
 
 /// Runs a playground until it is interrupted, or has a running one restart a child.
-///
-/// # Errors
-/// What could not be started or found, with the way out.
 pub fn run(args: Args) -> Result<ExitCode> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();

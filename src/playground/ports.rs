@@ -1,8 +1,8 @@
 //! Free TCP ports on the loopback address.
 //!
-//! They are taken from below the range that the kernel gives to outgoing connections: a port that was
-//! free once stays free while a child is down between a kill and its restart. Other playgrounds
-//! keep off it, too: each port has an abstract socket of its name, which goes with the process.
+//! They are taken from below the range that the kernel gives to outgoing connections: a port that was free once stays
+//! free while a child is down between a kill and its restart. Other playgrounds keep off it, too: each port has an
+//! abstract socket of its name, which is closed when the process ends.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
@@ -27,9 +27,6 @@ pub struct Reserved {
 
 impl Reserved {
     /// Takes one more free port and holds it.
-    ///
-    /// # Errors
-    /// Nearly every port is taken.
     pub fn take(&mut self) -> Result<u16> {
         let highest = ephemeral_start().unwrap_or(32_768).max(LOWEST + SPAN_MIN);
         for _ in 0..10_000 {
@@ -44,7 +41,7 @@ impl Reserved {
         bail!("no free TCP port between {LOWEST} and {highest} on 127.0.0.1")
     }
 
-    /// Lets go, right before the port's user starts.
+    /// Releases ports just before their process starts.
     pub fn release(&mut self, ports: &[u16]) {
         self.held.retain(|port, _| !ports.contains(port));
     }

@@ -22,10 +22,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts `command` in a process group of its own, its words appended to `log`.
-    ///
-    /// # Errors
-    /// It cannot be started.
+    /// Starts `command` in its own process group, with its output appended to `log`.
     pub fn start(mut command: Command, log: &Path) -> Result<Process> {
         let file = File::options().create(true).append(true).open(log);
         let file = file.with_context(|| format!("cannot open {}", log.display()))?;
@@ -46,7 +43,7 @@ impl Process {
                 Err(error) => drop(started_sender.send(Err(error))),
                 Ok(child) => {
                     drop(started_sender.send(Ok(child.id())));
-                    // Nobody may be left to hear it.
+                    // The receiver may have been dropped.
                     let _ = ended_sender.send(Some(reap(child, &alive_there)));
                 }
             };
@@ -74,15 +71,15 @@ impl Process {
         lines[lines.len().saturating_sub(8)..].join("\n  ")
     }
 
-    /// Asks it to end; after `patience` it is killed. Returns when it is gone.
+    /// Sends SIGTERM, and SIGKILL after `grace`. Returns when the child has exited.
     pub async fn stop(&self, patience: Duration) {
         self.stop_by(libc::SIGTERM, patience).await;
     }
 
-    /// As [`Process::stop`], asking with this signal.
+    /// As [`Process::stop`], with this signal in place of SIGTERM.
     pub async fn stop_by(&self, signal: libc::c_int, patience: Duration) {
         self.signal(signal);
-        // One that was stopped with SIGSTOP could not hear.
+        // A process that was stopped with SIGSTOP could not handle the signal.
         self.signal(libc::SIGCONT);
         if tokio::time::timeout(patience, self.wait()).await.is_err() {
             self.kill();
@@ -150,7 +147,7 @@ pub(crate) fn die_with_parent(command: &mut Command) {
         if std::os::unix::process::parent_id() == parent {
             return Ok(());
         }
-        // The parent was gone before it could be asked for.
+        // The parent exited before the `prctl` call.
         Err(io::Error::from(io::ErrorKind::BrokenPipe))
     };
     // SAFETY: between fork and exec `ask` makes two system calls; it neither allocates nor locks.

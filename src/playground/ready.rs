@@ -59,7 +59,7 @@ struct ReadyAgent {
     binlog: Option<String>,
 }
 
-/// A witness is nothing but its agent: the same facts stand beside its name, too.
+/// A witness is only an agent, so the agent's fields are repeated at its top level.
 #[derive(Debug, Serialize, PartialEq, Eq)]
 struct ReadyWitness {
     name: String,
@@ -99,7 +99,7 @@ struct ReadyRouter {
     pid: u32,
 }
 
-/// An agent whose timestamp server counts.
+/// An agent with an active timestamp server.
 #[derive(Debug, Serialize, PartialEq, Eq)]
 struct ReadyTimestamp {
     name: String,

@@ -74,7 +74,6 @@ fn coordinators(layout: &Layout) -> Vec<String> {
     layout.coordinators.iter().map(|one| one.listen.to_string()).collect()
 }
 
-/// Configuration of a coordinator.
 pub fn coordinator(layout: &Layout, own: &Coordinator) -> String {
     let store = if layout.etcd.is_empty() {
         format!("data_dir = {}", path(&layout.home(&own.process)))
@@ -122,7 +121,7 @@ pub fn router(layout: &Layout, index: usize) -> String {
     )
 }
 
-/// A playground is for one machine and one person: its HTTP ports are on loopback and ask for nothing.
+/// A playground is for one machine and one person: its HTTP ports are on loopback without authentication.
 fn cluster(layout: &Layout) -> String {
     let keys = Keys::new(if layout.encrypt { Encryption::Required } else { Encryption::Off });
     config_text::cluster_table(&layout.name, &keys) + "\n[http]\nopen = true\n"

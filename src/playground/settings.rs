@@ -1,8 +1,8 @@
 //! The option file of a server, and the accounts that it makes at its first start.
 //!
-//! Every server has the same options, so that they may swap roles: each writes a binlog in full row
-//! format and protects its commits by semi-sync from its first moment on, and each starts read-only
-//! with the event scheduler off. Opening the source is its agent's affair (I17).
+//! Every server has the same options, so that they may swap roles: each writes a binlog in full row format and
+//! protects its commits by semi-sync from its first moment on, and each starts read-only with the event scheduler off.
+//! The source's agent makes it writable (I17).
 
 use super::installation::{Installation, ServerFlavor};
 use super::layout::{AGENT_USER, Layout, Server, USER};
@@ -65,7 +65,6 @@ pub fn initial_options(installation: &Installation) -> String {
     format!("[mysqld]\n{}\n{size}\ninnodb_buffer_pool_size=64M\n", installation.needs.join("\n"))
 }
 
-/// The server's option file.
 pub fn options(layout: &Layout, server: &Server, installation: &Installation) -> String {
     let added = layout.server_options.join("\n");
     let (flavor, semi_sync, fallback) = match installation.flavor {
@@ -111,8 +110,8 @@ pub fn at_start(layout: &Layout, installation: &Installation) -> String {
     }
 }
 
-/// Statements of the first start, one a line. Kept out of the binlog: a commit there would wait for an
-/// acknowledgement that nobody gives yet.
+/// Statements of the first start, one a line. They bypass the binlog, where a commit would wait for an ACK that no
+/// agent sends yet.
 pub fn accounts(layout: &Layout) -> String {
     let mut text = String::from("SET SESSION sql_log_bin=0;\n");
     for (user, password) in [(USER, &layout.password), (AGENT_USER, &layout.agent_password)] {

@@ -13,9 +13,6 @@ use super::settings;
 const FORM: u32 = 2;
 
 /// Makes `target` a fresh data folder that has never been started.
-///
-/// # Errors
-/// The template cannot be made, or not be copied.
 pub fn copy_to(installation: &Installation, target: &Path) -> Result<()> {
     let name = format!("{}-{}-{FORM}", installation.flavor.name(), installation.version);
     let template = cached(&installation.cache, &name, |building| {
@@ -87,7 +84,7 @@ fn make_sparse(data: &Path) -> Result<()> {
     fs::remove_dir_all(&dense).context("cannot remove the template's first copy")
 }
 
-/// Takes away what must differ between servers.
+/// Removes the files that must differ between servers.
 fn tidy(data: &Path) -> Result<()> {
     for name in ["auto.cnf", "server.pid"] {
         let file = data.join(name);

@@ -1,4 +1,4 @@
-//! Looking at the cluster from outside, as any client would: HTTP of the roles, SQL of the servers.
+//! Checks the cluster from outside, as a client would: over the roles' HTTP and the servers' SQL.
 
 use std::net::SocketAddrV4;
 use std::time::Duration;
@@ -11,26 +11,23 @@ use serde_json::Value;
 use super::layout::{Coordinator, Layout, Server, USER};
 use crate::explain::Code;
 
-/// How long one question may take before it is asked again.
+/// Timeout for one request or login.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Of an HTTP connection. Each poll allocates and zeroes two.
 const BUFFER: usize = 8 << 10;
 
-/// Who is what, by the names of the members.
+/// The current roles, by member name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Roles {
-    /// Whose server takes writes.
+    /// The member whose server takes writes.
     pub source: String,
-    /// Whose timestamp servers count.
+    /// The members with active timestamp servers.
     pub timestamps: Vec<String>,
     /// Which coordinator leads: the name of its process.
     pub leader: String,
 }
 
-/// As the coordinator says.
-///
-/// # Errors
-/// It does not answer, or names nobody.
+/// The roles that the leading coordinator reports.
 pub async fn roles(layout: &Layout) -> Result<Roles> {
     let (leader, said) = leading(layout).await?;
     roles_of(leader, &said)
@@ -48,19 +45,13 @@ async fn leading(layout: &Layout) -> Result<(&Coordinator, Value)> {
     Err(failed.context("there is no coordinator")?)
 }
 
-/// Whether a coordinator is up: it leads, or another one does.
-///
-/// # Errors
-/// Why not.
+/// Succeeds if this coordinator listens, and it or another one leads.
 pub async fn coordinator(layout: &Layout, at: SocketAddrV4) -> Result<()> {
     listens(at).await?;
     leading(layout).await.map(drop)
 }
 
-/// Whether a process listens there. A node of etcd does, also while it waits for the others.
-///
-/// # Errors
-/// It does not.
+/// Succeeds if a process listens there. An etcd node does, even while it waits for the others.
 pub async fn listens(at: SocketAddrV4) -> Result<()> {
     Ok(tokio::net::TcpStream::connect(at).await.map(drop)?)
 }
@@ -73,7 +64,7 @@ fn roles_of(leader: &Coordinator, coordinator: &Value) -> Result<Roles> {
     Ok(Roles { source, timestamps: timestamps.collect(), leader })
 }
 
-/// Nothing if the cluster can be used; otherwise what is still missing.
+/// The roles, if the cluster is usable. The error says what is still missing.
 pub async fn usable(layout: &Layout) -> Result<Roles> {
     let (leader, coordinator) = leading(layout).await?;
     if coordinator["complete"] != Value::Bool(true) {
@@ -125,7 +116,7 @@ async fn flushes_are_relaxed(layout: &Layout, leader: &Coordinator, status: &Val
 /// A PostgreSQL primary takes writes before its agent has protected it.
 async fn primary_is_open(layout: &Layout, source: &Server, coordinator: &Value) -> Result<()> {
     get(source.agent.http, "/v1/role").await?;
-    // That comes from a `--postgres-option`, and does not pass.
+    // A `--postgres-option` has defeated the protection, so waiting would not help.
     let defeated = coordinator.to_string().contains(&Code::POSTGRES_UNPROTECTED.to_string());
     if !(layout.observe || defeated || coordinator["protection"] == "protected") {
         bail!("{} is not protected yet", source.name);
@@ -133,7 +124,7 @@ async fn primary_is_open(layout: &Layout, source: &Server, coordinator: &Value) 
     Ok(())
 }
 
-/// A token of the source is reached by every replica: so each of them applies.
+/// Checks that every replica applies, by waiting there for a token of the source.
 async fn replicas_follow(layout: &Layout, source: &Server) -> Result<()> {
     let token = get(source.agent.http, "/v1/token").await?;
     let token = token["token"].as_str().context("the source's agent returned no token")?;
@@ -148,10 +139,7 @@ async fn replicas_follow(layout: &Layout, source: &Server) -> Result<()> {
     Ok(())
 }
 
-/// Whether somebody can log in at this port: the server or router is up.
-///
-/// # Errors
-/// Why not.
+/// Logs in at a server or router, which shows that it is up.
 pub async fn log_in(layout: &Layout, at: SocketAddrV4) -> Result<Conn> {
     let options = OptsBuilder::default()
         .ip_or_hostname(at.ip().to_string())
@@ -170,18 +158,12 @@ async fn accepts_writes(layout: &Layout, server: &Server) -> Result<bool> {
     Ok(read_only == Some(0))
 }
 
-/// `/v1/status` there.
-///
-/// # Errors
-/// No answer, or not 200.
+/// Gets `/v1/status`.
 pub async fn status(at: SocketAddrV4) -> Result<Value> {
     get(at, "/v1/status").await
 }
 
-/// Where the binlog of this agent's server must end, if it was the source.
-///
-/// # Errors
-/// No answer, or it is not decided yet.
+/// Where the binlog of this agent's server must end, if it was the source. Fails while that is not decided.
 pub async fn ends_at(at: SocketAddrV4) -> Result<Option<Value>> {
     let answer = get(at, "/v1/rewind").await?;
     Ok(answer.get("end").filter(|end| !end.is_null()).cloned())

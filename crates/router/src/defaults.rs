@@ -43,7 +43,8 @@ pub const ISOLATION: &str = "transaction_isolation";
 pub const CHARSETS: [&str; 3] =
     ["character_set_client", "character_set_results", "collation_connection"];
 
-/// Stands for the host's time zone, whose name changes with daylight saving time: its hours in winter and summer.
+/// Pseudo-variable for the host's time zone, whose name changes with daylight saving time. Its value is the zone's
+/// hours in winter and summer.
 const SYSTEM_ZONE: &str = "system_zone";
 const SYSTEM_HOURS: &str = "TIME(CONVERT_TZ('2024-01-15','+00:00','SYSTEM')),TIME(CONVERT_TZ('2024-07-15','+00:00','SYSTEM'))";
 

@@ -1,11 +1,10 @@
-//! How fresh a read is to be, as clients write it. Pure.
+//! Consistency levels and read options, as clients write them. Pure.
 //!
-//! One vocabulary for all the places where a client may say it: a comment in the SQL
-//! (`/* plimsoll: consistency=bounded=500ms after=TOKEN max_wait=200ms */`), `SET plimsoll_consistency =
-//! 'strong'`, a query attribute, a header. What is not understood is an error: a wish that was ignored
-//! would be a stale answer.
+//! The syntax is the same everywhere: in an SQL comment (`/* plimsoll: consistency=bounded=500ms after=TOKEN
+//! max_wait=200ms */`), `SET plimsoll_consistency = 'strong'`, a query attribute or a header. An unknown option is an
+//! error, because ignoring it could give a stale result.
 //!
-//! Does not: know what any server has applied, or whether a token is good; `fleet` does.
+//! `fleet` knows what each server has applied, and validates tokens.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,14 +16,14 @@ use plimsoll_node::explain::Code;
 /// What a read must not miss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Level {
-    /// Whatever was committed anywhere before the read began: linearizable.
+    /// Everything committed anywhere before the read began: linearizable.
     Strong,
     /// Every write that this router has acknowledged, what this session has seen, and what its tokens name.
     #[default]
     Session,
     /// What the given tokens name, and nothing else: the session's own writes do not count.
     Token,
-    /// Whatever was committed longer ago than this.
+    /// Everything committed longer ago than this.
     Bounded(Duration),
     /// Nothing: any state that was once committed will do.
     Eventual,
@@ -51,7 +50,7 @@ impl FromStr for Level {
     }
 }
 
-/// As it is written: reads back as the same.
+/// The text parses back to the same level.
 impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -76,12 +75,12 @@ impl Level {
     }
 }
 
-/// What one statement, session or request asks for. What it leaves out is as the next wider one says.
+/// The options of one statement, session or request. Unset options are inherited from the session, and then from the
+/// router.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReadOptions {
-    /// How fresh.
     pub level: Option<Level>,
-    /// A token's text, as the client gave it: `Fleet::check` says whether it is one.
+    /// A token's text as the client gave it. `Fleet::check` validates it.
     pub after: Option<String>,
     /// How long a read may wait for a server that is fresh enough.
     pub max_wait: Option<Duration>,
@@ -101,11 +100,8 @@ impl ReadOptions {
         self.after.as_deref().filter(|text| !text.starts_with(REQUEST))
     }
 
-    /// Reads `consistency=bounded=500ms after=TOKEN max_wait=200ms`: any of them, in any order, with white
-    /// space between.
-    ///
-    /// # Errors
-    /// The first word that is not understood, or that is said twice.
+    /// Parses `consistency=bounded=500ms after=TOKEN max_wait=200ms`: any of them, in any order, separated by white
+    /// space. An unknown or repeated option is an error.
     pub fn parse(text: &str) -> Result<ReadOptions, BadReadOptions> {
         let mut wish = ReadOptions::default();
         for word in text.split_ascii_whitespace() {
@@ -116,7 +112,7 @@ impl ReadOptions {
         if wish == ReadOptions::default() { Err(BadReadOptions::Empty) } else { Ok(wish) }
     }
 
-    /// What it leaves out is as `wider` says: a statement's in its session.
+    /// Fills unset options from `wider`, such as a statement's from its session's.
     pub fn or(self, wider: ReadOptions) -> ReadOptions {
         let max_wait = self.max_wait.or(wider.max_wait);
         let has_request = self.request_token().or(wider.request_token()).is_some();
@@ -133,10 +129,7 @@ impl ReadOptions {
         }
     }
 
-    /// Adds one word: `consistency`, `after`, `request_token` or `max_wait`.
-    ///
-    /// # Errors
-    /// A name or a value that is not understood; a name that was said before.
+    /// Sets one option: `consistency`, `after`, `request_token` or `max_wait`. Setting it twice is an error.
     pub fn say(&mut self, name: &str, value: &str) -> Result<(), BadReadOptions> {
         let again = match name {
             "consistency" => self.level.replace(value.parse()?).is_some(),
@@ -155,31 +148,29 @@ impl ReadOptions {
     }
 }
 
-/// A wish that cannot be followed. The statement does not run.
+/// Invalid read options. The statement does not run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadReadOptions {
-    /// No level.
     #[error(
         "{0:?} is not a consistency level; use strong, session, token, bounded=500ms or eventual"
     )]
     Level(String),
-    /// No duration.
     #[error("{name}: {why}")]
     Duration {
-        /// Of what.
+        /// The option's name.
         name: &'static str,
         /// The text, and what it should look like.
         why: String,
     },
-    /// No such word.
+    /// An unknown option.
     #[error(
         "{0:?} is not a valid option; use consistency=…, after=…, request_token=… or max_wait=…, without spaces around ="
     )]
     Name(String),
-    /// One word, two values.
+    /// An option is given twice.
     #[error("{0} is given twice; give it once")]
     Twice(String),
-    /// `after=` and nothing.
+    /// `after=` without a token.
     #[error("after= is not a valid token; use the 28-character token that the write returned")]
     NoToken,
     /// `SET plimsoll_consistency = CONCAT(…)`.
@@ -190,19 +181,18 @@ pub enum BadReadOptions {
         "send SET plimsoll_…, SHOW PLIMSOLL … and KILL alone, without other settings or statements"
     )]
     NotAlone,
-    /// No such thing to show.
+    /// An unknown `SHOW PLIMSOLL` statement.
     #[error("SHOW PLIMSOLL shows STATUS, TIMESTAMP and GLOBAL TIMESTAMP, nothing else")]
     Show,
     /// `KILL USER`, `KILL QUERY ID`, or a value that is computed.
     #[error("KILL takes a connection id: a number, or an expression without stored functions")]
     Kill,
-    /// A hint without a word.
+    /// A hint without options.
     #[error("the hint is empty; put consistency=…, after=… or max_wait=… after plimsoll:")]
     Empty,
 }
 
 impl BadReadOptions {
-    /// Its page.
     pub fn code(&self) -> Code {
         Code::WISH
     }

@@ -1,9 +1,9 @@
-//! `plimsoll router`: applications use a cluster as one server. Writes go to the source, reads to a
-//! server that is fresh enough for them, and no answer is ever older than what was asked for.
+//! `plimsoll router` lets applications use a cluster as one server. Writes go to the source, and reads to a server
+//! that is fresh enough for their consistency level.
 //!
-//! In: SQL, by the MySQL protocol ([`mysql`]) or HTTP ([`query`]). Out: what the servers answer. [`statement`]
-//! says what a piece of SQL is and where it may run, [`level`] how fresh its reads are to be, [`fleet`] who is,
-//! `status` what an operator sees of all this.
+//! Clients send SQL over the MySQL protocol ([`mysql`]) or HTTP ([`query`]). [`statement`] classifies SQL and decides
+//! where it may run, [`level`] parses consistency levels, [`fleet`] tracks the servers and their freshness, and
+//! `status` reports to operators.
 
 pub mod fleet;
 pub mod level;

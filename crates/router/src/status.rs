@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::fleet::{Fleet, Role, ServerStatus};
 use super::mysql::Sessions;
 
-/// Whom it asks.
+/// The state that the status routes report on.
 pub struct Watched {
     pub fleet: Fleet,
     pub sessions: Arc<Sessions>,
@@ -44,7 +44,7 @@ pub(crate) struct Status {
 }
 
 impl Watched {
-    /// Those that both ports have.
+    /// The routes that both ports have.
     pub fn routes(self) -> Router {
         Routes::collect(&mut Document::new("router"), routes).with_state(Arc::new(self))
     }
@@ -66,8 +66,7 @@ pub struct Port {
 }
 
 impl Port {
-    /// # Errors
-    /// The address is in use, or is not this machine's.
+    /// Binds `router.http`.
     pub async fn bind(address: &str, http_auth: HttpAuth) -> Result<Port, wire::Error> {
         match BoundedListener::bind(address, http_auth.clone()).await {
             Ok(listener) => Ok(Port { listener, http_auth }),
@@ -89,7 +88,7 @@ impl Port {
     }
 }
 
-/// An error of the router's own was told to a client.
+/// Counts an error that the router itself has sent to a client.
 pub fn count(code: Code) {
     counter!(names::ROUTER_ERRORS, "code" => code.to_string()).increment(1);
 }
@@ -131,7 +130,7 @@ fn set_gauges(watched: &Watched) {
         };
         set(names::ROUTER_USABLE, f64::from(u8::from(server.usable)));
         set(names::ROUTER_SOURCE, f64::from(u8::from(server.role == Some(Role::Source))));
-        // Not a number: nobody can say.
+        // NaN if the lag is unknown.
         set(names::ROUTER_LAG, server.lag_seconds.unwrap_or(f64::NAN));
         set(names::ROUTER_READS, f64::from(server.reads));
         set(names::ROUTER_READ, server.read_seconds);

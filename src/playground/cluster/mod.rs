@@ -1,4 +1,4 @@
-//! The playground as a whole: its start, its requests, its end.
+//! Starts a playground, serves its restart requests, and stops it.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -28,16 +28,16 @@ use super::{files, view};
 
 /// A slow machine needs a while for its first templates; more than this is a fault.
 const START_MAX: Duration = Duration::from_secs(120);
-/// At the end nothing is kept, so nobody gets long.
+/// Short, because the data is discarded at the end.
 const END_PATIENCE: Duration = Duration::from_secs(3);
 /// How soon a change of roles is seen.
 const ROLE_INTERVAL: Duration = Duration::from_millis(250);
-/// Between two looks at something that is expected.
+/// Between checks while waiting for a process.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// Beside a MySQL's socket.
 const SOCKET_LOCK: &str = "server.sock.lock";
 
-/// A line for whoever watches; that nobody does any more is no reason to end.
+/// Prints a line. A closed standard output does not stop the playground.
 macro_rules! say {
     ($($text:tt)*) => {
         let _ = writeln!(std::io::stdout(), $($text)*);
@@ -50,9 +50,6 @@ mod commands;
 mod restart;
 
 /// Runs a cluster until SIGINT, SIGTERM or `stop`.
-///
-/// # Errors
-/// It cannot be started.
 pub async fn run(
     start: Start,
     ready_file: ReadyFile,
@@ -79,14 +76,14 @@ struct Cluster {
     installation: Option<Installation>,
     /// By name: the servers of a PostgreSQL source, or the PostgreSQL replicas of another one.
     postgres: BTreeMap<String, Instance>,
-    /// Our own program, which is every role's.
+    /// This executable, which runs every role.
     program: PathBuf,
     /// The store's program, if several coordinators need one.
     etcd: Option<PathBuf>,
     ready_file: ReadyFile,
     reserved: Reserved,
     children: BTreeMap<String, Process>,
-    /// As the coordinator last said.
+    /// As the coordinator last reported them.
     roles: Roles,
     /// The latest process ID of each PostgreSQL server.
     postmasters: BTreeMap<String, u32>,
@@ -154,7 +151,7 @@ impl Cluster {
             if self.layout.flavor.is_none() && (1..servers).contains(&index) {
                 continue;
             }
-            // An agent finds its server up; none of them would mind otherwise.
+            // Wait for the servers, so that each agent finds its own up. The agents do not depend on this.
             if index == servers {
                 self.servers_are_up().await?;
                 if self.layout.bare {
@@ -176,8 +173,8 @@ impl Cluster {
         ports.extend(self.postgres_server_of(name).map(|server| server.listen.port()));
         self.reserved.release(&ports);
         if self.server(name).is_some() {
-            // A killed MySQL leaves its pid there, and does not start while another process has that. Mostly
-            // there is none; what cannot be removed is the server's to tell.
+            // A killed MySQL leaves its pid in this file, and does not start while another process has that pid.
+            // Usually there is no file. If it cannot be removed, the server reports that.
             let _ = std::fs::remove_file(self.layout.home(name).join(SOCKET_LOCK));
         }
         let command = self.layout.hosts.within(name, command);
@@ -201,7 +198,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns when the child answers; an error when it has ended, or time is up.
+    /// Returns when the child answers. Fails if it exits, or at `until`.
     async fn is_up(&self, name: &str, until: Instant) -> Result<()> {
         let process = self.children.get(name).with_context(|| self.unknown(name))?;
         loop {
@@ -279,7 +276,7 @@ impl Cluster {
             tokio::select! {
                 request = requests.recv() => {
                     let Request { name, answer } = request.context("the control socket closed")?;
-                    // An asker that went away does not want to know.
+                    // The requester may have disconnected.
                     drop(answer.send(self.restart(&name).await));
                 }
                 _ = look.tick() => {
@@ -310,7 +307,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns whether an agent, or anybody else, has started a PostgreSQL server since the last call.
+    /// Returns whether a PostgreSQL server has been started, by an agent or otherwise, since the last call.
     fn note_postmasters(&mut self) -> bool {
         let mut changed = false;
         for (name, instance) in &self.postgres {
@@ -330,8 +327,8 @@ impl Cluster {
         self.ready_file.write(Ready::new(&self.layout, &self.roles, pid))
     }
 
-    /// Ends every child. Roles are asked first; servers are killed, because their data goes too, and
-    /// one with COMMITs that wait would not end by being asked.
+    /// Ends every child. Plimsoll's processes get a signal first. Servers are killed, because their data is discarded,
+    /// and one with waiting COMMITs would not shut down.
     async fn end(&mut self) {
         let is_server = |name: &str| self.server(name).is_some();
         let roles = self.children.iter().filter(|(name, _)| !is_server(name));

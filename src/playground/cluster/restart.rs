@@ -11,9 +11,9 @@ use super::{Cluster, LOOK_INTERVAL};
 use crate::playground::postgres::{Instance, processes};
 use crate::playground::view;
 
-/// A child that is not up by then will not come.
+/// Timeout for a restarted child to come up.
 const RESTART_MAX: Duration = Duration::from_secs(60);
-/// A server with COMMITs that wait may never end when asked; then it is killed.
+/// A server with waiting COMMITs may never shut down, and is killed after this long.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
 /// Between two starts of a PostgreSQL server whose old backends still run.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -26,7 +26,7 @@ impl Cluster {
         }
         let former = self.is_former(name).await;
         if let Some(process) = self.children.get(name) {
-            // COMMITs may wait there that nobody acknowledges: asked to end, MySQL tells them OK.
+            // Unacknowledged COMMITs may be waiting there, and MySQL answers them with OK at shutdown.
             if former {
                 process.kill();
             }
@@ -34,7 +34,7 @@ impl Cluster {
         }
         self.start(name)?;
         say!("{name} restarted");
-        // Whoever reads the file while this waits sees the pid that is there.
+        // Readers of the ready file must see the new pid during the wait.
         self.write_ready()?;
         self.is_up(name, Instant::now() + RESTART_MAX).await
     }

@@ -59,15 +59,11 @@ impl Instance {
         Instance { installation: installation.clone(), home: home.to_owned() }
     }
 
-    /// The data directory.
     pub fn data(&self) -> PathBuf {
         self.home.join("data")
     }
 
     /// Creates the files. `settings` are lines for postgresql.conf.
-    ///
-    /// # Errors
-    /// A file cannot be written, or PostgreSQL rejects a setting.
     pub fn create(
         &self,
         listen: SocketAddrV4,
@@ -135,7 +131,6 @@ impl Instance {
         self.recorded_pid().filter(|pid| processes::works_on(*pid, &self.data()))
     }
 
-    /// The installation that it runs on.
     pub(super) fn installation(&self) -> &Installation {
         &self.installation
     }
@@ -195,7 +190,7 @@ impl Instance {
 /// Removes the System V segment of the killed server in `data`.
 pub(super) fn remove_shared_memory(data: &Path) {
     if let Some(id) = pid_file(data).get(6).and_then(|line| line.split_whitespace().nth(1)) {
-        // It is a few bytes, and goes at the next boot anyway.
+        // A failure is harmless: the segment is a few bytes, and is gone after a reboot.
         drop(Command::new("ipcrm").args(["-m", id]).output());
     }
 }

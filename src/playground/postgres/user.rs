@@ -32,9 +32,6 @@ pub fn command(program: &Path) -> Command {
 }
 
 /// Makes that user the owner of `path`.
-///
-/// # Errors
-/// The owner cannot be changed.
 pub fn give(path: &Path) -> Result<()> {
     if !is_root() {
         return Ok(());

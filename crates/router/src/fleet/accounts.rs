@@ -66,7 +66,7 @@ impl Fleet {
     }
 }
 
-/// The router's address at a server on its own host.
+/// The router's address as a server on the same host sees it.
 fn loopback_to(server: &Target) -> Option<IpAddr> {
     match server.host.parse::<IpAddr>() {
         Ok(address) if address.is_ipv6() => address.is_loopback().then_some(address),
@@ -84,7 +84,7 @@ impl Lookups {
         }
     }
 
-    /// On a connection of its own, which an older agent may close.
+    /// Uses a separate connection, which an older agent may close.
     async fn ask_agent(
         &self,
         address: &str,

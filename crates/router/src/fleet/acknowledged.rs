@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use tokio::time::Instant;
 use wal::{Gtid, Timestamp};
 
-/// More pending GTIDs than this mean that the log is behind. One closed timestamp then stands for all of them.
+/// More pending GTIDs than this mean that the log is behind. One closed timestamp then covers all of them.
 const PENDING_MAX: usize = 256;
 
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(super) struct Acknowledged {
     pending: VecDeque<(Instant, Gtid)>,
     /// The time of the last pending write that has no GTID.
     anonymous: Option<Instant>,
-    /// A read has waited in vain for the pending writes.
+    /// A read has timed out waiting for the pending writes.
     overdue: bool,
 }
 
@@ -88,7 +88,7 @@ impl Acknowledged {
         self.overdue = self.newest_pending().is_some();
     }
 
-    /// Whether another read would wait in vain, too.
+    /// Whether another read would time out too.
     pub fn is_overdue(&self) -> bool {
         self.overdue
     }

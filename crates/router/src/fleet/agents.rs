@@ -1,4 +1,4 @@
-//! The connection to one agent: what it says goes into the topology, what is asked goes out.
+//! The connection to one agent. Sends requests, and updates the topology from the agent's reports.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -21,32 +21,32 @@ use super::Shared;
 use super::gate::Gate;
 use super::topology::FRESH_FOR;
 
-/// A handshake that takes longer is tried anew.
+/// A handshake that takes longer is retried.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
-/// Pauses between attempts. An agent that is back is found soon: reads wait for it.
+/// Backoff between attempts. It is short, because reads wait for a restarted agent.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// Questions on their way to the link. Who finds no room has lost nothing: it asks again.
+/// Capacity of a link's request queue. A caller that finds it full retries.
 pub(super) const ASKS: usize = 256;
 
-/// A question to an agent. An answer that does not come is one whose sender is dropped.
+/// A request to an agent. The reply sender is dropped if no reply comes.
 #[derive(Debug)]
 pub(super) enum Ask {
-    /// Where do you stand?
+    /// Asks for the server's current freshness.
     ServerFreshness(oneshot::Sender<ServerFreshness>),
-    /// Close a timestamp; `None`: no shipper here.
+    /// Closes a timestamp. `None` if this agent is not the shipper.
     Close(oneshot::Sender<Option<Timestamp>>),
-    /// To whom is your log promised?
+    /// Asks which shipper the member's log is promised to.
     Poll(oneshot::Sender<Vote>),
-    /// When was it committed? `None`: not in this log.
+    /// Looks up a commit timestamp. `None` if the GTID is not in this log.
     Find(Gtid, oneshot::Sender<Option<Timestamp>>),
-    /// Does the quorum have all that the server has committed? `None`: not known.
+    /// Confirms that the quorum has all of the server's commits. `None` if that is not known.
     Confirm(oneshot::Sender<Option<Timestamp>>),
-    /// Does the server show this? Answered by a standing.
+    /// Asks whether this timestamp is visible at the server. The reply is a freshness report.
     Show(Timestamp),
 }
 
-/// What is to be connected to.
+/// The task that keeps a connection to one agent.
 pub(super) struct Link {
     pub name: MemberName,
     /// `host:port`.
@@ -97,7 +97,7 @@ impl Pause {
 }
 
 impl Link {
-    /// Connects again and again, until `stop`.
+    /// Reconnects until `stop` is cancelled.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
@@ -105,7 +105,7 @@ impl Link {
             self.shared.lost(&self.name);
             let Some(Err(why)) = ended else { return };
             tracing::debug!(member = %self.name, address = self.address, why, "no connection to an agent");
-            // Nobody may wait for an answer from a connection that is gone.
+            // Fail the queued requests, so that no caller waits on a lost connection.
             while self.asks.try_recv().is_ok() {}
             if stop.run_until_cancelled(pause.wait()).await.is_none() {
                 return;
@@ -140,7 +140,7 @@ impl Link {
             }
             tokio::select! {
                 Some(()) = writes.drained() => {}
-                // Its writes would never end, and a switchover is its clients' way out.
+                // A cut-off router's writes would never end, and its clients need the switchover.
                 () = self.shared.reachability.cut_off(), if writes.draining.is_some() => {
                     writes.gate.finish_draining();
                     writes.draining = None;
@@ -188,12 +188,12 @@ impl Link {
             kind::STANDING => {
                 let standing = ServerFreshness::decode(body.clone()).ok_or_else(bad)?;
                 self.shared.said(&self.name, standing);
-                // A former source stays closed until it is the source again.
+                // A former source's gate stays closed until it is the source again.
                 if standing.source && standing.serving && !writes.is_on() && writes.gate.open() {
                     self.shared.change(|_, _| ());
                 }
                 if let Some(Waiting::ServerFreshness(asker)) = waiting.remove(&standing.answers) {
-                    // Gone: it gave up waiting. Likewise below.
+                    // The caller may have timed out. Likewise below.
                     let _ = asker.send(standing);
                 }
             }

@@ -1,8 +1,8 @@
-//! Closed timestamps, and when they were asked for. [pure]
+//! Closed timestamps, and when they were requested. [pure]
 //!
-//! The answer to a question of time `t` is at least the timestamp of every transaction
-//! whose COMMIT had returned by `t` (I11). So a server that shows everything up to it shows all of
-//! those. Only this process's own steady clock has a part in it: neither wall clocks nor other machines'.
+//! The reply to a request sent at time `t` is at least the timestamp of every transaction whose COMMIT had returned by
+//! `t` (I11). So all of those are visible at a server that has reached it. Only this process's monotonic clock is
+//! used.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,17 +10,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wal::Timestamp;
 
-/// Answers that were asked for closer to each other than this are not told apart, but for the newest.
+/// Replies whose requests were closer together than this are merged, except for the newest.
 const STEP: Duration = Duration::from_millis(20);
-/// How many are kept: 40 s of steady questions. A wider bound finds a younger one, which is as right.
+/// Holds 40 s of continuous requests. A wider staleness bound gets a newer timestamp, which is also correct.
 const KEPT: usize = 2048;
 
-/// The answers so far.
 #[derive(Debug, Default)]
 pub(super) struct Closed(VecDeque<(Instant, Timestamp)>);
 
 impl Closed {
-    /// The question of time `asked` was answered with `timestamp`.
+    /// The request sent at `asked` was answered with `timestamp`.
     pub fn note(&mut self, asked: Instant, timestamp: Timestamp) {
         let before = self.0.len().checked_sub(2).and_then(|index| self.0.get(index));
         if before.is_some_and(|(before, _)| asked.duration_since(*before) < STEP) {
@@ -38,7 +37,7 @@ impl Closed {
         self.0.get(first).map(|(_, timestamp)| *timestamp)
     }
 
-    /// When the newest answer was asked for.
+    /// When the newest timestamp was requested.
     pub fn newest(&self) -> Option<Instant> {
         self.0.back().map(|(asked, _)| *asked)
     }

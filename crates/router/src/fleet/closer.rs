@@ -1,7 +1,8 @@
-//! Asks for closed timestamps: one question at a time for all who wait.
+//! Requests closed timestamps. All waiting reads share one request at a time.
 //!
-//! It asks the source's agent for its read index, and at the same time the other agents whether that is still the source.
-//! If they are no quorum, as with witnesses, the source's agent asks the members itself, which takes a second round trip.
+//! It asks the source's agent for its read index, and at the same time the other agents whether that is still the
+//! source. If they are no quorum, as with witnesses, the source's agent asks the members itself, which takes a second
+//! round trip.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,19 +20,19 @@ use super::server::Server;
 use super::topology::Known;
 use super::{Shared, Wanted};
 
-/// A question costs the cluster as much CPU as several reads. So it waits up to this long until about as many reads
-/// share it as were under way during the last one. A single client never waits.
+/// A request costs the cluster as much CPU as several reads. So it is delayed by up to this long, until about as many
+/// reads share it as were in flight during the last one. A single client never waits.
 const GATHER_FOR: Duration = Duration::from_millis(1);
 /// The agent may first have to commit a record, and in observe mode to let the log catch up with the server.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// The other agents may answer so much later than the source's.
+/// How long the other agents' votes may take after the source's.
 const VOTES_WITHIN: Duration = Duration::from_millis(20);
-/// After a poll without a result, only the source's agent is asked for so long.
+/// After a failed poll, only the source's agent is asked for this long.
 const POLL_PAUSE: Duration = Duration::from_secs(1);
-/// Between looks for a source.
+/// Between checks for a source.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Until `stop`.
+/// Runs until `stop` is cancelled.
 pub(super) async fn run(shared: Arc<Shared>, stop: CancellationToken) {
     stop.run_until_cancelled(close(shared)).await;
 }
@@ -165,7 +166,7 @@ mod tests {
         (fleet, others)
     }
 
-    /// A source and a replica that show everything. Their agents are the other end of the channel.
+    /// A source and a replica that are up to date. The receiver plays their agents.
     fn polled_fleet() -> (Fleet, mpsc::Receiver<Ask>) {
         let (now, (asks, asked)) = (Instant::now(), mpsc::channel(9));
         let mut topology = Topology::new(String::new(), now);

@@ -1,8 +1,8 @@
-//! Confirms that the quorum has a commit before its client hears OK.
+//! Confirms that the quorum has a commit before its client gets OK.
 //!
 //! A server's OK is no proof. MariaDB ends the semi-sync wait at KILL QUERY, MySQL at shutdown, and both when
-//! semi-sync is disabled. The source's agent pushes each GTID together with its ACK, so the proof normally
-//! arrives before the OK and costs one lookup.
+//! semi-sync is disabled. The source's agent pushes each GTID together with its ACK, so the proof normally arrives
+//! before the OK and costs one lookup.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use super::agents::Ask;
 use super::names::named;
 use super::{Fleet, NAMED_WITHIN, State, Target};
 
-/// Covers a restart of the agent. After this the client hears that the outcome is unknown.
+/// Covers a restart of the agent. After this the client is told that the outcome is unknown.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
-/// Between questions to an agent.
+/// Between requests to an agent.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// What identifies a commit.
@@ -27,9 +27,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 pub enum Commit {
     /// Its own GTID.
     Own(Gtid),
-    /// It is not later than the last of these. They may be older than the log.
+    /// The commit is not later than the last of these GTIDs, which may be older than the log.
     UpTo(Vec<Gtid>),
-    /// Nothing: all that the server has committed must be confirmed.
+    /// No GTID, so all of the server's commits must be confirmed.
     Unidentified,
 }
 
@@ -68,8 +68,8 @@ impl Fleet {
         state.topology.committed.max(state.topology.most_applied(Instant::now()))
     }
 
-    /// Whether a client may hear OK for a commit that has just returned at `source`. If so, later `session` reads
-    /// see it. `before` is [`Fleet::committed_up_to`] from before the commit was sent.
+    /// Whether a client may get OK for a commit that has just returned at `source`. If so, later `session` reads see
+    /// it. `before` is [`Fleet::committed_up_to`] from before the commit was sent.
     pub(crate) async fn confirm(
         &self,
         commit: &Commit,

@@ -1,6 +1,6 @@
-//! The connection to a coordinator: who is in the cluster, and where their agents listen.
+//! The connection to a coordinator, which supplies the members and their agents' addresses.
 //!
-//! With no coordinator there, the last view goes on: agents say the rest themselves.
+//! Without a coordinator the last view stays in use. The agents report everything else.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::Shared;
 use super::agents::{ASKS, Link};
 use super::server::Server;
 
-/// A coordinator says something each second: without a word for so long, it is gone.
+/// A coordinator sends a message every second, and counts as lost after this long without one.
 const SILENCE: Duration = Duration::from_secs(5);
 /// Pauses between rounds of attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -34,17 +34,17 @@ pub(super) struct Following {
     pub coordinators: CoordinatorList,
     pub identity: Identity,
     pub ports: RouterPorts,
-    /// Those of the last view.
+    /// From the last view.
     pub controls: watch::Sender<Controls>,
     pub shared: Arc<Shared>,
-    /// By member: the agent's address, and what ends its link when dropped.
+    /// By member: the agent's address, and a guard that ends the link when dropped.
     pub links: BTreeMap<MemberName, (String, DropGuard)>,
     /// Cancelled when the source turns out to be PostgreSQL.
     pub postgres: CancellationToken,
 }
 
 impl Following {
-    /// Until `stop`.
+    /// Runs until `stop` is cancelled.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let (mut views, mut failures) = (self.controls.subscribe(), 0);

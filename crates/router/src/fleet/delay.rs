@@ -5,13 +5,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wal::Timestamp;
 
-/// A read waits so long for a replica before the source may serve it.
+/// How long a read waits for a replica before the source may serve it.
 pub(super) const REPLICA_WAIT: Duration = Duration::from_millis(100);
 /// A replica that takes longer on average is used only for reads that it can serve at once.
 const AVERAGE_MAX: Duration = Duration::from_millis(50);
 /// One long stall counts as no more than this, so that it is soon forgotten.
 const SAMPLE_MAX: Duration = Duration::from_millis(200);
-/// An average says nothing about a replica that has had nothing to apply for so long.
+/// The average expires when a replica has had nothing to apply for this long.
 const AVERAGE_VALID: Duration = Duration::from_secs(1);
 
 /// Times one commit after another.
@@ -19,13 +19,13 @@ const AVERAGE_VALID: Duration = Duration::from_secs(1);
 pub(super) struct ApplyDelay {
     /// A commit that the replica lacks, and since when.
     awaited: Option<(Timestamp, Instant)>,
-    /// Each sample counts an eighth.
+    /// Moving average, in which a new sample has weight 1/8.
     average: Duration,
     sampled: Option<Instant>,
 }
 
 impl ApplyDelay {
-    /// The replica has `applied` so much, and the cluster has committed up to `newest`.
+    /// The replica has reached `applied`, and the cluster has committed up to `newest`.
     pub fn note(&mut self, applied: Option<Timestamp>, newest: Option<Timestamp>, now: Instant) {
         if let Some((_, since)) = self.awaited.take_if(|(awaited, _)| applied >= Some(*awaited)) {
             let sample = now.duration_since(since).min(SAMPLE_MAX);
@@ -36,7 +36,7 @@ impl ApplyDelay {
         }
     }
 
-    /// Whether waiting for this replica is likely to be in vain.
+    /// Whether a wait for this replica is likely to time out.
     pub fn is_lagging(&self, now: Instant) -> bool {
         let stalled = |(_, since): (Timestamp, Instant)| now.duration_since(since) > REPLICA_WAIT;
         let recent = self.sampled.is_some_and(|at| now.duration_since(at) < AVERAGE_VALID);

@@ -6,7 +6,7 @@ use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
 use plimsoll_node::token;
 
-/// Nobody may serve it now. Says who is missing, and for how long it was waited.
+/// No server can run the statement now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unserved {
     /// No coordinator has answered since the start.
@@ -15,15 +15,13 @@ pub enum Unserved {
         .since.as_secs_f64()
     )]
     Unknown {
-        /// Who was asked.
         coordinators: String,
-        /// Since the start.
         since: Duration,
     },
-    /// Nobody takes writes.
+    /// No server takes writes.
     #[error("no writable source is available: {why}")]
     NoSource {
-        /// Who should, and what is known of it.
+        /// The state of each server.
         why: String,
     },
     /// A strong or bounded read: no timestamp was closed in time.
@@ -33,43 +31,37 @@ pub enum Unserved {
         .waited.as_secs_f64()
     )]
     NotClosed {
-        /// The source, as it is known.
+        /// The state of each server.
         why: String,
-        /// How long.
         waited: Duration,
     },
-    /// No server shows what the read must see.
+    /// No server is fresh enough for the read.
     #[error("no server caught up with this read's consistency level within {:.1} s: {why}", .waited.as_secs_f64())]
     NoneFresh {
-        /// Each server, and what keeps it.
+        /// The state of each server.
         why: String,
-        /// How long.
         waited: Duration,
     },
-    /// The source's agent does not know a transaction that its server named.
+    /// The source's agent does not know a GTID that its server reported.
     #[error(
         "{source_name} has committed {gtid}, but its agent did not report the commit timestamp \
          within {:.1} s: the write succeeded, only its token is missing",
         .waited.as_secs_f64()
     )]
     NotNamed {
-        /// The transaction.
         gtid: String,
-        /// Where it was committed.
         source_name: String,
-        /// How long.
         waited: Duration,
     },
-    /// What a server's OK named is no transaction.
+    /// A server's OK packet has an invalid GTID.
     #[error("{0:?} is not a valid GTID")]
     BadName(String),
-    /// The client's token.
     #[error(transparent)]
     Token(#[from] token::Error),
 }
 
 impl Unserved {
-    /// `Retry` for what time repairs; `Fatal` for a wrong question.
+    /// `Retry` for temporary conditions, `Fatal` for invalid input.
     pub fn class(&self) -> ErrorClass {
         match self {
             Unserved::BadName(_) | Unserved::Token(_) => ErrorClass::Fatal,
@@ -77,7 +69,6 @@ impl Unserved {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Unserved::Unknown { .. } => Code::CLUSTER_UNKNOWN,

@@ -34,7 +34,7 @@ enum Phase {
 /// What a client is about to do at the source.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Intent {
-    /// It has a transaction or locks there, which others may wait for.
+    /// The client has a transaction or locks there, which other sessions may wait for.
     pub continues: bool,
     /// The statement may add to the binlog.
     pub writes: bool,

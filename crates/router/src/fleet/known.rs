@@ -1,4 +1,4 @@
-//! What sessions ask about all servers at once.
+//! Cluster-wide lookups for sessions: servers and tokens.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{Fleet, Target, Unserved};
 
-/// Without an answer by then, a token stays as it is.
+/// If no timestamp is closed by then, a token is left unchanged.
 const CLOSED_WITHIN: Duration = Duration::from_secs(5);
 
 impl Fleet {

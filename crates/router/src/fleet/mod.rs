@@ -1,25 +1,24 @@
-//! The live topology of the cluster, for routers: who takes writes, and who may serve which read.
+//! The live topology of the cluster: which server takes writes, and which may serve a given read.
 //!
-//! In: views of a coordinator, and each agent's word of what its server shows, pushed. Out: a [`Target`]
-//! for a write, a [`Reading`] for a read, a [`Token`] for what was written. A read with a fresh replica
-//! asks nobody.
+//! Input: a coordinator's views, and the freshness reports that each agent pushes. Output: a [`Target`] for a write, a
+//! [`Reading`] for a read, a [`Token`] for a completed write. A read that finds a fresh replica sends no request.
 //!
-//! `topology` is what is known, `search` one read that looks for its server, `closed` the closed
-//! timestamps, `names` transactions by GTID [all pure]; `coordinators`, `agents` and `closer` talk.
+//! `topology` holds the known state, `search` picks the server for one read, `closed` has the closed timestamps, and
+//! `names` maps GTIDs to timestamps [all pure]. `coordinators`, `agents` and `closer` do the I/O.
 //!
-//! # Why no read is older than it may be
+//! # Why no read is staler than its level allows
 //!
-//! *What is known of a server.* Everything committed up to its timestamp T is shown: a replica applies in
-//! LSN order, which is timestamp order (I1, I12), and only what is committed (I4). T belongs to one life
-//! of the data, and is forgotten with the connection to the agent or after two seconds without a word.
+//! *Freshness of a server.* Every commit up to its timestamp T is visible: a replica applies in LSN order, which is
+//! timestamp order (I1, I12), and only committed records (I4). T belongs to one incarnation of the data (`life`), and
+//! is discarded with the connection to the agent or after two seconds without a report.
 //!
-//! *Strong.* The read begins at t. The source's agent is asked, after t, to close a timestamp H. It appends a
-//! record, and answers with its timestamp once a commit quorum has flushed it (I11). That quorum had promised no
-//! newer epoch at t, so no newer epoch had committed anything (I6). Every COMMIT that had returned by t, and all that
-//! another read had seen, therefore lies before that record and below H (I1, I7). A server that shows everything up
-//! to H shows all of that. A deposed source never answers, because its record finds no quorum.
+//! *Strong.* The read begins at t. The source's agent is asked, after t, to close a timestamp H. It appends a record,
+//! and answers with its timestamp once a commit quorum has flushed it (I11). That quorum had promised no newer epoch
+//! at t, so no newer epoch had committed anything (I6). Every COMMIT that had returned by t, and all that another read
+//! had seen, therefore lies before that record and below H (I1, I7). All of that is visible at a server that has
+//! reached H. A deposed source never answers, because its record finds no quorum.
 //!
-//! So the master's SQL has no part in it, and a cluster without a quorum answers no strong read.
+//! So no SQL runs at the source for this, and a cluster without a quorum answers no strong read.
 //!
 //! Usually the agent needs no record for H. It answers with the timestamp of the last transaction that it has shipped,
 //! once a commit quorum has confirmed after t that it has promised no newer epoch (`quorum::read_index`). `closer`
@@ -29,23 +28,22 @@
 //! highest timestamp there as its lower bound. Timestamps are ordered across epochs (I10), so this holds across
 //! failovers.
 //!
-//! *The source* serves what no replica can. It shows a transaction only after our ACK, perhaps later than
-//! a replica does; and a group that was acknowledged in part not at all until the next ACK. So its agent
-//! says that everything up to H is shown only when its epoch's quorum has committed H *and* the server
-//! itself, asked by SQL, shows the last transaction before it (`agent/source/mysql/visibility.rs`). A COMMIT that returned
-//! proves the same for its own timestamp, without a question.
+//! *The source* serves the reads that no replica can. A transaction is visible there only after our ACK, perhaps later
+//! than at a replica, and a partly acknowledged group not until the next ACK. So its agent reports H as visible only
+//! when its epoch's quorum has committed H *and* a query at the server finds the last transaction before H
+//! (`agent/source/mysql/visibility.rs`). A COMMIT that returned proves the same for its own timestamp, without a
+//! request.
 //!
-//! *Bounded.* As strong, with an H that was asked for at most so long ago. Only this process's steady
-//! clock measures that.
+//! *Bounded.* As strong, with an H that was requested within the bound, by this process's monotonic clock.
 //!
-//! *Monotonic.* What one server shows only grows, so a session stays with its server. Before it reads
-//! elsewhere, the first one's agent is asked what its server may have shown at most ([`Seen`]): pushed
-//! knowledge would do for less, but never for more. If it cannot say, a timestamp is closed.
+//! *Monotonic.* A server's visible state only advances, so a session stays with its server. Before it reads elsewhere,
+//! the first server's agent is asked for a ceiling on what was visible there ([`Seen`]). Pushed reports give only a
+//! lower bound. If the agent has no ceiling, a timestamp is closed.
 //!
-//! *In observe mode* a COMMIT returns before it has a timestamp. The agent then closes H only after the log has
-//! caught up with the server, and gives no ceiling for the source. If the log is behind, the source serves the read.
+//! *In observe mode* a COMMIT returns before it has a timestamp. The agent then closes H only after the log has caught
+//! up with the server, and gives no ceiling for the source. If the log is behind, the source serves the read.
 //!
-//! Does not: connect to servers, know sessions or SQL, or decide who is source.
+//! This module does not connect to servers, know sessions or SQL, or choose the source.
 
 mod accounts;
 mod acknowledged;
@@ -110,20 +108,20 @@ use search::{FreshnessRequest, Search, Step};
 use server::{NO_LIFE, Server, Sight};
 use topology::Topology;
 
-/// An agent that lives says within this what its server has shown.
+/// A live agent answers a freshness request within this time.
 const STANDING_WITHIN: Duration = Duration::from_millis(200);
-/// How often a write that is under way looks whether its server is still the source.
+/// A running write first checks after this long whether its server is still the source.
 const LOOK: Duration = Duration::from_secs(1);
-/// And from then on so often: its client waits for a failover so much longer.
+/// Interval of the later checks, which adds to the client's wait for a failover.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// The name of a transaction comes with or before its OK; after this it is asked for.
+/// A transaction's GTID is normally pushed with or before its OK. After this long it is requested.
 const NAMED_WITHIN: Duration = Duration::from_millis(5);
-/// Between questions for it: its record may not be written yet.
+/// Between requests for a GTID, whose record may not be written yet.
 const FIND_PAUSE: Duration = Duration::from_millis(5);
-/// A waiting read looks again so often, because a server can become usable without any message.
+/// A waiting read rechecks this often, because a server can become usable without any message.
 const RECHECK: Duration = Duration::from_millis(100);
 
-/// Everything that is known, for one lock.
+/// All known state, under one lock.
 #[derive(Debug)]
 struct State {
     topology: Topology,
@@ -131,11 +129,10 @@ struct State {
     names: Names,
 }
 
-/// What the tasks and the handles share.
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// Counts the changes, for those who wait.
+    /// Incremented on every change, to wake waiting tasks.
     changes: watch::Sender<u64>,
     wanted: watch::Sender<Wanted>,
     reachability: reachability::Reachability,
@@ -144,15 +141,15 @@ struct Shared {
 /// A closed timestamp is wanted.
 #[derive(Debug, Clone, Copy, Default)]
 struct Wanted {
-    /// That is asked for at or after this moment.
+    /// It must be requested at or after this moment.
     from: Option<Instant>,
-    /// By so many, one after another, since the start.
+    /// How many reads have advanced `from` since the start.
     reads: u32,
 }
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        // Knowledge, one assignment at a time: a panic leaves nothing half-done.
+        // Each update is a single assignment, so a panic leaves nothing half-done.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -263,11 +260,11 @@ impl Fleet {
         self.postgres.clone()
     }
 
-    /// Who takes writes, as far as is known now.
+    /// The server that takes writes, as far as is known now.
     ///
     /// # Errors
-    /// [`Unserved::NoSource`] during a change of source, and while its agent is silent: COMMITs would
-    /// wait there, except in observe mode.
+    /// [`Unserved::NoSource`] during a change of source, and while its agent is silent: COMMITs would wait there,
+    /// except in observe mode.
     pub fn source(&self) -> Result<Target, Unserved> {
         let (state, now) = (self.shared.state(), Instant::now());
         if state.topology.cluster.is_none() {
@@ -283,7 +280,7 @@ impl Fleet {
         self.shared.state().topology.observed.source().is_some()
     }
 
-    /// Whether writes go on that cannot reach the log now, so that waiting for their tokens is in vain.
+    /// Whether the source takes writes that cannot reach the log now, so that no tokens will come for them.
     pub(crate) fn log_is_stalled(&self) -> bool {
         self.shared.state().topology.log_is_stalled(Instant::now())
     }
@@ -306,10 +303,7 @@ impl Fleet {
         self.shared.state().topology.status(Instant::now())
     }
 
-    /// As [`Fleet::source`], but waits for one.
-    ///
-    /// # Errors
-    /// The same, at `deadline`.
+    /// As [`Fleet::source`], but waits for one until `deadline`.
     pub async fn source_by(&self, deadline: Instant) -> Result<Target, Unserved> {
         let mut changes = self.shared.changes.subscribe();
         loop {
@@ -321,7 +315,7 @@ impl Fleet {
         }
     }
 
-    /// Returns when another server is known as the source: a lost machine says nothing, and one that is cut off
+    /// Returns when another server is known as the source. A lost machine sends nothing, and a source that is cut off
     /// never answers a COMMIT.
     pub async fn replaced(&self, target: &Target) {
         sleep(LOOK).await;
@@ -331,11 +325,11 @@ impl Fleet {
         }
     }
 
-    /// A server that shows what `need` says, and nothing older than `seen`. Asks nobody where a replica
-    /// is fresh; else waits for one, and from half of the time on takes the source too.
+    /// A server that satisfies `need` and is not older than `seen`. Sends no request if a replica is fresh. Otherwise
+    /// it waits for one, and after half of the timeout also accepts the source.
     ///
     /// # Errors
-    /// At `deadline`: [`Unserved::NotClosed`], [`Unserved::NoneFresh`], [`Unserved::Unknown`]. Never a
+    /// At `deadline`: [`Unserved::NotClosed`], [`Unserved::NoneFresh`] or [`Unserved::Unknown`]. It never returns a
     /// server that may be stale.
     pub async fn reader(
         &self,
@@ -372,11 +366,8 @@ impl Fleet {
         Ok(found)
     }
 
-    /// Waits until the source shows what `need` says, for what no other server can answer. One that is cut off
-    /// never does.
-    ///
-    /// # Errors
-    /// As [`Fleet::reader`].
+    /// Waits until the source satisfies `need`, for reads that no other server can answer. A source that is cut off
+    /// never does. Fails as [`Fleet::reader`] does.
     pub async fn shown_by_source(&self, need: Need, deadline: Instant) -> Result<(), Unserved> {
         let search = Search::new(need, &Seen::default(), Instant::now(), deadline);
         Box::pin(self.wait(&mut search.at_source())).await.map(drop)
@@ -409,7 +400,7 @@ impl Fleet {
                 }
                 Some(FreshnessRequest::Close(from)) => self.shared.want_closed(from),
                 Some(FreshnessRequest::Show(server, timestamp)) => {
-                    // A link without room has lost its agent: its next word changes the topology.
+                    // A full queue means that the link has lost its agent, whose next report changes the topology.
                     let _ = server.asks.try_send(Ask::Show(timestamp));
                 }
                 None => {}
@@ -421,7 +412,7 @@ impl Fleet {
         }
     }
 
-    /// Asks the server's agent where it stands; `None` where it is silent.
+    /// Requests the server's freshness from its agent. `None` if no reply comes in time.
     async fn standing(&self, server: &Server, deadline: Instant) -> Option<ServerFreshness> {
         let (answer, answered) = oneshot::channel();
         server.asks.try_send(Ask::ServerFreshness(answer)).ok()?;
@@ -429,10 +420,9 @@ impl Fleet {
         timeout_at(deadline, answered).await.ok()?.ok()
     }
 
-    /// Bounded reads find a timestamp that is young enough: another is asked for before the last one is
-    /// too old.
+    /// Requests the next closed timestamp before the last one is too old for bounded reads.
     fn keep_closed(&self, bound: Duration) {
-        // The same moment for all who read meanwhile, so that one question does.
+        // Concurrent reads compute the same moment, so they share one request.
         let newest = self.shared.state().closed.newest();
         let due = newest.and_then(|newest| newest.checked_add(bound / 2));
         if let Some(due) = due.filter(|due| *due < Instant::now()) {
@@ -446,25 +436,23 @@ impl Fleet {
     pub fn saw(&self, target: &Target) -> Seen {
         let (state, at) = (self.shared.state(), Instant::now());
         let known = state.topology.servers.get(&target.name);
-        // A server that is not known any more has shown what was committed until now.
+        // A server that is no longer known has served only commits from before now.
         Seen(known.map(|known| {
             let life = known.said.as_ref().map_or(0, |(standing, _)| standing.life);
             Sight { server: known.server.clone(), life, at }
         }))
     }
 
-    /// What a write may have changed whose connection to `target` was just lost: whatever is committed by now,
-    /// there or at who follows it.
+    /// Covers a write whose connection to `target` was just lost: everything committed by now, there or at its
+    /// successor.
     pub fn may_have_written(&self, target: &Target) -> Seen {
         let Seen(sight) = self.saw(target);
         Seen(sight.map(|sight| Sight { life: NO_LIFE, ..sight }))
     }
 
-    /// A token that covers what was seen, for whoever goes on elsewhere: over HTTP, in another service.
-    /// One question to the agent of the server that was read. `None` where nothing was seen.
-    ///
-    /// # Errors
-    /// [`Unserved::NotClosed`] at `deadline`.
+    /// A token that covers `seen`, for a client that continues over HTTP or in another service. Costs one request to
+    /// the agent of the server that was read. `None` if nothing was seen. Fails with [`Unserved::NotClosed`] at
+    /// `deadline`.
     pub async fn token_of(
         &self,
         seen: &Seen,
@@ -497,12 +485,11 @@ impl Fleet {
         }
     }
 
-    /// The token of a write whose COMMIT has returned at `source`; `gtid` is what the session tracking of
-    /// its OK named: MySQL `uuid:n`, `uuid:tag:n` or a set, MariaDB `domain-server-sequence`. Known
-    /// before the OK comes, as a rule.
+    /// The token of a write whose COMMIT has returned at `source`. `gtid` comes from the session tracking in its OK:
+    /// MySQL `uuid:n`, `uuid:tag:n` or a set, MariaDB `domain-server-sequence`. Its timestamp usually arrives before
+    /// the OK.
     ///
-    /// # Errors
-    /// [`Unserved::NotNamed`] at `deadline`: the write is done all the same, and a strong read shows it.
+    /// Fails with [`Unserved::NotNamed`] at `deadline`. The write is still committed, and a strong read sees it.
     pub async fn written(
         &self,
         gtid: &[u8],
@@ -524,7 +511,7 @@ impl Fleet {
         self.token(newest).ok_or_else(|| self.shared.state().topology.unknown(Instant::now()))
     }
 
-    /// Waits a little for the name to come by itself, then asks.
+    /// Waits briefly for the agent to push the GTID, then requests it.
     async fn find(
         &self,
         name: &Gtid,
@@ -563,7 +550,7 @@ impl Fleet {
         let server =
             self.shared.state().topology.servers.get(name).map(|known| known.server.clone());
         if let Some(server) = server {
-            // Dropped where there is no room: the asker sees that it gets no answer.
+            // If the queue is full the request is dropped, and the caller sees a closed channel.
             let _ = server.asks.try_send(ask);
         }
     }
@@ -575,10 +562,7 @@ impl Fleet {
         Some(Token { cluster, epoch, timestamp })
     }
 
-    /// Reads a client's token.
-    ///
-    /// # Errors
-    /// [`Unserved::Token`] says what is wrong with it; [`Unserved::Unknown`].
+    /// Parses and validates a client's token.
     pub fn check(&self, token: &str) -> Result<Token, Unserved> {
         let state = self.shared.state();
         let cluster = state.topology.cluster;

@@ -1,4 +1,4 @@
-//! The newest transactions that the quorum has, as the source's agent tells them. [pure]
+//! GTIDs and timestamps of the newest committed transactions, as the source's agent pushes them. [pure]
 
 use std::collections::{HashMap, VecDeque};
 
@@ -7,13 +7,12 @@ use wal::{Gtid, Timestamp};
 
 use super::Unserved;
 
-/// A second or more of the busiest source's. What is gone is asked for.
+/// At least a second's worth at the busiest source. Older GTIDs are requested from the agent.
 const KEPT: usize = 1 << 16;
 
-/// Transactions that one OK may name: a CALL that commits often. Of each server and tag the last counts.
+/// GTIDs that one OK may report, as after a CALL that commits often. Only the last of each server and tag counts.
 const NAMED_MAX: usize = 16;
 
-/// Name to timestamp.
 #[derive(Debug, Default)]
 pub(super) struct Names {
     times: HashMap<Gtid, Timestamp>,
@@ -23,7 +22,7 @@ pub(super) struct Names {
 impl Names {
     pub fn add(&mut self, named: Vec<(Timestamp, Gtid)>) {
         for (timestamp, gtid) in named {
-            // Named again, after a connection was lost: the same.
+            // A GTID may be sent again after a reconnect.
             if self.times.insert(gtid.clone(), timestamp).is_none() {
                 self.order.push_back(gtid);
             }
@@ -44,8 +43,8 @@ impl Names {
     }
 }
 
-/// The transactions that an OK's session tracking names: MySQL `uuid:n`, `uuid:tag:n` or a set, MariaDB
-/// `domain-server-sequence`. Of each server and tag the last, which was committed last.
+/// Parses the GTIDs in an OK's session tracking: MySQL `uuid:n`, `uuid:tag:n` or a set, MariaDB
+/// `domain-server-sequence`. Returns the last of each server and tag.
 pub(super) fn named(text: &[u8]) -> Result<Vec<Gtid>, Unserved> {
     let bad = || Unserved::BadName(String::from_utf8_lossy(&text[..text.len().min(200)]).into());
     let text = std::str::from_utf8(text).map_err(|_| bad())?.trim();
@@ -101,7 +100,7 @@ mod tests {
         let stamp = |counter| Timestamp::new(counter, 0).unwrap();
         let count = KEPT as u64 + 5;
         names.add((1..=count).map(|number| (stamp(number), gtid(number))).collect());
-        // Told again, after a connection was lost.
+        // Sent again after a reconnect.
         names.add((count - 9..=count).map(|number| (stamp(number), gtid(number))).collect());
         assert_eq!((names.order.len(), names.times.len()), (KEPT, KEPT));
         assert_eq!(names.get(&gtid(count)), Some(stamp(count)));

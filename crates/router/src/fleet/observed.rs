@@ -30,7 +30,7 @@ impl Observed {
         (self.named, self.ordered) = (Some(source.clone()), observe);
     }
 
-    /// An agent of the newest epoch has sent its standing.
+    /// An agent of the newest epoch has reported its server's freshness.
     pub fn heard(&mut self, name: &MemberName, standing: &ServerFreshness, observing: bool) {
         if self.named.as_ref() != Some(name) {
             self.writable &= !standing.source;
@@ -39,7 +39,7 @@ impl Observed {
         }
     }
 
-    /// The server itself has shown that it is writable and waits for no quorum by the operator's choice.
+    /// A probe has found that the server is writable, and by the operator's choice waits for no quorum.
     pub fn probed(&mut self, name: &MemberName) {
         self.writable |= self.named.as_ref() == Some(name);
     }

@@ -16,7 +16,7 @@ use super::{Fleet, Target, retransmits};
 /// The server closes the connection after this error.
 pub(crate) const INIT_CONNECT_FAILED: u16 = 1184;
 const PERIOD: Duration = Duration::from_secs(1);
-/// Longer than it takes to hear that the source has crashed or moved, and than one lost SYN.
+/// Longer than it takes to learn that the source has crashed or moved, and than one lost SYN.
 const FAILS_FOR: Duration = Duration::from_millis(2500);
 /// After a successful probe.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -27,7 +27,7 @@ const LOGINS_COUNT_FOR: Duration = Duration::from_secs(6);
 const WAIT_COUNTS_FOR: Duration = Duration::from_secs(4);
 /// Clients give up stuck connections, and the next ones take a moment to get stuck.
 const STUCK_COUNTS_FOR: Duration = Duration::from_secs(3);
-/// A router that stops waits so long for the leader to take note.
+/// How long a stopping router waits for the leader to take note.
 const ANNOUNCE_WITHIN: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
@@ -104,7 +104,7 @@ impl Fleet {
         }
     }
 
-    /// Awaits a login, and has the source probed if the network may be in its way.
+    /// Awaits a login, and has the source probed if the network may be at fault.
     pub(crate) async fn watch_login<T>(
         &self,
         mut login: impl Future<Output = Result<T, protocol::Error>> + Unpin,

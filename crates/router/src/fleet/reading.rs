@@ -6,10 +6,10 @@ use super::Fleet;
 use super::server::{Seen, Sight, Target};
 use super::topology::Found;
 
-/// Held while the read runs: others are sent elsewhere meanwhile, and what it takes is remembered.
+/// Held while the read runs. It counts towards the server's load, and its duration is recorded.
 #[derive(Debug)]
 pub struct Reading {
-    /// Where to read. It shows what the read must see, now and for as long as it runs.
+    /// The server to read from. It stays fresh enough for as long as the read runs.
     pub target: Target,
     /// Whether that is the source: no replica was there, or none was fresh in time.
     pub source: bool,
@@ -25,14 +25,14 @@ impl Reading {
         Reading { target, source, found, began: Instant::now(), fleet }
     }
 
-    /// To be called once the read's rows have come: what the session has seen with it. Costs nothing.
+    /// What the session has seen with this read. Call it after the rows have arrived. Sends no request.
     pub fn seen(&self) -> Seen {
         let (server, life) = (self.found.server.clone(), self.found.life);
         Seen(Some(Sight { server, life, at: Instant::now() }))
     }
 
-    /// The server could not be connected to, has broken off, or hangs: it is left alone for some seconds.
-    /// Ask the fleet for another.
+    /// Reports that the server is unreachable, has disconnected or hangs. It is avoided for some seconds. Ask the
+    /// fleet for another.
     pub fn failed(self) {
         self.fleet.avoid(&self.found.server);
     }

@@ -8,7 +8,7 @@ use super::Target;
 
 /// Linux has waited 600 ms or more by then.
 const RETRANSMITS: u32 = 2;
-/// Every path carries so many bytes in one packet.
+/// Every network path carries this many bytes in one packet.
 const SMALL: u32 = 536;
 
 /// On how many connections to `target` this host keeps retransmitting large packets.

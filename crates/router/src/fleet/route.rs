@@ -50,7 +50,7 @@ impl Fleet {
         let found = self.proven_reader(requirement, deadline).await;
         if found.is_err() {
             self.shared.state().topology.acknowledged.note_timeout();
-            // The answer ends the detour. The closer asks until it has one.
+            // A closed timestamp sends reads back to the replicas. The closer retries until it has one.
             self.shared.want_closed(Instant::now());
         }
         Ok(found.ok())
@@ -123,7 +123,7 @@ impl Fleet {
         self.find_server(requirement.need, search).await.is_ok()
     }
 
-    /// A place for an idle session's connection to this server, if one is free.
+    /// A slot for an idle session's connection to this server, if one is free.
     pub(crate) fn spare_connection(&self, target: &Target) -> Option<OwnedSemaphorePermit> {
         let places = self.shared.state().topology.servers.get(&target.name)?.server.spare.clone();
         places.try_acquire_owned().ok()

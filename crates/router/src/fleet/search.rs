@@ -1,11 +1,11 @@
-//! One read that looks for its server. [pure]
+//! Picks the server for one read. [pure]
 //!
-//! In: what is known of the cluster now. Out: a server that shows what the read must see, or what to ask
-//! and how long to wait. Fresh replicas first, of two drawn at random the one that is sooner done; then
-//! whoever becomes fresh first; from half of the patience on the source too, and at once if every replica lags.
+//! Input: the current topology. Output: a server that is fresh enough, or a request to send and how long to wait.
+//! Fresh replicas come first: the cheaper of two drawn at random. Otherwise the first to become fresh is taken. The
+//! source is accepted after half of the timeout, or at once if every replica lags.
 //!
-//! Never a server that may show less than [`Need`] and [`Seen`] say: `sim` tries that on clusters that
-//! lag, stop and lose messages.
+//! It never picks a server that may be older than [`Need`] and [`Seen`] allow. `sim` tests that on clusters that lag,
+//! stop and lose messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::closed::Closed;
 use super::server::{Seen, Server, Sight};
 use super::topology::{Found, Topology};
 
-/// A read waits so long for what should arrive by itself, before it spends a request to an agent.
+/// How long a read waits for a pushed report before it sends a request to an agent.
 const BRIEFLY: Duration = Duration::from_millis(5);
 
 /// What a read must see.
@@ -40,23 +40,22 @@ pub enum Need {
 /// What the session has seen, as far as the need does not cover it.
 #[derive(Debug, Clone)]
 enum Behind {
-    /// Nothing.
     Nothing,
-    /// What this server showed then.
+    /// What was visible at this server during the session's last read.
     Sight(Sight),
     /// Nothing later than this.
     UpTo(Timestamp),
-    /// Whatever was committed at that moment: the server cannot say any more what it showed.
+    /// Everything committed at that moment, because the server's agent can give no ceiling.
     Since(Instant),
 }
 
-/// A read on its way.
+/// The state of one read's search.
 #[derive(Debug)]
 pub(super) struct Search {
     need: Need,
     behind: Behind,
     began: Instant,
-    /// From when on the source is taken too.
+    /// From this moment the source is accepted too.
     source_from: Instant,
     /// No other server will do.
     at_source: bool,
@@ -64,30 +63,29 @@ pub(super) struct Search {
     at_replica: Option<MemberName>,
     /// The router's acknowledged writes have yet to be added to `need`.
     acknowledged: bool,
-    /// It has found a reason to wait [`BRIEFLY`].
+    /// The current step has chosen to wait [`BRIEFLY`].
     brief: bool,
     deadline: Instant,
 }
 
-/// What to do next.
 #[derive(Debug)]
 pub(super) enum Step {
     /// Read there.
     Go(Found),
-    /// Have this done, and look again when anything has changed, but at `until` at the latest.
+    /// Send the request, and step again after any change, at `until` at the latest.
     Wait { request: Option<FreshnessRequest>, until: Instant },
     /// Time is up.
     Fail(Unserved),
 }
 
-/// What would help.
+/// A request that would let the search go on.
 #[derive(Debug, Clone)]
 pub(super) enum FreshnessRequest {
-    /// A timestamp that is asked for at or after this moment.
+    /// A closed timestamp that is requested at or after this moment.
     Close(Instant),
-    /// What the server has shown at most, for [`Search::was_shown`].
+    /// A ceiling on what was visible at the server, for [`Search::was_shown`].
     Ceiling(Sight),
-    /// The source's word that it shows everything up to here.
+    /// The source's confirmation that everything up to this timestamp is visible.
     Show(Arc<Server>, Timestamp),
 }
 
@@ -112,12 +110,12 @@ impl Search {
         }
     }
 
-    /// The same at the source, and nowhere else.
+    /// Accepts only the source.
     pub fn at_source(self) -> Search {
         Search { at_source: true, source_from: self.began, ..self }
     }
 
-    /// The same at this replica, and nowhere else. Fails at once if it lags.
+    /// Accepts only this replica. Fails at once if it lags.
     pub fn at_replica(self, name: MemberName) -> Search {
         Search { at_replica: Some(name), behind: Behind::Nothing, ..self }
     }
@@ -132,7 +130,7 @@ impl Search {
         Search { acknowledged, ..self }
     }
 
-    /// Looks once. `dice` are two random numbers.
+    /// Checks the topology once. `dice` are two random numbers.
     pub fn step(
         &mut self,
         topology: &Topology,
@@ -215,7 +213,7 @@ impl Search {
             self.add_acknowledged(topology, closed, now)?;
         }
         if self.need == Need::Strong {
-            // The first answer is enough, however many come while it is waited for.
+            // Keep the first closed timestamp, even if newer ones arrive during the wait.
             self.need = Need::After(covering(self.began)?);
         }
         if let Behind::Since(at) = self.behind {
@@ -225,8 +223,8 @@ impl Search {
             Need::Any => None,
             Need::After(timestamp) => Some(timestamp),
             Need::Strong => return Err(Some(FreshnessRequest::Close(self.began))),
-            // Never more than strong: an answer that was asked for after the beginning is young enough,
-            // however long it took.
+            // Never stricter than strong: a timestamp requested after the read began is fresh enough, however long it
+            // took.
             Need::Within(bound) => {
                 let since = now.checked_sub(bound).unwrap_or(self.began);
                 Some(covering(since.min(self.began))?)
@@ -246,7 +244,7 @@ impl Search {
             Behind::UpTo(timestamp) => Some(*timestamp),
             Behind::Since(at) => return Err(Some(FreshnessRequest::Close(*at))),
             Behind::Sight(sight) => {
-                // What a server has shown it shows again: nobody is asked.
+                // Reads at one server are monotonic, so no request is needed.
                 let taken = |found: &Found| {
                     !found.source
                         || source.is_some_and(|known| known.server.name == found.target.name)
@@ -266,7 +264,7 @@ impl Search {
             return Ok(found);
         }
         let Some(source) = source else {
-            // Without its agent nothing is known of what it shows.
+            // Without its agent, the source's freshness is unknown.
             let any = floor.is_none() && source_too && topology.log_is_stalled(now);
             return topology
                 .observed_source()
@@ -303,7 +301,7 @@ mod tests {
         }
     }
 
-    /// `s1` is the source, the others replicas; each shows everything up to its number.
+    /// `s1` is the source and the others are replicas. `shown` has the visible timestamp of each.
     fn cluster(now: Instant, shown: &[u64]) -> Topology {
         let mut topology = Topology::new("c:1".to_owned(), now);
         topology.cluster = Some(wal::ClusterId::from_bytes([1; 16]));
@@ -336,7 +334,7 @@ mod tests {
         let now = Instant::now();
         let mut closed = Closed::default();
         closed.note(now, stamp(8).unwrap());
-        // What each server shows; the need; what happens at 0, at half and at the end of the patience.
+        // Visible timestamps; the need; the steps at the start, middle and end of the timeout.
         for (shown, need, expected) in [
             (&[9, 9, 3][..], Need::After(stamp(5).unwrap()), ["s2", "s2", "s2"]),
             (&[9, 4, 3], Need::After(stamp(5).unwrap()), ["wait", "s1", "s1"]),
@@ -461,7 +459,7 @@ mod tests {
         let mut moving = search();
         moving.was_shown(None);
         assert_eq!(told(moving.step(&topology, &closed, now, [0, 0])), "close");
-        // Another life of the same server may have less.
+        // Another incarnation of the same server may have less data.
         let restored = ServerFreshness { life: LIFE + 1, ..standing(false, 5) };
         let mut moving = search();
         moving.was_shown(Some(&restored));

@@ -1,4 +1,4 @@
-//! One server, as those who read there see it: where it is, how busy, how fast.
+//! One server's address, load and read latency.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -19,11 +19,9 @@ const SPARE_CONNECTIONS: usize = 16;
 /// A server that can be connected to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Target {
-    /// The member beside it.
+    /// The member that the server belongs to.
     pub name: MemberName,
-    /// Name or address.
     pub host: String,
-    /// TCP port.
     pub port: u16,
 }
 
@@ -35,12 +33,12 @@ pub(super) struct Server {
     pub asks: mpsc::Sender<Ask>,
     /// The last commit there was not confirmed by the quorum.
     pub has_unconfirmed: AtomicBool,
-    /// Places for the connections of idle sessions.
+    /// Slots for the connections of idle sessions.
     pub spare: Arc<Semaphore>,
     pub gate: Gate,
     /// Reads under way.
     busy: AtomicU32,
-    /// What a read took lately, in nanoseconds: an average in which each counts an eighth.
+    /// Moving average of a read's duration in nanoseconds. A new sample has weight 1/8.
     took: AtomicU64,
 }
 
@@ -63,53 +61,52 @@ impl Server {
         Arc::new(Server::new(name.clone(), mpsc::channel(1).0))
     }
 
-    /// How long a further read may take there, as far as one can tell: what one takes, times those who
-    /// are there already.
+    /// Estimates how long another read would take: the average duration times the reads in flight, including the new
+    /// one.
     pub fn cost(&self) -> u64 {
         let busy = u64::from(self.busy.load(Ordering::Relaxed));
         self.took.load(Ordering::Relaxed).max(1).saturating_mul(busy + 1)
     }
 
-    /// Reads under way, and what one took lately.
+    /// Reads in flight, and their recent average duration.
     pub fn load(&self) -> (u32, Duration) {
         let took = Duration::from_nanos(self.took.load(Ordering::Relaxed));
         (self.busy.load(Ordering::Relaxed), took)
     }
 
-    /// A read begins.
     pub fn begin(&self) {
         self.busy.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// One that took so long has ended.
+    /// Ends a read and records its duration.
     pub fn end(&self, took: Duration) {
         self.busy.fetch_sub(1, Ordering::Relaxed);
         let took = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         let average = |known: u64| known - known / 8 + took / 8;
-        // Two at once may lose one of them: it is an estimate.
+        // A concurrent update may be lost, which is fine for an estimate.
         self.took.store(average(self.took.load(Ordering::Relaxed)), Ordering::Relaxed);
     }
 }
 
 /// What a session has read so far, and where: its next read must not be older.
 ///
-/// Keep the newest of each session ([`Reading::seen`](super::Reading::seen), or
-/// [`Fleet::saw`](super::Fleet::saw) for a read at the source), and give it to its next read. A write's
-/// token covers all that was seen before it: begin anew with `Seen::default()` then.
-/// A read that was not given it (`eventual`) may have shown less: keep the older one then.
+/// Keep the newest of each session ([`Reading::seen`](super::Reading::seen), or [`Fleet::saw`](super::Fleet::saw) for
+/// a read at the source), and give it to its next read. A write's token covers all that was seen before it, so start
+/// again with `Seen::default()` then. A read that was not given it (`eventual`) may have shown less: keep the older
+/// one then.
 #[derive(Debug, Clone, Default)]
 pub struct Seen(pub(super) Option<Sight>);
 
-/// Of what cannot be asked of a server any more.
+/// An incarnation that matches no server's, so that no agent can give a ceiling for it.
 pub(super) const NO_LIFE: u64 = u64::MAX;
 
 impl Seen {
-    /// Nothing was.
+    /// Whether the session has read nothing yet.
     pub fn is_nothing(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Whether a server that shows this one shows the `earlier` one, too: what a server shows only grows.
+    /// Whether this read covers the `earlier` one, because both ran on the same incarnation of one server.
     pub fn covers(&self, earlier: &Seen) -> bool {
         match (&self.0, &earlier.0) {
             (Some(one), Some(other)) => {
@@ -131,14 +128,14 @@ impl Seen {
 #[derive(Debug, Clone)]
 pub(super) struct Sight {
     pub server: Arc<Server>,
-    /// In which life of its data.
+    /// The incarnation of the server's data.
     pub life: u64,
-    /// When it was over.
+    /// When the read ended.
     pub at: Instant,
 }
 
 impl Sight {
-    /// What was seen at most, by an answer that was asked for after it.
+    /// A ceiling on what the read saw. `now` must have been requested after the read.
     pub fn ceiling(&self, now: &ServerFreshness) -> Option<Timestamp> {
         now.ceiling.filter(|_| now.life == self.life)
     }

@@ -1,9 +1,9 @@
-//! Reads, writes and failovers around the real `topology`, `closed` and `search`, driven at random, and a
+//! A randomized simulation of reads, writes and failovers around the real `topology`, `closed` and `search`, with a
 //! checker for each level.
 //!
-//! Three servers. What an agent says comes late, and is old by then; servers stop, agents fall silent,
-//! sources are cut off and go on answering. A read's value is how many writes its server shows. Each
-//! planted bug must be found, else the simulation proves nothing.
+//! There are three servers. Agents' reports arrive late, servers stop, agents fall silent, and sources are cut off but
+//! go on answering. A read's value is the number of writes visible at its server. Each planted bug must be found, or
+//! the simulation proves nothing.
 
 mod sessions;
 
@@ -31,11 +31,11 @@ enum Bug {
     TokenDropped,
     /// A session forgets what it has seen.
     SeenDropped,
-    /// A closed timestamp is taken for as young as its answer, not as its question.
+    /// A closed timestamp is dated by its reply instead of its request.
     AnswerCounts,
-    /// What was pushed is taken for all that a server has shown.
+    /// A pushed report is used as the ceiling on what was visible.
     PushedCeiling,
-    /// The source's server is believed to show whatever its quorum has.
+    /// Everything that the quorum has is assumed to be visible at the source.
     SourceBelieved,
     /// Replicas apply what is not committed yet.
     BeyondCommit,
@@ -49,7 +49,7 @@ enum Bug {
 
 const SERVERS: usize = 3;
 const SESSIONS: usize = 6;
-/// How long a read is ready to wait, in steps of a millisecond.
+/// In steps of a millisecond.
 const READ_TIMEOUT_STEPS: u64 = 120;
 
 #[derive(Clone, Copy)]
@@ -74,13 +74,13 @@ enum ToRouter {
 /// A member: its server, and its agent's knowledge of it.
 #[derive(Default)]
 struct Member {
-    /// Records that its server has been given, shows, and is known to show.
+    /// Records that the server has received, has made visible, and that its agent knows to be visible.
     given: usize,
     shown: usize,
     known: usize,
     life: u64,
     epoch: u32,
-    /// It believes so.
+    /// The member believes that it is the source.
     source: bool,
     stopped_until: u64,
     silent_until: u64,
@@ -92,7 +92,7 @@ struct Member {
 
 enum Doing {
     Nothing,
-    /// Its record; it returns once the source shows it.
+    /// The write's record and epoch. It returns once the record is visible at the source.
     Writing(usize, u32),
     Searching(Search, Asked),
     Reading(Found, Asked, u64),
@@ -127,7 +127,7 @@ struct Sim {
     names: Vec<MemberName>,
     members: Vec<Member>,
     sessions: Vec<Session>,
-    /// Of each step, the writes whose COMMIT had returned, or that somebody had seen, by its end.
+    /// For each step, the writes that had returned or been read by its end.
     settled: Vec<u64>,
     /// Writes that the router has acknowledged to any session.
     acknowledged: u64,
@@ -215,7 +215,7 @@ impl Sim {
         *last = (*last).max(writes);
     }
 
-    /// Runs; the first read that sees too little, if any.
+    /// Returns the number of reads, or an error for the first stale one.
     fn run(mut self, steps: u64) -> Result<u64, String> {
         while self.step < steps {
             self.step += 1;
@@ -251,8 +251,8 @@ impl Sim {
         Ok(self.reads)
     }
 
-    /// Another source: the log goes on behind everything committed, and perhaps some more. The old one
-    /// may be cut off, and knows nothing of it.
+    /// Promotes another source. The log continues after everything committed, and perhaps some more. The old source
+    /// may be cut off and not know.
     fn fail_over(&mut self) {
         let old = self.source;
         let kept = self.committed + self.below(self.log.len() - self.committed + 1);
@@ -283,7 +283,7 @@ impl Sim {
             (false, epoch, life, member.shown);
     }
 
-    /// The member's server takes what it may, and its agent learns of it later.
+    /// The member's server applies records, and its agent learns of that later.
     fn apply(&mut self, at: usize) {
         let believed = self.members[at].source;
         if believed && at != self.source {
@@ -307,7 +307,7 @@ impl Sim {
         }
         member.given = if take > 0 { visible.max(member.given) } else { member.given };
         member.shown = if show > 1 { member.given } else { member.shown };
-        // The source's agent asks only when somebody wants to know.
+        // The source's agent queries its server only on request.
         let asks = !believed || member.known < member.wanted;
         if know > 1 && asks {
             member.known = member.shown;
@@ -349,7 +349,7 @@ impl Sim {
                     Some(ToRouter::ServerFreshness(self.standing(at), Some(session)))
                 }
                 ToAgent::Close(asked) => {
-                    // One that is cut off takes a timestamp too; its record is in no other log.
+                    // A source that is cut off also takes a timestamp, but its record reaches no other log.
                     let stamp = match at == self.source {
                         true => {
                             let end = self.ship(false);

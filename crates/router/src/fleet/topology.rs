@@ -1,9 +1,8 @@
-//! What is known of the cluster: its members as the coordinator names them, each server as its own agent
-//! describes it. [pure]
+//! The known state of the cluster: members from the coordinator, and each server as its agent reports it. [pure]
 //!
-//! An agent's word is good for [`FRESH_FOR`]: a server of which nothing was heard for longer serves
-//! nothing. Who is source follows from the agents' epochs, not from the coordinator, which may be away:
-//! the highest epoch counts, and one that any member has promised to somebody else is over.
+//! A report is valid for [`FRESH_FOR`]; after that the server serves nothing. The source is derived from the agents'
+//! epochs, because the coordinator may be down. The highest epoch wins, and an epoch is over once any member has
+//! promised a newer one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,30 +23,28 @@ use super::observed::Observed;
 use super::server::{NO_LIFE, Server, Sight, Target};
 use super::status::{Role, ServerStatus};
 
-/// An agent says something each quarter of a second: eight words are missing.
+/// An agent reports four times a second, so this is eight missed reports.
 pub(super) const FRESH_FOR: Duration = Duration::from_secs(2);
-/// A server that could not be used is left alone for so long: one that hangs may be up to date, and its
-/// agent cannot tell at once.
+/// How long a failed server is avoided. A server that hangs may be up to date, and its agent cannot tell at once.
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
 const AVOIDED_MAX: Duration = Duration::from_secs(40);
 
-/// A session leaves its server for one that is so many times sooner done: to move costs a question.
+/// A session moves only to a server that is this many times cheaper, because moving costs a request.
 const MUCH_SOONER: u64 = 4;
 
-/// One server.
 #[derive(Debug)]
 pub(super) struct Known {
     pub server: Arc<Server>,
-    /// Where the agent's own port is.
+    /// The agent's address.
     pub listen: String,
-    /// Where the server is, once its agent has said so.
+    /// The server's address, once its agent has reported it.
     pub target: Option<Target>,
-    /// What the agent said last, and when; `None` once its connection is lost.
+    /// The agent's last report and its time. `None` once the connection is lost.
     pub said: Option<(ServerFreshness, Instant)>,
-    /// When anything was heard last; the start at first.
+    /// The time of the last report, or of this entry's creation.
     pub heard: Instant,
-    /// A COMMIT at the source has returned: its server shows that transaction, whatever the agent has
-    /// found out. Of this life.
+    /// The incarnation and timestamp of the newest COMMIT that has returned at the source. That transaction is visible
+    /// there, whatever the agent has reported.
     pub returned: Option<(u64, Timestamp)>,
     /// Since when, and for how long.
     avoided: Option<(Instant, Duration)>,
@@ -76,13 +73,13 @@ impl Known {
         }
     }
 
-    /// The agent's word, while it is good.
+    /// The agent's last report, unless it has expired.
     pub fn standing(&self, now: Instant) -> Option<&ServerFreshness> {
         let (standing, at) = self.said.as_ref()?;
         (now.duration_since(*at) <= FRESH_FOR).then_some(standing)
     }
 
-    /// Whether anything may go there at all.
+    /// The last report, if the server may get statements.
     pub fn usable(&self, now: Instant) -> Option<&ServerFreshness> {
         let standing = self.standing(now).filter(|standing| standing.serving)?;
         (!self.is_avoided(now) && self.target.is_some()).then_some(standing)
@@ -117,7 +114,7 @@ impl Known {
         self.is_replica(now) && !self.delay.is_lagging(now)
     }
 
-    /// Whether it may be used, and shows everything up to `floor`.
+    /// Whether the server is usable, and everything up to `floor` is visible there.
     fn shows(&self, floor: Option<Timestamp>, now: Instant) -> bool {
         let Some(standing) = self.usable(now) else { return false };
         let returned = self.returned.filter(|(life, _)| *life == standing.life);
@@ -125,7 +122,7 @@ impl Known {
         floor.is_none() || up_to >= floor
     }
 
-    /// The server, if it shows everything up to `floor`.
+    /// The server, if everything up to `floor` is visible there.
     pub fn fresh(&self, floor: Option<Timestamp>, now: Instant) -> Option<Found> {
         self.found(now).filter(|_| self.shows(floor, now))
     }
@@ -136,7 +133,7 @@ impl Known {
         Some(Found { server, target, life: standing.life, source: standing.source })
     }
 
-    /// For an operator; `shown` is what all servers together have come to.
+    /// For an operator. `shown` has the time at which each timestamp was first visible at any server.
     fn status(&self, shown: &History<Timestamp>, now: Instant) -> ServerStatus {
         let standing = self.standing(now);
         let usable = self.usable(now).is_some();
@@ -155,7 +152,7 @@ impl Known {
         }
     }
 
-    /// One phrase for an error.
+    /// Describes the server's state for an error message.
     fn told(&self, now: Instant) -> String {
         let name = &self.server.name;
         match self.standing(now) {
@@ -176,16 +173,15 @@ impl Known {
 pub(super) struct Found {
     pub server: Arc<Server>,
     pub target: Target,
-    /// Of its data.
+    /// The incarnation of the server's data.
     pub life: u64,
     pub source: bool,
 }
 
-/// The cluster.
 #[derive(Debug)]
 pub(super) struct Topology {
     pub cluster: Option<ClusterId>,
-    /// The highest that anybody has named.
+    /// The highest epoch that an agent or coordinator has reported.
     pub epoch: Option<Epoch>,
     /// Tokens of these writes are refused.
     pub given_up: Vec<GivenUp>,
@@ -196,15 +192,14 @@ pub(super) struct Topology {
     pub committed: Option<Timestamp>,
     /// The newest epoch in which a write was acknowledged. An older source lacks that write.
     acknowledged_in: Option<Epoch>,
-    /// When the first server was heard to show what.
+    /// When each timestamp was first reported as visible at any server.
     shown: History<Timestamp>,
-    /// Who is asked for all this, and since when: for errors.
+    /// The coordinators' addresses and the start time, for error messages.
     coordinators: String,
     since: Instant,
 }
 
 impl Topology {
-    /// Nothing is known yet.
     pub fn new(coordinators: String, now: Instant) -> Topology {
         let (servers, shown) = (BTreeMap::new(), History::default());
         let given_up = Vec::new();
@@ -272,13 +267,13 @@ impl Topology {
         self.servers.insert(server.name.clone(), Known::new(server, listen, now));
     }
 
-    /// Why nothing can be said at all.
+    /// The error while no coordinator has answered.
     pub fn unknown(&self, now: Instant) -> Unserved {
         let since = now.duration_since(self.since);
         Unserved::Unknown { coordinators: self.coordinators.clone(), since }
     }
 
-    /// An agent has said where its server is.
+    /// Records a server's address.
     pub fn placed(&mut self, name: &MemberName, at: &message::Server) {
         let Some(known) = self.servers.get_mut(name) else { return };
         let host = reachable(&at.host, &known.listen).to_owned();
@@ -297,7 +292,8 @@ impl Topology {
         }
     }
 
-    /// A view has come. It has the source's address for a router that never heard that member's agent.
+    /// Applies a coordinator's view. It has the source's address, for a router that has never reached that member's
+    /// agent.
     pub fn controlled(&mut self, source: &MemberName, controls: &Controls) {
         self.observed.view(source, controls.observe);
         if self.servers.get(source).is_some_and(|known| known.target.is_none())
@@ -332,7 +328,7 @@ impl Topology {
         self.observed.source().is_some() && self.source(now).is_none_or(stalled)
     }
 
-    /// The view's source while nobody takes writes, and whether observe mode is known to be wanted there.
+    /// The view's source while no server takes writes, and whether observe mode is known to be wanted there.
     pub fn unavailable_source(&self, now: Instant) -> Option<(Target, bool)> {
         let name = self.observed.named.as_ref()?;
         let known = self.servers.get(name)?;
@@ -342,7 +338,7 @@ impl Topology {
         Some((target, self.observed.ordered || known.is_observing()))
     }
 
-    /// An agent has said where it stands; says whether anything is new.
+    /// Records an agent's freshness report. Returns whether it differs from the last one.
     pub fn said(&mut self, name: &MemberName, standing: ServerFreshness, now: Instant) -> bool {
         self.epoch = self.epoch.max(standing.epoch);
         self.note_commit(standing.up_to.max(standing.ceiling.filter(|_| standing.source)));
@@ -372,7 +368,7 @@ impl Topology {
         let Some(known) = self.servers.get_mut(name) else { return };
         let Some((standing, _)) = &known.said else { return };
         if !standing.source {
-            // It was, and may have lost the end of its data since.
+            // A former source may have lost the end of its data since.
             return;
         }
         let before = known.returned.filter(|(life, _)| *life == standing.life);
@@ -380,7 +376,7 @@ impl Topology {
         known.returned = Some((standing.life, newest));
     }
 
-    /// The connection to an agent is lost: what it said may be wrong by now.
+    /// Discards an agent's report when the connection to it is lost.
     pub fn lost(&mut self, name: &MemberName) {
         if let Some(known) = self.servers.get_mut(name) {
             known.said = None;
@@ -388,8 +384,8 @@ impl Topology {
         }
     }
 
-    /// Whose agent ships, whether or not its server is open. Nobody while a newer epoch is promised than
-    /// the one of whoever says that it is source.
+    /// The member whose agent ships the log, whether or not its server is writable. `None` while a newer epoch is
+    /// promised than that of any member that claims to be the source.
     pub fn shipper(&self, now: Instant) -> Option<&Known> {
         let all = self.servers.values().filter_map(|known| Some((known, known.standing(now)?)));
         let newest = all.clone().filter_map(|(_, standing)| standing.epoch).max();
@@ -399,7 +395,7 @@ impl Topology {
         sources.max_by_key(|(_, standing)| standing.serving).map(|(known, _)| known)
     }
 
-    /// Who takes writes.
+    /// The member whose server takes writes.
     pub fn source(&self, now: Instant) -> Option<&Known> {
         self.shipper(now).filter(|known| known.usable(now).is_some())
     }
@@ -417,8 +413,7 @@ impl Topology {
         })
     }
 
-    /// A replica that shows everything up to `floor`: of two drawn by `dice`, the one where a read is
-    /// sooner done.
+    /// A replica that has reached `floor`: the cheaper of two drawn by `dice`.
     pub fn replica(&self, floor: Option<Timestamp>, now: Instant, dice: [u32; 2]) -> Option<Found> {
         let fresh = || {
             let replicas = self.servers.values().filter(move |known| known.is_replica(now));
@@ -430,8 +425,8 @@ impl Topology {
         cheapest?.found(now)
     }
 
-    /// The server where the session has read before, if it still shows that, and everything up to
-    /// `floor`; not where another would be done much sooner.
+    /// The server of the session's last read, if it has the same incarnation and has reached `floor`, and no replica
+    /// is much cheaper.
     pub fn again(&self, sight: &Sight, floor: Option<Timestamp>, now: Instant) -> Option<Found> {
         let known = self.servers.get(&sight.server.name)?;
         let found = known.fresh(floor, now).filter(|found| found.life == sight.life)?;
@@ -447,7 +442,7 @@ impl Topology {
         self.servers.values().map(|known| known.status(&self.shown, now)).collect()
     }
 
-    /// Everybody, and what keeps them, for an error.
+    /// Describes the state of every server for an error message.
     pub fn told(&self, now: Instant) -> String {
         if self.servers.is_empty() {
             return "no member has a server".to_owned();

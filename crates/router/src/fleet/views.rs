@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::{Fleet, Target};
 use crate::statement::views::Views;
 
-/// Reads wait so long after the question was sent. Later ones run at the source until the answer is there.
+/// Reads wait this long after the request was sent. Later ones run at the source until the reply arrives.
 const READS_WAIT: Duration = Duration::from_secs(2);
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);
 const ANSWER_MAX: usize = 128 << 20;
@@ -40,7 +40,7 @@ impl Cached {
 }
 
 impl Question {
-    /// Whether a read of this version of the views has to ask again. One question runs at a time.
+    /// Whether a read of this version of the views has to ask again. One request runs at a time.
     fn is_spent(&self, version: u64) -> bool {
         match self.answer.borrow().is_some() {
             true => self.version != version,
@@ -50,9 +50,9 @@ impl Question {
 }
 
 impl Fleet {
-    /// The views that `replica` has at least since its last standing. `None` if they are not known.
+    /// The views of `replica`, at least as new as its last freshness report. `None` if they are not known.
     pub(crate) async fn views(&self, replica: &Target, flavor: Flavor) -> Option<Arc<Views>> {
-        // The first may be a question from before the last change.
+        // The first request may date from before the last change.
         for _ in 0..2 {
             let (version, mut question) = {
                 let mut state = self.shared.state();

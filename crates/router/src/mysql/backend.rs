@@ -33,19 +33,19 @@ use crate::fleet::Target;
 use crate::statement::changes::Counts;
 use crate::tls_requirement::{self, TlsRequired};
 
-/// A server that does not let a session in by then is not there for it.
+/// A server whose login takes longer counts as unavailable.
 pub const LOGIN_WITHIN: Duration = Duration::from_secs(10);
 
 /// A logged-in connection.
 pub struct Backend {
     pub target: Target,
     pub pipe: Pipe,
-    /// What the server said of itself, and the session's id there.
+    /// The server's greeting, with the session's thread id there.
     pub greeting: Greeting,
     pub number: ConnectionNumber,
-    /// Up to which version the session's state was repeated here.
+    /// The version of the session's state that was last replayed here.
     pub repeated: u64,
-    /// Its session can only read, whatever its user may: a read may call what writes after all.
+    /// The server session is read-only, whatever its user's privileges, because a read may call code that writes.
     pub read_only: bool,
     /// It has no default database, because another session has dropped the session's.
     pub lacks_database: bool,
@@ -88,19 +88,17 @@ impl From<Refusal> for Error {
     }
 }
 
-/// The router's own queries ask for less.
+/// Limit for a row of the router's own queries.
 const ROW_MAX: usize = 1 << 20;
 
-/// Has the server tell the `sql_mode` that the session begins with.
+/// Makes the server report the session's initial `sql_mode`.
 const SAY_MODE: &str = "SET SESSION sql_mode=@@SESSION.sql_mode";
-/// And the character set, which after a reset need not be that of the login.
+/// Likewise for the character set, which after a reset may differ from the login's.
 const SAY_CHARSET: &str = "SET SESSION character_set_client=@@SESSION.character_set_client";
 
 impl Backend {
-    /// Logs in as `user` once more, and prepares the session. The outcome has what the server said.
-    ///
-    /// # Errors
-    /// The server's or the network's; nothing is left.
+    /// Opens another connection as `user` and sets its session up. The outcome has the variables that the server
+    /// reported.
     pub(super) async fn open(
         shared: &Shared,
         target: &Target,
@@ -233,18 +231,12 @@ impl Backend {
         Ok(tls_requirement::check(setting.value(), account.value()))
     }
 
-    /// Forgets what the session has set and left there, and prepares it again.
-    ///
-    /// # Errors
-    /// As [`Backend::run`].
+    /// Resets the server session and sets it up again.
     pub async fn reset(&mut self, attributes: bool) -> Result<Outcome, Error> {
         self.reset_and_mark(None, attributes).await
     }
 
     /// As [`Backend::reset`], and takes the markers of this router user in the same round trip.
-    ///
-    /// # Errors
-    /// As [`Backend::run`].
     pub async fn reset_and_mark(
         &mut self,
         markers: Option<(Markers, &str)>,
@@ -294,9 +286,6 @@ impl Backend {
 
     /// Restores session tracking, followed by the client's own `SET session_track_…`. A server does not report all
     /// variables that were set together with those, so it reports `sql_mode` and the character set again.
-    ///
-    /// # Errors
-    /// As [`Backend::run`].
     pub async fn track_with(
         &mut self,
         sets: Vec<Vec<u8>>,
@@ -310,10 +299,8 @@ impl Backend {
         self.run(&[vec![track], sets, vec![say_mode, say_charset]].concat()).await
     }
 
-    /// Gives it commands of the router's own, all at once. The answers go nowhere.
-    ///
-    /// # Errors
-    /// The first that fails, once all were answered; or the connection is lost.
+    /// Pipelines the router's own commands, without relaying their answers. Returns the first server error only after
+    /// all were answered.
     pub async fn run(&mut self, commands: &[Vec<u8>]) -> Result<Outcome, Error> {
         self.send(commands.iter()).await?;
         self.hear_all(commands).await
@@ -351,11 +338,8 @@ impl Backend {
             && (!role || self.greeting.is_mariadb())
     }
 
-    /// Has it say what has changed in the session since its last OK. Runs no statement, so that `SHOW WARNINGS` tells
-    /// of the client's last one still.
-    ///
-    /// # Errors
-    /// The connection is lost.
+    /// Makes the server report the session's changes since its last OK. Runs no statement, so `SHOW WARNINGS` still
+    /// refers to the client's last one.
     pub async fn ask_what_changed(&mut self, outcome: &mut Outcome) -> Result<(), Error> {
         self.pipe.put(&Command::of(&[PING]).bytes);
         let io = |source| Error::Io { during: "reading session state changes", source };
@@ -364,9 +348,6 @@ impl Backend {
     }
 
     /// Runs a query of the router's own.
-    ///
-    /// # Errors
-    /// The server's, or the connection is lost.
     pub async fn select(&mut self, sql: &str, attributes: bool) -> Result<Rows, Error> {
         self.send([query(sql.as_bytes(), attributes)].iter()).await?;
         self.rows().await
@@ -407,7 +388,7 @@ impl Backend {
         drop(self.pipe.flush().await);
     }
 
-    /// Takes in the answer to a command; gives the server's error.
+    /// Reads the answer to a command, and returns the server's error, if any.
     async fn hear(
         &mut self,
         expected: Expected,
@@ -424,10 +405,7 @@ impl Backend {
         Ok(failed)
     }
 
-    /// Prepares a statement again; its id here.
-    ///
-    /// # Errors
-    /// As [`Backend::run`].
+    /// Prepares a statement again, and returns its id on this connection.
     pub async fn prepare(&mut self, command: &[u8]) -> Result<u32, Error> {
         let during = "preparing a statement";
         self.pipe.put(&Command::of(command).bytes);
@@ -449,7 +427,7 @@ impl Backend {
     ) -> Result<Option<plimsoll_mysql::protocol::server::relay::Stop>, Error> {
         relay.next(&mut self.pipe, &mut None).await.map_err(|broken| match broken {
             Broken::Server(error) => error,
-            // There is none.
+            // Cannot happen: no client is attached.
             Broken::Client(source) => Error::Io { during: "answering", source },
         })
     }

@@ -1,4 +1,4 @@
-//! What a client is told when the router itself has to answer: as a server would say it, with our code.
+//! The router's own errors, in the form that a server would give them, with a PLM code.
 
 use std::time::Duration;
 
@@ -14,49 +14,42 @@ use crate::status::count;
 
 /// Marks an error in a server's form as PLM851.
 pub(super) const GUARDING_REPLICATION: &str = "checking a statement";
-/// Marks one as PLM840.
+/// Marks an error as PLM840.
 pub(super) const CHECKING_LOGIN: &str = "checking the client's login";
-/// Marks one as PLM840 that ends the session, so that a pool opens another.
+/// Marks an error as PLM840 that ends the session, so that a pool opens another.
 pub(super) const LOGIN_OUTDATED: &str = "logging in with the session's password";
-/// Marks one as PLM321.
+/// Marks an error as PLM321.
 pub(super) const HANDING_OVER: &str = "looking for a binlog server";
 
-/// Why a command, or a whole session, gets an error of the router's. What servers answer is passed on as
-/// it is.
+/// An error that the router itself gives to a command or a session. Servers' errors are relayed unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nobody of that name, or another password.
+    /// An unknown user or a wrong password.
     #[error("Access denied for user '{user}'@'{host}' (using password: {})", yes(*.password))]
     Denied {
-        /// As the client called itself.
         user: String,
-        /// Where it came from.
         host: String,
-        /// Whether it gave one.
         password: bool,
     },
-    /// No place is left.
+    /// No session slot is free.
     #[error("Too many connections: the router's limit is {limit}")]
     Full {
         /// `router.connections`.
         limit: usize,
     },
-    /// Not what a client says.
+    /// An invalid login packet.
     #[error("Bad handshake: {what}")]
     Handshake {
-        /// What is wrong with it.
         what: &'static str,
     },
     /// A packet that cannot be read.
     #[error("Malformed communication packet: {what}")]
     Malformed {
-        /// Which one.
         what: &'static str,
     },
     /// A command that no router can pass on, or that does not exist.
     #[error("Unknown command: the router does not support {name} (0x{command:02x})")]
     Command {
-        /// Its number.
         command: u8,
         /// Its name, where it has one.
         name: &'static str,
@@ -64,9 +57,7 @@ pub enum Error {
     /// The server that the session needs cannot be used for it.
     #[error("{server} cannot be used for this session: {}", plimsoll_node::cluster::causes(.source))]
     Server {
-        /// Its name.
         server: String,
-        /// Why.
         #[source]
         source: protocol::Error,
     },
@@ -76,7 +67,6 @@ pub enum Error {
          confirm its commit: it may or may not have taken effect"
     )]
     Uncertain {
-        /// Its name.
         server: String,
     },
     /// The connection was lost between two statements of a transaction.
@@ -84,34 +74,31 @@ pub enum Error {
         "the connection to {server} was lost: the transaction is rolled back; try restarting transaction"
     )]
     RolledBack {
-        /// Its name.
         server: String,
     },
-    /// The connection was lost, and with it what cannot be made again on another.
+    /// The connection was lost with session state that cannot be restored on another.
     #[error(
         "the connection to {server} was lost, and with it this session's {what}; connect again"
     )]
     StateLost {
-        /// Its name.
         server: String,
-        /// What the session had there.
+        /// The kind of state that was lost.
         what: &'static str,
     },
-    /// A prepared statement that is not there, or not any more.
+    /// An unknown or closed prepared statement.
     #[error("Unknown prepared statement handler ({id}) given to {command}")]
     Statement {
-        /// The client's id of it.
+        /// The id that the client uses.
         id: u32,
-        /// The command's name.
         command: &'static str,
     },
     /// `SHOW PLIMSOLL …` and its like have no binary form.
     #[error("This command is not supported in the prepared statement protocol yet")]
     NotPrepared,
-    /// No server may serve it now.
+    /// No server can run the statement now.
     #[error(transparent)]
     Unserved(#[from] Unserved),
-    /// A wish that is not understood.
+    /// Invalid read options.
     #[error(transparent)]
     ReadOptions(#[from] BadReadOptions),
     /// Prepared statements are kept as text, to prepare them again elsewhere.
@@ -120,22 +107,19 @@ pub enum Error {
          limit of {limit} bytes; close some, or send long values as parameters"
     )]
     Statements {
-        /// How many they may take.
         limit: usize,
     },
-    /// The statement's target is another client.
+    /// KILL names an unknown session.
     #[error("Unknown thread id: {id}")]
     NoSuchSession {
-        /// As it was asked for.
         id: u64,
     },
-    /// That one is another user's.
+    /// KILL names another user's session.
     #[error("You are not owner of thread {id}")]
     NotOwner {
-        /// As it was asked for.
         id: u64,
     },
-    /// Somebody ended the session.
+    /// A KILL has ended the session.
     #[error("Connection was killed")]
     Killed,
     /// The session did nothing for too long.
@@ -143,7 +127,6 @@ pub enum Error {
         "The client was disconnected by the router because of inactivity: {after:?} without a command"
     )]
     Idle {
-        /// How long.
         after: Duration,
     },
 }
@@ -153,8 +136,8 @@ fn yes(password: bool) -> &'static str {
 }
 
 impl Error {
-    /// Number and SQLSTATE, as the servers use them. `08007` is the standard's for an outcome that is not
-    /// known, `40001` has drivers run the transaction again.
+    /// The error number and SQLSTATE, as the servers use them. `08007` is the standard's state for an unknown outcome,
+    /// and `40001` makes drivers retry the transaction.
     fn number(&self) -> (u16, &str) {
         match self {
             Error::Denied { .. } => (1045, "28000"),
@@ -173,7 +156,7 @@ impl Error {
             Error::NoSuchSession { .. } => (1094, "HY000"),
             Error::NotOwner { .. } => (1095, "HY000"),
             Error::NotPrepared => (1295, "HY000"),
-            // The drivers take the first for a lost connection, and the second for a timeout: it did not run.
+            // Drivers treat 1053 as a lost connection and 3024 as a timeout. The statement did not run.
             Error::Unserved(Unserved::NoSource { .. } | Unserved::Unknown { .. }) => {
                 (1053, "08S01")
             }
@@ -184,7 +167,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Denied { .. }
@@ -220,7 +202,7 @@ impl Error {
         }
     }
 
-    /// Nothing more can be said to this client after it.
+    /// Whether the session is closed after this error.
     pub fn ends_session(&self) -> bool {
         matches!(
             self,
@@ -237,18 +219,18 @@ impl Error {
         )
     }
 
-    /// As an error packet, for a client: it is counted.
+    /// Builds the error packet, and counts the error in the metrics.
     pub fn packet(&self) -> BytesMut {
         count(self.code());
         let (number, state) = self.number();
-        // A server's own words need no others.
+        // A server's message is relayed unchanged.
         if let Error::Server { source: protocol::Error::Server { message, .. }, .. } = self {
             return error_packet(number, &format!("#{state}{message}"));
         }
         error_packet(number, &format!("#{state}{self} ({})", self.code()))
     }
 
-    /// In the place of a greeting: a client knows no SQLSTATE then.
+    /// An error packet in place of the greeting, where clients expect no SQLSTATE.
     pub fn packet_before_greeting(&self) -> BytesMut {
         count(self.code());
         error_packet(self.number().0, &format!("{self} ({})", self.code()))

@@ -41,7 +41,7 @@ const VARIABLES: [&str; 11] = [
     "rpl_semi_sync_replica",
     "plimsoll_binlog",
 ];
-/// A native replica runs these before it shows what it is.
+/// A native replica runs these before it can be recognized as one.
 const FIRST_STATEMENTS: [&[u8]; 3] =
     [b"SELECT UNIX_TIMESTAMP()", b"SHOW VARIABLES LIKE 'SERVER_ID'", b"SELECT @@GLOBAL.SERVER_ID"];
 const COPY_BYTES: usize = 128 << 10;
@@ -68,7 +68,8 @@ impl Session {
         is_reader && self.shared.fleet.has_binlog_server()
     }
 
-    /// A native replica stops for good at any error but that of a lost connection. So it gets that during an outage.
+    /// A native replica stops for good at any error other than a lost connection, so it gets that error during an
+    /// outage.
     pub(super) fn as_for_a_replica(&self, command: &Command, error: Error) -> Error {
         let is_passing = match &error {
             Error::Unserved(unserved) => unserved.class() != ErrorClass::Fatal,

@@ -1,4 +1,4 @@
-//! The port: so many sessions and no more, each on a task of its own.
+//! The MySQL listener. Limits the number of sessions, and runs each in its own task.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,16 +31,16 @@ use super::session::client::Client;
 use super::session::registry::{SessionSlot, Sessions};
 use crate::fleet::Fleet;
 
-/// Who has not said who he is by then is gone: as the servers' own `connect_timeout`.
+/// Timeout for a client's login, like the servers' `connect_timeout`.
 const LOGIN_WITHIN: Duration = Duration::from_secs(10);
 /// A greeting needs one query at the source.
 const SLOW_GREETING: Duration = Duration::from_secs(1);
-/// Logins at a time. More wait in the kernel's queue, and sessions that are there do not notice.
+/// Concurrent logins. Further clients wait in the kernel's queue, and open sessions are not affected.
 const LOGINS: usize = 256;
 /// How long sessions may take to end after the stop.
 const STOP_WITHIN: Duration = Duration::from_secs(2);
 
-/// The port, and what stands behind it.
+/// The bound listeners, and the state that their sessions share.
 pub struct Front {
     /// At least one.
     listeners: Vec<TcpListener>,
@@ -49,9 +49,6 @@ pub struct Front {
 
 impl Front {
     /// Binds `router.listen`, and reads the certificates.
-    ///
-    /// # Errors
-    /// The port is taken, or a file cannot be used.
     pub async fn bind(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
         let offers_tls = config.self_signed_tls || config.tls.is_some();
         let tls = offers_tls.then(|| Tls::new(config.tls.as_ref())).transpose()?;
@@ -79,15 +76,11 @@ impl Front {
         Ok(Front { listeners, shared })
     }
 
-    /// Who is connected.
     pub fn sessions(&self) -> Arc<Sessions> {
         self.shared.sessions.clone()
     }
 
-    /// What was bound, its port too.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// The first listener's bound address.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.listeners[0].local_addr()
     }
@@ -128,7 +121,7 @@ impl Front {
             });
         }
         tasks.close();
-        // Whatever is left then holds nothing that must be closed in order.
+        // Sessions that remain after the timeout need no orderly shutdown.
         drop(timeout(STOP_WITHIN, tasks.wait()).await);
     }
 }
@@ -147,7 +140,7 @@ async fn serve(
     from: SocketAddr,
     login: Option<tokio::sync::OwnedSemaphorePermit>,
 ) -> io::Result<()> {
-    // An answer is one small write that somebody waits for.
+    // An answer is one small write that the client is waiting for.
     stream.set_nodelay(true)?;
     let mut pipe = Pipe::new(Box::new(stream));
     let limit = shared.config.connections;
@@ -162,7 +155,7 @@ async fn serve(
     slot.end.run_until_cancelled(Box::pin(session.run())).await.unwrap_or(Ok(()))
 }
 
-/// Lets a client in; `None` if it was told why not.
+/// Logs a client in. `None` if it was refused with an error packet.
 async fn enter(
     shared: &Arc<Shared>,
     mut pipe: Pipe,

@@ -1,18 +1,19 @@
-//! The router's MySQL protocol: applications log in as at a server, and each of their commands goes to
-//! the server where it belongs.
+//! The router's MySQL protocol proxy. Applications log in as at a server, and each command is routed to a suitable
+//! server.
 //!
-//! In: connections of any client of either flavor. Out: what the servers answer, packet by packet, as
-//! they send it; only what tells where an answer ends and how the session stands is looked into.
+//! Clients of either flavor can connect. Answers are relayed packet by packet as they arrive. The router parses only
+//! enough to find the end of an answer and the session's status.
 //!
-//! The way of a command: `listener` -> `login` -> `session` -> `routing` -> `backend`. `builtin`, `prepared`, `cancel`
-//! and `hand_over` take the commands that cannot simply be passed on. The packets are `plimsoll_mysql::protocol::server`'s.
+//! A command passes `listener` -> `login` -> `session` -> `routing` -> `backend`. `builtin`, `prepared`, `cancel` and
+//! `hand_over` handle the commands that cannot simply be relayed. The packets are defined in
+//! `plimsoll_mysql::protocol::server`.
 //!
-//! Invariants: a session's memory is bounded, whatever passes through it; a slow side slows the other down;
-//! a command that is not known is an error,
-//! never OK; no commit is acknowledged before the quorum has confirmed it; what may have run is never given twice, unless it certainly only read.
+//! Invariants: a session's memory is bounded, whatever passes through it; a slow side applies backpressure to the
+//! other; an unknown command is an error, never OK; no commit is acknowledged before the quorum has confirmed it; a
+//! command that may have run is never sent again, unless it certainly only read.
 //!
-//! Does not: judge SQL (`statement`), know who is fresh (`fleet`), or change an answer but for what the
-//! client did not ask to be told.
+//! `statement` classifies SQL, and `fleet` tracks freshness. Answers are not changed, except to remove session
+//! tracking that the client did not ask for.
 
 mod backend;
 pub mod builtin;
@@ -42,7 +43,6 @@ use self::login::users::Users;
 use crate::fleet::{Fleet, Target};
 use crate::level::Level;
 
-/// What the sessions of a router share.
 struct Shared {
     config: RouterConfig,
     fleet: Fleet,
@@ -54,7 +54,7 @@ struct Shared {
     sessions: Arc<Sessions>,
     cancels: cancel::Cancels,
     catalogs: session::catalog::Catalogs,
-    /// As of which server the router shows itself.
+    /// The cached greeting, and the server that it came from.
     face: Mutex<Option<(Target, Arc<Face>)>>,
 }
 
@@ -65,7 +65,7 @@ impl Shared {
 }
 
 impl Shared {
-    /// What the router shows of itself: as the source, or where there is none as any server.
+    /// The greeting to present to clients: the source's, or any server's if there is no source.
     async fn face(&self) -> Result<Arc<Face>, Error> {
         let mut known = self.face.lock().await;
         let source = self.fleet.source().ok();
@@ -81,7 +81,7 @@ impl Shared {
                 *known = Some((target, face.clone()));
                 Ok(face)
             }
-            // The cluster still looks as it did.
+            // Keep the last known greeting.
             (Err(_), Some((_, face))) => Ok(face.clone()),
             (Err(error), None) => Err(error),
         }

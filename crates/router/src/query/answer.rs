@@ -1,9 +1,8 @@
-//! A server's answer as JSON, row by row: kept in memory while it is short, handed on piece by piece when it
-//! is not.
+//! Encodes a server's result as JSON, row by row. A short one is buffered, and a long one is streamed.
 //!
-//! `{"columns": [{"name", "type"}], "rows": [[…]]}` or `{"affected_rows", "last_insert_id"}`; further results of
-//! a CALL stand in `more`. The last field is `timestamp`, or `error` where an answer broke off behind its
-//! beginning: what has neither is cut short.
+//! The form is `{"columns": [{"name", "type"}], "rows": [[…]]}` or `{"affected_rows", "last_insert_id"}`. Further
+//! results of a CALL are in `more`. The last field is `timestamp`, or `error` if the result failed after streaming
+//! began. A response with neither is truncated.
 
 use std::future::Future;
 use std::io::Write;
@@ -20,48 +19,47 @@ use tokio::sync::oneshot;
 use super::Error;
 use super::value::{answered, type_name};
 
-/// An answer up to this size is whole before its first byte is sent, so that an error in it is a status, and a
-/// write's token a header. Also what lies between a server and a slow client.
+/// A response up to this size is complete before its first byte is sent, so that an error can be a status and a
+/// write's token a header. It is also the buffer between a server and a slow client.
 const WHOLE_MAX: usize = 64 << 10;
-/// A piece of that size that is not taken within so long ends the answer, and frees the connection.
+/// If the client takes longer to read one chunk, the response ends and the connection is freed.
 const TAKEN_WITHIN: Duration = Duration::from_secs(30);
 
-/// What the waiting request is told: the answer's head, and where the rest is.
+/// The start of a response, sent to the waiting request handler.
 pub struct Begun {
-    /// Who answers.
+    /// The member whose server answers.
     pub server: String,
     /// Covers what the answer shows or has changed, where it is known by now.
     pub token: Option<Token>,
-    /// The text.
     pub body: Body,
 }
 
 /// An answer's text.
 pub enum Body {
-    /// All of it.
+    /// The complete text.
     Whole(Vec<u8>),
-    /// The rest comes.
+    /// Streamed text.
     Stream(DuplexStream),
 }
 
 /// A token that is only asked for if it is needed.
 pub type Asked = Pin<Box<dyn Future<Output = Option<Token>> + Send>>;
 
-/// Where an answer is written to.
+/// Writes a response's JSON.
 pub struct Page {
     text: Vec<u8>,
-    /// What would close all but the outermost bracket now.
+    /// The text that would close all but the outermost bracket now.
     closing: &'static str,
     server: String,
     to: To,
 }
 
 enum To {
-    /// It must stay in memory, and no longer than this.
+    /// Buffered in memory, up to `max` bytes.
     Memory { max: usize },
-    /// To a request that has heard nothing yet.
+    /// To a request handler that has received nothing yet.
     Request { reply: oneshot::Sender<Result<Begun, Error>>, token: Option<Asked> },
-    /// To its socket.
+    /// To the response's stream.
     Stream(DuplexStream),
 }
 
@@ -80,8 +78,8 @@ impl Page {
         Page::to(To::Request { reply, token: None })
     }
 
-    /// Begins anew with another server's answer. `seen` is the token of a long answer's head: a write's is not
-    /// known by then.
+    /// Starts again with another server's result. `seen` gives the header token of a streamed response; a write's is
+    /// not known by then.
     pub fn begin(&mut self, server: &MemberName, seen: Option<Asked>) {
         self.text.clear();
         self.server = server.to_string();
@@ -90,15 +88,12 @@ impl Page {
         }
     }
 
-    /// Whether a part of it has left: the statement cannot be tried again.
+    /// Whether part of the response was sent, so that the statement cannot be retried.
     pub fn has_begun(&self) -> bool {
         matches!(self.to, To::Stream(_))
     }
 
     /// Writes every result of a statement, without the closing bracket.
-    ///
-    /// # Errors
-    /// The server's; [`Error::TooLong`]; [`Error::Gone`].
     pub async fn tell(
         &mut self,
         result: &mut QueryResult<'_, 'static, BinaryProtocol>,
@@ -168,7 +163,7 @@ impl Page {
         Ok(())
     }
 
-    /// Hands on what has gathered.
+    /// Enforces the size limit, or streams the buffer once it is large enough.
     async fn check(&mut self) -> Result<(), Error> {
         match &self.to {
             To::Memory { max } if self.text.len() > *max => {
@@ -215,7 +210,6 @@ impl Page {
         self.text = text.strip_suffix(b"}").unwrap_or(text).to_vec();
     }
 
-    /// Ends the answer.
     pub async fn end(mut self, token: Option<Token>) {
         let told = json!(token.map(|token| token.to_string()));
         let comma = if self.text == b"{" { "" } else { "," };
@@ -225,12 +219,12 @@ impl Page {
                 let begun = Begun { server: self.server, token, body: Body::Whole(self.text) };
                 drop(reply.send(Ok(begun)));
             }
-            // Who went away needs no end.
+            // A client that has disconnected needs no end.
             _ => drop(self.push_out().await),
         }
     }
 
-    /// Says what is wrong: instead of the answer, or as the end of one that has begun.
+    /// Sends an error instead of the response, or as the end of one that has begun.
     pub async fn fail(mut self, error: Error) {
         if let To::Request { reply, .. } = self.to {
             drop(reply.send(Err(error)));

@@ -1,4 +1,4 @@
-//! What a request asks for: its headers and its body. Pure.
+//! Parses a request's headers and body. Pure.
 
 use axum::http::{HeaderMap, HeaderName};
 use mysql_async::Value;
@@ -19,11 +19,11 @@ use crate::statement::{Facts, is_refused_whole, stays_in_transaction};
 pub const TIMESTAMP: HeaderName = HeaderName::from_static("plimsoll-timestamp");
 /// A [`Level`](crate::level::Level).
 pub const CONSISTENCY: HeaderName = HeaderName::from_static("plimsoll-consistency");
-/// How long a server that is fresh enough may be waited for.
+/// How long to wait for a server that is fresh enough.
 pub const MAX_WAIT: HeaderName = HeaderName::from_static("plimsoll-max-wait");
 /// The transaction that the statement belongs to.
 pub const TRANSACTION: HeaderName = HeaderName::from_static("plimsoll-transaction");
-/// Names a write, so that it can be sent again.
+/// Identifies a write, so that it can be retried.
 pub const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// In an answer: the server that gave it.
 pub const SERVED_BY: HeaderName = HeaderName::from_static("plimsoll-served-by");
@@ -90,17 +90,15 @@ fn shallow(param: &RawValue) -> Result<serde_json::Value, &'static str> {
     }
 }
 
-/// A statement with what it asks for.
+/// A statement with its parameters and options.
 pub struct Ask {
     /// With a `?` for each parameter.
     pub sql: String,
-    /// As many as the server counts, or it says so.
+    /// The driver reports a wrong number of them.
     pub params: Vec<Value>,
-    /// Of the headers.
+    /// From the headers.
     pub wish: ReadOptions,
-    /// Of the header.
     pub transaction: Option<String>,
-    /// Of the header.
     pub key: Option<Key>,
 }
 
@@ -114,10 +112,7 @@ pub struct Key {
 }
 
 impl Ask {
-    /// Reads a request.
-    ///
-    /// # Errors
-    /// [`Error::Request`], [`Error::ReadOptions`]: what is wrong, and how it should be.
+    /// Parses a request.
     pub fn read(headers: &HeaderMap, body: &[u8]) -> Result<Ask, Error> {
         let Query { sql, params } = read_body(body)?;
         let params = params.into_iter().enumerate().map(|(index, value)| {
@@ -144,20 +139,14 @@ impl Ask {
     }
 }
 
-/// Reads a JSON body.
-///
-/// # Errors
-/// [`Error::Request`].
+/// Parses a JSON body.
 pub fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     let form = "send {\"sql\": \"SELECT ?\", \"params\": [1]}";
     serde_json::from_slice(body)
         .map_err(|error| Error::Request(format!("invalid request body: {error}; {form}")))
 }
 
-/// What the headers say about freshness.
-///
-/// # Errors
-/// [`Error::ReadOptions`].
+/// The read options in the headers.
 pub fn wish(headers: &HeaderMap) -> Result<ReadOptions, Error> {
     let mut wish = ReadOptions::default();
     let names = [(&CONSISTENCY, "consistency"), (&TIMESTAMP, "after"), (&MAX_WAIT, "max_wait")];
@@ -171,10 +160,7 @@ pub fn wish(headers: &HeaderMap) -> Result<ReadOptions, Error> {
     Ok(wish)
 }
 
-/// The request's key; its digest covers the body.
-///
-/// # Errors
-/// [`Error::Request`].
+/// The request's key. Its digest covers the body.
 pub fn key(headers: &HeaderMap, body: &[u8]) -> Result<Option<Key>, Error> {
     let Some(id) = header(headers, &KEY)? else { return Ok(None) };
     if id.is_empty() || id.len() > KEY_MAX {

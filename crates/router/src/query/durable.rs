@@ -33,10 +33,7 @@ impl Api {
         self.confirmed(&commit.unwrap_or(Commit::Unidentified), target, before).await
     }
 
-    /// Waits for the quorum's confirmation.
-    ///
-    /// # Errors
-    /// [`Error::Unknown`].
+    /// Waits for the quorum's confirmation. Fails with [`Error::Unknown`] without one.
     pub(super) async fn confirmed(
         &self,
         commit: &Commit,

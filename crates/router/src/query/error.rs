@@ -1,4 +1,4 @@
-//! Why a request was not answered, as a client is told.
+//! Errors of SQL over HTTP, and their responses.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -13,51 +13,46 @@ use crate::fleet::Unserved;
 use crate::level::BadReadOptions;
 use crate::status::count;
 
-/// No answer, or none to the end.
+/// Why a request got no result, or an incomplete one.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// What the port does not have.
     #[error("no such path; see /v1/openapi.json")]
     NoPath,
-    /// GET for POST, or the other way.
     #[error("method not allowed for this path; see /v1/openapi.json")]
     NoMethod,
-    /// A body, a header or a parameter.
+    /// An invalid body, header or parameter.
     #[error("{0}")]
     Request(String),
-    /// How fresh a read is to be.
+    /// Invalid read options.
     #[error(transparent)]
     ReadOptions(#[from] BadReadOptions),
-    /// What it is to come after.
+    /// An invalid token.
     #[error(transparent)]
     Token(#[from] token::Error),
-    /// What needs a session of its own.
+    /// A statement that needs a session.
     #[error("{0}")]
     Statement(&'static str),
-    /// No server is fresh enough, or there.
+    /// No server is available or fresh enough.
     #[error(transparent)]
     Unserved(#[from] Unserved),
-    /// The server's own words.
+    /// A server's error.
     #[error("{}", server_message(*.number, .state, .message))]
     Server {
-        /// Its error number.
         number: u16,
         /// SQLSTATE.
         state: String,
-        /// Its words.
         message: String,
     },
-    /// No connection, or it broke.
+    /// The connection could not be opened, or broke.
     #[error("{}", limits::connection_failure(.0))]
     Connection(#[source] Box<mysql_async::Error>),
-    /// It broke under a statement that may have changed something.
+    /// The connection broke during a statement that may have written.
     #[error(
         "the connection to {server} was lost while the statement ran, or the quorum did not \
          confirm its commit: it may or may not have taken effect. If the request had an \
          Idempotency-Key, retry with the same key. Otherwise check the data before you retry"
     )]
     Unknown {
-        /// Where it ran.
         server: String,
     },
     /// All connections to a server are in use.
@@ -65,35 +60,27 @@ pub enum Error {
         "all {most} connections to {server} are in use; try again, or raise router.query.connections"
     )]
     Full {
-        /// Which.
         server: String,
-        /// The bound.
         most: usize,
     },
-    /// A transaction's number.
     #[error(
         "transaction {0} is not open on this router: it has ended, or was rolled back after being \
          idle for too long"
     )]
     NoTransaction(String),
-    /// One request at a time.
     #[error("another request in this transaction is still in progress")]
     TransactionBusy,
-    /// The server undid it.
+    /// The transaction was rolled back, for this reason.
     #[error("the transaction is rolled back: {0}; begin a new one")]
     RolledBack(String),
-    /// Too many of them.
     #[error(
         "this router has reached its limit of {most} open transactions; end some, or try again"
     )]
     TooManyTransactions {
-        /// The bound.
         most: usize,
     },
-    /// The key was used for something else.
     #[error("this Idempotency-Key was used for another request; use a new key for each request")]
     KeyReused,
-    /// The first request with the key has no answer yet.
     #[error("the first request with this Idempotency-Key is still in progress; try again")]
     KeyBusy,
     /// An answer that cannot be kept for a retry.
@@ -101,15 +88,13 @@ pub enum Error {
         "the response exceeds {max} bytes, the most that can be stored for a retry; nothing was changed"
     )]
     TooLong {
-        /// The bound.
         max: usize,
     },
-    /// Nobody reads the answer.
     #[error("the client has disconnected")]
     Gone,
 }
 
-/// Deadlock; lock wait timeout: it may work the next time.
+/// Deadlock and lock wait timeout. A retry may succeed.
 const PASSING: [u16; 2] = [1213, 1205];
 
 /// The router's refusal has the form of a server's error.
@@ -125,7 +110,7 @@ fn server_message(number: u16, state: &str, message: &str) -> String {
 }
 
 impl Error {
-    /// What the driver says. A broken connection is [`Error::Connection`].
+    /// Converts a driver error. A broken connection is [`Error::Connection`].
     pub fn driver(error: mysql_async::Error) -> Error {
         match error {
             mysql_async::Error::Server(error) => {
@@ -145,7 +130,6 @@ impl Error {
         matches!(self, Error::Connection(error) if limits::is_row_too_large(error))
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::NoPath | Error::NoMethod | Error::Request(_) | Error::Gone => Code::HTTP_REQUEST,
@@ -167,7 +151,7 @@ impl Error {
         }
     }
 
-    /// What tells a client whether to ask again.
+    /// The status tells a client whether to retry.
     fn status(&self) -> StatusCode {
         match self {
             Error::Request(_)
@@ -176,7 +160,7 @@ impl Error {
             | Error::Statement(_)
             | Error::Gone => StatusCode::BAD_REQUEST,
             _ if self.is_row_too_large() => StatusCode::UNPROCESSABLE_ENTITY,
-            // The fleet reads tokens; a wrong one is the client's.
+            // The fleet parses tokens, but an invalid one is the client's error.
             Error::Unserved(Unserved::Token(_)) => StatusCode::BAD_REQUEST,
             Error::NoPath | Error::NoTransaction(_) => StatusCode::NOT_FOUND,
             Error::NoMethod => StatusCode::METHOD_NOT_ALLOWED,

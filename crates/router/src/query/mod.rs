@@ -1,16 +1,15 @@
 //! SQL over HTTP: `POST /v1/query`, for programs without a driver, without sessions, or behind a load balancer.
 //!
-//! In: a statement with its parameters, and how fresh it is to be, in headers. Out: typed rows as JSON, the name
-//! of the server that gave them, and a token that covers them. `schemas/openapi.json` has every request and
-//! answer; a test holds the running router against it.
+//! A request has a statement with its parameters, and read options in headers. The response has typed rows as JSON,
+//! the name of the server, and a token that covers the rows. `schemas/openapi.json` describes both, and a test checks
+//! the running router against it.
 //!
-//! Invariants: parameters never become part of the SQL. A request leaves nothing in its connection that another
-//! could find. An answer that breaks off says so. With an `Idempotency-Key` a write runs once, however often
-//! and wherever it is sent ([`once`]). Memory is bounded: connections, transactions, bodies, and what is read
-//! ahead of a slow client.
+//! Invariants: parameters never become part of the SQL. A request leaves no state in its connection for another to
+//! find. A response that fails midway says so. With an `Idempotency-Key` a write runs once, however often and wherever
+//! it is sent ([`once`]). Memory is bounded: connections, transactions, bodies, and read-ahead for a slow client.
 //!
-//! Does not: keep sessions, but for the transactions that are asked for; or know who may see which table: all
-//! requests run as one account of the servers.
+//! There are no sessions, apart from explicit transactions, and no per-client privileges: all requests run as one
+//! server account.
 
 mod answer;
 mod ask;
@@ -62,16 +61,15 @@ use plimsoll_node::wire;
 
 /// How long requests under way may take when the router stops.
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
-/// How often transactions are looked at.
+/// How often idle transactions are expired.
 const TICK: Duration = Duration::from_secs(1);
 /// How often old answers are removed.
 const FORGET: Duration = Duration::from_secs(600);
 
-/// What the handlers see. Clones are one.
+/// The handlers' state. Clones share it.
 #[derive(Clone)]
 pub struct Api(Arc<Parts>);
 
-/// The parts of it.
 pub struct Parts {
     config: QueryConfig,
     fleet: Fleet,
@@ -92,7 +90,7 @@ impl std::ops::Deref for Api {
 impl Api {
     /// Connects to nothing yet.
     pub fn new(config: QueryConfig, fleet: Fleet) -> Api {
-        // The other half is for requests without one.
+        // The other half of the connections is for requests outside transactions.
         let transactions =
             Transactions::new(config.connections.div_ceil(2), config.transaction_idle);
         let pools = Pools::new(config.clone());
@@ -100,10 +98,7 @@ impl Api {
         Api(Arc::new(Parts { config, fleet, pools, transactions, flavor, tls_verdict }))
     }
 
-    /// Takes its port, for `more` paths, too.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Binds the port, which also serves the routes in `more`.
     pub async fn listen(self, http_auth: HttpAuth, more: Router) -> Result<Http, wire::Error> {
         let address = self.config.http.clone();
         match BoundedListener::bind(&address, http_auth.clone()).await {
@@ -147,7 +142,7 @@ impl Api {
     }
 }
 
-/// The port, taken.
+/// The bound HTTP port.
 pub struct Http {
     api: Api,
     more: Router,
@@ -180,7 +175,7 @@ async fn query(
         Err(error) => return error.into_response(),
     };
     let (reply, begun) = oneshot::channel();
-    // A write goes on when its client has gone: what became of it can be asked with its key.
+    // A write continues after its client has disconnected. A retry with its key gets the outcome.
     tokio::spawn(async move {
         let mut page = Page::new(reply);
         match api.answer(&ask, &mut page).await {
@@ -226,7 +221,7 @@ async fn begin(State(api): State<Api>, headers: HeaderMap, body: Bytes) -> Respo
 async fn commit(State(api): State<Api>, Path(name): Path<String>, headers: HeaderMap) -> Response {
     let committing = async {
         let key = key(&headers, name.as_bytes())?;
-        // It goes on when its client has gone.
+        // The commit continues after its client has disconnected.
         let done = tokio::spawn(async move { api.commit(&name, key.as_ref()).await }).await;
         let Ok(done) = done else { return Ok(broken_off()) };
         let (target, token): (Target, Option<Token>) = done?;

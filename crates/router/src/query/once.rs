@@ -1,8 +1,8 @@
-//! Writes that can be sent again: the answer is stored in the server transaction of the write itself.
+//! Idempotent writes: the response is stored in the same server transaction as the write.
 //!
-//! `plimsoll.requests` holds a row for each Idempotency-Key. It is replicated as the data is, so a retry finds
-//! it at whoever is the source by then; and its unique key makes two requests at once into one after the
-//! other. What was rolled back has left no row, and runs anew.
+//! `plimsoll.requests` holds a row for each Idempotency-Key. It is replicated with the data, so a retry finds it at
+//! any later source, and its unique key serializes concurrent requests. A write that was rolled back leaves no row,
+//! and runs again.
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
@@ -14,7 +14,7 @@ use super::ask::Key;
 pub const ANSWER_MAX: usize = 1 << 20;
 /// The row is there already.
 const DUPLICATE: u16 = 1062;
-/// Somebody holds a lock for longer than the server lets us wait.
+/// Lock wait timeout.
 const LOCK_WAIT: u16 = 1205;
 /// Rows removed by one statement: a short transaction.
 const REMOVED_AT_ONCE: usize = 1000;
@@ -22,16 +22,13 @@ const REMOVED_AT_ONCE: usize = 1000;
 /// What is known of a key.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// Nothing: it is ours, and the transaction is open.
+    /// The key is new. This request has claimed it, and its transaction is open.
     Ours,
-    /// This was answered.
+    /// The stored response.
     Answered(Vec<u8>),
 }
 
-/// Begins a transaction, with the key's row as its first.
-///
-/// # Errors
-/// [`Error::KeyReused`], [`Error::KeyBusy`]; the server's.
+/// Begins a transaction that first inserts the key's row, or returns the stored response.
 pub async fn claim(conn: &mut Conn, key: &Key) -> Result<Claim, Error> {
     // However this ends before it is committed, it is rolled back.
     conn.reset_connection(true);
@@ -43,7 +40,7 @@ pub async fn claim(conn: &mut Conn, key: &Key) -> Result<Claim, Error> {
             Err(error) => return Err(error),
         }
         conn.query_drop("ROLLBACK").await.map_err(Error::driver)?;
-        // None: it was removed in between, being old.
+        // `None` if the row has expired meanwhile.
         if let Some(answer) = answered(conn, key).await? {
             return Ok(Claim::Answered(answer));
         }
@@ -59,10 +56,7 @@ pub async fn note(conn: &mut Conn, key: &Key) -> Result<(), Error> {
     conn.exec_drop(sql, (&key.id, &key.digest)).await.map_err(busy)
 }
 
-/// The answer that was stored under the key. Waits for a transaction that is about to store one.
-///
-/// # Errors
-/// [`Error::KeyReused`], [`Error::KeyBusy`]; the server's.
+/// The response that was stored under the key. Waits for a transaction that is about to store one.
 pub async fn answered(conn: &mut Conn, key: &Key) -> Result<Option<Vec<u8>>, Error> {
     let sql = "SELECT digest, answer FROM plimsoll.requests WHERE id = ? LOCK IN SHARE MODE";
     let found: Option<(Vec<u8>, Vec<u8>)> = conn.exec_first(sql, (&key.id,)).await.map_err(busy)?;
@@ -82,10 +76,7 @@ pub async fn commit(conn: &mut Conn, key: &Key, answer: &[u8]) -> Result<(), Err
     conn.query_drop("COMMIT").await.map_err(Error::driver)
 }
 
-/// Removes what is older than `seconds`.
-///
-/// # Errors
-/// The server's.
+/// Deletes the responses that are older than `seconds`.
 pub async fn forget(conn: &mut Conn, seconds: u64) -> Result<(), Error> {
     let sql = format!(
         "DELETE FROM plimsoll.requests WHERE made < NOW() - INTERVAL {seconds} SECOND LIMIT {REMOVED_AT_ONCE}"

@@ -28,7 +28,7 @@ use crate::tls_requirement::{self, QUERIES, TlsRequired};
 const CACHED_FOR: Duration = Duration::from_secs(1);
 /// Where TLS is optional, an admission is renewed in the background for this long, so that a lost server holds up no read.
 const RENEWED_WITHIN: Duration = Duration::from_secs(60);
-/// The request that starts a renewal waits so long for its verdict.
+/// The request that starts a renewal waits this long for its verdict.
 const RENEWAL_WAIT: Duration = Duration::from_millis(100);
 /// For each server, before the next is asked.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);

@@ -15,9 +15,9 @@ use super::limits::ROW_MAX;
 use crate::defaults::Variables;
 use crate::fleet::Target;
 
-/// A connection that nobody has used for so long is closed.
+/// A connection that is unused for this long is closed.
 const IDLE: Duration = Duration::from_secs(60);
-/// Prepared statements that each connection keeps: an application has about so many.
+/// Prepared statements that each connection keeps. A typical application has about this many.
 const STATEMENTS: usize = 64;
 /// Longer than any connection is idle here, so that no server closes one under a statement.
 const SERVER_IDLE: usize = 600;
@@ -25,8 +25,8 @@ const SERVER_IDLE: usize = 600;
 /// What a connection is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Access {
-    /// Its session can only read, whatever its account may: a view may call a function that writes. So what was
-    /// lost with it can be read again.
+    /// Its session can only read, whatever its account may: a view may call a function that writes. So a read that
+    /// loses its connection can be retried.
     Read,
     /// It may write, too.
     Write,
@@ -90,11 +90,8 @@ impl Pools {
         }
     }
 
-    /// A connection in the state that every request finds: UTC, utf8mb4, a strict `sql_mode` that does not
-    /// depend on the server, autocommit, no transaction.
-    ///
-    /// # Errors
-    /// [`Error::Connection`], [`Error::Server`]; [`Error::Full`] at `deadline`.
+    /// A connection in the state that every request finds: UTC, utf8mb4, a strict `sql_mode` that does not depend on
+    /// the server, autocommit, no transaction. Fails with [`Error::Full`] at `deadline`.
     pub async fn get(
         &self,
         target: &Target,
@@ -156,7 +153,7 @@ impl Pools {
             .with_constraints(most)
             .with_inactive_connection_ttl(IDLE)
             .with_ttl_check_interval(IDLE)
-            // Only what a statement may have left is reset: `Conn::reset_connection`.
+            // A connection is reset only if a statement may have left state: see `Conn::reset_connection`.
             .with_reset_connection(false);
         let setup = session_state::application(
             access != Access::Write,

@@ -16,7 +16,6 @@ const UNSERVED: (u16, &str) = (
 );
 const NO_TRANSACTION: (u16, &str) = (404, "No such transaction is open on this router.");
 
-/// The router's OpenAPI document.
 pub fn describe() -> Value {
     all().2
 }

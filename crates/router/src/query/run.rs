@@ -1,4 +1,4 @@
-//! One statement from its request to a server and back.
+//! Runs one statement, from its request to its response.
 
 use std::time::Duration;
 
@@ -19,13 +19,13 @@ use crate::fleet::{Commit, Need, Reading, Requirement, Seen, Target};
 use crate::level::{BadReadOptions, Level, ReadOptions};
 use crate::statement::{Facts, Impact, Place, calls_nothing, classify};
 
-/// Between tries while servers change their roles.
+/// Between retries while servers change roles.
 const PAUSE: Duration = Duration::from_millis(50);
 /// A read that loses this many connections fails. It may itself be the cause.
 const ATTEMPTS: u32 = 3;
-/// The agent is asked for an answer's token; without one in time the answer comes without.
+/// How long to wait for a response's token. After that the response is sent without one.
 const TOKEN_WITHIN: Duration = Duration::from_secs(1);
-/// For a goodbye.
+/// Timeout for closing a connection.
 const CLOSED_WITHIN: Duration = Duration::from_secs(1);
 /// The server runs with an option that forbids the statement: `--read-only` among others.
 const OPTION_PREVENTS: u16 = 1290;
@@ -41,16 +41,15 @@ const ONLY_READS: &str = "this transaction is read-only and may be running on a 
      transaction for this statement";
 const COMMITS: &str =
     "this statement may end its transaction implicitly: send it without Plimsoll-Transaction";
-/// A note that it has begun would only turn each lost answer into another error: the client has to look all the same.
+/// A marker that the statement has begun would only turn a lost response into another error. The client would still
+/// have to check.
 const NO_ONCE: &str = "this statement may commit implicitly, so its response cannot be stored atomically with its \
      changes: send it without Idempotency-Key, and make it safe to repeat (IF NOT EXISTS, IF \
      EXISTS, or a procedure that records your own key)";
 
 impl Api {
-    /// Runs a statement and writes its answer; gives a token that covers what it showed or changed.
-    ///
-    /// # Errors
-    /// [`Error`]. Where the page has begun, it must be told there.
+    /// Runs a statement and writes its result. Returns a token that covers what it read or changed. The caller passes
+    /// an error to [`Page::fail`].
     pub(super) async fn answer(&self, ask: &Ask, page: &mut Page) -> Result<Option<Token>, Error> {
         // Servers' settings do not change how SQL is read here: `Pools` sets them.
         let facts = Facts::new(self.flavor().await?);
@@ -73,7 +72,7 @@ impl Api {
         }
     }
 
-    /// Whose functions there are: asked once.
+    /// The servers' flavor, queried once.
     pub(super) async fn flavor(&self) -> Result<Flavor, Error> {
         let ask = async || {
             let deadline = Instant::now() + self.config.max_wait;
@@ -87,7 +86,7 @@ impl Api {
         self.flavor.get_or_try_init(ask).await.copied()
     }
 
-    /// The token that a request brings. A write waits for nothing; but what it is to follow must be here.
+    /// The request's token. A write does not wait for it, but it must still be valid for this cluster.
     fn after(&self, wish: &ReadOptions) -> Result<Option<Token>, Error> {
         Ok(wish.after.as_deref().map(|token| self.fleet.entry(token)).transpose()?.flatten())
     }
@@ -139,7 +138,7 @@ impl Api {
         }
     }
 
-    /// Reads at a server that is fresh enough; at another one if that breaks off before the answer has begun.
+    /// Reads at a server that is fresh enough. Retries if the connection breaks before the response has begun.
     async fn read(
         &self,
         ask: &Ask,
@@ -211,7 +210,7 @@ impl Api {
         let (impact, mut lost) = (Impact::of(ask.sql.as_bytes(), &facts), 0);
         loop {
             let (target, mut conn, _permit) = self.admitted(impact.writes, deadline).await?;
-            // It may leave anything.
+            // The statement may leave any session state.
             conn.reset_connection(true);
             page.begin(&target.name, None);
             let writing = async {
@@ -271,7 +270,7 @@ impl Api {
         }
     }
 
-    /// Runs a write whose answer is stored with it. A connection that breaks is no riddle here: the key tells.
+    /// Runs a write whose response is stored with it. The key makes it safe to retry after a lost connection.
     async fn write_once(
         &self,
         ask: &Ask,
@@ -342,7 +341,7 @@ impl Api {
             Err(Error::RolledBack(why)) => why,
             Err(Error::Server { number, message, .. }) if ROLLED_BACK.contains(&number) => message,
             Err(error @ (Error::Connection(_) | Error::Gone)) => error.to_string(),
-            // What it has read may be its own: there is a token when it is committed.
+            // It may have read its own uncommitted writes, so the token comes only with the commit.
             done => return done.map(|()| None),
         };
         if let Some(open) = self.transactions.remove(name, &mut turn) {
@@ -351,10 +350,7 @@ impl Api {
         Err(Error::RolledBack(why))
     }
 
-    /// Begins a transaction; gives its name.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// Begins a transaction, and returns its id.
     pub(super) async fn begin(
         &self,
         read_only: bool,
@@ -377,10 +373,8 @@ impl Api {
         Ok((self.transactions.add(open)?, target))
     }
 
-    /// Commits a transaction. With a key it can be asked again, at any router.
-    ///
-    /// # Errors
-    /// [`Error`]; [`Error::Unknown`] where it may be committed or not.
+    /// Commits a transaction. With a key the request can be repeated at any router. [`Error::Unknown`] means that it
+    /// may have committed.
     pub(super) async fn commit(
         &self,
         name: &str,
@@ -435,7 +429,7 @@ impl Api {
         Ok(found.map(|_| (target, token)))
     }
 
-    /// Runs the statement and stores its answer, or gives the one that is stored.
+    /// Runs the statement and stores its response, or returns the stored one.
     async fn once(
         &self,
         conn: &mut Conn,
@@ -467,7 +461,7 @@ impl Api {
     }
 }
 
-/// Gives a connection back. One with rows that nobody reads is closed: the pool would read them all.
+/// Returns a connection to the pool. One with unread rows is closed, because the pool would read them all.
 async fn release<T>(conn: Conn, done: &Result<T, Error>) {
     if let Err(Error::Gone | Error::TooLong { .. } | Error::Unknown { .. }) = done {
         close(conn).await;
@@ -475,7 +469,7 @@ async fn release<T>(conn: Conn, done: &Result<T, Error>) {
 }
 
 async fn close(conn: Conn) {
-    // A server that does not take the goodbye has lost the connection too.
+    // If `COM_QUIT` fails, the connection is closed anyway.
     drop(timeout(CLOSED_WITHIN, conn.disconnect()).await);
 }
 
@@ -492,7 +486,7 @@ async fn run(conn: &mut Conn, ask: &Ask, page: &mut Page) -> Result<(), Error> {
     result.drop_result().await.map_err(Error::driver)
 }
 
-/// The server does not write, and has changed nothing.
+/// Whether the server has refused a write because it is read-only. Nothing was changed.
 fn is_read_only(error: &Error) -> bool {
     match error {
         Error::Server { number, message, .. } if *number == OPTION_PREVENTS => {

@@ -36,7 +36,6 @@ impl Open {
         Open { conn, home, permit, has_written: false, used: Instant::now() }
     }
 
-    /// The server.
     pub fn target(&self) -> &Target {
         match &self.home {
             Home::Source(target) => target,
@@ -45,10 +44,10 @@ impl Open {
     }
 }
 
-/// One request's turn in a transaction; empty once that has ended.
+/// A request's exclusive access to a transaction. Empty once that has ended.
 pub type Turned = OwnedMutexGuard<Option<Open>>;
 
-/// All that are open at this router.
+/// The open transactions of this router.
 pub struct Transactions {
     open: Mutex<HashMap<String, Arc<Turn<Option<Open>>>>>,
     most: usize,
@@ -65,19 +64,13 @@ impl Transactions {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether another has room.
-    ///
-    /// # Errors
-    /// [`Error::TooManyTransactions`].
+    /// Fails if the limit of open transactions is reached.
     pub fn room(&self) -> Result<(), Error> {
         let most = self.most;
         if self.all().len() < most { Ok(()) } else { Err(Error::TooManyTransactions { most }) }
     }
 
-    /// Keeps one, under a name that nobody guesses.
-    ///
-    /// # Errors
-    /// [`Error::TooManyTransactions`]: it is rolled back.
+    /// Registers a transaction under an unguessable id. At the limit it is rolled back instead.
     pub fn add(&self, open: Open) -> Result<String, Error> {
         self.room()?;
         let name = format!("{:032x}", rand::random::<u128>());
@@ -85,10 +78,7 @@ impl Transactions {
         Ok(name)
     }
 
-    /// Takes a turn in one.
-    ///
-    /// # Errors
-    /// [`Error::NoTransaction`], [`Error::TransactionBusy`].
+    /// Locks a transaction for one request. Fails if another request has it.
     pub fn turn(&self, name: &str) -> Result<Turned, Error> {
         let none = || Error::NoTransaction(name.chars().take(64).collect());
         let found = self.all().get(name).cloned().ok_or_else(none)?;
@@ -98,7 +88,7 @@ impl Transactions {
         Ok(turn)
     }
 
-    /// Forgets one that has ended; what is left of it is rolled back.
+    /// Unregisters a transaction. Dropping the result rolls it back, unless it has ended.
     pub fn remove(&self, name: &str, turn: &mut Turned) -> Option<Open> {
         self.all().remove(name);
         turn.take()

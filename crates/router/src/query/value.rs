@@ -1,8 +1,8 @@
-//! Values of answers and parameters, as JSON. Pure.
+//! Result values and parameters as JSON. Pure.
 //!
-//! An answer's values are written as a change's are (`schemas/change.md`), by their column's type alone, so
-//! that one reader does for both. What an answer holds can be given back as a parameter, but for TIMESTAMP's
-//! `Z` and what is no string, number or `{"base64": …}`.
+//! Results are encoded like changes (`schemas/change.md`), by their column's type alone, so one decoder reads both. A
+//! result value can be sent back as a parameter, except for TIMESTAMP's `Z` and values other than a string, a number
+//! or `{"base64": …}`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -133,10 +133,7 @@ fn of_bytes(column: &Column, bytes: Vec<u8>) -> Value {
     }
 }
 
-/// A parameter for the server.
-///
-/// # Errors
-/// What is wrong with it, and how to write it.
+/// Converts a JSON parameter for the server. The error says what is wrong, and how to write it.
 pub fn parameter(json: Json) -> Result<SqlValue, &'static str> {
     match json {
         Json::Null => Ok(SqlValue::NULL),

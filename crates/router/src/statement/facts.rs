@@ -2,21 +2,20 @@
 
 use plimsoll_mysql::server::Flavor;
 
-/// A session as it is before the statement runs. The servers tell its changes with their OK packets
-/// (`session_track_system_variables`): hand them to [`Facts::told`].
+/// A session as it is before the statement runs. Servers report changes in their OK packets
+/// (`session_track_system_variables`): pass them to [`Facts::told`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
-    /// Whose functions there are.
     pub flavor: Flavor,
     /// How quotes are read.
     pub sql_mode: SqlMode,
-    /// Of the client's bytes.
+    /// The character set of the client's SQL.
     pub charset: Charset,
     /// From the status flags of the last OK or EOF packet.
     pub transaction: Transaction,
     /// From the same flags: without it every read begins a transaction.
     pub autocommit: bool,
-    /// An earlier statement left a [`Trace::Session`](super::Trace): all goes to the source.
+    /// An earlier statement left a [`Trace::Session`](super::Trace), so every statement goes to the source.
     pub pinned: bool,
     /// The default database is a server's own ([`is_local`]).
     pub local_database: bool,
@@ -36,7 +35,7 @@ impl Facts {
         }
     }
 
-    /// Takes in a session variable's new value. Those that mean nothing here are passed over.
+    /// Records a session variable's new value. Variables that do not affect parsing are ignored.
     pub fn told(&mut self, variable: &str, value: &str) {
         match variable {
             "sql_mode" => self.sql_mode = SqlMode::of(value),
@@ -49,23 +48,22 @@ impl Facts {
 /// Whether a transaction is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Transaction {
-    /// No.
     #[default]
     None,
-    /// One that may write: it lives at the source.
+    /// May write, and runs at the source.
     ReadWrite,
-    /// One that may not: it lives where it began.
+    /// Cannot write, and stays where it began.
     ReadOnly,
 }
 
-/// What `sql_mode` does to the reading of SQL.
+/// How `sql_mode` affects parsing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SqlMode {
     /// ANSI_QUOTES: `"a"` is a name.
     pub ansi_quotes: bool,
     /// NO_BACKSLASH_ESCAPES: `'\'` is a string of one letter.
     pub no_backslash_escapes: bool,
-    /// ORACLE or MSSQL: another grammar, which is not read here. All goes to the source.
+    /// ORACLE or MSSQL: another grammar, which is not parsed here. Every statement goes to the source.
     pub foreign: bool,
 }
 
@@ -74,7 +72,7 @@ impl SqlMode {
     pub fn of(value: &str) -> SqlMode {
         let has = |mode: &str| value.split(',').any(|word| word.eq_ignore_ascii_case(mode));
         SqlMode {
-            // ANSI and its like are told together with what they consist of.
+            // Servers report combined modes such as ANSI together with their parts.
             ansi_quotes: has("ANSI_QUOTES"),
             no_backslash_escapes: has("NO_BACKSLASH_ESCAPES"),
             foreign: has("ORACLE") || has("MSSQL"),

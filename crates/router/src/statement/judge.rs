@@ -1,4 +1,4 @@
-//! One statement after another: by its first word, then by everything in it.
+//! Classifies each statement by its first word, and then by its contents.
 
 use plimsoll_mysql::lexer::{Doubt, Token};
 
@@ -19,11 +19,11 @@ const PLAIN: [&str; 35] = [
     "RELEASE", "RENAME", "REPAIR", "REPLACE", "RESET", "RESTART", "REVOKE", "SAVEPOINT",
     "SHUTDOWN", "START", "STOP", "TRUNCATE", "UNINSTALL", "UNLOCK", "UPDATE",
 ];
-/// Statements whose effect only others of their kind see.
+/// Statements whose state only other statements of their kind use.
 const KEPT: [&str; 4] = ["DEALLOCATE", "HANDLER", "PREPARE", "XA"];
-/// Texts that hold statements of their own, with `;` between.
+/// Stored programs, whose bodies have statements separated by `;`.
 pub const PROGRAMS: [&str; 5] = ["EVENT", "FUNCTION", "PACKAGE", "PROCEDURE", "TRIGGER"];
-/// What else is created and altered: those words may be names behind these.
+/// Other objects of CREATE and ALTER. After one of these, a word of [`PROGRAMS`] may be a name.
 pub const OBJECTS: [&str; 9] =
     ["DATABASE", "INDEX", "ROLE", "SCHEMA", "SEQUENCE", "SERVER", "TABLE", "USER", "VIEW"];
 
@@ -67,7 +67,7 @@ pub fn calls_nothing(sql: &[u8], facts: &Facts) -> bool {
     every_statement(sql, facts, does_what_it_says)
 }
 
-/// Whether the first word of each statement is such a one, and nothing in them is unclear.
+/// Whether the first word of each statement satisfies `is`, and nothing in them is unclear.
 fn every_statement(sql: &[u8], facts: &Facts, is: fn(Token<'_>) -> bool) -> bool {
     let mut tokens = facts.tokens(sql);
     while tokens.begin_statement() {
@@ -94,10 +94,7 @@ fn stays(first: Token<'_>) -> bool {
     first.is_any(&READS) || first.is_any(&changes) || first.is("SHOW")
 }
 
-/// Judges the statement that comes next, and goes to its end.
-///
-/// # Errors
-/// It is for the router, and not understood.
+/// Classifies the next statement, and advances to its end. Fails for an invalid statement for the router.
 pub fn judge(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
     let prefixed = skip_statement_prefix(tokens);
     Ok(match judge_plain(tokens, facts)? {
@@ -142,7 +139,7 @@ fn query(tokens: &mut Tokens<'_>, facts: &Facts) -> Place {
     }
 }
 
-/// What a reading statement was found to hold.
+/// What was found in a statement that looks like a read.
 struct Found {
     /// The first reason against a replica.
     why: Option<Why>,
@@ -160,7 +157,7 @@ impl Found {
     }
 }
 
-/// Anything that only reads if nothing in it does more.
+/// Classifies a statement that is a read unless something in it does more.
 fn read(tokens: &mut Tokens<'_>, facts: &Facts) -> Place {
     let mut found = Found { why: None, trace: Trace::None, of_last: false, from: false };
     let mut before = Token::Symbol(b' ');
@@ -267,7 +264,7 @@ fn look_at_keyword(found: &mut Found, before: Token<'_>, token: Token<'_>, next:
     }
 }
 
-/// The catalog is the same everywhere; what else there is to show is the server's own.
+/// The catalog is the same on every server. Any other SHOW depends on the server.
 fn show(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
     if tokens.eat("PLIMSOLL") {
         let own = match tokens.take() {
@@ -331,7 +328,7 @@ fn end(tokens: &mut Tokens<'_>) -> Place {
     if savepoint { source(Why::Transaction, Trace::None) } else { Place::End }
 }
 
-/// The ids are the router's: at a server they would be a stranger's.
+/// The ids are the router's. At a server they would refer to another client.
 fn kill(tokens: &mut Tokens<'_>) -> Result<Place, BadReadOptions> {
     tokens.eat("HARD|SOFT");
     let query = tokens.eat("QUERY");
@@ -344,7 +341,7 @@ fn kill(tokens: &mut Tokens<'_>) -> Result<Place, BadReadOptions> {
     Ok(Place::Own(Own::Kill { query, id }))
 }
 
-/// Whatever is no read.
+/// Classifies a statement that is not a read.
 fn write(first: Token<'_>, tokens: &mut Tokens<'_>) -> Place {
     let mut trace = match first {
         _ if first.is_any(&PLAIN) => Trace::None,
@@ -373,10 +370,7 @@ fn write(first: Token<'_>, tokens: &mut Tokens<'_>) -> Place {
     source(if first.is("LOCK") { Why::Lock } else { Why::Write }, trace)
 }
 
-/// Two statements of one packet run in one place.
-///
-/// # Errors
-/// One is for the router, which does not take packets apart.
+/// The common route of two statements in one packet. Fails if one is for the router, which does not split packets.
 pub fn both(one: Place, next: Place) -> Result<Place, BadReadOptions> {
     Ok(match (one, next) {
         (Place::Own(_), _) | (_, Place::Own(_)) => return Err(BadReadOptions::NotAlone),
@@ -400,7 +394,7 @@ fn at_source(place: &Place) -> (Option<Why>, Trace) {
     }
 }
 
-/// What the session's state makes of a statement.
+/// Adjusts a statement's route to the session's state.
 pub fn in_session(place: Place, facts: &Facts) -> Place {
     let writes = facts.transaction == Transaction::ReadWrite;
     let idle = facts.transaction == Transaction::None;

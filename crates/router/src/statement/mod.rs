@@ -1,17 +1,17 @@
-//! What a piece of SQL is, and where it may run. Pure.
+//! Classifies SQL, and decides where it may run. Pure.
 //!
-//! In: the bytes that a client sent, whatever they are, and [`Facts`] of its session. Out: a [`Verdict`]:
-//! may any server that is fresh enough run it, or the source alone; what does it leave behind in its
-//! connection; is it for the router itself; how fresh does its hint want it.
+//! Input: any bytes that a client sent, and the [`Facts`] of its session. Output: a [`Verdict`]. It says whether any
+//! fresh server may run the SQL, or only the source, or the router itself; what state the SQL leaves in its
+//! connection; and which read options its hint has.
 //!
-//! Invariants: no bytes panic, and nothing is copied but what a verdict carries. **When in doubt, the
-//! source**: only what is known to be a read is one, by lists of statements ([`judge`]) and functions
-//! ([`words`]), never by the absence of a known write. White space and comments make no read of what is none. A hint
-//! that is not understood is an error.
+//! Invariants: no input panics, and nothing is copied except what a verdict carries. **When in doubt, use the
+//! source**: a statement is a read only if the lists of statements ([`judge`]) and functions ([`words`]) say so, never
+//! because it lacks a known write. White space and comments never turn another statement into a read. An invalid hint
+//! is an error.
 //!
-//! A verdict does not know what a name stands for. Before a read goes to a replica, `views` looks its names up among
-//! that server's views. One that writes all the same is refused there (error 1290), having changed nothing, and the caller
-//! repeats it at the source ([`cannot_write`] says which reads are beyond doubt).
+//! A verdict does not resolve names. Before a read goes to a replica, `views` looks its names up among that server's
+//! views. A read that writes after all is refused there (error 1290) without changing anything, and the caller repeats
+//! it at the source ([`cannot_write`] says which reads are beyond doubt).
 
 pub(crate) mod changes;
 mod expressions;
@@ -41,19 +41,18 @@ pub use words::harmless;
 
 use super::level::{BadReadOptions, ReadOptions};
 
-/// What becomes of a statement, or of several in one packet.
+/// The classification of a statement, or of several in one packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
-    /// Where it runs.
     pub place: Place,
-    /// What its hint asks for.
+    /// The read options in its hint.
     pub wish: ReadOptions,
 }
 
 /// Where a statement runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// A read: at any server that is fresh enough. In a read-only transaction: where that lives.
+    /// A read: at any server that is fresh enough, or where its read-only transaction runs.
     Read,
     /// It asks about the session's last statement (`SHOW WARNINGS`, `FOUND_ROWS()`): on the connection
     /// where that ran.
@@ -62,7 +61,7 @@ pub enum Place {
     Source {
         /// The first reason found.
         why: Why,
-        /// What it leaves behind.
+        /// The session state that it leaves.
         trace: Trace,
     },
     /// Sets session variables to what can be repeated: at the source, and again on each other connection before the
@@ -72,7 +71,7 @@ pub enum Place {
     Use(Vec<u8>),
     /// Begins a transaction.
     Begin {
-        /// It may live at one replica. What in it is no [`Place::Read`] cannot run there.
+        /// It may run at one replica. Statements other than a [`Place::Read`] cannot run there.
         read_only: bool,
     },
     /// COMMIT or ROLLBACK: where the transaction is.
@@ -81,7 +80,7 @@ pub enum Place {
     Own(Own),
 }
 
-/// Why the source.
+/// Why a statement needs the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Why {
     /// It writes, or is not known to be a read.
@@ -102,12 +101,12 @@ pub enum Why {
     Setting,
     /// A comment that some servers run: `/*! … */`.
     ExecutableComment,
-    /// The server may read it in another way than we do: an open quote, a strange letter, `sql_mode=ORACLE`.
+    /// The server may parse it differently: an open quote, an ambiguous character, `sql_mode=ORACLE`.
     Unclear,
 }
 
 impl Why {
-    /// What runs at the source for this reason may write, and then waits there for its COMMIT.
+    /// Whether a statement with this reason may write, and then wait at the source for its COMMIT.
     pub fn may_write(self) -> bool {
         matches!(self, Why::Write | Why::Function | Why::ExecutableComment | Why::Unclear)
     }
@@ -130,21 +129,20 @@ impl fmt::Display for Why {
     }
 }
 
-/// What a statement leaves in its connection at the source, beside its rows. The greater holds more.
+/// The state that a statement leaves in its source connection, from the least binding to the most.
 ///
-/// Not counted: the id that `LAST_INSERT_ID()` gives. Whoever replaces a connection carries it over from
-/// the last OK packet (`SET last_insert_id=…`).
+/// `LAST_INSERT_ID()` does not count. The router carries it over to a new connection from the last OK packet (`SET
+/// last_insert_id=…`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trace {
-    /// Nothing.
     None,
     /// It says how the next statement is to run: `SET TRANSACTION`. That one goes to the source too.
     Next,
-    /// User variables, named locks, prepared statements: whatever uses them is sent to the source by its own
-    /// words, but the connection cannot be replaced unnoticed.
+    /// User variables, named locks, prepared statements. Statements that use them go to the source because of their
+    /// own text, but the connection cannot be replaced unnoticed.
     Connection,
-    /// Nobody can say: `CALL`, a stored function. The server can: it counts what its session runs. Until it was
-    /// asked, it is as [`Trace::Session`].
+    /// The text does not say: `CALL`, a stored function. The server's statement counters do. Until they are checked,
+    /// this is treated as [`Trace::Session`].
     Unknown,
     /// Temporary tables, table locks: any later read may depend on them, so all of the session's statements go
     /// there ([`Facts::pinned`]) until it is reset.
@@ -154,21 +152,21 @@ pub enum Trace {
 /// A session variable's new value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// In small letters, without its scope; `names` for `SET NAMES` and `SET CHARACTER SET`, `transaction` for
-    /// `SET SESSION TRANSACTION`. The last setting of a name counts, in the order in which they came.
+    /// In lowercase, without its scope; `names` for `SET NAMES` and `SET CHARACTER SET`, `transaction` for `SET
+    /// SESSION TRANSACTION`. The last setting of a name counts, in the order in which they came.
     pub name: String,
-    /// What stands behind `SET`: the settings of several, with commas between, are one statement. That of
-    /// `transaction` must stand alone.
+    /// The text after `SET`. Several can be joined with commas into one statement, but that of `transaction` must
+    /// stand alone.
     pub sql: Vec<u8>,
-    /// The value depends on the old one: what is repeated is the new one, which the server tells
-    /// (`sql_mode=CONCAT(@@sql_mode, …)`).
+    /// The value depends on the old one (`sql_mode=CONCAT(@@sql_mode, …)`), so the new value that the server reports
+    /// is replayed.
     pub computed: bool,
 }
 
 /// A statement for the router.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Own {
-    /// `SET plimsoll_consistency='bounded=500ms'`, `plimsoll_timestamp='TOKEN'` (the wish's `after`),
+    /// `SET plimsoll_consistency='bounded=500ms'`, `plimsoll_timestamp='TOKEN'` (the option `after`),
     /// `plimsoll_max_wait='1s'`: from now on, for the session.
     Set(ReadOptions),
     /// `SHOW PLIMSOLL STATUS`
@@ -177,17 +175,16 @@ pub enum Own {
     Timestamp,
     /// `KILL [CONNECTION | QUERY] id`, by the id that the router gave to that session.
     Kill {
-        /// Only what it runs now.
+        /// Only the running statement ends.
         query: bool,
-        /// Whom.
         id: u64,
     },
 }
 
-/// Judges what a client sent in one packet. For a prepared statement: its text.
+/// Classifies the SQL of one packet, or the text of a prepared statement.
 ///
 /// # Errors
-/// [`BadReadOptions`]: a hint, a `SET plimsoll_…` or a `SHOW PLIMSOLL …` that is not understood. It must not run.
+/// An invalid hint, `SET plimsoll_…` or `SHOW PLIMSOLL …`. The SQL must not run.
 pub fn classify(sql: &[u8], facts: &Facts) -> Result<Verdict, BadReadOptions> {
     let mut tokens = facts.tokens(sql);
     let mut place: Option<Place> = None;

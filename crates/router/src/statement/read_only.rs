@@ -17,7 +17,6 @@ const NEVER_READ: [&str; 18] = [
 const SAME_EVERYWHERE: [&str; 6] =
     ["CURRENT_ROLE", "CURRENT_USER", "SESSION_USER", "SYSTEM_USER", "USER", "VERSION"];
 
-/// An isolation level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
     ReadUncommitted,
@@ -62,7 +61,7 @@ pub struct Characteristics {
 }
 
 impl Characteristics {
-    /// What it leaves out is as in `earlier`.
+    /// Fills unset characteristics from `earlier`.
     pub fn or(self, earlier: Characteristics) -> Characteristics {
         Characteristics {
             read_only: self.read_only.or(earlier.read_only),

@@ -8,9 +8,9 @@ use super::tokens::{Tokens, took_unclear};
 use super::{Own, Place, Setting, Trace, Why};
 use crate::level::{BadReadOptions, ReadOptions};
 
-/// The router's own variables begin so; then comes a word of a [`ReadOptions`].
+/// The prefix of the router's own variables. The name of one of the [`ReadOptions`] follows.
 const OWN: &str = "plimsoll_";
-/// The variable that the session's token is told in.
+/// The variable that has the session's token.
 const TIMESTAMP: &str = "timestamp";
 
 /// Session variables that mean something to writes, or to one statement only: replicas do not need them.
@@ -69,10 +69,10 @@ pub enum Assignment<'a> {
     Unclear,
 }
 
-/// What stands behind `=`.
+/// The value after `=`.
 #[derive(Debug, Clone, Copy)]
 pub enum Value<'a> {
-    /// It means the same whenever and wherever it is said.
+    /// It means the same at any time, on any connection.
     Constant(&'a [u8]),
     /// It is made of [`OF_LIST`].
     OfList,
@@ -80,10 +80,8 @@ pub enum Value<'a> {
     Open,
 }
 
-/// Judges what stands behind SET, and goes to the statement's end.
-///
-/// # Errors
-/// A `plimsoll_…` that is not understood, or is set together with others.
+/// Classifies what follows SET, and advances to the statement's end. Fails for a `plimsoll_…` that is invalid, or is
+/// set together with others.
 pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
     let (mut settings, mut wish, mut trace) = (Vec::new(), None, None);
     for (assignment, sql) in assignments(tokens, facts) {
@@ -107,7 +105,7 @@ pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptio
         (Some(wish), None) if settings.is_empty() => Ok(Place::Own(Own::Set(wish))),
         (Some(_), _) => Err(BadReadOptions::NotAlone),
         (None, None) => Ok(Place::Settings(settings)),
-        // What could be repeated stands beside what cannot.
+        // Replayable settings are mixed with others.
         (None, Some(trace)) => {
             let trace = if settings.is_empty() { trace } else { Trace::Session };
             Ok(Place::Source { why: Why::Setting, trace })
@@ -128,7 +126,7 @@ fn replayed_as(assignment: Assignment<'_>) -> Result<(String, bool), Trace> {
             Err(Trace::Session)
         }
         Assignment::Session(name, Value::Constant(_)) => Ok((name, false)),
-        // So do Rails, sqlx and Connector/J when they connect.
+        // Rails, sqlx and Connector/J extend these lists when they connect.
         Assignment::Session(name, Value::OfList) if LISTS.contains(&name.as_str()) => {
             Ok((name, true))
         }

@@ -28,7 +28,7 @@ fn cases() -> Vec<Case> {
     cases
 }
 
-/// As the headings have it.
+/// A verdict in the form of the headings of `cases.txt`.
 fn told(verdict: &Result<Verdict, BadReadOptions>) -> String {
     let Ok(verdict) = verdict else { return "error".to_owned() };
     match &verdict.place {
@@ -178,7 +178,7 @@ fn a_read_that_may_call_what_writes_is_known() {
         ("WITH a AS (TABLE v) SELECT 1", false),
         ("EXPLAIN ANALYZE TABLE v", false),
         ("SELECT 1 /*!50000 FROM v */", false),
-        // Where it is not worth while to look closer.
+        // A false positive that is not worth a closer check.
         ("SELECT TRIM('a' FROM 'b')", false),
     ] {
         assert_eq!(cannot_write(sql.as_bytes(), &facts), expected, "{sql}");
@@ -275,7 +275,7 @@ proptest! {
         let _ = classify(&sql, &Facts::new(Flavor::Mysql));
     }
 
-    /// Whatever stands between two tokens, the verdict is the same.
+    /// White space and comments between tokens do not change the verdict.
     #[test]
     fn white_space_and_comments_change_nothing(
         pieces in proptest::collection::vec((piece(), blank()), 1..12)
@@ -286,7 +286,7 @@ proptest! {
         prop_assert_eq!(verdict(&plain, &facts), verdict(&spaced, &facts), "{}", spaced);
     }
 
-    /// More words never make a read of what was none.
+    /// More words never turn a statement for the source into a read.
     #[test]
     fn what_is_for_the_source_stays_so(
         before in proptest::collection::vec(piece(), 0..6),

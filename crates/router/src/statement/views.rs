@@ -12,7 +12,7 @@ use plimsoll_mysql::server::Flavor;
 use super::read_only::{Usage, usage};
 use super::{Facts, Place, Trace, Why, classify};
 
-/// What reading such a view amounts to.
+/// What a read of such a view needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hidden {
     trace: Trace,

@@ -7,7 +7,7 @@ use plimsoll_mysql::server::Flavor;
 
 use super::Trace;
 
-/// Built into both flavors; they neither write nor tell of the server or of the connection.
+/// Built into both flavors. They do not write, and do not depend on the server or the connection.
 #[rustfmt::skip]
 const BOTH: &[&str] = &[
     "ABS", "ACOS", "ADDDATE", "ADDTIME", "AES_DECRYPT", "AES_ENCRYPT", "ASCII", "ASIN", "ATAN",
@@ -75,7 +75,7 @@ const MARIADB: &[&str] = &[
     "SHA", "SHA1", "TO_CHAR", "VALUE",
 ];
 
-/// No functions: a bracket may follow them all the same.
+/// Keywords that are not functions, although a bracket may follow them.
 #[rustfmt::skip]
 const GRAMMAR: &[&str] = &[
     "AGAINST", "ALL", "AND", "ANY", "ARRAY", "AS", "BETWEEN", "BIGINT", "BINARY", "BIT", "BLOB",
@@ -121,13 +121,13 @@ const AT_SOURCE: [(&str, Trace); 25] = [
 /// What a word followed by a bracket is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
-    /// Good anywhere.
+    /// Can run on any server.
     Harmless,
     /// No call at all.
     Grammar,
     /// About the statement before: FOUND_ROWS(), ROW_COUNT().
     OfLast,
-    /// For the source, where it leaves this.
+    /// Needs the source, and leaves this state there.
     AtSource(Trace),
     /// Perhaps a stored function.
     Unknown,

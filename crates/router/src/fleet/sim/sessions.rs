@@ -1,4 +1,4 @@
-//! What sessions do: they write, look for a server that is fresh enough, and read there; and the checker.
+//! Simulated sessions, which write, search for a fresh server and read there, and the checker of their reads.
 
 use super::*;
 
@@ -66,7 +66,7 @@ impl Sim {
         };
         let acknowledged = self.step % 4 == 3 && self.bug != Bug::OtherSessionsIgnored;
         let seen = match need {
-            // Of a session, the two levels alone that promise it.
+            // Only two levels promise monotonic reads.
             Need::Within(_) => Seen::default(),
             _ if self.bug == Bug::SeenDropped => Seen::default(),
             _ => session.seen.clone(),
@@ -136,7 +136,7 @@ impl Sim {
         let value = self.writes(self.members[index].shown);
         self.reads += 1;
         let shown_late = self.members[index].life != found.life;
-        // A server that was given another life meanwhile has ended its connections.
+        // A server whose incarnation has changed meanwhile has closed its connections.
         if shown_late {
             return Ok(Doing::Nothing);
         }

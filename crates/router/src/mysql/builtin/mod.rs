@@ -1,4 +1,4 @@
-//! What the router answers by itself: `SHOW PLIMSOLL …`, `SET plimsoll_…`, KILL, and new beginnings.
+//! Commands that the router answers itself: `SHOW PLIMSOLL …`, `SET plimsoll_…`, KILL, reset and change of user.
 
 pub(super) mod prepared;
 pub mod parse;
@@ -150,7 +150,7 @@ impl Session {
         Ok(token.map(|token| token.to_string()).unwrap_or_default())
     }
 
-    /// How the session stands, for a person.
+    /// The rows of `SHOW PLIMSOLL STATUS`.
     async fn told(&mut self) -> Vec<Vec<String>> {
         let source = match self.shared.fleet.source() {
             Ok(target) => target.name.to_string(),
@@ -181,7 +181,7 @@ impl Session {
         }
     }
 
-    /// `COM_PROCESS_KILL`: the id stands behind the command.
+    /// `COM_PROCESS_KILL`. The id follows the command byte.
     pub(super) async fn process_kill(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let id = command.payload().get(1..5).and_then(|id| <[u8; 4]>::try_from(id).ok());
         let id = id.ok_or(Error::Malformed { what: "COM_PROCESS_KILL" })?;
@@ -229,7 +229,7 @@ impl Session {
         self.client.guard = Guard::default();
     }
 
-    /// `COM_CHANGE_USER`: a login on a connection that is there.
+    /// `COM_CHANGE_USER`: a new login on an existing connection.
     pub(super) async fn change_user(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let shared = self.shared.clone();
         let face = shared.face().await?;

@@ -42,7 +42,6 @@ impl Control {
         &self.0.target
     }
 
-    /// Its own thread id.
     pub fn id(&self) -> u32 {
         self.0.greeting.session
     }

@@ -18,11 +18,11 @@ use crate::mysql::session::registry::{Entry, Sessions};
 use crate::mysql::session::{Session, Stopped};
 use crate::statement::{Place, Trace, classify};
 
-/// How long the note stays for the router of a killed session, which looks as soon as the connection closes.
+/// How long the `killed` lock stays for the victim's router, which checks it as soon as the connection closes.
 const NOTE_STAYS: Duration = Duration::from_secs(10);
 const NOT_OWNER: u16 = 1095;
 
-/// How a KILL ends that has found no fault.
+/// The outcome of a KILL that did not fail.
 enum Done {
     Killed,
     /// The source decides, with the session's own roles.

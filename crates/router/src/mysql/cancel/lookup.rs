@@ -1,4 +1,4 @@
-//! Finds out at the servers whom the id of a KILL stands for.
+//! Asks the servers which session the id of a KILL refers to.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,13 +25,13 @@ pub struct Holders {
     /// Of the session whose source connection has the id.
     pub source_thread: Option<u32>,
     pub learned: Option<u32>,
-    /// A router says here that the session waits inside it.
+    /// A router announces here that the session is waiting inside it.
     pub waiting: Option<u32>,
     /// This server is the source, and has a thread of that id.
     pub has_thread: bool,
 }
 
-/// Whom an id stands for. The lists have each server's thread, in the order of the servers.
+/// The session that an id refers to. The lists have each server's thread, in the order of the servers.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Victim {
     /// No router session. The source knows whether it is one of its other clients.

@@ -49,7 +49,7 @@ pub fn learned(thread: u32) -> String {
     format!("plimsoll.learned.{thread}")
 }
 
-/// Held for a moment by whoever kills this connection, to say that its session is to end.
+/// Held briefly by the router that kills this connection, to signal that its session must end.
 pub fn killed(thread: u32) -> String {
     format!("plimsoll.killed.{thread}")
 }
@@ -69,7 +69,7 @@ pub struct SessionIds {
 }
 
 impl SessionIds {
-    /// Of a session that has no connection yet.
+    /// For a session that has no connection yet.
     pub fn new(id: u32) -> SessionIds {
         SessionIds { id, source: None, learned: None }
     }

@@ -29,7 +29,7 @@ use super::error::Error;
 /// Connections that ask a server at one time why another one has ended. A server that closes many at once
 /// must not get as many logins.
 const PROBES: usize = 4;
-/// KILLs whose connections stay open afterwards, for the routers that are to find their note.
+/// KILLs whose connections stay open afterwards, so that other routers can find their `killed` locks.
 const NOTES: usize = 64;
 
 /// What the sessions of a router share for cancelling.

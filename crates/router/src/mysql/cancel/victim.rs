@@ -57,7 +57,7 @@ impl Client {
 }
 
 impl Session {
-    /// Gives a command to a server that the session is connected to, where a KILL finds it.
+    /// Sends a command to a server that the session is connected to, where a KILL can find it.
     pub(in crate::mysql) async fn give(
         &mut self,
         target: &Target,
@@ -89,7 +89,7 @@ impl Session {
         if backend.pipe.is_half_closed() {
             return Failure::Client;
         }
-        // KILL closes a connection in order.
+        // KILL closes a connection cleanly.
         let orderly = !backend.pipe.is_broken();
         let cause =
             if backend.pipe.is_disturbed() { self.cause(&running).await } else { Cause::Failure };

@@ -53,7 +53,7 @@ impl Name {
 }
 
 impl Directory {
-    /// However old.
+    /// The last list, however old.
     pub fn last(&self, name: &str, from: IpAddr) -> Option<Arc<Accounts>> {
         Some(lock(&self.0).get(name)?.get(from)?.accounts)
     }

@@ -1,5 +1,4 @@
-//! What the router shows to clients of itself: what the cluster's servers say of themselves, as far as it
-//! can be passed on.
+//! The server identity that the router presents to clients, taken from a server's greeting.
 
 use std::time::Duration;
 
@@ -25,17 +24,17 @@ use crate::statement::{Facts, is_local};
 #[derive(Debug)]
 pub struct Face {
     pub(in crate::mysql) greeting: Greeting,
-    /// What a session begins with.
+    /// A new session's `sql_mode`.
     sql_mode: String,
     pub status: Status,
     /// One of `router.users` who can log in there.
     user: Option<User>,
 }
 
-/// A login waits for it.
+/// A client's login waits for this lookup.
 const LEARN_WITHIN: Duration = Duration::from_secs(5);
 
-/// Asks the source, or where there is none any server.
+/// Reads the greeting of the source, or of any server if there is no source.
 ///
 /// # Errors
 /// No server answers, or accepts any of the router's users.
@@ -105,7 +104,7 @@ impl Face {
         status
     }
 
-    /// What the reading of a new session's SQL depends on.
+    /// The facts needed to parse a new session's SQL.
     pub fn facts(&self, manner: &Manner) -> Facts {
         let mut facts = Facts::new(if self.is_mariadb() { Flavor::Mariadb } else { Flavor::Mysql });
         facts.told("sql_mode", &self.sql_mode);
@@ -116,7 +115,6 @@ impl Face {
         facts
     }
 
-    /// The cluster's flavor.
     pub fn is_mariadb(&self) -> bool {
         self.greeting.is_mariadb()
     }

@@ -1,4 +1,4 @@
-//! The front door: a client's login, as a server of the cluster would take it.
+//! Authenticates a client, as a server of the cluster would.
 //!
 //! The passwords of `router.users` come from the configuration, so a proof is checked at once, as a server does with
 //! an account in its cache. Under TLS, a wrong proof is followed by a request for the password. Other names go to
@@ -28,12 +28,12 @@ use self::users::User;
 use super::Shared;
 use super::error::Error;
 
-/// Why nobody came in.
+/// Why a login failed.
 #[derive(Debug)]
 pub enum Refused {
     /// The connection is gone.
     Gone(io::Error),
-    /// It is told, with this sequence number.
+    /// Send this error to the client, with this sequence number.
     Told(u8, Error),
 }
 
@@ -46,35 +46,30 @@ impl From<Failure> for Refused {
     }
 }
 
-/// Who came in, and how its session is to be at the servers.
+/// An authenticated client, and the options for its server connections.
 #[derive(Debug, Clone)]
 pub struct Guest {
     pub user: User,
     pub manner: Manner,
-    /// Of the last packet; the OK is the next.
+    /// The sequence number of the last packet. The OK has the next.
     pub sequence: u8,
     /// The scramble of this connection.
     pub nonce: [u8; NONCE],
     /// The message of the OK packet.
     pub message: String,
-    /// What begins after that packet.
+    /// The compression that starts after the OK.
     pub compression: Option<Compression>,
 }
 
-/// One login.
 pub(super) struct LoginAttempt<'a> {
     pub face: &'a Face,
     pub shared: &'a Shared,
-    /// Of the session.
     pub id: u32,
     pub from: IpAddr,
 }
 
 impl LoginAttempt<'_> {
-    /// Greets, and checks who it is. The OK is the caller's to give.
-    ///
-    /// # Errors
-    /// [`Refused`].
+    /// Sends the greeting and authenticates the client. The caller sends the OK.
     pub async fn admit(&self, pipe: &mut Pipe, status: StatusFlags) -> Result<Guest, Refused> {
         let (server, tls) = (&self.face.greeting, self.shared.tls.as_ref());
         let (hello, mut trial) = greet(pipe, Offer { server, id: self.id, status, tls }).await?;
@@ -83,11 +78,8 @@ impl LoginAttempt<'_> {
         Ok(Guest { compression, ..self.guest(user, manner, &trial) })
     }
 
-    /// Lets somebody else in on a connection that is there: `COM_CHANGE_USER`, whose payload follows the
-    /// command. Its proof is always asked for anew, with the login's `nonce`: MariaDB's client library uses no other.
-    ///
-    /// # Errors
-    /// [`Refused`].
+    /// Authenticates a `COM_CHANGE_USER`, given its payload after the command byte. A new proof is always requested,
+    /// with the login's `nonce`: MariaDB's client library uses no other.
     pub async fn change(
         &self,
         pipe: &mut Pipe,
@@ -143,7 +135,7 @@ impl LoginAttempt<'_> {
                 trial.switch().await?
             }
         };
-        // A name that does not exist goes the same way as a wrong password.
+        // An unknown name takes the same path as a wrong password.
         let password = user.map(|user| user.password.reveal().as_bytes());
         if trial.holds(&proof, password).await?
             && let Some(user) = user
@@ -175,15 +167,12 @@ fn told(after: u8, error: Error) -> Refused {
     Refused::Told(after.wrapping_add(1), error)
 }
 
-/// `COM_CHANGE_USER` behind its first byte.
-///
-/// # Errors
-/// It is none.
+/// Parses a `COM_CHANGE_USER` after its command byte.
 pub fn read_change(payload: &[u8]) -> Result<Change<'_>, Error> {
     Change::read(payload).map_err(|_| Error::Malformed { what: "COM_CHANGE_USER" })
 }
 
-/// A wish to be somebody else.
+/// A `COM_CHANGE_USER` request.
 pub struct Change<'a> {
     user: &'a [u8],
     database: &'a [u8],

@@ -39,7 +39,7 @@ struct Account {
     refused: Mutex<VecDeque<(Credential, Instant)>>,
 }
 
-/// Logs in for a client that is in already, or for the router itself.
+/// Logs in for a client that is already authenticated, or for the router itself.
 pub async fn log_in(
     shared: &Shared,
     target: &Target,

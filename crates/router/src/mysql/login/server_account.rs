@@ -86,7 +86,7 @@ impl LoginAttempt<'_> {
         self.shared.directory.read(&self.shared.fleet, name, self.from, since).await
     }
 
-    /// Those whose accounts must take the client's credential.
+    /// The addresses whose accounts must accept the client's credential.
     fn addresses(&self, accounts: &Accounts) -> Vec<std::net::IpAddr> {
         let Some(own) = accounts.list.as_ref().and_then(|list| list.asker) else {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Who may log in at the router, and as whom it goes on to the servers.
+//! The users that may log in at the router, and the accounts that they use at the servers.
 
 use std::collections::HashMap;
 use std::ops::Deref;
@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use crate::fleet::Target;
 
-/// One of them. Cheap to clone.
 #[derive(Debug, Clone, Eq)]
 pub struct User(Arc<Login>, Option<Arc<Admission>>);
 
@@ -92,7 +91,7 @@ impl User {
         self.0.client_tls == Some(false)
     }
 
-    /// What its client must know.
+    /// The credential that a client must have.
     pub fn credential(&self) -> Credential {
         self.0.sha1.map_or_else(|| Credential::Password(self.password.clone()), Credential::Sha1)
     }
@@ -124,7 +123,6 @@ pub struct Accepted {
     pub account: Vec<u8>,
 }
 
-/// All of them.
 #[derive(Debug)]
 pub struct Users {
     listed: Vec<User>,
@@ -149,12 +147,12 @@ impl Users {
         &self.listed
     }
 
-    /// By the bytes of a login.
+    /// Finds a listed user by the name in a login packet.
     pub fn find(&self, name: &[u8]) -> Option<&User> {
         self.listed.iter().find(|user| user.name.as_bytes() == name)
     }
 
-    /// The account behind a name at the router.
+    /// The server account that a router user maps to.
     pub fn server_user<'a>(&'a self, name: &'a str) -> &'a str {
         self.find(name.as_bytes()).map_or(name, |user| &user.server_user)
     }

@@ -28,7 +28,7 @@ use crate::statement::{Place, Trace, Why, is_local};
 const WRONG_ARGUMENTS: u16 = 1210;
 
 impl Session {
-    /// `COM_STMT_PREPARE`: where it would run, too.
+    /// `COM_STMT_PREPARE`. The statement is prepared where it would run.
     pub(super) async fn prepare(&mut self, command: &mut Command) -> Result<(), Stopped> {
         // Drivers send EXECUTE of -1 without waiting: if this fails, that must run nothing.
         self.statements.forget_latest();
@@ -58,7 +58,6 @@ impl Session {
         Ok(())
     }
 
-    /// `COM_STMT_EXECUTE`.
     pub(super) async fn execute(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let id = id_of(command.payload()).unwrap_or_default();
         let executed = self.run_statement(command).await;
@@ -96,7 +95,7 @@ impl Session {
         if done.await?.is_some() {
             return Ok(());
         }
-        // A cursor is read later, and what was sent ahead lies at home.
+        // A cursor is read later, and long data is on the source connection.
         let bound = has_cursor || sent_ahead || !command.held;
         match verdict.place {
             Place::Read if !bound && !local => {
@@ -138,7 +137,7 @@ impl Session {
         Ok(())
     }
 
-    /// `COM_STMT_SEND_LONG_DATA`: without an answer. What goes wrong is told when it is executed.
+    /// `COM_STMT_SEND_LONG_DATA`, which has no answer. A failure is reported at the execution.
     pub(super) async fn long_data(&mut self, command: &mut Command) -> Result<(), Stopped> {
         if let Ok(id) = self.known(command, "") {
             let sent = match self.send_ahead(command, id).await {
@@ -150,7 +149,7 @@ impl Session {
         command.pass_rest(&mut self.client.pipe, None).await.map_err(|_| Stopped::Gone)
     }
 
-    /// Whether it has reached the connection that has the parameters' other parts.
+    /// Returns whether the data has reached the connection that has the statement's other long data.
     async fn send_ahead(&mut self, command: &mut Command, id: u32) -> Result<bool, Stopped> {
         let Some(target) = self.go_home_silently().await? else { return Ok(false) };
         let statement = self.statements.get(id, "")?;
@@ -176,7 +175,7 @@ impl Session {
         }
     }
 
-    /// `COM_STMT_FETCH`: where the cursor is.
+    /// `COM_STMT_FETCH`, on the connection that has the cursor.
     pub(super) async fn fetch(&mut self, command: &mut Command) -> Result<(), Stopped> {
         self.require_cursor(command)?;
         let id = self.known(command, "mysqld_stmt_fetch")?;
@@ -189,7 +188,7 @@ impl Session {
         self.at_home(command, &context).await.map(drop)
     }
 
-    /// `COM_STMT_RESET`: forgets a cursor and what was sent ahead, where that is.
+    /// `COM_STMT_RESET`: discards the cursor and long data on the connection that has them.
     pub(super) async fn reset_statement(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let id = self.known(command, "mysqld_stmt_reset")?;
         let statement = self.statements.get(id, "mysqld_stmt_reset")?;
@@ -217,7 +216,7 @@ impl Session {
         Ok(())
     }
 
-    /// `COM_STMT_CLOSE`: without an answer. Its servers are told with their next command.
+    /// `COM_STMT_CLOSE`, which has no answer. It is sent to each server with that server's next command.
     pub(super) fn close_statement(&mut self, command: &Command) {
         let Ok(id) = id_of(command.payload()) else { return };
         for (number, there) in self.statements.close(id) {
@@ -229,7 +228,7 @@ impl Session {
         }
     }
 
-    /// A statement without a cursor may have run on any connection, so the router answers in the server's words.
+    /// A statement without a cursor may have run on any connection, so the router itself gives the server's error.
     fn require_cursor(&mut self, command: &Command) -> Result<(), Error> {
         let id = self.known(command, "mysqld_stmt_fetch")?;
         if self.statements.get(id, "mysqld_stmt_fetch")?.has_cursor {
@@ -256,7 +255,7 @@ impl Session {
         }
     }
 
-    /// The statement's id as the client means it.
+    /// Checks that the statement exists, and returns its id with -1 resolved.
     fn known(&mut self, command: &Command, name: &'static str) -> Result<u32, Error> {
         let id = id_of(command.payload()).map_err(|_| Error::Malformed { what: "statement id" })?;
         self.statements.get(id, name)?;
@@ -269,8 +268,7 @@ impl Session {
     }
 }
 
-/// The command as a server wants it that knows the statement under an id of its own; prepares it there
-/// first if need be.
+/// Rewrites a command with the server's own id for the statement. Prepares the statement there first if needed.
 pub(super) async fn of_statement(
     server: &mut Backend,
     statements: &mut Statements,
@@ -308,7 +306,7 @@ pub(super) async fn of_statement(
     Ok(command.with(&payload))
 }
 
-/// Prepares a statement on another connection so that it means what it meant at first; gives its id there.
+/// Prepares a statement on another connection, in its original parse context. Returns its id there.
 async fn prepare_again(
     server: &mut Backend,
     statement: &Statement,
@@ -334,7 +332,7 @@ async fn prepare_again(
     prepared
 }
 
-/// As a server would say it of a statement that it does not know.
+/// The error that a server gives for an unknown statement.
 fn unknown_statement() -> protocol::Error {
     let message = "the prepared statement's cursor or long data was lost with its server connection, after a \
          change of source or a packet over max_allowed_packet; prepare it again";

@@ -41,7 +41,7 @@ pub struct Switch {
 }
 
 impl ParseContext {
-    /// Its memory.
+    /// The bytes of memory that it uses.
     pub fn bytes(&self) -> usize {
         let mode = self.sql_mode.as_ref().map_or(0, String::len);
         let settings = self.charset_settings.len() + self.expression_settings.len();

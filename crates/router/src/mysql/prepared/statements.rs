@@ -1,7 +1,7 @@
-//! A session's prepared statements: one id for the client, others on each connection. [pure]
+//! A session's prepared statements. Each has one id for the client, and another on each connection. [pure]
 //!
-//! A statement is kept as its text, and prepared on a connection when it is first executed there. Types of
-//! parameters come with the first execution only, so that they are kept too and said again elsewhere.
+//! A statement is kept as text, and prepared on a connection when it is first executed there. Parameter types come
+//! only with the first execution, so they are kept too and sent again to other connections.
 
 use std::collections::HashMap;
 
@@ -15,22 +15,21 @@ use crate::level::ReadOptions;
 use crate::mysql::error::Error;
 use crate::mysql::routing::attributes::{OWN, wish};
 
-/// What a session's statements may take, texts and types: more than any program prepares in good order.
+/// Limit for the texts and types of a session's statements. No well-behaved program reaches it.
 pub(in crate::mysql) const STATEMENTS_MAX: usize = 16 << 20;
-/// MariaDB's clients say so for the one prepared last, whose id they do not know yet.
+/// MariaDB's clients use this id for the statement prepared last, whose id they do not know yet.
 const LAST: u32 = u32::MAX;
 const CURSORS: u8 = 0x07;
 const COUNTED: u8 = 0x08;
-/// `COM_STMT_BULK_EXECUTE`: where its flags stand, the flag for "types follow", and where they do.
+/// `COM_STMT_BULK_EXECUTE`: the offset of the flags, the flag for "types follow", and the offset of the types.
 const BULK_FLAGS_AT: usize = 5;
 const BULK_HAS_TYPES: u8 = 0x80;
 const BULK_TYPES_AT: usize = 7;
 
-/// Which of a session's connections: none has the number of another before it.
+/// Identifies one of a session's connections. Numbers are not reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionNumber(pub u32);
 
-/// All of a session.
 #[derive(Debug, Default)]
 pub struct Statements {
     all: HashMap<u32, Statement>,
@@ -43,34 +42,30 @@ pub struct Statements {
 /// One that the client has prepared.
 #[derive(Debug)]
 pub struct Statement {
-    /// The text, behind the command's first byte.
+    /// The text, without the command byte.
     pub sql: Bytes,
-    /// In which the client prepared it.
+    /// The context in which the client prepared it.
     pub context: ParseContext,
     parameters: u16,
     /// Its ids where it is prepared.
     ids: Vec<(ConnectionNumber, u32)>,
     /// As last sent by the client.
     types: Vec<u8>,
-    /// Where its last execution was, with a cursor perhaps, or its long data.
+    /// The connection of its last execution, which may have a cursor, or of its long data.
     pub at: Option<ConnectionNumber>,
-    /// Some of its parameters were sent ahead: it can only run there.
+    /// Long data was sent, so it can run only on connection `at`.
     pub has_long_data: bool,
     /// Its last execution asked for a cursor.
     pub(in crate::mysql) has_cursor: bool,
 }
 
 impl Statements {
-    /// Under which the next statement will be known to the client: from 1, as a server counts them. No
-    /// client prepares four billion.
+    /// The client's id for the next statement. Ids start at 1, as at a server. No client prepares four billion.
     pub fn next_id(&self) -> u32 {
         self.last.wrapping_add(1)
     }
 
-    /// Whether there is room for a statement.
-    ///
-    /// # Errors
-    /// [`Error::Statements`].
+    /// Fails if `len` more bytes would exceed the limit.
     pub fn room_for(&self, len: usize) -> Result<(), Error> {
         let limit = STATEMENTS_MAX;
         if self.bytes + len > limit { Err(Error::Statements { limit }) } else { Ok(()) }
@@ -110,21 +105,18 @@ impl Statements {
         self.latest = None;
     }
 
-    /// The id that the client means.
+    /// Resolves the id -1 to the latest statement.
     pub fn meant(&self, id: u32) -> u32 {
         self.latest.filter(|_| id == LAST).unwrap_or(id)
     }
 
-    /// The statement of this id.
-    ///
-    /// # Errors
-    /// [`Error::Statement`], with the command's name in it.
+    /// `command` names the command in the error for an unknown id.
     pub fn get(&mut self, id: u32, command: &'static str) -> Result<&mut Statement, Error> {
         let meant = self.meant(id);
         self.all.get_mut(&meant).ok_or(Error::Statement { id, command })
     }
 
-    /// Forgets it; gives where it is prepared.
+    /// Removes a statement, and returns its ids on the connections.
     pub fn close(&mut self, id: u32) -> Vec<(ConnectionNumber, u32)> {
         let Some(statement) = self.all.remove(&self.meant(id)) else { return Vec::new() };
         self.bytes -= statement.sql.len() + statement.types.len() + statement.context.bytes();
@@ -136,10 +128,7 @@ impl Statements {
         *self = Statements { last: self.last, ..Statements::default() };
     }
 
-    /// Reads an execution, and keeps its parameters' types.
-    ///
-    /// # Errors
-    /// [`Error::Statement`], [`Error::Malformed`], [`Error::Statements`].
+    /// Parses an execution, and keeps its parameter types.
     pub fn execution(&mut self, payload: &[u8], attributes: bool) -> Result<Execution, Error> {
         let broken = |_| Error::Malformed { what: "COM_STMT_EXECUTE" };
         let id = id_of(payload).map_err(broken)?;
@@ -173,7 +162,7 @@ impl Statement {
         self.ids.iter().find(|(at, _)| *at == connection).map(|(_, id)| *id)
     }
 
-    /// It was prepared there, too.
+    /// Records its id on another connection.
     pub fn prepared(&mut self, connection: ConnectionNumber, id: u32) {
         self.ids.push((connection, id));
     }
@@ -183,20 +172,20 @@ impl Statement {
         self.ids.retain(|(connection, _)| is_open(*connection));
     }
 
-    /// A part of its parameters was to be sent ahead, to where the statement is `at` now; or it was lost.
+    /// Records that long data was sent to connection `at`, or was lost if not `sent`.
     pub fn sent_ahead(&mut self, sent: bool) {
         self.has_long_data = true;
         if !sent {
-            // Nobody has this number: it cannot run. What another part left at a server is not found again.
+            // No connection has this number, so it cannot run. Long data left at a server is never used.
             self.at = Some(ConnectionNumber(0));
             self.ids.clear();
         }
     }
 
-    /// What the query attributes among an execution's parameters wish.
+    /// The read options in an execution's query attributes.
     ///
     /// # Errors
-    /// One that is not understood, or that stands behind what the packet does not have.
+    /// An option is invalid, or follows a long parameter that is not in the packet.
     pub fn wish(
         &self,
         payload: &[u8],
@@ -261,7 +250,7 @@ impl Statement {
 pub struct Execution {
     /// Rows are to be fetched later.
     pub has_cursor: bool,
-    /// Where the payload says whether types follow, and how many bytes they take; `None` without parameters.
+    /// The offset of the "types follow" flag, and the length of the types. `None` without parameters.
     bind: Option<(usize, usize)>,
 }
 
@@ -304,17 +293,14 @@ impl Execution {
     }
 }
 
-/// The statement's id in a payload that begins with a command's byte.
-///
-/// # Errors
-/// It is too short.
+/// The statement's id in a payload that begins with a command byte.
 pub fn id_of(payload: &[u8]) -> Result<u32, plimsoll_mysql::binlog::Error> {
     let mut reader = Reader::new(payload, "statement id");
     reader.u8()?;
     reader.u32()
 }
 
-/// Puts another id there.
+/// Replaces the statement's id in a payload.
 pub fn rename(payload: &mut [u8], id: u32) {
     if let Some(place) = payload.get_mut(1..5) {
         place.copy_from_slice(&id.to_le_bytes());

@@ -4,13 +4,10 @@ use plimsoll_mysql::protocol::server::attributes::Attributes;
 
 use crate::level::{BadReadOptions, ReadOptions};
 
-/// How their names begin.
+/// The prefix of their names.
 pub const OWN: &[u8] = b"plimsoll_";
 
-/// What they wish.
-///
-/// # Errors
-/// One that is the router's, and not understood.
+/// The read options in query attributes. An invalid `plimsoll_…` attribute is an error.
 pub fn wish(attributes: Attributes<'_>) -> Result<ReadOptions, BadReadOptions> {
     let (mut own, mut request) = (ReadOptions::default(), ReadOptions::default());
     for (name, value) in attributes {

@@ -1,4 +1,4 @@
-//! One command at one server, and its answer on the way to the client.
+//! Sends one command to one server, and relays the answer to the client.
 
 use std::io;
 use std::time::Duration;
@@ -24,22 +24,22 @@ use crate::mysql::session::client::Client;
 use crate::mysql::session::tracking::TIMESTAMP;
 use crate::unreplicated;
 
-/// What a command has led to, as far as the session must know.
+/// What the session needs to know of a command's result.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// How the session stands.
+    /// The server's status flags.
     pub status: Option<Status>,
     /// The error that the server answered with.
     pub failed: Option<u16>,
-    /// The last transaction that was committed, as the server names it.
+    /// The GTID of the last commit, as the server reports it.
     pub gtid: Option<Vec<u8>>,
-    /// Another result of the same packet came behind it, and may show more.
+    /// Another result of the same packet followed the GTID, and may have read newer data.
     pub gtid_before_end: bool,
-    /// Variables that the reading of SQL depends on, and their new values.
+    /// Variables that affect how SQL is parsed, and their new values.
     pub variables: Vec<(String, String)>,
     /// The default database has changed; empty once it was dropped.
     pub database: Option<Vec<u8>>,
-    /// The server says that something stays in the session.
+    /// The server has reported a change of session state.
     pub leaves_state: bool,
     /// The last OK reported warnings or affected rows.
     pub has_diagnostics: bool,
@@ -58,7 +58,7 @@ pub enum Failure {
     NotRun(Error),
     /// It may have run: the connection was lost, or the quorum has not confirmed its commit.
     Lost {
-        /// The sequence number of an error that can still be told; `None` within a packet.
+        /// The sequence number for an error packet. `None` in the middle of a packet, where no error can be sent.
         next: Option<u8>,
         /// Nothing of the answer was passed on.
         silent: bool,
@@ -78,7 +78,6 @@ pub const PACKET_TOO_LARGE: u16 = 1153;
 /// A broken connection yields what it has received at once. One that has stalled yields nothing.
 const LAST_PACKET_WITHIN: Duration = Duration::from_secs(1);
 
-/// One command's way.
 pub struct Exchange<'a> {
     pub client: &'a mut Client,
     pub server: &'a mut Backend,
@@ -98,10 +97,7 @@ pub struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    /// Gives the command to the server and passes the answer on.
-    ///
-    /// # Errors
-    /// [`Failure`]: whether it may have run.
+    /// Sends the command to the server and relays the answer. A [`Failure`] says whether it may have run.
     pub async fn run(mut self, command: &mut Command) -> Result<Outcome, Failure> {
         let extra_frame = match command.send(&mut self.client.pipe, &mut self.server.pipe).await {
             Ok(extra_frame) => extra_frame,
@@ -171,7 +167,7 @@ impl Exchange<'_> {
         let Stop { kind, sequence, mut packet } = stop;
         match kind {
             Kind::Ok => {
-                // It was read before.
+                // The relay has already parsed this packet.
                 let broken = |_| Failure::Lost { next: Some(sequence), silent: false };
                 let ok = OkPacket::read(&packet).map_err(broken)?;
                 let earlier = outcome.gtid.take();
@@ -259,7 +255,7 @@ impl Exchange<'_> {
     }
 }
 
-/// Of the first packet of a prepared statement.
+/// The parameter count in the first packet of a prepare's answer.
 fn parameters(packet: &[u8]) -> u16 {
     let mut reader = Reader::new(packet, "prepared statement");
     let mut read = || {
@@ -270,7 +266,7 @@ fn parameters(packet: &[u8]) -> u16 {
 }
 
 impl Outcome {
-    /// Takes in what an OK packet says.
+    /// Records the status and session changes in an OK packet.
     pub fn note(&mut self, ok: &OkPacket<'_>) {
         self.status = Some(ok.status);
         self.has_diagnostics = ok.has_diagnostics();
@@ -295,7 +291,7 @@ impl Outcome {
     }
 }
 
-/// A source that is waited for, as long as it is one.
+/// A server that is waited for only while it is the source.
 pub type Source<'a> = (&'a Fleet, &'a Target);
 
 /// Gives an answer up when another server is the source, or when a KILL cannot end the command at the server.

@@ -1,9 +1,9 @@
-//! Where a session's commands run: at home (the source), at a server that is fresh enough for a read, or
-//! where the last one ran; and what happens when a connection is lost.
+//! Runs a session's commands at the source, at a server that is fresh enough for a read, or where the last one ran,
+//! and handles lost connections.
 //!
-//! What certainly did not run is given again, as long as nothing is lost with the connection. What may
-//! have run is an error that says so, unless it has certainly written nothing: it ran in a session
-//! that can only read, or its text says so (`admission`).
+//! A command that certainly did not run is retried, unless state was lost with the connection. One that may have run
+//! gets an error that says so, unless it certainly wrote nothing: it ran in a read-only session, or its text shows
+//! that (`admission`).
 
 use std::pin::pin;
 use std::time::Duration;
@@ -29,7 +29,7 @@ use crate::mysql::session::state::query;
 use crate::mysql::session::{Session, Stopped};
 use crate::statement::{Impact, Place, Trace, Transaction, is_refused_whole, stays_in_transaction};
 
-/// Between two tries to reach a server that should be there.
+/// Between attempts to reach a server that should be up.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// While the source could serve the client instead.
@@ -37,17 +37,17 @@ const REPLICA_LOGIN_WITHIN: Duration = Duration::from_secs(3);
 
 const UNKNOWN_DATABASE: u16 = 1049;
 
-/// What a command is for.
+/// What routing needs to know about a command.
 #[derive(Debug, Clone, Copy)]
 pub struct CommandContext {
     pub expected: Expected,
     /// A prepared statement's id, as the client knows it: each server has its own.
     pub statement: Option<u32>,
-    /// It is to be executed.
+    /// Set if the statement is being executed.
     pub execution: Option<Execution>,
-    /// Its cursor, or what was sent ahead for it, is there and nowhere else.
+    /// The only connection that has its cursor or long data.
     pub only_at: Option<ConnectionNumber>,
-    /// What it leaves at the source.
+    /// The session state that it may leave at the source.
     pub trace: Trace,
     /// It may wait for its COMMIT, which a source that was replaced never answers.
     pub may_write: bool,
@@ -55,7 +55,7 @@ pub struct CommandContext {
 }
 
 impl CommandContext {
-    /// Of a command that says all by itself.
+    /// For a command without a prepared statement or classified SQL.
     pub fn new(expected: Expected) -> CommandContext {
         let (statement, execution, only_at) = (None, None, None);
         CommandContext {
@@ -69,7 +69,7 @@ impl CommandContext {
         }
     }
 
-    /// With what is known of its SQL.
+    /// Adds the classification of its SQL.
     pub fn judged(self, place: &Place) -> CommandContext {
         let effect = Effect::of(place);
         match place {
@@ -107,12 +107,12 @@ impl Session {
                 }
                 Err(Failure::Client) => return Err(Stopped::Gone),
                 Err(Failure::Refused(stop)) => {
-                    // It was source until a moment ago, or has closed itself for another one, which is not known
-                    // yet: the statement belongs to the next one.
+                    // The server has just stopped being the source, or has become read-only for a successor that is
+                    // not known yet. The statement belongs to the next source.
                     let elsewhere = self.shared.fleet.source().is_ok_and(|now| now != target);
                     let next = elsewhere || stop.is_closed();
                     let again = !bound && command.held && next && Instant::now() < deadline;
-                    // Of many rows of parameters some may be committed.
+                    // A bulk execution may have committed some of its rows.
                     let once = context.statement.is_none() || context.execution.is_some();
                     if again && once && self.sql(command, context, is_refused_whole) != Some(false)
                     {
@@ -132,14 +132,14 @@ impl Session {
                     return Err(Error::Server { server, source }.into());
                 }
                 Err(Failure::NotRun(source)) => {
-                    // What is lost with the connection is found when the next one is looked for.
+                    // The next attempt to connect reports any state that was lost with the connection.
                     self.forget(&target);
                     if !command.held || Instant::now() >= deadline {
                         return Err(Error::Server { server, source }.into());
                     }
                 }
                 Err(Failure::Lost { next, silent }) => {
-                    // What else was lost is told when it is looked for.
+                    // The next attempt to connect reports any other lost state.
                     self.forget(&target);
                     lost += 1;
                     if !(silent && lost < ATTEMPTS && self.is_repeatable(command, context)) {
@@ -185,7 +185,7 @@ impl Session {
         Stopped::Told(Error::Uncertain { server }, next)
     }
 
-    /// Notes what the source has answered, and asks it what an error leaves open.
+    /// Records the source's answer. After an error, asks the source for the session's status.
     async fn answered_at_home(
         &mut self,
         target: &Target,
@@ -208,7 +208,7 @@ impl Session {
         outcome
     }
 
-    /// Connects to any server: a replica, or the source if that refuses, which may only be behind.
+    /// Connects to any server: a replica, or the source if the replica refuses, since it may only be lagging.
     pub(in crate::mysql) async fn look_in(&mut self) -> Result<(), Stopped> {
         let deadline = self.deadline(&ReadOptions::default());
         let reading = self.shared.fleet.reader(Need::Any, &Seen::default(), deadline).await?;
@@ -220,18 +220,19 @@ impl Session {
         self.go_home(deadline).await.map(drop)
     }
 
-    /// The connection at home, if the session can go on there.
+    /// The current source connection's server, if the session can stay there.
     async fn stay_home(&mut self, deadline: Instant) -> Result<Option<Target>, Error> {
         let Some((home, number)) = self.home.clone() else { return Ok(None) };
         let alive = self.is_alive(&home)
             && self.backend(&home).is_some_and(|backend| backend.number == number);
-        // A transaction ends where it began, whoever is source meanwhile.
+        // A transaction ends where it began, even if the source has changed.
         let bound = self.facts.transaction != Transaction::None;
         let stays = bound || self.source_by(deadline).await? == home;
         Ok((alive && stays && self.catch_up(&home, false).await.is_ok()).then_some(home))
     }
 
-    /// Connects to the source for what has no answer: nothing is lost there that would have to be told.
+    /// Connects to the source for a command without an answer. `None` if that would lose state, which could not be
+    /// reported.
     pub(in crate::mysql) async fn go_home_silently(&mut self) -> Result<Option<Target>, Stopped> {
         self.join_source().await?;
         let deadline = self.deadline(&ReadOptions::default());
@@ -252,7 +253,7 @@ impl Session {
             let shared = self.shared.clone();
             let connected = tokio::select! {
                 connected = self.connect(&target, false) => connected,
-                // A lost machine refuses nobody.
+                // A lost machine does not even refuse the connection.
                 () = shared.fleet.replaced(&target) => {
                     self.forget(&target);
                     continue;
@@ -274,7 +275,7 @@ impl Session {
         }
     }
 
-    /// It is gone with its connection.
+    /// Records that the transaction has ended with its connection.
     pub(in crate::mysql) fn end_transaction(&mut self) {
         self.facts.transaction = Transaction::None;
         self.status = self.status.rolled_back();
@@ -292,7 +293,7 @@ impl Session {
         set.map(drop).map_err(|source| Error::Server { server, source }.into())
     }
 
-    /// Runs where the last statement ran: it asks about that.
+    /// Runs a statement that refers to the previous one on the connection where that ran.
     pub(in crate::mysql) async fn at_last(
         &mut self,
         command: &mut Command,
@@ -324,7 +325,7 @@ impl Session {
         }
     }
 
-    /// Runs where the session is connected already; it is repeated elsewhere when that is needed.
+    /// Runs a setting on any suitable connection. It is replayed on the others when they are used.
     pub(in crate::mysql) async fn anywhere(
         &mut self,
         command: &mut Command,
@@ -377,7 +378,7 @@ impl Session {
             _ => {}
         }
         match &outcome.gtid {
-            // A CALL may have read behind its last write.
+            // A CALL may have read after its last write.
             Some(gtid) if outcome.gtid_before_end || context.trace >= Trace::Unknown => {
                 self.reads.wrote(gtid.clone(), target.clone());
             }
@@ -387,7 +388,7 @@ impl Session {
         self.last_insert_id = outcome.last_insert_id.or(self.last_insert_id);
     }
 
-    /// Notes what a server has told of how it reads the session's SQL.
+    /// Records reported variables that affect how the session's SQL is parsed.
     pub(in crate::mysql) fn note_variables(&mut self, outcome: &Outcome) {
         for (name, value) in &outcome.variables {
             self.facts.told(name, value);
@@ -464,8 +465,7 @@ impl Session {
         self.backends.retain(|backend| backend.target != *target);
     }
 
-    /// Makes sure of a connection to this server, with the session's state as it is now; `to_read` only,
-    /// or to write too.
+    /// Ensures a connection to this server that has the session's current state. It is read-only if `to_read`.
     pub(in crate::mysql) async fn connect(
         &mut self,
         target: &Target,
@@ -514,7 +514,7 @@ impl Session {
         self.catch_up(target, to_read).await
     }
 
-    /// Repeats on a connection what the session has set elsewhere meanwhile.
+    /// Replays on a connection what the session has set elsewhere meanwhile.
     async fn catch_up(
         &mut self,
         target: &Target,
@@ -527,7 +527,7 @@ impl Session {
         let number = backend.number;
         let mut commands = Vec::new();
         if backend.read_only && !to_read {
-            // Whatever the client has set of this kind comes behind it.
+            // The client's own access mode is replayed after this.
             commands.push(query(b"SET SESSION TRANSACTION READ WRITE", attributes));
             backend.repeated = 0;
         }
@@ -546,7 +546,7 @@ impl Session {
         (backend.repeated, backend.read_only) = (version, to_read);
         if !commands.is_empty() {
             let outcome = backend.run(&commands).await.inspect_err(|_| self.forget(target))?;
-            // A new connection has told of what it began with.
+            // A new connection has reported its initial values before, so take the replayed ones.
             self.note_variables(&outcome);
         }
         Ok(number)

@@ -73,7 +73,7 @@ impl Session {
                     return Ok(outcome);
                 }
                 Err(Failure::Client) => return Err(Stopped::Gone),
-                // It writes after all, or needs what is not there yet.
+                // It writes after all, or needs an object that the replica does not have yet.
                 Err(Failure::Refused(_) | Failure::Unprepared(_)) => {
                     return self.at_home(command, context).await;
                 }
@@ -103,7 +103,7 @@ impl Session {
             return Stopped::Gone;
         }
         if !harmless {
-            // Whoever looks whether it has written should see it.
+            // A read that checks whether it has written must see the write.
             self.reads.saw_at_source(self.shared.fleet.may_have_written(target));
         }
         Stopped::Told(Error::Uncertain { server: target.name.to_string() }, next)

@@ -1,4 +1,4 @@
-//! How fresh a session's next read must be: what it has written and seen, and what it wishes.
+//! Decides how fresh a session's next read must be, from its writes, earlier reads and read options.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::mysql::error::Error;
 /// The `request_token` of a statement that runs outside any request.
 const NO_REQUEST: &str = "none";
 
-/// A session's knowledge of time.
+/// A session's consistency state.
 #[derive(Debug, Default)]
 pub struct Reads {
     /// The user's configured level.
@@ -20,30 +20,26 @@ pub struct Reads {
     /// `SET plimsoll_consistency`, `plimsoll_max_wait`.
     level: Option<Level>,
     max_wait: Option<Duration>,
-    /// Tokens that the client has brought.
+    /// The newest token that the client has set.
     given: Option<Token>,
     /// The client has set a header without a token of this cluster. Reads are strong until `given` covers it.
     needs_latest: bool,
-    /// That of the session's last write, and of what it has seen elsewhere, as far as it was asked for.
+    /// Covers the session's last write and its reads at other servers, as far as their tokens were looked up.
     own: Option<Token>,
-    /// A write whose token nobody has needed yet: its name, and where it was committed.
+    /// A write whose token has not been needed yet: its GTID, and the server where it was committed.
     written: Option<(Vec<u8>, Target)>,
-    /// Where the next read should go, if that is still there.
+    /// The session's last read. The next one prefers the same server.
     seen: Seen,
-    /// What the session has seen at other servers, one for each, and what `seen` may not show.
+    /// Reads at other servers, one for each, that `seen` may not cover.
     elsewhere: Vec<Seen>,
 }
 
 impl Reads {
-    /// Of a new session.
     pub fn new(default_level: Level) -> Reads {
         Reads { default_level, ..Reads::default() }
     }
 
-    /// `SET plimsoll_…`
-    ///
-    /// # Errors
-    /// A token that is none.
+    /// Applies `SET plimsoll_…`. Fails for an invalid token.
     pub fn set(&mut self, wish: &ReadOptions, fleet: &Fleet) -> Result<(), Unserved> {
         if let Some(text) = &wish.after {
             let entry = fleet.entry(text)?;
@@ -71,7 +67,7 @@ impl Reads {
         Ok(())
     }
 
-    /// The level in force.
+    /// The active level.
     pub fn level(&self) -> Level {
         self.level.unwrap_or(self.default_level)
     }
@@ -81,26 +77,24 @@ impl Reads {
         wish.max_wait.or(self.max_wait)
     }
 
-    /// The session begins anew, perhaps for somebody else in the same program: what one has written, the next
-    /// one should see.
+    /// Resets the options but keeps the tokens: the next user of a pooled connection should see the last one's writes.
     pub fn reset(&mut self, default_level: Level) {
         (self.default_level, self.level, self.max_wait) = (default_level, None, None);
     }
 
-    /// The source has committed a transaction of this session, and nothing was read behind it: its token covers
-    /// all that was seen before, wherever that was.
+    /// Records a commit after which nothing was read. Its token covers all earlier reads, at any server.
     pub fn wrote_last(&mut self, gtid: Vec<u8>, source: Target) {
         self.wrote(gtid, source);
         (self.seen, self.elsewhere) = (Seen::default(), Vec::new());
     }
 
-    /// As [`Reads::wrote_last`], but what was seen with the same statement may be newer.
+    /// As [`Reads::wrote_last`], but the same statement may have read newer data.
     pub fn wrote(&mut self, gtid: Vec<u8>, source: Target) {
         self.written = Some((gtid, source));
     }
 
-    /// A read has ended at a server that was chosen by [`Reads::requirement`]. Unless that was to show all that the
-    /// session has seen before, this stays to be seen, too.
+    /// Records a read at a server chosen by [`Reads::requirement`]. Earlier reads are kept, unless this one had to
+    /// cover them all.
     pub fn saw(&mut self, seen: Seen, shows_all: bool) {
         self.elsewhere.retain(|before| !shows_all && !seen.covers(before));
         let before = std::mem::replace(&mut self.seen, seen);
@@ -109,7 +103,7 @@ impl Reads {
         }
     }
 
-    /// Something may have been seen at the source: the next read should go where the last one was all the same.
+    /// Records a possible read at the source. The next read still prefers the server of the last one.
     pub fn saw_at_source(&mut self, seen: Seen) {
         if seen.covers(&self.seen) {
             self.seen = seen;
@@ -119,7 +113,7 @@ impl Reads {
         }
     }
 
-    /// Whether a read with this wish is to show all that the session has written and seen.
+    /// Whether a read with these options must see all that the session has written and seen.
     pub fn shows_all(&self, wish: &ReadOptions) -> bool {
         matches!(wish.level.unwrap_or(self.level()), Level::Session | Level::Strong)
     }
@@ -148,10 +142,7 @@ impl Reads {
     }
 
     /// What the next read must see. In observe mode the `deadline` may become earlier, and `None` sends the read to
-    /// the source at once.
-    ///
-    /// # Errors
-    /// A token that is none, or that is missing.
+    /// the source at once. Fails for an invalid or missing token.
     pub async fn requirement(
         &mut self,
         wish: &ReadOptions,
@@ -183,22 +174,19 @@ impl Reads {
             Level::Strong => (Need::Strong, Seen::default()),
             Level::Session => match self.own(fleet, deadline).await {
                 Ok(own) => (after(later(own, given)), self.seen.clone()),
-                // The write is done, only its name is not known: what covers everything covers it.
+                // The write is committed, but its timestamp is unknown. A strong read covers it.
                 Err(_) => (Need::Strong, Seen::default()),
             },
             Level::Token if given.is_none() => return Err(BadReadOptions::NoToken.into()),
             Level::Token | Level::Eventual => (after(given), Seen::default()),
-            // Both at once is what a strong read does.
+            // A strong read satisfies both the bound and the token.
             Level::Bounded(_) if given.is_some() => (Need::Strong, Seen::default()),
             Level::Bounded(age) => (Need::Within(age), Seen::default()),
         })
     }
 
-    /// What the source must show before it answers a read that nobody else can: what is asked for by name. The
-    /// session's own writes are there.
-    ///
-    /// # Errors
-    /// A token that is none.
+    /// What must be visible at the source before it answers a read that no other server can. Only the level and the
+    /// given tokens count, since the session's own writes are there. Fails for an invalid token.
     pub fn need_at_source(&self, wish: &ReadOptions, fleet: &Fleet) -> Result<Need, Unserved> {
         Ok(match self.demand(wish, fleet)? {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
@@ -222,10 +210,7 @@ impl Reads {
         Ok(self.own)
     }
 
-    /// One that covers all that the session has written and seen, for whoever goes on elsewhere.
-    ///
-    /// # Errors
-    /// [`Unserved`] at `deadline`.
+    /// A token that covers all that the session has written and seen, for a client that continues elsewhere.
     pub async fn token(
         &mut self,
         fleet: &Fleet,

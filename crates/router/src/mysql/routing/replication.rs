@@ -16,7 +16,7 @@ use crate::unreplicated;
 
 /// The flag of `COM_REFRESH` that resets the binary log.
 const REFRESH_MASTER: u8 = 0x80;
-/// So many bytes of a user variable are checked.
+/// This many bytes of a user variable are checked.
 const DYNAMIC_SQL_MAX: usize = 1 << 16;
 
 /// What the checks remember of a session.

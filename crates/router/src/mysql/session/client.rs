@@ -19,14 +19,14 @@ use crate::mysql::login::users::User;
 use crate::mysql::routing::exchange::Outcome;
 use crate::mysql::routing::replication::Guard;
 
-/// Who is served.
+/// A session's client.
 pub struct Client {
     pub pipe: Pipe,
-    /// Of the session, as the client was told in the greeting.
+    /// The session id that the client got in the greeting.
     pub id: u32,
     pub from: IpAddr,
     pub user: User,
-    /// How its sessions at the servers are to be.
+    /// The options for its server connections.
     pub manner: Manner,
     /// The scramble of its login.
     pub nonce: [u8; NONCE],
@@ -42,7 +42,7 @@ pub struct Client {
     pub ids: SessionIds,
 }
 
-/// A write is done when its token is looked for: who asked for one does not wait for ever.
+/// Limits the wait for a token. The write is already committed by then.
 const TOKEN_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
 
 impl Client {
@@ -81,7 +81,7 @@ impl Client {
         self.reset_wants();
     }
 
-    /// As at the beginning: nothing but what servers tell by themselves.
+    /// Restores the defaults: the client gets only what servers report unasked.
     pub fn reset_wants(&mut self) {
         let changes = self.manner.capabilities.contains(CapabilityFlags::CLIENT_SESSION_TRACK);
         self.wants = Wants { changes, charset: true, database: true, ..Wants::default() };
@@ -93,19 +93,19 @@ impl Client {
         self.manner.capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF)
     }
 
-    /// Query attributes stand before its SQL.
+    /// Query attributes precede its SQL.
     pub fn has_attributes(&self) -> bool {
         self.manner.capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES)
     }
 
-    /// The token of what was just committed at `target`, if the client wants to be told.
+    /// The token of the commit that has just returned at `target`, if the client tracks it.
     pub async fn token_of(&self, outcome: &Outcome, target: &Target) -> Option<String> {
         let gtid = outcome.gtid.as_ref().filter(|_| self.wants.changes && self.wants.timestamp)?;
         if self.fleet.log_is_stalled() {
             return None;
         }
         let token = self.fleet.written(gtid, target, Instant::now() + TOKEN_WITHIN).await;
-        // The next read that needs it asks again, and says what is wrong.
+        // The next read that needs the token retries the lookup.
         token.ok().map(|token| token.to_string())
     }
 }

@@ -15,9 +15,9 @@ use super::Session;
 use crate::fleet::Target;
 use crate::mysql::backend::Backend;
 
-/// A session without a command for so long is idle.
+/// A session without a command for this long is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// A few idle connections to each replica stay for so long, so that a small pool need not reconnect.
+/// A few idle connections to each replica stay this long, so that a small pool need not reconnect.
 const SPARE_FOR: Duration = Duration::from_secs(30);
 /// A command that arrives meanwhile waits no longer for a replica that hangs.
 const RELEASE_WITHIN: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ pub struct Released {
 /// When a session that waits for a command closes its replica connections.
 pub struct IdleTimer {
     due: Option<Instant>,
-    /// The places of the connections that stay as spares.
+    /// The slots of the connections that stay as spares.
     spare: Vec<OwnedSemaphorePermit>,
 }
 
@@ -81,7 +81,7 @@ impl Session {
         timer.due = (!timer.spare.is_empty()).then(|| Instant::now() + SPARE_FOR);
     }
 
-    /// Says goodbye to the server. `Some(false)` if the connection has to stay, `None` if it is broken.
+    /// Sends `COM_QUIT`. `Some(false)` if the connection has to stay, `None` if it is broken.
     async fn release(&mut self, target: &Target) -> Option<bool> {
         let (attributes, opened) = (self.client.has_attributes(), self.opened);
         let ran_last = self.last.as_ref() == Some(target);

@@ -48,7 +48,7 @@ impl Session {
         }
     }
 
-    /// What becomes of some SQL. If only open questions keep it from a replica, they are asked first.
+    /// Classifies SQL. If only open questions keep it from a replica, they are asked first.
     pub(in crate::mysql) async fn judge_free(
         &mut self,
         sql: &[u8],
@@ -99,8 +99,8 @@ impl Session {
         }
     }
 
-    /// Before the session leaves a server that is no longer the source: learns what it can take along. This
-    /// releases named locks, which exclude nobody there any more.
+    /// Before the session leaves a former source, reads the state that can be replayed elsewhere. This releases named
+    /// locks, which no longer exclude anyone there.
     pub(in crate::mysql) async fn inspect_former_source(&mut self) {
         let hidden = self.held.ran_stored_code();
         let may_have_locks = hidden || self.held.has_named_locks();

@@ -1,4 +1,4 @@
-//! One client's session: command after command, each to where it belongs.
+//! One client's session: reads each command and routes it.
 
 pub(super) mod client;
 pub(super) mod state;
@@ -43,9 +43,9 @@ use crate::unreplicated;
 /// Why a command is not carried out.
 #[derive(Debug)]
 pub enum Stopped {
-    /// The client is gone, or cannot be told anything any more.
+    /// The client is gone, or can no longer be sent an error.
     Gone,
-    /// It is told, in a packet of this sequence number; by default the answer's first.
+    /// Send this error to the client, with this sequence number; by default that of the answer's first packet.
     Told(Error, Option<u8>),
 }
 
@@ -61,15 +61,14 @@ impl From<Unserved> for Stopped {
     }
 }
 
-/// A session.
 pub struct Session {
     pub(super) shared: Arc<Shared>,
     pub(super) client: Client,
     /// One at each server at most.
     pub(super) backends: Vec<Backend>,
-    /// How many there were.
+    /// How many connections the session has opened.
     pub(super) opened: u32,
-    /// Where the session's writes go, and the connection there that keeps what only one can know.
+    /// The source connection, which takes the session's writes and has the state that cannot be replayed.
     pub(super) home: Option<(Target, ConnectionNumber)>,
     /// Where the last statement ran.
     pub(super) last: Option<Target>,
@@ -85,13 +84,13 @@ pub struct Session {
     pub(super) admission: Admission,
     /// When the source connection last got a command.
     pub(super) source_used: Instant,
-    /// `SET TRANSACTION` was said: statements go to the source until a transaction has used it.
+    /// After `SET TRANSACTION`, statements go to the source until a transaction has used it.
     pub(super) next_at_home: bool,
     pub(super) last_insert_id: Option<u64>,
 }
 
 impl Session {
-    /// Of a client that was let in.
+    /// For an authenticated client.
     pub fn new(shared: Arc<Shared>, client: Client, facts: Facts, status: Status) -> Session {
         let state = State::new(client.manner.database.clone());
         let reads = Reads::new(shared.default_level(&client.user.name));
@@ -117,10 +116,8 @@ impl Session {
         }
     }
 
-    /// Takes the source's defaults, at most `age` old. A login that names a database ends with an error if there is none.
-    ///
-    /// # Errors
-    /// The server's, or nobody serves.
+    /// Takes the source's defaults, at most `age` old. If the login names a database, connects to a server to check
+    /// that it exists.
     pub async fn begin(&mut self, age: Duration) -> Result<(), Error> {
         self.take_defaults(age).await;
         if self.state.database().is_none() {
@@ -133,10 +130,7 @@ impl Session {
         }
     }
 
-    /// Carries out commands until the client leaves.
-    ///
-    /// # Errors
-    /// Its connection broke.
+    /// Runs commands until the client disconnects.
     pub async fn run(mut self) -> io::Result<()> {
         loop {
             let idle =
@@ -255,20 +249,20 @@ impl Session {
         }
     }
 
-    /// Something that only the source can say, and that changes nothing in the session.
+    /// Relays a command that only the source can answer, and that changes nothing in the session.
     async fn pass(&mut self, command: &mut Command, expected: Expected) -> Result<(), Stopped> {
         self.at_home(command, &CommandContext::new(expected)).await.map(drop)
     }
 
-    /// What becomes of some SQL, with what its attributes wish.
+    /// Classifies SQL, and merges its hint with the options from query attributes.
     pub(super) fn judge(&self, sql: &[u8], said: ReadOptions) -> Result<Verdict, Error> {
         let mut verdict = classify(sql, &self.facts)?;
         verdict.wish = verdict.wish.or(said);
         if let Some(token) = verdict.wish.own_token() {
-            // A write waits for nothing; but what it is to follow must be here.
+            // A write waits for no token, but the token must still be valid for this cluster.
             self.shared.fleet.entry(token)?;
         }
-        // A transaction lives at home, also one that only reads.
+        // A transaction stays on the source connection, even if it only reads.
         let bound = self.next_at_home || self.facts.transaction != Transaction::None;
         if bound && verdict.place == Place::Read {
             verdict.place = Place::Source { why: Why::Transaction, trace: Trace::None };
@@ -282,7 +276,7 @@ impl Session {
             let (said, sql) = self.attributes(sql)?;
             self.judge_free(sql, said).await?
         } else {
-            // Nobody has read it to its end: the server says whether something stays.
+            // The command is too long to parse, so the server has to report any state that it leaves.
             let place = Place::Source { why: Why::Unclear, trace: Trace::Unknown };
             Verdict { place, wish: ReadOptions::default() }
         };
@@ -306,7 +300,7 @@ impl Session {
         Ok(())
     }
 
-    /// Waits until the source shows what a read wishes that runs there. In a transaction it sees what that does.
+    /// Waits until the source is fresh enough for a read that runs there. A read in a transaction does not wait.
     pub(super) async fn fresh_at_home(
         &mut self,
         context: &CommandContext,
@@ -325,7 +319,7 @@ impl Session {
         }
     }
 
-    /// Takes attributes and SQL apart; gives what the attributes wish.
+    /// Splits a query into the read options of its attributes, and its SQL.
     pub(super) fn attributes<'a>(
         &self,
         payload: &'a [u8],
@@ -338,7 +332,7 @@ impl Session {
         Ok((super::routing::attributes::wish(all)?, sql))
     }
 
-    /// What the SQL of a command is, if it has any.
+    /// Applies `is` to the SQL of a command, if it has any.
     pub(super) fn sql<T>(
         &mut self,
         command: &Command,
@@ -365,7 +359,7 @@ impl Session {
         name: &[u8],
     ) -> Result<(), Stopped> {
         let outcome = self.anywhere(command, context).await?;
-        // Mostly the server has said so, and it is known already.
+        // Usually session tracking has already reported it.
         if outcome.failed.is_none() && self.state.database() != Some(name) {
             self.set_database(name);
         }
@@ -395,7 +389,8 @@ impl Session {
     pub(super) fn repeated_at_last(&mut self) {
         let version = self.state.version();
         if let Some(backend) = self.last_backend() {
-            // Perhaps it was about that: one that can only read hears this again, and READ ONLY behind it.
+            // The setting may have changed the access mode. So a read-only connection replays it, followed by READ
+            // ONLY.
             backend.repeated = version.saturating_sub(u64::from(backend.read_only));
         }
     }

@@ -91,7 +91,7 @@ impl Session {
         Ok(())
     }
 
-    /// Takes in the effects of the command that has just run.
+    /// Records the effects of the command that has just run.
     pub(in crate::mysql) async fn record(&mut self, changes: Option<Changes>, outcome: &Outcome) {
         // The server closes the connection on such a packet, and has not run it.
         let too_large = outcome.failed == Some(PACKET_TOO_LARGE) && self.source_backend().is_none();

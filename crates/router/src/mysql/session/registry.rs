@@ -1,4 +1,4 @@
-//! Who is connected: the router's own connection ids, and what KILL needs of each.
+//! The registry of connected sessions: the router's own connection ids, and what KILL needs of each.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,7 +9,6 @@ use tokio_util::sync::CancellationToken;
 use crate::mysql::cancel::{Activity, Running};
 use crate::mysql::error::Error;
 
-/// One session.
 #[derive(Debug, Clone, Default)]
 pub(in crate::mysql) struct Entry {
     pub id: u32,
@@ -18,7 +17,7 @@ pub(in crate::mysql) struct Entry {
     pub activity: Arc<Activity>,
 }
 
-/// All of a router.
+/// All sessions of a router.
 #[derive(Debug, Default)]
 pub struct Sessions {
     entries: Mutex<HashMap<u32, Entry>>,
@@ -26,12 +25,12 @@ pub struct Sessions {
     source_thread: AtomicU32,
 }
 
-/// A session's place, until it is dropped.
+/// A session's slot, freed on drop.
 #[derive(Debug)]
 pub struct SessionSlot<'a> {
     sessions: &'a Sessions,
     pub id: u32,
-    /// Cancelled when somebody kills it.
+    /// Cancelled when the session is killed.
     pub end: CancellationToken,
     pub(in crate::mysql) activity: Arc<Activity>,
 }
@@ -50,7 +49,7 @@ impl Sessions {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place for somebody who has not said who he is; `None` if `limit` are there.
+    /// A slot for a client that has not logged in yet. `None` if `limit` is reached.
     pub fn enter(&self, limit: usize) -> Option<SessionSlot<'_>> {
         let mut all = self.lock();
         if all.len() >= limit {
@@ -67,7 +66,6 @@ impl Sessions {
         Some(SessionSlot { sessions: self, id, end, activity })
     }
 
-    /// How many there are.
     pub fn count(&self) -> usize {
         self.lock().len()
     }
@@ -77,24 +75,21 @@ impl Sessions {
         id >= u64::from(FIRST)
     }
 
-    /// He is this user.
+    /// Records a session's user.
     pub fn is(&self, id: u32, user: &str) {
         if let Some(entry) = self.lock().get_mut(&id) {
             user.clone_into(&mut entry.user);
         }
     }
 
-    /// What a session runs now.
+    /// Records where a session's command is running.
     pub fn runs(&self, id: u32, running: Option<Running>) {
         if let Some(entry) = self.lock().get(&id) {
             entry.activity.runs(running);
         }
     }
 
-    /// Ends a session, or only what it runs; gives what is to be killed at a server.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchSession`], [`Error::NotOwner`].
+    /// Ends a session, or only its command. Returns the thread to kill at a server.
     pub fn kill(&self, id: u64, by: &str, query: bool) -> Result<Option<Running>, Error> {
         let entry = u32::try_from(id).ok().and_then(|id| self.get(id));
         let entry = entry.ok_or(Error::NoSuchSession { id })?;

@@ -10,7 +10,7 @@ use crate::defaults::{Variables, literal};
 use crate::mysql::prepared::parse_context::{CHARSET_SETTINGS, EXPRESSION_SETTINGS, ParseContext};
 use crate::statement::Setting;
 
-/// Settings in the order in which they were last said, and the default database.
+/// Settings in the order in which they were last set, and the default database.
 #[derive(Debug, Clone, Default)]
 pub struct State {
     /// Grows with each change.
@@ -39,16 +39,15 @@ const SETTINGS_MAX: usize = 256 << 10;
 const COM_INIT_DB: u8 = 0x02;
 const COM_QUERY: u8 = 0x03;
 const COM_SET_OPTION: u8 = 0x1b;
-/// What a statement of our own begins with for a server that expects query attributes: none.
+/// The prefix of a query without attributes, for a server that expects query attributes.
 const NO_ATTRIBUTES: [u8; 2] = [0, 1];
 
 impl State {
-    /// Of a session that was logged in with this database.
     pub fn new(database: Option<Vec<u8>>) -> State {
         State { database: (0, database), ..State::default() }
     }
 
-    /// How much there is to repeat: a connection that is as far needs nothing.
+    /// A connection that has replayed this version is up to date.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -83,7 +82,6 @@ impl State {
         self.defaults.as_deref().map(|all| if self.was_reset { &all.global } else { &all.login })
     }
 
-    /// The default database.
     pub fn database(&self) -> Option<&[u8]> {
         self.database.1.as_deref()
     }
@@ -143,13 +141,13 @@ impl State {
         }
     }
 
-    /// Whether these can be kept, too.
+    /// Whether these settings fit within the size limit.
     pub fn has_room_for(&self, settings: &[Setting]) -> bool {
         let known = self.settings.iter().map(|(_, setting)| setting);
         known.chain(settings).map(|setting| setting.sql.len()).sum::<usize>() <= SETTINGS_MAX
     }
 
-    /// The server has taken these. The last one of a name counts.
+    /// Records settings that the server has accepted. The last one of a name counts.
     pub fn set(&mut self, settings: Vec<Setting>) {
         self.version += 1;
         for setting in settings {
@@ -175,7 +173,7 @@ impl State {
         self.option = (self.version, Some(option));
     }
 
-    /// The commands that bring a connection which is as far as `version` up to now.
+    /// The commands that bring a connection from `version` up to date.
     pub fn since(&self, version: u64, attributes: bool) -> Vec<Vec<u8>> {
         let set = |what: &[u8]| query(&[b"SET ", what].concat(), attributes);
         let mut commands = Vec::new();
@@ -206,8 +204,7 @@ impl State {
     }
 }
 
-/// Puts the values that the server has told into the places of what they were computed from; `false` if
-/// one was not told.
+/// Replaces computed settings with the values that the server has reported. `false` if one was not reported.
 pub fn compute(settings: &mut [Setting], told: &[(String, String)]) -> bool {
     settings.iter_mut().filter(|setting| setting.computed).all(|setting| {
         let value = told.iter().rfind(|(name, _)| *name == setting.name);

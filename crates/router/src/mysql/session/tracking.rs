@@ -1,13 +1,13 @@
-//! What a client wants to be told of its session, told apart from what the router must know. [pure]
+//! Separates the session tracking that a client wants from the tracking that the router needs. [pure]
 //!
-//! Both are asked for by the same variables (`session_track_…`). The servers are always asked for what the
-//! router needs; what the client has said decides what it sees.
+//! Both use the same variables (`session_track_…`). The servers always track what the router needs. The client's
+//! settings decide what it sees.
 
 use plimsoll_mysql::protocol::server::ok::Wants;
 
 use crate::statement::Setting;
 
-/// What the reading of SQL and the session's token depend on.
+/// Needed to parse SQL and for the session's token.
 const NEEDED: [&str; 3] = ["character_set_client", "sql_mode", "last_gtid"];
 /// Also tracked: to notice writes that bypass the binary log, and to end idle sessions.
 pub const EXTRA: [&str; 2] = ["sql_log_bin", "wait_timeout"];
@@ -19,8 +19,8 @@ fn needed(mariadb: bool) -> impl Iterator<Item = &'static str> {
     NEEDED.into_iter().chain(EXTRA).filter(move |name| mariadb || *name != "last_gtid")
 }
 
-/// What a session's connection is told first: to say what the router needs, beside what it says by itself.
-/// MySQL refuses to set `session_track_gtids` within a transaction.
+/// A connection's first statement, which adds what the router needs to the server's own tracking. MySQL refuses to set
+/// `session_track_gtids` within a transaction.
 pub fn first(mariadb: bool, in_transaction: bool) -> String {
     let gtids = if mariadb || in_transaction { "" } else { "session_track_gtids='OWN_GTID', " };
     format!(
@@ -29,7 +29,7 @@ pub fn first(mariadb: bool, in_transaction: bool) -> String {
     )
 }
 
-/// The variables of a scope, and ours: MySQL refuses a name that stands there twice.
+/// The tracked variables of a scope, plus the router's. MySQL refuses a name that is listed twice.
 fn with_needed(scope: &str, mariadb: bool) -> String {
     let known = format!("@@{scope}.session_track_system_variables");
     let ours =
@@ -107,7 +107,7 @@ fn variables(value: &str, wants: &mut Wants, mariadb: bool) -> String {
     format!("session_track_system_variables='{}'", quoted(&all.join(",")))
 }
 
-/// Whatever else it is, it stays one string.
+/// Removes quotes and backslashes, so that the text stays one string literal.
 fn quoted(text: &str) -> String {
     text.replace(['\\', '\''], "")
 }

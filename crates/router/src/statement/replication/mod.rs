@@ -23,7 +23,7 @@ use super::{Facts, plain_name};
 
 /// Dynamic SQL cannot contain PREPARE, but a procedure's body can.
 const NESTING_MAX: usize = 2;
-/// So many procedures and user variables of one packet are looked up.
+/// At most this many procedures and user variables of one packet are looked up.
 const LOOKUPS_MAX: usize = 64;
 
 /// Within a compound statement, these are followed by another statement before the next `;`.
@@ -80,10 +80,7 @@ pub enum Edits {
     InDump,
 }
 
-/// Checks a packet. `database` is the default database.
-///
-/// # Errors
-/// It must not run.
+/// Checks a packet, which must not run after an error. `database` is the default database.
 pub fn check(
     sql: &[u8],
     facts: &Facts,

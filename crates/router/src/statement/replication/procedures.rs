@@ -78,10 +78,7 @@ impl CallTree {
         Some(procedure)
     }
 
-    /// Takes the result of [`Procedure::check`].
-    ///
-    /// # Errors
-    /// The statement must not run.
+    /// Takes the result of [`Procedure::check`]. After an error the statement must not run.
     pub fn add(&mut self, checked: Option<Checked>) -> Result<(), Refusal> {
         self.unreadable |= checked.is_none();
         let calls = checked.transpose()?.unwrap_or_default();

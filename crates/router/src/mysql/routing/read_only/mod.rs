@@ -34,7 +34,7 @@ pub struct ReadOnly {
     open: Option<Open>,
     /// From the `SET TRANSACTION` statements that came directly before.
     next: Option<Characteristics>,
-    /// A transaction has failed for want of the source, so later ones begin there.
+    /// A transaction has failed because it needed the source, so later ones begin there.
     avoids_replicas: bool,
     /// The current command, if it succeeds at the source, begins another transaction there.
     replaced: bool,
@@ -191,7 +191,7 @@ impl Session {
         Ok(Some(outcome))
     }
 
-    /// What the command is to a read-only transaction, and its text if it is about a savepoint.
+    /// Classifies the command for a read-only transaction. Also returns its text if it is a savepoint statement.
     fn usage(&mut self, command: &Command, context: &CommandContext) -> (Usage, Vec<u8>) {
         let (payload, mut facts) =
             (command.payload().get(1..).unwrap_or_default(), self.facts.clone());
@@ -288,8 +288,8 @@ impl Session {
         open.repeatable != Some(false)
     }
 
-    /// Runs the command in the transaction. If the connection is lost, gives the sequence number for an error where a
-    /// part of the answer has been sent.
+    /// Runs the command in the transaction. The inner `Err` is a lost connection, with the sequence number for an
+    /// error if part of the answer was sent.
     async fn at_replica(
         &mut self,
         command: &mut Command,

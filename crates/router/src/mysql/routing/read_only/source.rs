@@ -92,7 +92,7 @@ impl Session {
     /// Moves the transaction if nothing has been committed since its snapshot, which the source can then take again.
     async fn move_with_snapshot(&mut self) -> Result<bool, Stopped> {
         let Some(open) = &mut self.read_only.open else { return Ok(true) };
-        // What fails once fails again.
+        // A failed attempt is not repeated.
         let (Some(from), Some(savepoints)) = (open.snapshot_from.take(), open.savepoints.clone())
         else {
             return Ok(false);

@@ -217,14 +217,14 @@ impl Held {
         }
     }
 
-    /// Takes in what a packet has done.
+    /// Applies the changes that a packet has made.
     pub fn apply(&mut self, changes: Changes, ended: Ended) -> Applied {
         let mut applied = Applied::default();
         if changes.parsed_once && ended.failed == Some(SYNTAX_ERROR) {
             return applied;
         }
         let succeeded = ended.failed.is_none();
-        // After an error nobody knows how many of several statements have run.
+        // After an error it is unknown how many of several statements have run.
         let may_have_run = succeeded || changes.statements > 1;
         let began = may_have_run || ended.failed.is_some_and(|error| !EARLY.contains(&error));
         for change in changes.list {
