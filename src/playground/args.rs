@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_had_is_refused() {
+    fn invalid_options_are_refused() {
         for (line, word) in [
             ("--routers 10", "at most"),
             ("--coordinators 0", "from 1"),

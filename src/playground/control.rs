@@ -17,7 +17,7 @@ const SOCKET: &str = "control.sock";
 /// Size limit for a request or an answer, in bytes.
 const LINE_MAX: u64 = 16 * 1024;
 /// Timeout for reading a request.
-const REQUEST_PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Restarts run one at a time, so only a few can sensibly be queued.
 const REQUESTS_MAX: usize = 16;
 
@@ -46,7 +46,7 @@ pub fn listen(folder: &Folder) -> Result<mpsc::Receiver<Request>> {
 
 async fn serve(stream: UnixStream, requests: mpsc::Sender<Request>) -> Result<()> {
     let mut stream = BufReader::new(stream);
-    let line = tokio::time::timeout(REQUEST_PATIENCE, read_line(&mut stream)).await??;
+    let line = tokio::time::timeout(REQUEST_TIMEOUT, read_line(&mut stream)).await??;
     let answer = match line.strip_prefix("restart ") {
         Some(name) => {
             let (answer, outcome) = oneshot::channel();

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_host_is_refused() {
+    fn an_invalid_host_is_refused() {
         for text in ["s1", "s1=127.0.0.1", "s1=127.0.0.1@", "s1=x@1", "s1=10.0.0.1@1"] {
             assert!(Host::parse(text).is_err(), "{text}");
         }

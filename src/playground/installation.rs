@@ -32,7 +32,7 @@ pub struct Installation {
     pub version: String,
     /// Where servers and templates are kept.
     pub cache: PathBuf,
-    place: Place,
+    location: Location,
     /// Program and first arguments that start the server.
     start: Vec<PathBuf>,
     /// Option-file lines without which this installation does not run.
@@ -41,7 +41,7 @@ pub struct Installation {
 
 /// Where an installation is.
 #[derive(Debug, Clone)]
-enum Place {
+enum Location {
     /// The machine's own package.
     System,
     /// MySQL in a root file system of its own, `mysql` in the cache.
@@ -59,7 +59,7 @@ impl Installation {
         let cache = cache_dir()?;
         let root = cache.join("mysql");
         let has_root = flavor == ServerFlavor::Mysql && root.join("usr/sbin/mysqld").is_file();
-        let root = has_root.then_some(Place::PrivateRoot(root));
+        let root = has_root.then_some(Location::PrivateRoot(root));
         let name = flavor.name();
         let unpack = format!(
             "unpack a server tarball into {}/{name}-VERSION (PLIMSOLL_SERVERS sets that directory) and \
@@ -67,14 +67,14 @@ impl Installation {
             cache.display()
         );
         let Some(wanted) = version else {
-            return Installation::at(flavor, &cache, root.unwrap_or(Place::System))
+            return Installation::at(flavor, &cache, root.unwrap_or(Location::System))
                 .map_err(|error| anyhow!("{error:#}. Alternatively, {unpack}"));
         };
-        let prefixes = prefixes(flavor, &cache).into_iter().map(Place::Prefix);
-        let system = system_server(flavor).is_ok().then_some(Place::System);
+        let prefixes = prefixes(flavor, &cache).into_iter().map(Location::Prefix);
+        let system = system_server(flavor).is_ok().then_some(Location::System);
         let mut others = Vec::new();
-        for place in root.into_iter().chain(system).chain(prefixes) {
-            match Installation::at(flavor, &cache, place) {
+        for location in root.into_iter().chain(system).chain(prefixes) {
+            match Installation::at(flavor, &cache, location) {
                 Ok(found) if is_version(&found.version, wanted) => return Ok(found),
                 Ok(found) => others.push(found.version),
                 Err(error) => others.push(format!("an unusable one ({error:#})")),
@@ -87,7 +87,7 @@ impl Installation {
         )
     }
 
-    fn at(flavor: ServerFlavor, cache: &Path, place: Place) -> Result<Installation> {
+    fn at(flavor: ServerFlavor, cache: &Path, location: Location) -> Result<Installation> {
         let plain = |server: PathBuf| {
             let needs: &[&str] = match flavor {
                 ServerFlavor::Mariadb => &[],
@@ -98,16 +98,16 @@ impl Installation {
             };
             (vec![server], needs.iter().copied().map(str::to_owned).collect())
         };
-        let (start, mut needs) = match &place {
-            Place::System => plain(system_server(flavor)?),
-            Place::PrivateRoot(root) => private_root(root)?,
-            Place::Prefix(prefix) => plain(server_in(flavor, prefix)),
+        let (start, mut needs) = match &location {
+            Location::System => plain(system_server(flavor)?),
+            Location::PrivateRoot(root) => private_root(root)?,
+            Location::Prefix(prefix) => plain(server_in(flavor, prefix)),
         };
         if runs_as_root() {
             needs.push("user=root".to_owned());
         }
         let (version, cache) = (String::new(), cache.to_owned());
-        let mut found = Installation { flavor, version, cache, place, start, needs };
+        let mut found = Installation { flavor, version, cache, location, start, needs };
         found.version = found.ask_version()?;
         // MariaDB's packages install a `mysqld` too.
         if flavor == ServerFlavor::Mysql && found.version.contains("MariaDB") {
@@ -123,7 +123,8 @@ impl Installation {
     /// Advice for a failure to initialize a data directory, if this machine gives reason for any.
     pub fn confinement_hint(&self) -> Option<String> {
         let profile = Path::new("/etc/apparmor.d/usr.sbin.mysqld");
-        let packaged = self.flavor == ServerFlavor::Mysql && matches!(self.place, Place::System);
+        let packaged =
+            self.flavor == ServerFlavor::Mysql && matches!(self.location, Location::System);
         (packaged && profile.exists()).then(|| {
             format!(
                 "cannot create a data directory (if access was denied, the AppArmor profile {} may \
@@ -137,7 +138,7 @@ impl Installation {
 
     /// The path of another program of this installation.
     pub fn program(&self, name: &str) -> Result<PathBuf> {
-        let Place::Prefix(prefix) = &self.place else { return find_program(name) };
+        let Location::Prefix(prefix) = &self.location else { return find_program(name) };
         let places = ["bin", "scripts"].map(|folder| prefix.join(folder).join(name));
         let found = places.into_iter().find(|file| file.is_file());
         found.with_context(|| format!("{} has no bin/{name}", prefix.display()))
@@ -153,13 +154,13 @@ impl Installation {
     fn ask_version(&self) -> Result<String> {
         let program = self.start.last().expect("never empty").display();
         let mut ask = self.server();
-        let said = ask.args(["--no-defaults", "--version"]).output();
-        let said = said.with_context(|| format!("cannot start {program} --version"))?;
-        let text = String::from_utf8_lossy(&said.stdout);
+        let output = ask.args(["--no-defaults", "--version"]).output();
+        let output = output.with_context(|| format!("cannot start {program} --version"))?;
+        let text = String::from_utf8_lossy(&output.stdout);
         let version = text.split_whitespace().skip_while(|word| *word != "Ver").nth(1);
         version.map(str::to_owned).with_context(|| {
-            let error = String::from_utf8_lossy(&said.stderr);
-            format!("{program} --version printed no version ({}): {}", said.status, error.trim())
+            let error = String::from_utf8_lossy(&output.stderr);
+            format!("{program} --version printed no version ({}): {}", output.status, error.trim())
         })
     }
 }

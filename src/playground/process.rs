@@ -64,7 +64,7 @@ impl Process {
     }
 
     /// The last lines that it wrote, for an error message.
-    pub fn last_words(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let text = std::fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let lines: Vec<&str> = text.lines().collect();
@@ -72,16 +72,16 @@ impl Process {
     }
 
     /// Sends SIGTERM, and SIGKILL after `grace`. Returns when the child has exited.
-    pub async fn stop(&self, patience: Duration) {
-        self.stop_by(libc::SIGTERM, patience).await;
+    pub async fn stop(&self, grace: Duration) {
+        self.stop_by(libc::SIGTERM, grace).await;
     }
 
     /// As [`Process::stop`], with this signal in place of SIGTERM.
-    pub async fn stop_by(&self, signal: libc::c_int, patience: Duration) {
+    pub async fn stop_by(&self, signal: libc::c_int, grace: Duration) {
         self.signal(signal);
         // A process that was stopped with SIGSTOP could not handle the signal.
         self.signal(libc::SIGCONT);
-        if tokio::time::timeout(patience, self.wait()).await.is_err() {
+        if tokio::time::timeout(grace, self.wait()).await.is_err() {
             self.kill();
             self.wait().await;
         }
@@ -171,7 +171,7 @@ mod tests {
         let child = Process::start(shell("echo hello; exit 3"), &log).expect("starts");
         child.wait().await;
         assert_eq!(child.ended().and_then(|status| status.code()), Some(3));
-        assert_eq!(child.last_words(), "hello");
+        assert_eq!(child.log_tail(), "hello");
 
         let child =
             Process::start(shell("trap '' TERM; while :; do sleep 1; done"), &log).expect("starts");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_start_is_said() {
+    fn a_start_failure_names_the_program() {
         let dir = tempfile::tempdir().expect("a folder");
         let error = Process::start(Command::new("/nowhere/to/be/found"), &dir.path().join("log"));
         assert!(format!("{:#}", error.expect_err("no such file")).contains("/nowhere/to/be/found"));

@@ -146,9 +146,9 @@ impl Ready {
             http: node.http.to_string(),
             pid: pid(&node.process),
         });
-        let gives_time = |agent: &&Agent| roles.timestamps.contains(&agent.member);
+        let runs_timestamp_server = |agent: &&Agent| roles.timestamps.contains(&agent.member);
         let agents = layout.agents().map(|(agent, _)| agent);
-        let timestamps = agents.filter(gives_time).map(|agent| ReadyTimestamp {
+        let timestamps = agents.filter(runs_timestamp_server).map(|agent| ReadyTimestamp {
             name: agent.process.clone(),
             addr: agent.listen.to_string(),
             pid: pid(&agent.process),

@@ -29,8 +29,8 @@ pub struct Roles {
 
 /// The roles that the leading coordinator reports.
 pub async fn roles(layout: &Layout) -> Result<Roles> {
-    let (leader, said) = leading(layout).await?;
-    roles_of(leader, &said)
+    let (leader, reported) = leading(layout).await?;
+    roles_of(leader, &reported)
 }
 
 /// The coordinator that leads, and its status.
@@ -38,7 +38,7 @@ async fn leading(layout: &Layout) -> Result<(&Coordinator, Value)> {
     let mut failed = None;
     for coordinator in &layout.coordinators {
         match status(coordinator.http).await {
-            Ok(said) => return Ok((coordinator, said)),
+            Ok(reported) => return Ok((coordinator, reported)),
             Err(error) => failed = Some(error.context(coordinator.process.clone())),
         }
     }

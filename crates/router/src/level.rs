@@ -103,13 +103,13 @@ impl ReadOptions {
     /// Parses `consistency=bounded=500ms after=TOKEN max_wait=200ms`: any of them, in any order, separated by white
     /// space. An unknown or repeated option is an error.
     pub fn parse(text: &str) -> Result<ReadOptions, BadReadOptions> {
-        let mut wish = ReadOptions::default();
+        let mut options = ReadOptions::default();
         for word in text.split_ascii_whitespace() {
             let (name, value) =
                 word.split_once('=').ok_or_else(|| BadReadOptions::Name(word.to_owned()))?;
-            wish.say(name, value)?;
+            options.add(name, value)?;
         }
-        if wish == ReadOptions::default() { Err(BadReadOptions::Empty) } else { Ok(wish) }
+        if options == ReadOptions::default() { Err(BadReadOptions::Empty) } else { Ok(options) }
     }
 
     /// Fills unset options from `wider`, such as a statement's from its session's.
@@ -130,7 +130,7 @@ impl ReadOptions {
     }
 
     /// Sets one option: `consistency`, `after`, `request_token` or `max_wait`. Setting it twice is an error.
-    pub fn say(&mut self, name: &str, value: &str) -> Result<(), BadReadOptions> {
+    pub fn add(&mut self, name: &str, value: &str) -> Result<(), BadReadOptions> {
         let again = match name {
             "consistency" => self.level.replace(value.parse()?).is_some(),
             "after" if value.is_empty() || value.starts_with(REQUEST) => {
@@ -215,17 +215,17 @@ mod tests {
     }
 
     #[test]
-    fn a_wish_is_read_as_it_is_written() {
-        let wish =
+    fn read_options_are_parsed() {
+        let options =
             ReadOptions::parse("  consistency=bounded=500ms\n after=aYB max_wait=2s ").unwrap();
         let level = Some(Level::Bounded(Duration::from_millis(500)));
         let max_wait = Some(Duration::from_secs(2));
-        assert_eq!(wish, ReadOptions { level, after: Some("aYB".to_owned()), max_wait });
-        assert_eq!(wish.level.unwrap().to_string(), "bounded=500ms");
+        assert_eq!(options, ReadOptions { level, after: Some("aYB".to_owned()), max_wait });
+        assert_eq!(options.level.unwrap().to_string(), "bounded=500ms");
     }
 
     #[test]
-    fn what_is_not_understood_is_an_error() {
+    fn invalid_read_options_are_refused() {
         for text in [
             "",
             "   ",

@@ -29,11 +29,11 @@ use super::{files, view};
 /// A slow machine needs a while for its first templates; more than this is a fault.
 const START_MAX: Duration = Duration::from_secs(120);
 /// Short, because the data is discarded at the end.
-const END_PATIENCE: Duration = Duration::from_secs(3);
+const END_TIMEOUT: Duration = Duration::from_secs(3);
 /// How soon a change of roles is seen.
 const ROLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Between checks while waiting for a process.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Beside a MySQL's socket.
 const SOCKET_LOCK: &str = "server.sock.lock";
 
@@ -206,12 +206,12 @@ impl Cluster {
                 return Ok(());
             };
             if let Some(status) = process.ended() {
-                bail!("{name} exited with {status}:\n  {}", process.last_words());
+                bail!("{name} exited with {status}:\n  {}", process.log_tail());
             }
             if Instant::now() > until {
-                bail!("{name} did not start in time: {reason:#}\n  {}", process.last_words());
+                bail!("{name} did not start in time: {reason:#}\n  {}", process.log_tail());
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -259,19 +259,19 @@ impl Cluster {
             };
             for (name, process) in &self.children {
                 if let Some(status) = process.ended() {
-                    bail!("{name} exited with {status}:\n  {}", process.last_words());
+                    bail!("{name} exited with {status}:\n  {}", process.log_tail());
                 }
             }
             if Instant::now() > until {
                 bail!("the cluster did not become ready in time: {reason:#}");
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
     async fn serve(&mut self, requests: &mut mpsc::Receiver<Request>) -> Result<()> {
-        let mut look = tokio::time::interval(ROLE_INTERVAL);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut role_check = tokio::time::interval(ROLE_INTERVAL);
+        role_check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 request = requests.recv() => {
@@ -279,18 +279,18 @@ impl Cluster {
                     // The requester may have disconnected.
                     drop(answer.send(self.restart(&name).await));
                 }
-                _ = look.tick() => {
+                _ = role_check.tick() => {
                     if self.note_postmasters() {
                         self.write_ready()?;
                     }
-                    self.look_at_roles().await?;
+                    self.check_roles().await?;
                 }
             }
         }
     }
 
     /// While the coordinator is down, the roles stay what they were.
-    async fn look_at_roles(&mut self) -> Result<()> {
+    async fn check_roles(&mut self) -> Result<()> {
         if self.layout.bare {
             return Ok(());
         }
@@ -337,7 +337,7 @@ impl Cluster {
             // PostgreSQL's immediate shutdown also ends its backends.
             let signal =
                 if self.postgres.contains_key(name) { libc::SIGQUIT } else { libc::SIGTERM };
-            stopping.push(process.stop_by(signal, END_PATIENCE));
+            stopping.push(process.stop_by(signal, END_TIMEOUT));
         }
         join_all(stopping).await;
         for process in self.children.values() {

@@ -7,14 +7,14 @@ use anyhow::{Result, bail};
 use rustix::process::Signal;
 use tokio::time::Instant;
 
-use super::{Cluster, LOOK_INTERVAL};
+use super::{CHECK_INTERVAL, Cluster};
 use crate::playground::postgres::{Instance, processes};
 use crate::playground::view;
 
 /// Timeout for a restarted child to come up.
 const RESTART_MAX: Duration = Duration::from_secs(60);
 /// A server with waiting COMMITs may never shut down, and is killed after this long.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two starts of a PostgreSQL server whose old backends still run.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -30,7 +30,7 @@ impl Cluster {
             if former {
                 process.kill();
             }
-            process.stop(STOP_PATIENCE).await;
+            process.stop(STOP_TIMEOUT).await;
         }
         self.start(name)?;
         say!("{name} restarted");
@@ -57,7 +57,7 @@ impl Cluster {
                 break Ok(());
             }
             // It refuses to start until the processes of a killed server are gone.
-            let words = process.last_words();
+            let words = process.log_tail();
             let error = words.lines().rfind(|line| line.contains("FATAL:")).unwrap_or_default();
             let busy = error.contains("is still in use") || error.contains("already exists");
             if !(busy || instance.postmaster().is_some()) || Instant::now() > until {
@@ -84,9 +84,9 @@ async fn stop_postgres(instance: &Instance) {
     processes::signal_with_children(pid, Signal::CONT);
     let began = Instant::now();
     while processes::works_on(pid, &instance.data()) {
-        if began.elapsed() > STOP_PATIENCE {
+        if began.elapsed() > STOP_TIMEOUT {
             processes::signal_with_children(pid, Signal::KILL);
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }

@@ -150,7 +150,7 @@ impl Link {
                     let message = message.ok_or("the agent closed the connection")?;
                     silent_at = Instant::now() + FRESH_FOR;
                     pause.reset();
-                    self.hear(message, &mut waiting, &mut writes)?;
+                    self.on_message(message, &mut waiting, &mut writes)?;
                 }
                 Some(ask) = self.asks.recv() => {
                     number += 1;
@@ -162,7 +162,7 @@ impl Link {
         }
     }
 
-    fn hear(
+    fn on_message(
         &mut self,
         message: Message,
         waiting: &mut BTreeMap<u64, Waiting>,
@@ -186,15 +186,15 @@ impl Link {
                 });
             }
             kind::STANDING => {
-                let standing = ServerFreshness::decode(body.clone()).ok_or_else(bad)?;
-                self.shared.said(&self.name, standing);
+                let freshness = ServerFreshness::decode(body.clone()).ok_or_else(bad)?;
+                self.shared.note_report(&self.name, freshness);
                 // A former source's gate stays closed until it is the source again.
-                if standing.source && standing.serving && !writes.is_on() && writes.gate.open() {
+                if freshness.source && freshness.serving && !writes.is_on() && writes.gate.open() {
                     self.shared.change(|_, _| ());
                 }
-                if let Some(Waiting::ServerFreshness(asker)) = waiting.remove(&standing.answers) {
+                if let Some(Waiting::ServerFreshness(asker)) = waiting.remove(&freshness.answers) {
                     // The caller may have timed out. Likewise below.
-                    let _ = asker.send(standing);
+                    let _ = asker.send(freshness);
                 }
             }
             kind::NAMED => {

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_covers_a_moment_was_asked_for_at_or_after_it() {
+    fn a_covering_timestamp_was_requested_at_or_after_the_moment() {
         let (mut closed, start) = (Closed::default(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
         let stamp = |counter| Timestamp::new(counter, 0);

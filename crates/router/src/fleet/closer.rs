@@ -101,7 +101,7 @@ async fn poll(shared: &Shared, source: &Server) -> Option<Timestamp> {
     let mut others: FuturesUnordered<_> = {
         let (state, now) = (shared.state(), Instant::now());
         let is_other =
-            |known: &&Known| known.server.name != source.name && known.standing(now).is_some();
+            |known: &&Known| known.server.name != source.name && known.freshness(now).is_some();
         state
             .topology
             .servers
@@ -148,7 +148,7 @@ mod tests {
     use plimsoll_node::freshness::message::{self, ServerFreshness};
     use plimsoll_replication::quorum::read_index::Vote;
 
-    fn standing(source: bool, epoch: u32) -> ServerFreshness {
+    fn freshness(source: bool, epoch: u32) -> ServerFreshness {
         let (up_to, epoch) = (Timestamp::from_bits(u64::MAX), Epoch::new(epoch));
         ServerFreshness { answers: 0, source, serving: true, epoch, life: 1, up_to, ceiling: up_to }
     }
@@ -174,8 +174,8 @@ mod tests {
         for name in ["s1", "s2"] {
             let name = MemberName::new(name.to_owned()).unwrap();
             topology.add(Arc::new(Server::new(name.clone(), asks.clone())), String::new(), now);
-            topology.placed(&name, &message::Server { host: String::new(), port: 1 });
-            topology.said(&name, standing(name.as_str() == "s1", 1), now);
+            topology.set_address(&name, &message::Server { host: String::new(), port: 1 });
+            topology.note_report(&name, freshness(name.as_str() == "s1", 1), now);
         }
         let state = State { topology, closed: Closed::default(), names: Names::default() };
         let (changes, wanted) = (watch::Sender::new(0), watch::Sender::default());
@@ -257,7 +257,7 @@ mod tests {
         let read = tokio::spawn(strong_read(fleet.clone()));
         let _unanswered = asked.recv().await;
         let successor = MemberName::new("s2".to_owned()).unwrap();
-        fleet.shared.state().topology.said(&successor, standing(true, 2), Instant::now());
+        fleet.shared.state().topology.note_report(&successor, freshness(true, 2), Instant::now());
         let again = timeout(Duration::from_millis(100), asked.recv()).await;
         let Ok(Some(Ask::Close(question))) = again else { panic!("the successor is not asked") };
         question.send(Timestamp::new(7, 0)).unwrap();

@@ -124,7 +124,7 @@ impl Following {
                 plimsoll_node::dns::keep_resolved(address);
             }
             self.take(view, stop);
-            self.shared.change(|state, _| state.topology.controlled(&source, &controls));
+            self.shared.change(|state, _| state.topology.apply_controls(&source, &controls));
             self.controls.send_replace(controls);
         }
     }

@@ -105,15 +105,15 @@ use plimsoll_node::token::Token;
 use plimsoll_node::wire::Identity;
 use plimsoll_replication::report::{RouterPorts, saved_coordinators};
 use search::{FreshnessRequest, Search, Step};
-use server::{NO_LIFE, Server, Sight};
+use server::{NO_LIFE, PastRead, Server};
 use topology::Topology;
 
 /// A live agent answers a freshness request within this time.
-const STANDING_WITHIN: Duration = Duration::from_millis(200);
+const FRESHNESS_WITHIN: Duration = Duration::from_millis(200);
 /// A running write first checks after this long whether its server is still the source.
-const LOOK: Duration = Duration::from_secs(1);
+const FIRST_SOURCE_CHECK: Duration = Duration::from_secs(1);
 /// Interval of the later checks, which adds to the client's wait for a failover.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const SOURCE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// A transaction's GTID is normally pushed with or before its OK. After this long it is requested.
 const NAMED_WITHIN: Duration = Duration::from_millis(5);
 /// Between requests for a GTID, whose record may not be written yet.
@@ -158,8 +158,8 @@ impl Shared {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    fn said(&self, name: &MemberName, standing: ServerFreshness) {
-        if self.state().topology.said(name, standing, Instant::now()) {
+    fn note_report(&self, name: &MemberName, freshness: ServerFreshness) {
+        if self.state().topology.note_report(name, freshness, Instant::now()) {
             self.changes.send_modify(|count| *count += 1);
         }
     }
@@ -272,7 +272,7 @@ impl Fleet {
         }
         let source = state.topology.source(now).and_then(|known| known.target.clone());
         let source = source.or_else(|| Some(state.topology.observed_source()?.target));
-        source.ok_or_else(|| Unserved::NoSource { why: state.topology.told(now) })
+        source.ok_or_else(|| Unserved::NoSource { why: state.topology.describe(now) })
     }
 
     /// Whether the source's COMMITs wait for no quorum, by the operator's choice.
@@ -318,10 +318,10 @@ impl Fleet {
     /// Returns when another server is known as the source. A lost machine sends nothing, and a source that is cut off
     /// never answers a COMMIT.
     pub async fn replaced(&self, target: &Target) {
-        sleep(LOOK).await;
+        sleep(FIRST_SOURCE_CHECK).await;
         self.shared.reachability.statement_waits.store(true, Ordering::Relaxed);
         while !self.source().is_ok_and(|source| source != *target) {
-            sleep(LOOK_AGAIN).await;
+            sleep(SOURCE_CHECK_INTERVAL).await;
         }
     }
 
@@ -349,7 +349,7 @@ impl Fleet {
         need: Need,
         mut search: Search,
     ) -> Result<topology::Found, Unserved> {
-        let found = match self.look(&mut search) {
+        let found = match self.step_search(&mut search) {
             Step::Go(found) => found,
             Step::Fail(error) => return Err(error),
             // Boxed: nearly every read is done without it.
@@ -373,7 +373,7 @@ impl Fleet {
         Box::pin(self.wait(&mut search.at_source())).await.map(drop)
     }
 
-    fn look(&self, search: &mut Search) -> Step {
+    fn step_search(&self, search: &mut Search) -> Step {
         let dice: u64 = rand::random();
         let state = self.shared.state();
         search.step(
@@ -388,14 +388,16 @@ impl Fleet {
         let mut changes = self.shared.changes.subscribe();
         loop {
             changes.borrow_and_update();
-            let (request, until) = match self.look(search) {
+            let (request, until) = match self.step_search(search) {
                 Step::Go(found) => return Ok(found),
                 Step::Fail(error) => return Err(error),
                 Step::Wait { request, until } => (request, until),
             };
             match request {
-                Some(FreshnessRequest::Ceiling(sight)) => {
-                    search.was_shown(self.standing(&sight.server, until).await.as_ref());
+                Some(FreshnessRequest::Ceiling(past_read)) => {
+                    search.set_ceiling(
+                        self.request_freshness(&past_read.server, until).await.as_ref(),
+                    );
                     continue;
                 }
                 Some(FreshnessRequest::Close(from)) => self.shared.want_closed(from),
@@ -413,10 +415,14 @@ impl Fleet {
     }
 
     /// Requests the server's freshness from its agent. `None` if no reply comes in time.
-    async fn standing(&self, server: &Server, deadline: Instant) -> Option<ServerFreshness> {
+    async fn request_freshness(
+        &self,
+        server: &Server,
+        deadline: Instant,
+    ) -> Option<ServerFreshness> {
         let (answer, answered) = oneshot::channel();
         server.asks.try_send(Ask::ServerFreshness(answer)).ok()?;
-        let deadline = deadline.min(Instant::now() + STANDING_WITHIN);
+        let deadline = deadline.min(Instant::now() + FRESHNESS_WITHIN);
         timeout_at(deadline, answered).await.ok()?.ok()
     }
 
@@ -438,16 +444,16 @@ impl Fleet {
         let known = state.topology.servers.get(&target.name);
         // A server that is no longer known has served only commits from before now.
         Seen(known.map(|known| {
-            let life = known.said.as_ref().map_or(0, |(standing, _)| standing.life);
-            Sight { server: known.server.clone(), life, at }
+            let life = known.last_report.as_ref().map_or(0, |(freshness, _)| freshness.life);
+            PastRead { server: known.server.clone(), life, at }
         }))
     }
 
     /// Covers a write whose connection to `target` was just lost: everything committed by now, there or at its
     /// successor.
     pub fn may_have_written(&self, target: &Target) -> Seen {
-        let Seen(sight) = self.saw(target);
-        Seen(sight.map(|sight| Sight { life: NO_LIFE, ..sight }))
+        let Seen(past_read) = self.saw(target);
+        Seen(past_read.map(|past_read| PastRead { life: NO_LIFE, ..past_read }))
     }
 
     /// A token that covers `seen`, for a client that continues over HTTP or in another service. Costs one request to
@@ -458,12 +464,12 @@ impl Fleet {
         seen: &Seen,
         deadline: Instant,
     ) -> Result<Option<Token>, Unserved> {
-        let Some(sight) = &seen.0 else { return Ok(None) };
-        let standing = self.standing(&sight.server, deadline).await;
-        if let Some(ceiling) = standing.and_then(|standing| sight.ceiling(&standing)) {
+        let Some(past_read) = &seen.0 else { return Ok(None) };
+        let freshness = self.request_freshness(&past_read.server, deadline).await;
+        if let Some(ceiling) = freshness.and_then(|freshness| past_read.ceiling(&freshness)) {
             return Ok(self.token(ceiling));
         }
-        Ok(self.token(self.closed_since(sight.at, deadline).await?))
+        Ok(self.token(self.closed_since(past_read.at, deadline).await?))
     }
 
     /// A timestamp that covers everything that was committed at `at`.
@@ -479,7 +485,7 @@ impl Fleet {
             self.shared.want_closed(at);
             if timeout_at(deadline, changes.changed()).await.is_err() {
                 let now = Instant::now();
-                let why = self.shared.state().topology.told(now);
+                let why = self.shared.state().topology.describe(now);
                 return Err(Unserved::NotClosed { why, waited: now.duration_since(began) });
             }
         }

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_ok_names_its_transactions_in_either_familys_way() {
+    fn gtids_in_an_ok_are_parsed_for_both_flavors() {
         let uuid = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
         for (text, expected) in [
             (format!("{uuid}:23"), Some(vec![format!("{uuid}:23")])),

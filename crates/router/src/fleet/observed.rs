@@ -31,11 +31,11 @@ impl Observed {
     }
 
     /// An agent of the newest epoch has reported its server's freshness.
-    pub fn heard(&mut self, name: &MemberName, standing: &ServerFreshness, observing: bool) {
+    pub fn note_report(&mut self, name: &MemberName, freshness: &ServerFreshness, observing: bool) {
         if self.named.as_ref() != Some(name) {
-            self.writable &= !standing.source;
-        } else if standing.serving {
-            self.writable = standing.source && observing;
+            self.writable &= !freshness.source;
+        } else if freshness.serving {
+            self.writable = freshness.source && observing;
         }
     }
 
@@ -49,7 +49,7 @@ impl Observed {
 mod tests {
     use super::*;
 
-    fn standing(source: bool, serving: bool) -> ServerFreshness {
+    fn freshness(source: bool, serving: bool) -> ServerFreshness {
         ServerFreshness {
             answers: 0,
             source,
@@ -67,19 +67,19 @@ mod tests {
         let ends: [&dyn Fn(&mut Observed); 5] = [
             &|state| state.view(&s2, true),
             &|state| state.view(&s1, false),
-            &|state| state.heard(&s1, &standing(true, true), false),
-            &|state| state.heard(&s1, &standing(false, true), false),
-            &|state| state.heard(&s2, &standing(true, false), true),
+            &|state| state.note_report(&s1, &freshness(true, true), false),
+            &|state| state.note_report(&s1, &freshness(false, true), false),
+            &|state| state.note_report(&s2, &freshness(true, false), true),
         ];
         for (index, end) in ends.into_iter().enumerate() {
             let mut state = Observed::default();
             state.view(&s1, true);
-            state.heard(&s1, &standing(true, false), true);
+            state.note_report(&s1, &freshness(true, false), true);
             state.probed(&s2);
             assert_eq!(state.source(), None, "it was never writable");
-            state.heard(&s1, &standing(true, true), true);
-            state.heard(&s1, &standing(false, false), false);
-            state.heard(&s2, &standing(false, true), false);
+            state.note_report(&s1, &freshness(true, true), true);
+            state.note_report(&s1, &freshness(false, false), false);
+            state.note_report(&s2, &freshness(false, true), false);
             state.view(&s1, true);
             assert_eq!(state.source(), Some(&s1), "its agent has only restarted");
             end(&mut state);

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use super::Fleet;
-use super::server::{Seen, Sight, Target};
+use super::server::{PastRead, Seen, Target};
 use super::topology::Found;
 
 /// Held while the read runs. It counts towards the server's load, and its duration is recorded.
@@ -28,7 +28,7 @@ impl Reading {
     /// What the session has seen with this read. Call it after the rows have arrived. Sends no request.
     pub fn seen(&self) -> Seen {
         let (server, life) = (self.found.server.clone(), self.found.life);
-        Seen(Some(Sight { server, life, at: Instant::now() }))
+        Seen(Some(PastRead { server, life, at: Instant::now() }))
     }
 
     /// Reports that the server is unreachable, has disconnected or hangs. It is avoided for some seconds. Ask the

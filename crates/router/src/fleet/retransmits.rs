@@ -15,7 +15,7 @@ const SMALL: u32 = 536;
 pub(super) async fn count_stuck(target: &Target) -> usize {
     let (addresses, port) =
         (plimsoll_node::dns::resolve(&target.host).await.unwrap_or_default(), target.port);
-    let look = move || {
+    let scan = move || {
         let table = |name| std::fs::read_to_string(format!("/proc/net/{name}")).unwrap_or_default();
         let is_target = |peer: &SocketAddr| {
             peer.port() == port && addresses.contains(&peer.ip().to_canonical())
@@ -28,7 +28,7 @@ pub(super) async fn count_stuck(target: &Target) -> usize {
             .filter(is_target)
             .count()
     };
-    tokio::task::spawn_blocking(look).await.unwrap_or(0)
+    tokio::task::spawn_blocking(scan).await.unwrap_or(0)
 }
 
 /// The other end of the connection in this line of `/proc/net/tcp`, if it is stuck.

@@ -125,14 +125,14 @@ impl Fleet {
 
     /// A slot for an idle session's connection to this server, if one is free.
     pub(crate) fn spare_connection(&self, target: &Target) -> Option<OwnedSemaphorePermit> {
-        let places = self.shared.state().topology.servers.get(&target.name)?.server.spare.clone();
-        places.try_acquire_owned().ok()
+        let slots = self.shared.state().topology.servers.get(&target.name)?.server.spare.clone();
+        slots.try_acquire_owned().ok()
     }
 
     /// A timestamp up to which the server is known to have applied everything.
     pub(crate) fn applied_at(&self, target: &Target) -> Option<Timestamp> {
         let state = self.shared.state();
-        state.topology.servers.get(&target.name)?.standing(Instant::now())?.up_to
+        state.topology.servers.get(&target.name)?.freshness(Instant::now())?.up_to
     }
 
     /// Whether it is certain that nothing has been committed after `timestamp`.

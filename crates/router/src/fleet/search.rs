@@ -17,7 +17,7 @@ use wal::Timestamp;
 
 use super::Unserved;
 use super::closed::Closed;
-use super::server::{Seen, Server, Sight};
+use super::server::{PastRead, Seen, Server};
 use super::topology::{Found, Topology};
 
 /// How long a read waits for a pushed report before it sends a request to an agent.
@@ -39,10 +39,10 @@ pub enum Need {
 
 /// What the session has seen, as far as the need does not cover it.
 #[derive(Debug, Clone)]
-enum Behind {
+enum SeenBound {
     Nothing,
     /// What was visible at this server during the session's last read.
-    Sight(Sight),
+    PastRead(PastRead),
     /// Nothing later than this.
     UpTo(Timestamp),
     /// Everything committed at that moment, because the server's agent can give no ceiling.
@@ -53,7 +53,7 @@ enum Behind {
 #[derive(Debug)]
 pub(super) struct Search {
     need: Need,
-    behind: Behind,
+    seen_bound: SeenBound,
     began: Instant,
     /// From this moment the source is accepted too.
     source_from: Instant,
@@ -83,8 +83,8 @@ pub(super) enum Step {
 pub(super) enum FreshnessRequest {
     /// A closed timestamp that is requested at or after this moment.
     Close(Instant),
-    /// A ceiling on what was visible at the server, for [`Search::was_shown`].
-    Ceiling(Sight),
+    /// A ceiling on what was visible at the server, for [`Search::set_ceiling`].
+    Ceiling(PastRead),
     /// The source's confirmation that everything up to this timestamp is visible.
     Show(Arc<Server>, Timestamp),
 }
@@ -92,16 +92,16 @@ pub(super) enum FreshnessRequest {
 impl Search {
     pub fn new(need: Need, seen: &Seen, began: Instant, deadline: Instant) -> Search {
         // What was seen was committed before this read began: strong covers it.
-        let behind = match &seen.0 {
-            Some(sight) if need != Need::Strong => Behind::Sight(sight.clone()),
-            _ => Behind::Nothing,
+        let seen_bound = match &seen.0 {
+            Some(past_read) if need != Need::Strong => SeenBound::PastRead(past_read.clone()),
+            _ => SeenBound::Nothing,
         };
-        let patience = deadline.saturating_duration_since(began);
+        let timeout = deadline.saturating_duration_since(began);
         Search {
             need,
-            behind,
+            seen_bound,
             began,
-            source_from: began + patience / 2,
+            source_from: began + timeout / 2,
             at_source: false,
             at_replica: None,
             acknowledged: false,
@@ -117,7 +117,7 @@ impl Search {
 
     /// Accepts only this replica. Fails at once if it lags.
     pub fn at_replica(self, name: MemberName) -> Search {
-        Search { at_replica: Some(name), behind: Behind::Nothing, ..self }
+        Search { at_replica: Some(name), seen_bound: SeenBound::Nothing, ..self }
     }
 
     /// The source is taken after `wait` at the latest.
@@ -139,16 +139,16 @@ impl Search {
         dice: [u32; 2],
     ) -> Step {
         let lags = |name| !topology.servers.get(name).is_some_and(|known| known.keeps_up(now));
-        match self.look(topology, closed, now, dice) {
+        match self.pick_server(topology, closed, now, dice) {
             Ok(found) => Step::Go(found),
             Err(request) if now >= self.deadline || self.at_replica.as_ref().is_some_and(lags) => {
                 let waited = now.duration_since(self.began);
                 Step::Fail(match request {
                     _ if topology.cluster.is_none() => topology.unknown(now),
                     Some(FreshnessRequest::Close(_)) => {
-                        Unserved::NotClosed { why: topology.told(now), waited }
+                        Unserved::NotClosed { why: topology.describe(now), waited }
                     }
-                    _ => Unserved::NoneFresh { why: topology.told(now), waited },
+                    _ => Unserved::NoneFresh { why: topology.describe(now), waited },
                 })
             }
             Err(request) => {
@@ -163,10 +163,10 @@ impl Search {
     }
 
     /// The answer to [`FreshnessRequest::Ceiling`]; `None` where the agent is silent.
-    pub fn was_shown(&mut self, now: Option<&ServerFreshness>) {
-        if let Behind::Sight(sight) = &self.behind {
-            let ceiling = now.and_then(|standing| sight.ceiling(standing));
-            self.behind = ceiling.map_or(Behind::Since(sight.at), Behind::UpTo);
+    pub fn set_ceiling(&mut self, now: Option<&ServerFreshness>) {
+        if let SeenBound::PastRead(past_read) = &self.seen_bound {
+            let ceiling = now.and_then(|freshness| past_read.ceiling(freshness));
+            self.seen_bound = ceiling.map_or(SeenBound::Since(past_read.at), SeenBound::UpTo);
         }
     }
 
@@ -201,7 +201,7 @@ impl Search {
         Ok(())
     }
 
-    fn look(
+    fn pick_server(
         &mut self,
         topology: &Topology,
         closed: &Closed,
@@ -216,8 +216,8 @@ impl Search {
             // Keep the first closed timestamp, even if newer ones arrive during the wait.
             self.need = Need::After(covering(self.began)?);
         }
-        if let Behind::Since(at) = self.behind {
-            self.behind = Behind::UpTo(covering(at)?);
+        if let SeenBound::Since(at) = self.seen_bound {
+            self.seen_bound = SeenBound::UpTo(covering(at)?);
         }
         let floor = match self.need {
             Need::Any => None,
@@ -239,22 +239,22 @@ impl Search {
         }
         let source_too = now >= self.source_from || !topology.has_replica(now);
         let source = topology.source(now).filter(|_| source_too);
-        let seen = match &self.behind {
-            Behind::Nothing => None,
-            Behind::UpTo(timestamp) => Some(*timestamp),
-            Behind::Since(at) => return Err(Some(FreshnessRequest::Close(*at))),
-            Behind::Sight(sight) => {
+        let seen = match &self.seen_bound {
+            SeenBound::Nothing => None,
+            SeenBound::UpTo(timestamp) => Some(*timestamp),
+            SeenBound::Since(at) => return Err(Some(FreshnessRequest::Close(*at))),
+            SeenBound::PastRead(past_read) => {
                 // Reads at one server are monotonic, so no request is needed.
                 let taken = |found: &Found| {
                     !found.source
                         || source.is_some_and(|known| known.server.name == found.target.name)
                 };
-                if let Some(found) = topology.again(sight, floor, now).filter(taken) {
+                if let Some(found) = topology.same_server(past_read, floor, now).filter(taken) {
                     return Ok(found);
                 }
-                let sight = sight.clone();
-                let stays = topology.catches_up(&sight, floor, now) && self.waits_briefly(now);
-                return Err((!stays).then_some(FreshnessRequest::Ceiling(sight)));
+                let past_read = past_read.clone();
+                let stays = topology.catches_up(&past_read, floor, now) && self.waits_briefly(now);
+                return Err((!stays).then_some(FreshnessRequest::Ceiling(past_read)));
             }
         };
         let floor = floor.max(seen);
@@ -289,7 +289,7 @@ mod tests {
         Timestamp::new(counter, 0)
     }
 
-    fn standing(source: bool, up_to: u64) -> ServerFreshness {
+    fn freshness(source: bool, up_to: u64) -> ServerFreshness {
         ServerFreshness {
             answers: 0,
             source,
@@ -308,13 +308,14 @@ mod tests {
         for (index, up_to) in shown.iter().enumerate() {
             let name = MemberName::new(format!("s{}", index + 1)).unwrap();
             topology.add(Server::alone(&name), "127.0.0.1:1".to_owned(), now);
-            topology.placed(&name, &message::Server { host: "127.0.0.1".to_owned(), port: 3306 });
-            topology.said(&name, standing(index == 0, *up_to), now);
+            topology
+                .set_address(&name, &message::Server { host: "127.0.0.1".to_owned(), port: 3306 });
+            topology.note_report(&name, freshness(index == 0, *up_to), now);
         }
         topology
     }
 
-    fn told(step: Step) -> String {
+    fn outcome(step: Step) -> String {
         match step {
             Step::Go(found) => found.server.name.to_string(),
             Step::Wait { request: None, .. } => "wait".to_owned(),
@@ -330,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn each_need_takes_the_servers_that_show_it() {
+    fn each_need_picks_a_server_that_is_fresh_enough() {
         let now = Instant::now();
         let mut closed = Closed::default();
         closed.note(now, stamp(8).unwrap());
@@ -351,9 +352,10 @@ mod tests {
             let steps = [0, 500, 1000].map(|at| {
                 let mut topology = cluster(now, shown);
                 for known in topology.servers.values_mut() {
-                    known.said = known.said.map(|(standing, _)| (standing, now + ms(at)));
+                    known.last_report =
+                        known.last_report.map(|(freshness, _)| (freshness, now + ms(at)));
                 }
-                told(search.step(&topology, &closed, now + ms(at), [0, 0]))
+                outcome(search.step(&topology, &closed, now + ms(at), [0, 0]))
             });
             assert_eq!(steps, expected, "{shown:?} {need:?}");
         }
@@ -368,7 +370,7 @@ mod tests {
         topology.acknowledge(&s1, stamp(6).unwrap(), now);
         let read = |topology: &Topology, acknowledged, at| {
             let search = Search::new(Need::Any, &Seen::default(), at, at + ms(1000));
-            told(search.with_acknowledged(acknowledged).step(
+            outcome(search.with_acknowledged(acknowledged).step(
                 topology,
                 &Closed::default(),
                 at,
@@ -378,7 +380,7 @@ mod tests {
         assert_eq!(read(&topology, false, now), "s2");
         assert_eq!(read(&topology, true, now), "wait");
         assert_eq!(read(&topology, true, now + ms(101)), "s1");
-        topology.said(&s2, standing(false, 6), now + ms(102));
+        topology.note_report(&s2, freshness(false, 6), now + ms(102));
         assert_eq!(read(&topology, true, now + ms(102)), "s2");
         topology.acknowledge(&s1, stamp(7).unwrap(), now + ms(102));
         topology.follow_cluster(wal::ClusterId::from_bytes([2; 16]));
@@ -390,18 +392,18 @@ mod tests {
     }
 
     #[test]
-    fn what_only_the_source_can_answer_waits_for_it() {
+    fn a_source_only_read_waits_for_the_source() {
         let now = Instant::now();
         for (shown, expected) in [(&[9, 9][..], "s1"), (&[4, 9], "show")] {
             let need = Need::After(stamp(5).unwrap());
             let mut search = Search::new(need, &Seen::default(), now, now + ms(1000)).at_source();
             let step = search.step(&cluster(now, shown), &Closed::default(), now, [0, 0]);
-            assert_eq!(told(step), expected, "{shown:?}");
+            assert_eq!(outcome(step), expected, "{shown:?}");
         }
     }
 
     #[test]
-    fn what_was_closed_too_long_ago_counts_for_nothing() {
+    fn a_closed_timestamp_that_is_too_old_is_not_used() {
         let now = Instant::now();
         let mut closed = Closed::default();
         closed.note(now, stamp(8).unwrap());
@@ -413,63 +415,71 @@ mod tests {
         ] {
             let began = now + ms(later);
             let mut search = Search::new(need, &Seen::default(), began, began + ms(9));
-            assert_eq!(told(search.step(&topology, &closed, began, [0, 0])), expected, "{need:?}");
+            assert_eq!(
+                outcome(search.step(&topology, &closed, began, [0, 0])),
+                expected,
+                "{need:?}"
+            );
             if expected == "close" {
-                let failed = told(search.step(&topology, &closed, began + ms(9), [0, 0]));
+                let failed = outcome(search.step(&topology, &closed, began + ms(9), [0, 0]));
                 assert_eq!(failed, "PLM832");
             }
         }
     }
 
     #[test]
-    fn nobody_is_believed_for_long() {
+    fn freshness_reports_expire() {
         let now = Instant::now();
         let topology = cluster(now, &[9, 9, 9]);
         let closed = Closed::default();
         let late = now + ms(2001);
         for need in [Need::Any, Need::After(stamp(1).unwrap())] {
             let mut search = Search::new(need, &Seen::default(), late, late);
-            assert_eq!(told(search.step(&topology, &closed, late, [0, 0])), "PLM833");
+            assert_eq!(outcome(search.step(&topology, &closed, late, [0, 0])), "PLM833");
         }
         assert!(topology.source(late).is_none() && topology.source(now).is_some());
     }
 
     #[test]
-    fn what_was_seen_at_one_server_is_asked_for_before_another_is_read() {
+    fn a_ceiling_is_requested_before_a_session_changes_servers() {
         let now = Instant::now();
         let mut topology = cluster(now, &[9, 5, 5]);
         let closed = Closed::default();
         let s3 = MemberName::new("s3").unwrap();
         let server = topology.servers[&s3].server.clone();
-        let seen = Seen(Some(Sight { server, life: LIFE, at: now }));
+        let seen = Seen(Some(PastRead { server, life: LIFE, at: now }));
         let search = || Search::new(Need::Any, &seen, now, now + ms(1000));
-        assert_eq!(told(search().step(&topology, &closed, now, [0, 0])), "s3");
+        assert_eq!(outcome(search().step(&topology, &closed, now, [0, 0])), "s3");
         let known = topology.servers[&s3].server.clone();
         (0..4).for_each(|_| known.begin());
-        assert_eq!(told(search().step(&topology, &closed, now, [0, 0])), "ceiling", "it is busy");
+        assert_eq!(
+            outcome(search().step(&topology, &closed, now, [0, 0])),
+            "ceiling",
+            "it is busy"
+        );
         (0..4).for_each(|_| known.end(ms(0)));
         topology.lost(&s3);
         let mut moving = search();
-        assert_eq!(told(moving.step(&topology, &closed, now, [0, 0])), "ceiling");
-        moving.was_shown(Some(&standing(false, 6)));
-        assert_eq!(told(moving.step(&topology, &closed, now, [0, 0])), "wait", "s2 is older");
+        assert_eq!(outcome(moving.step(&topology, &closed, now, [0, 0])), "ceiling");
+        moving.set_ceiling(Some(&freshness(false, 6)));
+        assert_eq!(outcome(moving.step(&topology, &closed, now, [0, 0])), "wait", "s2 is older");
         let mut moving = search();
-        moving.was_shown(Some(&standing(false, 5)));
-        assert_eq!(told(moving.step(&topology, &closed, now, [0, 0])), "s2");
+        moving.set_ceiling(Some(&freshness(false, 5)));
+        assert_eq!(outcome(moving.step(&topology, &closed, now, [0, 0])), "s2");
         let mut moving = search();
-        moving.was_shown(None);
-        assert_eq!(told(moving.step(&topology, &closed, now, [0, 0])), "close");
+        moving.set_ceiling(None);
+        assert_eq!(outcome(moving.step(&topology, &closed, now, [0, 0])), "close");
         // Another incarnation of the same server may have less data.
-        let restored = ServerFreshness { life: LIFE + 1, ..standing(false, 5) };
+        let restored = ServerFreshness { life: LIFE + 1, ..freshness(false, 5) };
         let mut moving = search();
-        moving.was_shown(Some(&restored));
-        assert_eq!(told(moving.step(&topology, &closed, now, [0, 0])), "close");
-        topology.said(&s3, restored, now);
-        assert_eq!(told(search().step(&topology, &closed, now, [0, 0])), "ceiling");
+        moving.set_ceiling(Some(&restored));
+        assert_eq!(outcome(moving.step(&topology, &closed, now, [0, 0])), "close");
+        topology.note_report(&s3, restored, now);
+        assert_eq!(outcome(search().step(&topology, &closed, now, [0, 0])), "ceiling");
     }
 
     #[test]
-    fn of_two_drawn_the_one_that_is_sooner_done_is_taken() {
+    fn the_cheaper_of_two_random_replicas_is_picked() {
         let now = Instant::now();
         let topology = cluster(now, &[9, 9, 9, 9]);
         let [_, s2, s3, _] = [1, 2, 3, 4].map(|number| {

@@ -95,7 +95,7 @@ impl Server {
 /// again with `Seen::default()` then. A read that was not given it (`eventual`) may have shown less: keep the older
 /// one then.
 #[derive(Debug, Clone, Default)]
-pub struct Seen(pub(super) Option<Sight>);
+pub struct Seen(pub(super) Option<PastRead>);
 
 /// An incarnation that matches no server's, so that no agent can give a ceiling for it.
 pub(super) const NO_LIFE: u64 = u64::MAX;
@@ -120,13 +120,13 @@ impl Seen {
     #[cfg(test)]
     pub fn at(name: &str) -> impl Fn() -> Seen {
         let server = Server::alone(&MemberName::new(name.to_owned()).unwrap());
-        move || Seen(Some(Sight { server: server.clone(), life: 1, at: Instant::now() }))
+        move || Seen(Some(PastRead { server: server.clone(), life: 1, at: Instant::now() }))
     }
 }
 
 /// A read at a server.
 #[derive(Debug, Clone)]
-pub(super) struct Sight {
+pub(super) struct PastRead {
     pub server: Arc<Server>,
     /// The incarnation of the server's data.
     pub life: u64,
@@ -134,7 +134,7 @@ pub(super) struct Sight {
     pub at: Instant,
 }
 
-impl Sight {
+impl PastRead {
     /// A ceiling on what the read saw. `now` must have been requested after the read.
     pub fn ceiling(&self, now: &ServerFreshness) -> Option<Timestamp> {
         now.ceiling.filter(|_| now.life == self.life)

@@ -19,7 +19,7 @@ use wal::{ClusterId, Epoch, Gtid, Timestamp};
 
 use super::closed::Closed;
 use super::search::{FreshnessRequest, Need, Search, Step};
-use super::server::{Seen, Server, Sight};
+use super::server::{PastRead, Seen, Server};
 use super::topology::{Found, Topology};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +85,7 @@ struct Member {
     stopped_until: u64,
     silent_until: u64,
     wanted: usize,
-    said_at: u64,
+    reported_at: u64,
     to_agent: VecDeque<ToAgent>,
     to_router: VecDeque<ToRouter>,
 }
@@ -149,7 +149,7 @@ impl Sim {
         for index in 0..SERVERS {
             let name = named(index);
             topology.add(Server::alone(&name), "127.0.0.1:1".to_owned(), start);
-            topology.placed(&name, &message::Server { host: "127.0.0.1".to_owned(), port: 1 });
+            topology.set_address(&name, &message::Server { host: "127.0.0.1".to_owned(), port: 1 });
         }
         let member = |index| Member {
             life: index as u64 + 1,
@@ -242,7 +242,7 @@ impl Sim {
             self.committed += self.below(self.log.len() - self.committed + 1);
             for at in 0..SERVERS {
                 self.apply(at);
-                self.talk(at);
+                self.exchange_messages(at);
             }
             for at in 0..SESSIONS {
                 self.act(at)?;
@@ -317,7 +317,7 @@ impl Sim {
         }
     }
 
-    fn standing(&self, at: usize) -> ServerFreshness {
+    fn freshness(&self, at: usize) -> ServerFreshness {
         let member = &self.members[at];
         let stamp = |records: usize| Some(self.log[records.checked_sub(1)?].stamp);
         ServerFreshness {
@@ -332,21 +332,21 @@ impl Sim {
     }
 
     /// Messages to and from the agent, in their order, each after a while.
-    fn talk(&mut self, at: usize) {
+    fn exchange_messages(&mut self, at: usize) {
         if self.members[at].silent_until > self.step {
             return;
         }
-        if self.members[at].said_at + 5 < self.step || self.below(3) == 0 {
-            let standing = self.standing(at);
-            self.members[at].said_at = self.step;
-            self.members[at].to_router.push_back(ToRouter::ServerFreshness(standing, None));
+        if self.members[at].reported_at + 5 < self.step || self.below(3) == 0 {
+            let freshness = self.freshness(at);
+            self.members[at].reported_at = self.step;
+            self.members[at].to_router.push_back(ToRouter::ServerFreshness(freshness, None));
         }
         if self.below(2) == 0
             && let Some(asked) = self.members[at].to_agent.pop_front()
         {
             let answer = match asked {
                 ToAgent::Ask(session) => {
-                    Some(ToRouter::ServerFreshness(self.standing(at), Some(session)))
+                    Some(ToRouter::ServerFreshness(self.freshness(at), Some(session)))
                 }
                 ToAgent::Close(asked) => {
                     // A source that is cut off also takes a timestamp, but its record reaches no other log.
@@ -368,21 +368,21 @@ impl Sim {
             self.members[at].to_router.extend(answer);
         }
         while self.below(3) > 0
-            && let Some(said) = self.members[at].to_router.pop_front()
+            && let Some(message) = self.members[at].to_router.pop_front()
         {
-            self.hear(at, said);
+            self.on_message(at, message);
         }
     }
 
-    fn hear(&mut self, at: usize, said: ToRouter) {
+    fn on_message(&mut self, at: usize, message: ToRouter) {
         let now = self.now();
-        match said {
-            ToRouter::ServerFreshness(standing, asker) => {
-                self.topology.said(&self.names[at], standing, now);
+        match message {
+            ToRouter::ServerFreshness(freshness, asker) => {
+                self.topology.note_report(&self.names[at], freshness, now);
                 if let Some(asker) = asker
                     && let Doing::Searching(search, _) = &mut self.sessions[asker].doing
                 {
-                    search.was_shown(Some(&standing));
+                    search.set_ceiling(Some(&freshness));
                 }
             }
             ToRouter::Closed(asked, stamp) => {

@@ -20,7 +20,7 @@ use super::Unserved;
 use super::acknowledged::Acknowledged;
 use super::delay::ApplyDelay;
 use super::observed::Observed;
-use super::server::{NO_LIFE, Server, Sight, Target};
+use super::server::{NO_LIFE, PastRead, Server, Target};
 use super::status::{Role, ServerStatus};
 
 /// An agent reports four times a second, so this is eight missed reports.
@@ -30,7 +30,7 @@ const AVOIDED_FOR: Duration = Duration::from_secs(5);
 const AVOIDED_MAX: Duration = Duration::from_secs(40);
 
 /// A session moves only to a server that is this many times cheaper, because moving costs a request.
-const MUCH_SOONER: u64 = 4;
+const MOVE_COST_RATIO: u64 = 4;
 
 #[derive(Debug)]
 pub(super) struct Known {
@@ -40,9 +40,9 @@ pub(super) struct Known {
     /// The server's address, once its agent has reported it.
     pub target: Option<Target>,
     /// The agent's last report and its time. `None` once the connection is lost.
-    pub said: Option<(ServerFreshness, Instant)>,
+    pub last_report: Option<(ServerFreshness, Instant)>,
     /// The time of the last report, or of this entry's creation.
-    pub heard: Instant,
+    pub last_report_at: Instant,
     /// The incarnation and timestamp of the newest COMMIT that has returned at the source. That transaction is visible
     /// there, whatever the agent has reported.
     pub returned: Option<(u64, Timestamp)>,
@@ -57,13 +57,13 @@ pub(super) struct Known {
 
 impl Known {
     pub fn new(server: Arc<Server>, listen: String, now: Instant) -> Known {
-        let (target, said, returned, avoided) = (None, None, None, None);
+        let (target, last_report, returned, avoided) = (None, None, None, None);
         Known {
             server,
             listen,
             target,
-            said,
-            heard: now,
+            last_report,
+            last_report_at: now,
             returned,
             avoided,
             binlog: None,
@@ -74,15 +74,15 @@ impl Known {
     }
 
     /// The agent's last report, unless it has expired.
-    pub fn standing(&self, now: Instant) -> Option<&ServerFreshness> {
-        let (standing, at) = self.said.as_ref()?;
-        (now.duration_since(*at) <= FRESH_FOR).then_some(standing)
+    pub fn freshness(&self, now: Instant) -> Option<&ServerFreshness> {
+        let (freshness, at) = self.last_report.as_ref()?;
+        (now.duration_since(*at) <= FRESH_FOR).then_some(freshness)
     }
 
     /// The last report, if the server may get statements.
     pub fn usable(&self, now: Instant) -> Option<&ServerFreshness> {
-        let standing = self.standing(now).filter(|standing| standing.serving)?;
-        (!self.is_avoided(now) && self.target.is_some()).then_some(standing)
+        let freshness = self.freshness(now).filter(|freshness| freshness.serving)?;
+        (!self.is_avoided(now) && self.target.is_some()).then_some(freshness)
     }
 
     fn is_avoided(&self, now: Instant) -> bool {
@@ -106,7 +106,7 @@ impl Known {
     }
 
     fn is_replica(&self, now: Instant) -> bool {
-        self.usable(now).is_some_and(|standing| !standing.source)
+        self.usable(now).is_some_and(|freshness| !freshness.source)
     }
 
     /// Whether it is a replica that a read should wait for.
@@ -116,9 +116,9 @@ impl Known {
 
     /// Whether the server is usable, and everything up to `floor` is visible there.
     fn shows(&self, floor: Option<Timestamp>, now: Instant) -> bool {
-        let Some(standing) = self.usable(now) else { return false };
-        let returned = self.returned.filter(|(life, _)| *life == standing.life);
-        let up_to = standing.up_to.max(returned.map(|(_, timestamp)| timestamp));
+        let Some(freshness) = self.usable(now) else { return false };
+        let returned = self.returned.filter(|(life, _)| *life == freshness.life);
+        let up_to = freshness.up_to.max(returned.map(|(_, timestamp)| timestamp));
         floor.is_none() || up_to >= floor
     }
 
@@ -128,24 +128,24 @@ impl Known {
     }
 
     fn found(&self, now: Instant) -> Option<Found> {
-        let standing = self.usable(now)?;
+        let freshness = self.usable(now)?;
         let (server, target) = (self.server.clone(), self.target.clone()?);
-        Some(Found { server, target, life: standing.life, source: standing.source })
+        Some(Found { server, target, life: freshness.life, source: freshness.source })
     }
 
     /// For an operator. `shown` has the time at which each timestamp was first visible at any server.
     fn status(&self, shown: &History<Timestamp>, now: Instant) -> ServerStatus {
-        let standing = self.standing(now);
+        let freshness = self.freshness(now);
         let usable = self.usable(now).is_some();
         let (reads, took) = self.server.load();
-        let lacks = standing.map(|standing| shown.passed(standing.up_to));
+        let lacks = freshness.map(|freshness| shown.passed(freshness.up_to));
         let lag = lacks.map(|since| since.map_or(Duration::ZERO, |at| now - at));
         ServerStatus {
             name: self.server.name.clone(),
             address: self.target.as_ref().map(|target| format!("{}:{}", target.host, target.port)),
-            role: standing.map(|said| if said.source { Role::Source } else { Role::Replica }),
+            role: freshness.map(|report| if report.source { Role::Source } else { Role::Replica }),
             usable,
-            why_not: (!usable).then(|| self.told(now)),
+            why_not: (!usable).then(|| self.describe(now)),
             lag_seconds: lag.map(|lag| lag.as_secs_f64()),
             reads,
             read_seconds: took.as_secs_f64(),
@@ -153,16 +153,16 @@ impl Known {
     }
 
     /// Describes the server's state for an error message.
-    fn told(&self, now: Instant) -> String {
+    fn describe(&self, now: Instant) -> String {
         let name = &self.server.name;
-        match self.standing(now) {
+        match self.freshness(now) {
             None => {
-                let silent = now.duration_since(self.heard).as_secs_f64();
+                let silent = now.duration_since(self.last_report_at).as_secs_f64();
                 format!("{name}'s agent has not reported for {silent:.1} s")
             }
-            Some(standing) if !standing.serving => format!("{name} is not serving reads"),
+            Some(freshness) if !freshness.serving => format!("{name} is not serving reads"),
             Some(_) if self.usable(now).is_none() => format!("{name} could not be reached"),
-            Some(standing) if standing.source => format!("{name} is the source"),
+            Some(freshness) if freshness.source => format!("{name} is the source"),
             Some(_) => format!("{name} is behind"),
         }
     }
@@ -234,8 +234,9 @@ impl Topology {
     /// A client is about to get OK for a write at `source`, which `timestamp` covers.
     pub fn acknowledge(&mut self, source: &MemberName, timestamp: Timestamp, now: Instant) {
         self.acknowledged.add(timestamp);
-        let standing = self.servers.get(source).and_then(|known| known.standing(now));
-        let epoch = standing.filter(|standing| standing.source).and_then(|standing| standing.epoch);
+        let freshness = self.servers.get(source).and_then(|known| known.freshness(now));
+        let epoch =
+            freshness.filter(|freshness| freshness.source).and_then(|freshness| freshness.epoch);
         self.acknowledged_in = self.acknowledged_in.max(epoch);
         self.time_replicas(now);
     }
@@ -246,16 +247,16 @@ impl Topology {
 
     /// The newest timestamp that any server has applied.
     pub fn most_applied(&self, now: Instant) -> Option<Timestamp> {
-        self.servers.values().filter_map(|known| known.standing(now)?.up_to).max()
+        self.servers.values().filter_map(|known| known.freshness(now)?.up_to).max()
     }
 
     /// Compares each replica with the newest commit that is known.
     pub fn time_replicas(&mut self, now: Instant) {
         let newest = self.most_applied(now).max(self.acknowledged.up_to());
         for known in self.servers.values_mut() {
-            match known.said {
-                Some((standing, _)) if !standing.source => {
-                    known.delay.note(standing.up_to, newest, now);
+            match known.last_report {
+                Some((freshness, _)) if !freshness.source => {
+                    known.delay.note(freshness.up_to, newest, now);
                 }
                 _ => known.delay = ApplyDelay::default(),
             }
@@ -274,7 +275,7 @@ impl Topology {
     }
 
     /// Records a server's address.
-    pub fn placed(&mut self, name: &MemberName, at: &message::Server) {
+    pub fn set_address(&mut self, name: &MemberName, at: &message::Server) {
         let Some(known) = self.servers.get_mut(name) else { return };
         let host = reachable(&at.host, &known.listen).to_owned();
         known.target = Some(Target { name: known.server.name.clone(), host, port: at.port });
@@ -282,7 +283,7 @@ impl Topology {
 
     /// An agent has described its server.
     pub fn described(&mut self, name: &MemberName, description: &Description) {
-        self.placed(name, &description.server);
+        self.set_address(name, &description.server);
         if let Some(known) = self.servers.get_mut(name) {
             known.commits = description.commits;
             known.binlog = description.binlog.clone().map(|port| message::BinlogPort {
@@ -294,13 +295,13 @@ impl Topology {
 
     /// Applies a coordinator's view. It has the source's address, for a router that has never reached that member's
     /// agent.
-    pub fn controlled(&mut self, source: &MemberName, controls: &Controls) {
+    pub fn apply_controls(&mut self, source: &MemberName, controls: &Controls) {
         self.observed.view(source, controls.observe);
         if self.servers.get(source).is_some_and(|known| known.target.is_none())
             && let Some((host, port)) =
                 controls.servers.get(source).and_then(|at| plimsoll_node::address::split(at))
         {
-            self.placed(source, &message::Server { host: host.to_owned(), port });
+            self.set_address(source, &message::Server { host: host.to_owned(), port });
         }
     }
 
@@ -339,47 +340,52 @@ impl Topology {
     }
 
     /// Records an agent's freshness report. Returns whether it differs from the last one.
-    pub fn said(&mut self, name: &MemberName, standing: ServerFreshness, now: Instant) -> bool {
-        self.epoch = self.epoch.max(standing.epoch);
-        self.note_commit(standing.up_to.max(standing.ceiling.filter(|_| standing.source)));
+    pub fn note_report(
+        &mut self,
+        name: &MemberName,
+        freshness: ServerFreshness,
+        now: Instant,
+    ) -> bool {
+        self.epoch = self.epoch.max(freshness.epoch);
+        self.note_commit(freshness.up_to.max(freshness.ceiling.filter(|_| freshness.source)));
         let Some(known) = self.servers.get_mut(name) else { return false };
-        let standing = ServerFreshness { answers: 0, ..standing };
+        let freshness = ServerFreshness { answers: 0, ..freshness };
         if let Some(up_to) =
-            standing.up_to.filter(|up_to| self.shown.passed(Some(*up_to)).is_none())
+            freshness.up_to.filter(|up_to| self.shown.passed(Some(*up_to)).is_none())
         {
             self.shown.note(up_to, now);
         }
-        if standing.epoch == self.epoch {
-            self.observed.heard(name, &standing, known.is_observing());
+        if freshness.epoch == self.epoch {
+            self.observed.note_report(name, &freshness, known.is_observing());
         }
-        let before = known.standing(now).copied();
-        if standing.source && !before.is_some_and(|before| before.source) {
+        let before = known.freshness(now).copied();
+        if freshness.source && !before.is_some_and(|before| before.source) {
             // Writes have no other server.
             known.avoided = None;
         }
-        known.heard = now;
-        known.said = Some((standing, now));
+        known.last_report_at = now;
+        known.last_report = Some((freshness, now));
         self.time_replicas(now);
-        before != Some(standing)
+        before != Some(freshness)
     }
 
     /// A COMMIT with this timestamp has returned at `name`'s server.
     pub fn returned(&mut self, name: &MemberName, timestamp: Timestamp) {
         let Some(known) = self.servers.get_mut(name) else { return };
-        let Some((standing, _)) = &known.said else { return };
-        if !standing.source {
+        let Some((freshness, _)) = &known.last_report else { return };
+        if !freshness.source {
             // A former source may have lost the end of its data since.
             return;
         }
-        let before = known.returned.filter(|(life, _)| *life == standing.life);
+        let before = known.returned.filter(|(life, _)| *life == freshness.life);
         let newest = before.map_or(timestamp, |(_, before)| before.max(timestamp));
-        known.returned = Some((standing.life, newest));
+        known.returned = Some((freshness.life, newest));
     }
 
     /// Discards an agent's report when the connection to it is lost.
     pub fn lost(&mut self, name: &MemberName) {
         if let Some(known) = self.servers.get_mut(name) {
-            known.said = None;
+            known.last_report = None;
             known.commits = CommitMode::default();
         }
     }
@@ -387,12 +393,12 @@ impl Topology {
     /// The member whose agent ships the log, whether or not its server is writable. `None` while a newer epoch is
     /// promised than that of any member that claims to be the source.
     pub fn shipper(&self, now: Instant) -> Option<&Known> {
-        let all = self.servers.values().filter_map(|known| Some((known, known.standing(now)?)));
-        let newest = all.clone().filter_map(|(_, standing)| standing.epoch).max();
+        let all = self.servers.values().filter_map(|known| Some((known, known.freshness(now)?)));
+        let newest = all.clone().filter_map(|(_, freshness)| freshness.epoch).max();
         let newest = newest.max(self.acknowledged_in);
-        let sources = all.filter(|(_, standing)| standing.source && standing.epoch == newest);
+        let sources = all.filter(|(_, freshness)| freshness.source && freshness.epoch == newest);
         // A former source of an older release reports the epoch that it has promised to its successor.
-        sources.max_by_key(|(_, standing)| standing.serving).map(|(known, _)| known)
+        sources.max_by_key(|(_, freshness)| freshness.serving).map(|(known, _)| known)
     }
 
     /// The member whose server takes writes.
@@ -406,9 +412,10 @@ impl Topology {
     }
 
     /// Whether the replica where the session has read before lacks `floor`, but should have it in a moment.
-    pub fn catches_up(&self, sight: &Sight, floor: Option<Timestamp>, now: Instant) -> bool {
-        self.servers.get(&sight.server.name).is_some_and(|known| {
-            let same = known.standing(now).is_some_and(|standing| standing.life == sight.life);
+    pub fn catches_up(&self, past_read: &PastRead, floor: Option<Timestamp>, now: Instant) -> bool {
+        self.servers.get(&past_read.server.name).is_some_and(|known| {
+            let same =
+                known.freshness(now).is_some_and(|freshness| freshness.life == past_read.life);
             same && known.keeps_up(now) && !known.shows(floor, now)
         })
     }
@@ -427,11 +434,16 @@ impl Topology {
 
     /// The server of the session's last read, if it has the same incarnation and has reached `floor`, and no replica
     /// is much cheaper.
-    pub fn again(&self, sight: &Sight, floor: Option<Timestamp>, now: Instant) -> Option<Found> {
-        let known = self.servers.get(&sight.server.name)?;
-        let found = known.fresh(floor, now).filter(|found| found.life == sight.life)?;
+    pub fn same_server(
+        &self,
+        past_read: &PastRead,
+        floor: Option<Timestamp>,
+        now: Instant,
+    ) -> Option<Found> {
+        let known = self.servers.get(&past_read.server.name)?;
+        let found = known.fresh(floor, now).filter(|found| found.life == past_read.life)?;
         let sooner = |other: &Known| {
-            let cost = other.server.cost().saturating_mul(MUCH_SOONER);
+            let cost = other.server.cost().saturating_mul(MOVE_COST_RATIO);
             cost < found.server.cost() && other.is_replica(now) && other.shows(floor, now)
         };
         (!self.servers.values().any(sooner)).then_some(found)
@@ -443,11 +455,11 @@ impl Topology {
     }
 
     /// Describes the state of every server for an error message.
-    pub fn told(&self, now: Instant) -> String {
+    pub fn describe(&self, now: Instant) -> String {
         if self.servers.is_empty() {
             return "no member has a server".to_owned();
         }
-        let told: Vec<String> = self.servers.values().map(|known| known.told(now)).collect();
-        told.join("; ")
+        let states: Vec<String> = self.servers.values().map(|known| known.describe(now)).collect();
+        states.join("; ")
     }
 }

@@ -92,9 +92,9 @@ impl From<Refusal> for Error {
 const ROW_MAX: usize = 1 << 20;
 
 /// Makes the server report the session's initial `sql_mode`.
-const SAY_MODE: &str = "SET SESSION sql_mode=@@SESSION.sql_mode";
+const REPORT_MODE: &str = "SET SESSION sql_mode=@@SESSION.sql_mode";
 /// Likewise for the character set, which after a reset may differ from the login's.
-const SAY_CHARSET: &str = "SET SESSION character_set_client=@@SESSION.character_set_client";
+const REPORT_CHARSET: &str = "SET SESSION character_set_client=@@SESSION.character_set_client";
 
 impl Backend {
     /// Opens another connection as `user` and sets its session up. The outcome has the variables that the server
@@ -245,9 +245,9 @@ impl Backend {
         self.markers = markers.map(|(markers, _)| markers).unwrap_or_default();
         (self.tracking_unsure, self.gtids_unsure) = (false, false);
         (self.repeated, self.read_only, self.counts) = (0, false, Counts::default());
-        let [track, say_mode] = self.first(false, attributes);
-        let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
-        let mut commands = vec![vec![RESET_CONNECTION], track, say_mode, say_charset];
+        let [track, report_mode] = self.first(false, attributes);
+        let report_charset = query(REPORT_CHARSET.as_bytes(), attributes);
+        let mut commands = vec![vec![RESET_CONNECTION], track, report_mode, report_charset];
         commands
             .extend(markers.map(|(all, user)| query(all.statement(user).as_bytes(), attributes)));
         let outcome = self.begin(&commands, attributes).await?;
@@ -258,7 +258,7 @@ impl Backend {
 
     fn first(&self, in_transaction: bool, attributes: bool) -> [Vec<u8>; 2] {
         let track = tracking::first(self.greeting.is_mariadb(), in_transaction);
-        [track.as_str(), SAY_MODE].map(|sql| query(sql.as_bytes(), attributes))
+        [track.as_str(), REPORT_MODE].map(|sql| query(sql.as_bytes(), attributes))
     }
 
     pub fn dialect(&self) -> Dialect {
@@ -273,14 +273,14 @@ impl Backend {
         let select = query(self.dialect().query(Scope::Session).as_bytes(), attributes);
         // The ping sets ROW_COUNT() to 0 again.
         self.send(commands.iter().chain([&select, &vec![PING]])).await?;
-        let outcome = self.hear_all(commands).await?;
+        let outcome = self.read_answers(commands).await?;
         self.initial = match self.rows().await {
             Ok(rows) => rows.value().map(Variables::read),
             // An account with an expired password can only change that.
             Err(Error::Server { .. }) => None,
             Err(lost) => return Err(lost),
         };
-        self.hear(Expected::One, &mut Outcome::default()).await?;
+        self.read_answer(Expected::One, &mut Outcome::default()).await?;
         Ok(outcome)
     }
 
@@ -294,16 +294,16 @@ impl Backend {
     ) -> Result<Outcome, Error> {
         self.tracking_unsure = false;
         self.gtids_unsure = in_transaction && !self.greeting.is_mariadb();
-        let [track, say_mode] = self.first(in_transaction, attributes);
-        let say_charset = query(SAY_CHARSET.as_bytes(), attributes);
-        self.run(&[vec![track], sets, vec![say_mode, say_charset]].concat()).await
+        let [track, report_mode] = self.first(in_transaction, attributes);
+        let report_charset = query(REPORT_CHARSET.as_bytes(), attributes);
+        self.run(&[vec![track], sets, vec![report_mode, report_charset]].concat()).await
     }
 
     /// Pipelines the router's own commands, without relaying their answers. Returns the first server error only after
     /// all were answered.
     pub async fn run(&mut self, commands: &[Vec<u8>]) -> Result<Outcome, Error> {
         self.send(commands.iter()).await?;
-        self.hear_all(commands).await
+        self.read_answers(commands).await
     }
 
     async fn send(&mut self, commands: impl Iterator<Item = &Vec<u8>>) -> Result<(), Error> {
@@ -314,10 +314,10 @@ impl Backend {
         self.pipe.flush().await.map_err(io)
     }
 
-    async fn hear_all(&mut self, commands: &[Vec<u8>]) -> Result<Outcome, Error> {
+    async fn read_answers(&mut self, commands: &[Vec<u8>]) -> Result<Outcome, Error> {
         let (mut outcome, mut failed) = (Outcome::default(), None);
         for command in commands {
-            let error = self.hear(Expected::of(command), &mut outcome).await?;
+            let error = self.read_answer(Expected::of(command), &mut outcome).await?;
             if let Some(error @ Error::Server { code: crate::fleet::INIT_CONNECT_FAILED, .. }) =
                 error
             {
@@ -344,7 +344,7 @@ impl Backend {
         self.pipe.put(&Command::of(&[PING]).bytes);
         let io = |source| Error::Io { during: "reading session state changes", source };
         self.pipe.flush().await.map_err(io)?;
-        self.hear(Expected::One, outcome).await.map(drop)
+        self.read_answer(Expected::One, outcome).await.map(drop)
     }
 
     /// Runs a query of the router's own.
@@ -359,16 +359,16 @@ impl Backend {
         let mut answer = Answer::new(Expected::Results, self.deprecates_eof);
         let mut rows = Rows::default();
         while !answer.is_over() {
-            let (_, packet) = self.pipe.one(ROW_MAX).await.map_err(io)?.ok_or(STRANGE)?;
+            let (_, packet) = self.pipe.one(ROW_MAX).await.map_err(io)?.ok_or(MALFORMED_ANSWER)?;
             let is_row = answer.is_at_rows();
             if answer.wants(packet.len(), packet.first().copied().unwrap_or_default()) {
                 if answer.look(&packet)? == Seen::Failed {
-                    return Err(refused(&packet, during).unwrap_or(STRANGE));
+                    return Err(refused(&packet, during).unwrap_or(MALFORMED_ANSWER));
                 }
             } else if is_row {
-                rows.add_row(&packet).map_err(|_| STRANGE)?;
+                rows.add_row(&packet).map_err(|_| MALFORMED_ANSWER)?;
             } else {
-                rows.add_column(&packet).ok_or(STRANGE)?;
+                rows.add_column(&packet).ok_or(MALFORMED_ANSWER)?;
             }
         }
         Ok(rows)
@@ -389,7 +389,7 @@ impl Backend {
     }
 
     /// Reads the answer to a command, and returns the server's error, if any.
-    async fn hear(
+    async fn read_answer(
         &mut self,
         expected: Expected,
         outcome: &mut Outcome,
@@ -414,11 +414,13 @@ impl Backend {
         while let Some(stop) = self.next(&mut relay).await? {
             match stop.kind {
                 Kind::Prepared(here) => id = Some(here),
-                Kind::Failed => return Err(refused(&stop.packet, during).unwrap_or(STRANGE)),
+                Kind::Failed => {
+                    return Err(refused(&stop.packet, during).unwrap_or(MALFORMED_ANSWER));
+                }
                 Kind::Ok | Kind::End(_) | Kind::WantsFile | Kind::Row => {}
             }
         }
-        id.ok_or(STRANGE)
+        id.ok_or(MALFORMED_ANSWER)
     }
 
     async fn next(
@@ -438,4 +440,4 @@ fn denied(user: &User, during: &'static str, (code, state): (u16, &str), why: &s
     Error::Server { during, code, state: state.to_owned(), message }
 }
 
-const STRANGE: Error = Error::Malformed { what: "the server's answer" };
+const MALFORMED_ANSWER: Error = Error::Malformed { what: "the server's answer" };

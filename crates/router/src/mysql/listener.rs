@@ -59,7 +59,7 @@ impl Front {
             })?);
         }
         let users = Users::new(&config.users);
-        let (sessions, face) = (Arc::default(), Mutex::default());
+        let (sessions, profile) = (Arc::default(), Mutex::default());
         let shared = Arc::new(Shared {
             cancels: Cancels::default(),
             catalogs: Catalogs::default(),
@@ -70,7 +70,7 @@ impl Front {
             fleet,
             users,
             sessions,
-            face,
+            profile,
             tls,
         });
         Ok(Front { listeners, shared })
@@ -94,14 +94,14 @@ impl Front {
             .spawn(stop.clone().run_until_cancelled_owned(release_probe::run(self.shared.clone())));
         let logins = Arc::new(Semaphore::new(LOGINS));
         loop {
-            let place = logins.clone().acquire_owned();
+            let permit = logins.clone().acquire_owned();
             // So that a busy address starves no other.
             self.listeners.rotate_left(1);
             let accepted = async {
-                let place = place.await;
-                (place, accept(&self.listeners).await)
+                let permit = permit.await;
+                (permit, accept(&self.listeners).await)
             };
-            let Some((place, accepted)) = stop.run_until_cancelled(accepted).await else { break };
+            let Some((permit, accepted)) = stop.run_until_cancelled(accepted).await else { break };
             let (stream, from) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -114,7 +114,7 @@ impl Front {
             };
             let (shared, stop) = (self.shared.clone(), stop.clone());
             tasks.spawn(async move {
-                let served = Box::pin(serve(&shared, stream, from, place.ok()));
+                let served = Box::pin(serve(&shared, stream, from, permit.ok()));
                 if let Some(Err(error)) = stop.run_until_cancelled(served).await {
                     tracing::debug!(%from, %error, "a client's connection broke");
                 }
@@ -162,8 +162,8 @@ async fn enter(
     from: SocketAddr,
     slot: &SessionSlot<'_>,
 ) -> io::Result<Option<Session>> {
-    let face = match shared.face().await {
-        Ok(face) => face,
+    let profile = match shared.profile().await {
+        Ok(profile) => profile,
         Err(error) => {
             pipe.put_packet(0, &error.packet_before_greeting());
             pipe.flush().await?;
@@ -171,34 +171,34 @@ async fn enter(
         }
     };
     let (id, from) = (slot.id, from.ip());
-    let attempt = LoginAttempt { face: &face, shared, id, from };
+    let attempt = LoginAttempt { profile: &profile, shared, id, from };
     let connected = Instant::now();
-    let status = face.greeting_status(shared).await;
+    let status = profile.greeting_status(shared).await;
     if connected.elapsed() >= SLOW_GREETING {
         shared.fleet.login_failed("the source takes more than 1 s to answer it".to_owned());
     }
-    let guest = match attempt.admit(&mut pipe, status).await {
-        Ok(guest) => guest,
+    let authenticated = match attempt.admit(&mut pipe, status).await {
+        Ok(authenticated) => authenticated,
         Err(Refused::Gone(error)) => return Err(error),
-        Err(Refused::Told(sequence, error)) => {
+        Err(Refused::WithError(sequence, error)) => {
             tracing::info!(%from, error = %error, "a client's login was rejected");
             pipe.put_packet(sequence, &error.packet());
             pipe.flush().await?;
             return Ok(None);
         }
     };
-    shared.sessions.is(id, &guest.user.name);
-    let sequence = guest.sequence.wrapping_add(1);
-    let (message, compression) = (guest.message.clone(), guest.compression);
-    let facts = face.facts(&guest.manner);
-    let client = Client::new(pipe, slot, from, guest, shared.fleet.clone());
-    let mut session = Session::new(shared.clone(), client, facts, face.status);
-    let told = match session.begin(connected.elapsed()).await {
+    shared.sessions.is(id, &authenticated.user.name);
+    let sequence = authenticated.sequence.wrapping_add(1);
+    let (message, compression) = (authenticated.message.clone(), authenticated.compression);
+    let facts = profile.facts(&authenticated.manner);
+    let client = Client::new(pipe, slot, from, authenticated, shared.fleet.clone());
+    let mut session = Session::new(shared.clone(), client, facts, profile.status);
+    let reply = match session.begin(connected.elapsed()).await {
         Ok(()) => table::logged_in(session.status, &message, &session.client.manner),
         Err(error) => error.packet(),
     };
-    let refused = told.first() != Some(&0);
-    session.client.pipe.put_packet(sequence, &told);
+    let refused = reply.first() != Some(&0);
+    session.client.pipe.put_packet(sequence, &reply);
     session.client.pipe.flush().await?;
     session.client.pipe.compress(compression);
     Ok((!refused).then_some(session))

@@ -38,7 +38,7 @@ use plimsoll_mysql::protocol::server::tls::Tls;
 use plimsoll_node::config::RouterConfig;
 use tokio::sync::Mutex;
 
-use self::login::greeting::Face;
+use self::login::greeting::ServerProfile;
 use self::login::users::Users;
 use crate::fleet::{Fleet, Target};
 use crate::level::Level;
@@ -55,7 +55,7 @@ struct Shared {
     cancels: cancel::Cancels,
     catalogs: session::catalog::Catalogs,
     /// The cached greeting, and the server that it came from.
-    face: Mutex<Option<(Target, Arc<Face>)>>,
+    profile: Mutex<Option<(Target, Arc<ServerProfile>)>>,
 }
 
 impl Shared {
@@ -66,23 +66,23 @@ impl Shared {
 
 impl Shared {
     /// The greeting to present to clients: the source's, or any server's if there is no source.
-    async fn face(&self) -> Result<Arc<Face>, Error> {
-        let mut known = self.face.lock().await;
+    async fn profile(&self) -> Result<Arc<ServerProfile>, Error> {
+        let mut known = self.profile.lock().await;
         let source = self.fleet.source().ok();
-        if let Some((target, face)) = &*known
+        if let Some((target, profile)) = &*known
             && source.as_ref().is_none_or(|source| source == target)
         {
-            return Ok(face.clone());
+            return Ok(profile.clone());
         }
         let learned = login::greeting::learn(self, source).await;
         match (learned, &*known) {
-            (Ok((target, face)), _) => {
-                let face = Arc::new(face);
-                *known = Some((target, face.clone()));
-                Ok(face)
+            (Ok((target, profile)), _) => {
+                let profile = Arc::new(profile);
+                *known = Some((target, profile.clone()));
+                Ok(profile)
             }
             // Keep the last known greeting.
-            (Err(_), Some((_, face))) => Ok(face.clone()),
+            (Err(_), Some((_, profile))) => Ok(profile.clone()),
             (Err(error), None) => Err(error),
         }
     }

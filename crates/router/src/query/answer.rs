@@ -94,7 +94,7 @@ impl Page {
     }
 
     /// Writes every result of a statement, without the closing bracket.
-    pub async fn tell(
+    pub async fn write_results(
         &mut self,
         result: &mut QueryResult<'_, 'static, BinaryProtocol>,
     ) -> Result<(), Error> {
@@ -189,8 +189,8 @@ impl Page {
 
     async fn push_out(&mut self) -> Result<(), Error> {
         let To::Stream(stream) = &mut self.to else { return Ok(()) };
-        for piece in self.text.chunks(WHOLE_MAX) {
-            let taken = tokio::time::timeout(TAKEN_WITHIN, stream.write_all(piece)).await;
+        for chunk in self.text.chunks(WHOLE_MAX) {
+            let taken = tokio::time::timeout(TAKEN_WITHIN, stream.write_all(chunk)).await;
             if !matches!(taken, Ok(Ok(()))) {
                 return Err(Error::Gone);
             }
@@ -211,9 +211,9 @@ impl Page {
     }
 
     pub async fn end(mut self, token: Option<Token>) {
-        let told = json!(token.map(|token| token.to_string()));
+        let timestamp = json!(token.map(|token| token.to_string()));
         let comma = if self.text == b"{" { "" } else { "," };
-        write!(self.text, "{comma}\"timestamp\":{told}}}").expect("memory takes all");
+        write!(self.text, "{comma}\"timestamp\":{timestamp}}}").expect("memory takes all");
         match self.to {
             To::Request { reply, .. } => {
                 let begun = Begun { server: self.server, token, body: Body::Whole(self.text) };

@@ -97,7 +97,7 @@ pub struct Ask {
     /// The driver reports a wrong number of them.
     pub params: Vec<Value>,
     /// From the headers.
-    pub wish: ReadOptions,
+    pub options: ReadOptions,
     pub transaction: Option<String>,
     pub key: Option<Key>,
 }
@@ -122,7 +122,13 @@ impl Ask {
         });
         let params = params.collect::<Result<_, _>>()?;
         let transaction = header(headers, &TRANSACTION)?.map(str::to_owned);
-        Ok(Ask { sql, params, wish: wish(headers)?, transaction, key: key(headers, body)? })
+        Ok(Ask {
+            sql,
+            params,
+            options: read_options(headers)?,
+            transaction,
+            key: key(headers, body)?,
+        })
     }
 }
 
@@ -147,17 +153,17 @@ pub fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
 }
 
 /// The read options in the headers.
-pub fn wish(headers: &HeaderMap) -> Result<ReadOptions, Error> {
-    let mut wish = ReadOptions::default();
+pub fn read_options(headers: &HeaderMap) -> Result<ReadOptions, Error> {
+    let mut options = ReadOptions::default();
     let names = [(&CONSISTENCY, "consistency"), (&TIMESTAMP, "after"), (&MAX_WAIT, "max_wait")];
     for (name, word) in names {
         // An empty token is none.
         let given = |value: &&str| word != "after" || !value.is_empty();
         if let Some(value) = header(headers, name)?.filter(given) {
-            wish.say(word, value)?;
+            options.add(word, value)?;
         }
     }
-    Ok(wish)
+    Ok(options)
 }
 
 /// The request's key. Its digest covers the body.
@@ -198,8 +204,8 @@ mod tests {
         let ask = Ask::read(&headers, br#"{"sql": "SELECT ?", "params": [null, "a"]}"#).unwrap();
         let params = [Value::NULL, Value::Bytes(b"a".to_vec())];
         assert_eq!((ask.sql.as_str(), &ask.params[..]), ("SELECT ?", &params[..]));
-        assert_eq!(ask.wish.level, Some(Level::Bounded(Duration::from_secs(5))));
-        assert_eq!(ask.wish.after.as_deref(), Some("aYB"));
+        assert_eq!(ask.options.level, Some(Level::Bounded(Duration::from_secs(5))));
+        assert_eq!(ask.options.after.as_deref(), Some("aYB"));
         assert_eq!(ask.key.unwrap().digest.len(), 32);
     }
 

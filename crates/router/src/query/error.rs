@@ -52,17 +52,12 @@ pub enum Error {
          confirm its commit: it may or may not have taken effect. If the request had an \
          Idempotency-Key, retry with the same key. Otherwise check the data before you retry"
     )]
-    Unknown {
-        server: String,
-    },
+    Unknown { server: String },
     /// All connections to a server are in use.
     #[error(
         "all {most} connections to {server} are in use; try again, or raise router.query.connections"
     )]
-    Full {
-        server: String,
-        most: usize,
-    },
+    Full { server: String, most: usize },
     #[error(
         "transaction {0} is not open on this router: it has ended, or was rolled back after being \
          idle for too long"
@@ -76,9 +71,7 @@ pub enum Error {
     #[error(
         "this router has reached its limit of {most} open transactions; end some, or try again"
     )]
-    TooManyTransactions {
-        most: usize,
-    },
+    TooManyTransactions { most: usize },
     #[error("this Idempotency-Key was used for another request; use a new key for each request")]
     KeyReused,
     #[error("the first request with this Idempotency-Key is still in progress; try again")]
@@ -87,9 +80,7 @@ pub enum Error {
     #[error(
         "the response exceeds {max} bytes, the most that can be stored for a retry; nothing was changed"
     )]
-    TooLong {
-        max: usize,
-    },
+    TooLong { max: usize },
     #[error("the client has disconnected")]
     Gone,
 }
@@ -179,12 +170,12 @@ impl Error {
 
     /// `{"error", "code"}`, and for a server's error `number` and `state`.
     pub fn json(&self) -> serde_json::Value {
-        let mut told = json!({ "error": self.to_string(), "code": self.code() });
+        let mut body_json = json!({ "error": self.to_string(), "code": self.code() });
         if let Error::Server { number, state, .. } = self {
-            told["number"] = json!(number);
-            told["state"] = json!(state);
+            body_json["number"] = json!(number);
+            body_json["state"] = json!(state);
         }
-        told
+        body_json
     }
 }
 

@@ -46,7 +46,7 @@ use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
 use self::answer::{Begun, Body, Page};
-use self::ask::{Ask, SERVED_BY, TIMESTAMP, key, read_body, wish};
+use self::ask::{Ask, SERVED_BY, TIMESTAMP, key, read_body, read_options};
 pub use self::error::Error;
 use self::pools::Pools;
 pub use self::routes::describe;
@@ -120,7 +120,7 @@ impl Api {
     }
 
     /// Ends idle transactions, and removes stored answers that are old, until `stop`.
-    async fn tend(&self, stop: CancellationToken) {
+    async fn run_maintenance(&self, stop: CancellationToken) {
         tokio::spawn(stop.clone().run_until_cancelled_owned(self.clone().follow_defaults()));
         let (mut tick, mut forget_at) = (interval(TICK), Instant::now() + FORGET);
         while stop.run_until_cancelled(tick.tick()).await.is_some() {
@@ -157,7 +157,7 @@ impl Http {
         let routes = api.routes(more);
         let served =
             plimsoll_node::http::serve(listener, http_auth, routes, LAST_ANSWERS, stop.clone());
-        let (served, ()) = tokio::join!(served, api.tend(stop));
+        let (served, ()) = tokio::join!(served, api.run_maintenance(stop));
         if let Err(error) = served {
             tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "the HTTP server has stopped");
         }
@@ -210,10 +210,10 @@ struct Beginning {
 async fn begin(State(api): State<Api>, headers: HeaderMap, body: Bytes) -> Response {
     let beginning = async {
         let Beginning { read_only } = read_body(if body.is_empty() { b"{}" } else { &body })?;
-        let (name, target) = api.begin(read_only, &wish(&headers)?).await?;
+        let (name, target) = api.begin(read_only, &read_options(&headers)?).await?;
         let idle = plimsoll_node::config::duration_text(api.config.transaction_idle);
-        let told = json!(Opened { transaction: name, idle });
-        Ok(answered(StatusCode::CREATED, target.name.as_str(), None, told.to_string().into()))
+        let body_json = json!(Opened { transaction: name, idle });
+        Ok(answered(StatusCode::CREATED, target.name.as_str(), None, body_json.to_string().into()))
     };
     beginning.await.unwrap_or_else(Error::into_response)
 }
@@ -225,12 +225,12 @@ async fn commit(State(api): State<Api>, Path(name): Path<String>, headers: Heade
         let done = tokio::spawn(async move { api.commit(&name, key.as_ref()).await }).await;
         let Ok(done) = done else { return Ok(broken_off()) };
         let (target, token): (Target, Option<Token>) = done?;
-        let told = json!(Committed { timestamp: token.map(|token| token.to_string()) });
+        let body_json = json!(Committed { timestamp: token.map(|token| token.to_string()) });
         Ok(answered(
             StatusCode::OK,
             target.name.as_str(),
             header_of(&headers, token),
-            told.to_string().into(),
+            body_json.to_string().into(),
         ))
     };
     committing.await.unwrap_or_else(Error::into_response)

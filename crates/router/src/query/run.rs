@@ -13,7 +13,7 @@ use super::ask::{Ask, Key};
 use super::once::{self, ANSWER_MAX, Claim};
 use super::pools::Access;
 use super::source::unreplicated;
-use super::transactions::{Home, Open};
+use super::transactions::{Location, Open};
 use super::{Api, Error, limits};
 use crate::fleet::{Commit, Need, Reading, Requirement, Seen, Target};
 use crate::level::{BadReadOptions, Level, ReadOptions};
@@ -54,15 +54,15 @@ impl Api {
         // Servers' settings do not change how SQL is read here: `Pools` sets them.
         let facts = Facts::new(self.flavor().await?);
         let verdict = classify(ask.sql.as_bytes(), &facts)?;
-        let wish = verdict.wish.or(ask.wish.clone());
-        self.after(&wish)?;
+        let options = verdict.options.or(ask.options.clone());
+        self.after(&options)?;
         if let Some(name) = &ask.transaction {
             return self.in_transaction(name, ask, &verdict.place, page).await;
         }
-        let deadline = Instant::now() + wish.max_wait.unwrap_or(self.config.max_wait);
+        let deadline = Instant::now() + options.max_wait.unwrap_or(self.config.max_wait);
         self.guard_replication(ask, &facts, deadline).await?;
         match (verdict.place, &ask.key) {
-            (Place::Read, _) => self.read(ask, &wish, page, deadline).await,
+            (Place::Read, _) => self.read(ask, &options, page, deadline).await,
             (Place::Source { .. }, None) => self.write(ask, page, deadline).await,
             (Place::Source { .. }, Some(key)) if ask.stays_in_transaction() => {
                 self.write_once(ask, key, page, deadline).await
@@ -87,17 +87,17 @@ impl Api {
     }
 
     /// The request's token. A write does not wait for it, but it must still be valid for this cluster.
-    fn after(&self, wish: &ReadOptions) -> Result<Option<Token>, Error> {
-        Ok(wish.after.as_deref().map(|token| self.fleet.entry(token)).transpose()?.flatten())
+    fn after(&self, options: &ReadOptions) -> Result<Option<Token>, Error> {
+        Ok(options.after.as_deref().map(|token| self.fleet.entry(token)).transpose()?.flatten())
     }
 
     /// A server that is fresh enough for a read. A request has no session: its tokens say what it has seen.
-    async fn reader(&self, wish: &ReadOptions, deadline: Instant) -> Result<Reading, Error> {
-        let level = wish.level.unwrap_or(Level::of(self.config.consistency));
-        let need = match (level, self.after(wish)?) {
+    async fn reader(&self, options: &ReadOptions, deadline: Instant) -> Result<Reading, Error> {
+        let level = options.level.unwrap_or(Level::of(self.config.consistency));
+        let need = match (level, self.after(options)?) {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
             // The placeholder, or a list without this cluster.
-            (_, None) if wish.after.is_some() => Need::Strong,
+            (_, None) if options.after.is_some() => Need::Strong,
             (Level::Bounded(age), None) => Need::Within(age),
             (Level::Token, None) => return Err(BadReadOptions::NoToken.into()),
             (_, Some(token)) => Need::After(token.timestamp),
@@ -122,11 +122,11 @@ impl Api {
     /// As [`Api::reader`], with a connection.
     async fn connected_reader(
         &self,
-        wish: &ReadOptions,
+        options: &ReadOptions,
         deadline: Instant,
     ) -> Result<(Reading, Conn), Error> {
         loop {
-            let reading = self.reader(wish, deadline).await?;
+            let reading = self.reader(options, deadline).await?;
             if !self.pools.note_read(&reading.target) {
                 self.compare_defaults(&reading.target).await;
             }
@@ -142,13 +142,13 @@ impl Api {
     async fn read(
         &self,
         ask: &Ask,
-        wish: &ReadOptions,
+        options: &ReadOptions,
         page: &mut Page,
         deadline: Instant,
     ) -> Result<Option<Token>, Error> {
         let mut lost = 0;
         loop {
-            let (reading, conn) = self.connected_reader(wish, deadline).await?;
+            let (reading, conn) = self.connected_reader(options, deadline).await?;
             if self.needs_source(&reading, ask).await? {
                 drop((reading, conn));
                 return self.write(ask, page, deadline).await;
@@ -315,21 +315,23 @@ impl Api {
     ) -> Result<Option<Token>, Error> {
         let mut turn = self.transactions.turn(name)?;
         let Some(open) = turn.as_mut() else { return Err(Error::NoTransaction(name.to_owned())) };
-        match (place, &open.home) {
-            (Place::Read, Home::Reader(reading)) if self.needs_source(reading, ask).await? => {
+        match (place, &open.location) {
+            (Place::Read, Location::Reader(reading)) if self.needs_source(reading, ask).await? => {
                 return Err(Error::Statement(ONLY_READS));
             }
             (Place::Read | Place::Last, _) => {}
-            (Place::Source { .. }, Home::Reader(_)) => return Err(Error::Statement(ONLY_READS)),
-            (Place::Source { .. }, Home::Source(_)) if ask.stays_in_transaction() => {}
+            (Place::Source { .. }, Location::Reader(_)) => {
+                return Err(Error::Statement(ONLY_READS));
+            }
+            (Place::Source { .. }, Location::Source(_)) if ask.stays_in_transaction() => {}
             (Place::Source { .. }, _) => return Err(Error::Statement(COMMITS)),
             _ => return Err(Error::Statement(NEEDS_SESSION)),
         }
         page.begin(&open.target().name, None);
         let running = async {
             let writes = Impact::of(ask.sql.as_bytes(), &Facts::new(self.flavor().await?)).writes;
-            let _permit = match &open.home {
-                Home::Source(target) if writes => {
+            let _permit = match &open.location {
+                Location::Source(target) if writes => {
                     Some(self.admit_transaction(target).await.map_err(Error::RolledBack)?)
                 }
                 _ => None,
@@ -354,21 +356,21 @@ impl Api {
     pub(super) async fn begin(
         &self,
         read_only: bool,
-        wish: &ReadOptions,
+        options: &ReadOptions,
     ) -> Result<(String, Target), Error> {
         self.transactions.room()?;
-        self.after(wish)?;
-        let deadline = Instant::now() + wish.max_wait.unwrap_or(self.config.max_wait);
-        let (mut conn, home, permit, sql) = if read_only {
-            let (reading, conn) = self.connected_reader(wish, deadline).await?;
-            (conn, Home::Reader(reading), None, "START TRANSACTION READ ONLY")
+        self.after(options)?;
+        let deadline = Instant::now() + options.max_wait.unwrap_or(self.config.max_wait);
+        let (mut conn, location, permit, sql) = if read_only {
+            let (reading, conn) = self.connected_reader(options, deadline).await?;
+            (conn, Location::Reader(reading), None, "START TRANSACTION READ ONLY")
         } else {
             let (target, conn, permit) = self.admitted(false, deadline).await?;
-            (conn, Home::Source(target), Some(permit), "START TRANSACTION")
+            (conn, Location::Source(target), Some(permit), "START TRANSACTION")
         };
         conn.reset_connection(true);
         conn.query_drop(sql).await.map_err(Error::driver)?;
-        let open = Open::new(conn, home, permit);
+        let open = Open::new(conn, location, permit);
         let target = open.target().clone();
         Ok((self.transactions.add(open)?, target))
     }
@@ -387,31 +389,31 @@ impl Api {
             (turn, _) => turn?,
         };
         let gone = || Error::NoTransaction(name.to_owned());
-        let Open { mut conn, home, has_written, permit: _open, .. } =
+        let Open { mut conn, location, has_written, permit: _open, .. } =
             self.transactions.remove(name, &mut turn).ok_or_else(gone)?;
-        let _permit = match &home {
-            Home::Source(target) if has_written || key.is_some() => {
+        let _permit = match &location {
+            Location::Source(target) if has_written || key.is_some() => {
                 Some(self.admit_transaction(target).await.map_err(Error::RolledBack)?)
             }
             _ => None,
         };
         let before = self.fleet.committed_up_to();
         let committing = async {
-            if let (Some(key), Home::Source(_)) = (key, &home) {
+            if let (Some(key), Location::Source(_)) = (key, &location) {
                 once::note(&mut conn, key).await?;
             }
             conn.query_drop("COMMIT").await.map_err(Error::driver)
         };
-        match (committing.await, home) {
-            (Ok(()), Home::Reader(reading)) => {
+        match (committing.await, location) {
+            (Ok(()), Location::Reader(reading)) => {
                 Ok((reading.target.clone(), self.token_at(&reading.target, &reading.seen()).await))
             }
-            (Ok(()), Home::Source(target)) => {
+            (Ok(()), Location::Source(target)) => {
                 self.durable(&mut conn, &target, before).await?;
                 let token = self.token_at(&target, &self.fleet.saw(&target)).await;
                 Ok((target, token))
             }
-            (Err(Error::Connection(_)), Home::Source(target)) => {
+            (Err(Error::Connection(_)), Location::Source(target)) => {
                 Err(Error::Unknown { server: target.name.to_string() })
             }
             (Err(error), _) => Err(Error::RolledBack(error.to_string())),
@@ -481,7 +483,7 @@ async fn run(conn: &mut Conn, ask: &Ask, page: &mut Page) -> Result<(), Error> {
     limits::check_request(conn, ask).await?;
     let result = conn.exec_iter(ask.sql.as_str(), ask.params.clone()).await;
     let mut result = result.map_err(Error::driver)?;
-    page.tell(&mut result).await?;
+    page.write_results(&mut result).await?;
     // The driver holds back an error that follows a complete result of a CALL.
     result.drop_result().await.map_err(Error::driver)
 }

@@ -12,7 +12,7 @@ use super::Error;
 use crate::fleet::{Permit, Reading, Target};
 
 /// Where a transaction lives.
-pub enum Home {
+pub enum Location {
     /// It may write.
     Source(Target),
     /// It only reads, perhaps at a replica.
@@ -22,7 +22,7 @@ pub enum Home {
 /// An open transaction. Dropped, it is rolled back.
 pub struct Open {
     pub conn: Conn,
-    pub home: Home,
+    pub location: Location,
     /// A switchover gives the transaction a moment to end.
     pub permit: Option<Permit>,
     pub has_written: bool,
@@ -31,15 +31,15 @@ pub struct Open {
 
 impl Open {
     /// `conn` has just begun it.
-    pub fn new(mut conn: Conn, home: Home, permit: Option<Permit>) -> Open {
+    pub fn new(mut conn: Conn, location: Location, permit: Option<Permit>) -> Open {
         conn.reset_connection(true);
-        Open { conn, home, permit, has_written: false, used: Instant::now() }
+        Open { conn, location, permit, has_written: false, used: Instant::now() }
     }
 
     pub fn target(&self) -> &Target {
-        match &self.home {
-            Home::Source(target) => target,
-            Home::Reader(reading) => &reading.target,
+        match &self.location {
+            Location::Source(target) => target,
+            Location::Reader(reading) => &reading.target,
         }
     }
 }

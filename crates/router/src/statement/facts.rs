@@ -3,7 +3,7 @@
 use plimsoll_mysql::server::Flavor;
 
 /// A session as it is before the statement runs. Servers report changes in their OK packets
-/// (`session_track_system_variables`): pass them to [`Facts::told`].
+/// (`session_track_system_variables`): pass them to [`Facts::note_variable`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     pub flavor: Flavor,
@@ -36,7 +36,7 @@ impl Facts {
     }
 
     /// Records a session variable's new value. Variables that do not affect parsing are ignored.
-    pub fn told(&mut self, variable: &str, value: &str) {
+    pub fn note_variable(&mut self, variable: &str, value: &str) {
         match variable {
             "sql_mode" => self.sql_mode = SqlMode::of(value),
             "character_set_client" => self.charset = Charset::of(value),

@@ -162,7 +162,7 @@ fn read(tokens: &mut Tokens<'_>, facts: &Facts) -> Place {
     let mut found = Found { why: None, trace: Trace::None, of_last: false, from: false };
     let mut before = Token::Symbol(b' ');
     while let Some(token) = tokens.take() {
-        look(&mut found, before, token, tokens, facts);
+        check_token(&mut found, before, token, tokens, facts);
         before = token;
     }
     match found {
@@ -174,7 +174,13 @@ fn read(tokens: &mut Tokens<'_>, facts: &Facts) -> Place {
     }
 }
 
-fn look(found: &mut Found, before: Token<'_>, token: Token<'_>, next: &Tokens<'_>, facts: &Facts) {
+fn check_token(
+    found: &mut Found,
+    before: Token<'_>,
+    token: Token<'_>,
+    next: &Tokens<'_>,
+    facts: &Facts,
+) {
     match token {
         Token::Unclear(doubt) => found.note(why_unclear(doubt), Trace::Unknown),
         Token::Assign => found.note(Why::Variable, Trace::Connection),
@@ -191,11 +197,11 @@ fn look(found: &mut Found, before: Token<'_>, token: Token<'_>, next: &Tokens<'_
         }
         Token::Word(name) | Token::Name(name) => {
             if next.at(b'(') {
-                look_at_call(found, before, token, next, facts);
+                check_call(found, before, token, next, facts);
             } else if is_local(name) {
                 found.note(Why::Server, Trace::None);
             } else {
-                look_at_keyword(found, before, token, next);
+                check_keyword(found, before, token, next);
             }
         }
         _ => {}
@@ -216,7 +222,7 @@ fn names_columns(before: Token<'_>, next: &Tokens<'_>) -> bool {
     before.is("AS") || defined && ahead.next() == Some(Token::Symbol(b'('))
 }
 
-fn look_at_call(
+fn check_call(
     found: &mut Found,
     before: Token<'_>,
     token: Token<'_>,
@@ -245,7 +251,7 @@ fn look_at_call(
     }
 }
 
-fn look_at_keyword(found: &mut Found, before: Token<'_>, token: Token<'_>, next: &Tokens<'_>) {
+fn check_keyword(found: &mut Found, before: Token<'_>, token: Token<'_>, next: &Tokens<'_>) {
     if token.is("FROM") {
         found.from = true;
     } else if token.is("INTO") {

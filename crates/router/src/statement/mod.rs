@@ -46,7 +46,7 @@ use super::level::{BadReadOptions, ReadOptions};
 pub struct Verdict {
     pub place: Place,
     /// The read options in its hint.
-    pub wish: ReadOptions,
+    pub options: ReadOptions,
 }
 
 /// Where a statement runs.
@@ -197,5 +197,5 @@ pub fn classify(sql: &[u8], facts: &Facts) -> Result<Verdict, BadReadOptions> {
     }
     let nothing = Place::Source { why: Why::Write, trace: Trace::None };
     let place = judge::in_session(place.unwrap_or(nothing), facts);
-    Ok(Verdict { place, wish: tokens.filter.wish.transpose()?.unwrap_or_default() })
+    Ok(Verdict { place, options: tokens.filter.options.transpose()?.unwrap_or_default() })
 }

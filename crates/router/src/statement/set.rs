@@ -83,7 +83,7 @@ pub enum Value<'a> {
 /// Classifies what follows SET, and advances to the statement's end. Fails for a `plimsoll_…` that is invalid, or is
 /// set together with others.
 pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
-    let (mut settings, mut wish, mut trace) = (Vec::new(), None, None);
+    let (mut settings, mut options, mut trace) = (Vec::new(), None, None);
     for (assignment, sql) in assignments(tokens, facts) {
         if let Assignment::Session(name, value) = &assignment
             && let Some(own) = name.strip_prefix(OWN)
@@ -92,8 +92,9 @@ pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptio
                 return Err(BadReadOptions::Value(name.clone()));
             };
             let own = if own == TIMESTAMP { "after" } else { own };
-            wish.get_or_insert_with(ReadOptions::default)
-                .say(own, &String::from_utf8_lossy(value))?;
+            options
+                .get_or_insert_with(ReadOptions::default)
+                .add(own, &String::from_utf8_lossy(value))?;
             continue;
         }
         match replayed_as(assignment) {
@@ -101,8 +102,8 @@ pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptio
             Err(left) => trace = trace.max(Some(left)),
         }
     }
-    match (wish, trace) {
-        (Some(wish), None) if settings.is_empty() => Ok(Place::Own(Own::Set(wish))),
+    match (options, trace) {
+        (Some(options), None) if settings.is_empty() => Ok(Place::Own(Own::Set(options))),
         (Some(_), _) => Err(BadReadOptions::NotAlone),
         (None, None) => Ok(Place::Settings(settings)),
         // Replayable settings are mixed with others.

@@ -29,7 +29,7 @@ fn cases() -> Vec<Case> {
 }
 
 /// A verdict in the form of the headings of `cases.txt`.
-fn told(verdict: &Result<Verdict, BadReadOptions>) -> String {
+fn describe(verdict: &Result<Verdict, BadReadOptions>) -> String {
     let Ok(verdict) = verdict else { return "error".to_owned() };
     match &verdict.place {
         Place::Read => "read".to_owned(),
@@ -50,10 +50,10 @@ fn told(verdict: &Result<Verdict, BadReadOptions>) -> String {
         Place::Own(Own::Timestamp) => "own timestamp".to_owned(),
         Place::Own(Own::Kill { query: true, id }) => format!("own kill query {id}"),
         Place::Own(Own::Kill { query: false, id }) => format!("own kill {id}"),
-        Place::Own(Own::Set(wish)) => {
-            let level = wish.level.map(|level| format!(" consistency={level}"));
-            let after = wish.after.as_ref().map(|after| format!(" after={after}"));
-            let wait = wish.max_wait.map(|wait| format!(" max_wait={}s", wait.as_secs()));
+        Place::Own(Own::Set(options)) => {
+            let level = options.level.map(|level| format!(" consistency={level}"));
+            let after = options.after.as_ref().map(|after| format!(" after={after}"));
+            let wait = options.max_wait.map(|wait| format!(" max_wait={}s", wait.as_secs()));
             let words = [level, after, wait].into_iter().flatten();
             format!("own{}", words.collect::<String>())
         }
@@ -67,7 +67,7 @@ fn each_case_has_its_verdict() {
     let mut wrong = Vec::new();
     for Case { verdict, flavors, sql } in cases {
         for flavor in flavors {
-            let found = told(&classify(&sql, &Facts::new(flavor)));
+            let found = describe(&classify(&sql, &Facts::new(flavor)));
             if found != verdict {
                 let sql = String::from_utf8_lossy(&sql).into_owned();
                 wrong.push(format!("{flavor}: {sql:?}\n    is {found}, not {verdict}"));
@@ -78,11 +78,11 @@ fn each_case_has_its_verdict() {
 }
 
 fn verdict(sql: &str, facts: &Facts) -> String {
-    told(&classify(sql.as_bytes(), facts))
+    describe(&classify(sql.as_bytes(), facts))
 }
 
 #[test]
-fn the_session_has_its_say() {
+fn session_state_changes_the_route() {
     let fresh = Facts::new(Flavor::Mysql);
     let writing = Facts { transaction: Transaction::ReadWrite, ..fresh.clone() };
     let reading = Facts { transaction: Transaction::ReadOnly, ..fresh.clone() };
@@ -113,33 +113,33 @@ fn sql_mode_and_character_set_say_how_quotes_are_read() {
     let mut facts = Facts::new(Flavor::Mariadb);
     let backslash = r"SELECT '\', ' FOR UPDATE -- '";
     assert_eq!(verdict(backslash, &facts), "source lock none");
-    facts.told("sql_mode", "STRICT_TRANS_TABLES,NO_BACKSLASH_ESCAPES");
+    facts.note_variable("sql_mode", "STRICT_TRANS_TABLES,NO_BACKSLASH_ESCAPES");
     assert_eq!(verdict(backslash, &facts), "read");
     assert_eq!(verdict(r"SELECT '\' FOR UPDATE -- '", &facts), "source lock none");
 
     let quotes = r#"SELECT "charge"(1)"#;
-    facts.told("sql_mode", "");
+    facts.note_variable("sql_mode", "");
     assert_eq!(verdict(quotes, &facts), "read", "a string; the server refuses it");
-    facts.told("sql_mode", "REAL_AS_FLOAT,ANSI_QUOTES");
+    facts.note_variable("sql_mode", "REAL_AS_FLOAT,ANSI_QUOTES");
     assert_eq!(verdict(quotes, &facts), "source function unknown");
     assert_eq!(verdict(r#"USE "shop""#, &facts), "use shop");
-    facts.told("sql_mode", "PIPES_AS_CONCAT,ORACLE");
+    facts.note_variable("sql_mode", "PIPES_AS_CONCAT,ORACLE");
     assert_eq!(verdict("SELECT 1", &facts), "source unclear unknown");
 
     let facts = |charset: &str| {
         let mut facts = Facts::new(Flavor::Mysql);
-        facts.told("character_set_client", charset);
+        facts.note_variable("character_set_client", charset);
         facts
     };
-    let told = |sql: &[u8], charset: &str| told(&classify(sql, &facts(charset)));
+    let describe = |sql: &[u8], charset: &str| describe(&classify(sql, &facts(charset)));
     // In gbk the backslash is the second half of a letter.
     let hidden = b"SELECT '\xd5\\' FOR UPDATE -- '";
-    assert_eq!(told(hidden, "gbk"), "source unclear unknown");
-    assert_eq!(told(b"SELECT 'a'", "gbk"), "read");
+    assert_eq!(describe(hidden, "gbk"), "source unclear unknown");
+    assert_eq!(describe(b"SELECT 'a'", "gbk"), "read");
     // In latin1 there is a blank that is no ASCII.
-    assert_eq!(told(b"SELECT 1 FOR\xa0UPDATE", "latin1"), "source unclear unknown");
-    assert_eq!(told(b"SELECT '\xe9'", "latin1"), "read");
-    assert_eq!(told(b"SELECT '\xff\xfe'", "utf8mb4"), "read", "no UTF-8, no harm");
+    assert_eq!(describe(b"SELECT 1 FOR\xa0UPDATE", "latin1"), "source unclear unknown");
+    assert_eq!(describe(b"SELECT '\xe9'", "latin1"), "read");
+    assert_eq!(describe(b"SELECT '\xff\xfe'", "utf8mb4"), "read", "no UTF-8, no harm");
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn a_set_is_counted_only_if_it_is_one() {
 
 #[test]
 fn a_hint_is_read_wherever_it_stands() {
-    let wish = |sql: &str| classify(sql.as_bytes(), &Facts::new(Flavor::Mysql)).unwrap().wish;
+    let options = |sql: &str| classify(sql.as_bytes(), &Facts::new(Flavor::Mysql)).unwrap().options;
     let hint = "/* plimsoll: consistency=bounded=500ms after=aYB max_wait=200ms */";
     let expected =
         ReadOptions::parse("consistency=bounded=500ms after=aYB max_wait=200ms").unwrap();
@@ -225,16 +225,16 @@ fn a_hint_is_read_wherever_it_stands() {
         format!("SELECT 1; {hint}"),
         hint.replace("plimsoll:", "PLIMSOLL:\n"),
     ] {
-        assert_eq!(wish(&sql), expected, "{sql}");
+        assert_eq!(options(&sql), expected, "{sql}");
     }
     for none in ["SELECT 1", "SELECT '/* plimsoll: x */'", "-- /* plimsoll: x */", "/* plimsoll */"]
     {
-        assert_eq!(wish(none), ReadOptions::default(), "{none}");
+        assert_eq!(options(none), ReadOptions::default(), "{none}");
     }
 }
 
 #[test]
-fn settings_can_be_said_again() {
+fn settings_can_be_replayed() {
     let sql =
         b"SET NAMES utf8mb4 COLLATE utf8mb4_bin , @@session.sql_mode = 'a,b',SESSION autocommit=1;";
     let place = classify(sql, &Facts::new(Flavor::Mysql)).unwrap().place;

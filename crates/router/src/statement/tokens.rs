@@ -51,16 +51,18 @@ impl Facts {
 #[derive(Clone, Default)]
 pub struct Hints {
     /// An error if a hint is not understood, or there are two.
-    pub wish: Option<Result<ReadOptions, BadReadOptions>>,
+    pub options: Option<Result<ReadOptions, BadReadOptions>>,
     unclear: bool,
 }
 
 impl Hints {
     fn read(&mut self, comment: &[u8]) {
-        let Some((start, wish)) = comment.trim_ascii().split_at_checked(HINT.len()) else { return };
+        let Some((start, options)) = comment.trim_ascii().split_at_checked(HINT.len()) else {
+            return;
+        };
         if start.eq_ignore_ascii_case(HINT) {
-            let hint = ReadOptions::parse(&String::from_utf8_lossy(wish));
-            self.wish = Some(match self.wish.take() {
+            let hint = ReadOptions::parse(&String::from_utf8_lossy(options));
+            self.options = Some(match self.options.take() {
                 None => hint,
                 // Middleware puts its hint before a statement that may have its own.
                 Some(Ok(first)) if first.request_token().is_some() => hint.map(|own| own.or(first)),

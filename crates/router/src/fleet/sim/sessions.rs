@@ -106,7 +106,9 @@ impl Sim {
                     self.members[index].to_agent.push_back(ToAgent::Close(now));
                 }
             }
-            Some(FreshnessRequest::Ceiling(sight)) => self.ask_ceiling(at, &mut search, &sight),
+            Some(FreshnessRequest::Ceiling(past_read)) => {
+                self.ask_ceiling(at, &mut search, &past_read)
+            }
             Some(FreshnessRequest::Show(server, stamp)) => {
                 let index = self.index(&server.name);
                 self.members[index].to_agent.push_back(ToAgent::Show(stamp));
@@ -116,16 +118,18 @@ impl Sim {
         Doing::Searching(search, asked)
     }
 
-    fn ask_ceiling(&mut self, at: usize, search: &mut Search, sight: &Sight) {
-        let index = self.index(&sight.server.name);
-        let pushed = self.topology.servers[&sight.server.name].said.map(|(standing, _)| standing);
+    fn ask_ceiling(&mut self, at: usize, search: &mut Search, past_read: &PastRead) {
+        let index = self.index(&past_read.server.name);
+        let pushed = self.topology.servers[&past_read.server.name]
+            .last_report
+            .map(|(freshness, _)| freshness);
         if self.bug == Bug::PushedCeiling
             && let Some(pushed) = pushed
         {
-            return search.was_shown(Some(&ServerFreshness { ceiling: pushed.up_to, ..pushed }));
+            return search.set_ceiling(Some(&ServerFreshness { ceiling: pushed.up_to, ..pushed }));
         }
         match self.below(20) {
-            0 => search.was_shown(None),
+            0 => search.set_ceiling(None),
             1..=5 => self.members[index].to_agent.push_back(ToAgent::Ask(at)),
             _ => {}
         }
@@ -152,7 +156,7 @@ impl Sim {
             let (server, life) = (found.server.clone(), found.life);
             let session = &mut self.sessions[at];
             session.floor = session.floor.max(value);
-            session.seen = Seen(Some(Sight {
+            session.seen = Seen(Some(PastRead {
                 server,
                 life,
                 at: self.start + Duration::from_millis(self.step),

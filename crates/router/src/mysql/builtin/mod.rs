@@ -43,9 +43,9 @@ impl Session {
     /// Answers a statement that only `classify` has recognized, such as one after a lone `;`.
     pub(super) async fn answer(&mut self, command: &mut Command, own: Own) -> Result<(), Stopped> {
         let request = match own {
-            Own::Set(wish) => {
-                self.reads.set(&wish, &self.shared.fleet)?;
-                self.say_ok(command);
+            Own::Set(options) => {
+                self.reads.set(&options, &self.shared.fleet)?;
+                self.send_ok(command);
                 return Ok(());
             }
             Own::Kill { query, id } => {
@@ -67,7 +67,7 @@ impl Session {
         let rows = match &request {
             Request::Timestamp => vec![vec![self.token().await?]],
             Request::GlobalTimestamp => vec![vec![self.global_token().await?]],
-            Request::Status => self.told().await,
+            Request::Status => self.status_rows().await,
             Request::Set(set) => return self.set_own(command, set, parameters).await,
             Request::Kill(mode, id) => {
                 let id = id.bind(parameters).ok_or(Error::ReadOptions(BadReadOptions::Kill))?;
@@ -80,7 +80,7 @@ impl Session {
         };
         let manner = &self.client.manner;
         let packets = table::table(columns(&request), &rows, protocol, self.status, manner);
-        self.say_packets(command, &packets);
+        self.send_packets(command, &packets);
         Ok(())
     }
 
@@ -91,14 +91,14 @@ impl Session {
         set: &Assignments,
         parameters: &[Value],
     ) -> Result<(), Stopped> {
-        let wish = set.bind(parameters).map_err(Error::ReadOptions)?;
-        if let Some(text) = &wish.after {
+        let options = set.bind(parameters).map_err(Error::ReadOptions)?;
+        if let Some(text) = &options.after {
             self.shared.fleet.entry(text)?;
         }
         self.reads.limit_given(&self.shared.fleet).await;
         let Some(sql) = &set.for_server else {
-            self.reads.set(&wish, &self.shared.fleet)?;
-            self.say_ok(command);
+            self.reads.set(&options, &self.shared.fleet)?;
+            self.send_ok(command);
             return Ok(());
         };
         let mut rest = Command::of(&query(sql, self.client.has_attributes()));
@@ -106,7 +106,7 @@ impl Session {
         self.query_boxed(&mut rest).await?;
         if !self.client.failed {
             // The client has its OK, and the token was checked above.
-            drop(self.reads.set(&wish, &self.shared.fleet));
+            drop(self.reads.set(&options, &self.shared.fleet));
         }
         Ok(())
     }
@@ -122,7 +122,7 @@ impl Session {
     /// Runs a statement without a result set in the place of the client's.
     pub(super) async fn run_at_source(&mut self, sql: &[u8]) -> Result<(), Stopped> {
         let mut command = Command::of(&query(sql, self.client.has_attributes()));
-        Box::pin(self.at_home(&mut command, &CommandContext::new(Expected::Results)))
+        Box::pin(self.route_to_source(&mut command, &CommandContext::new(Expected::Results)))
             .await
             .map(drop)
     }
@@ -151,7 +151,7 @@ impl Session {
     }
 
     /// The rows of `SHOW PLIMSOLL STATUS`.
-    async fn told(&mut self) -> Vec<Vec<String>> {
+    async fn status_rows(&mut self) -> Vec<Vec<String>> {
         let source = match self.shared.fleet.source() {
             Ok(target) => target.name.to_string(),
             Err(error) => error.to_string(),
@@ -173,7 +173,7 @@ impl Session {
         rows.map(|(name, value)| vec![name.to_owned(), value]).to_vec()
     }
 
-    pub(super) fn say_packets(&mut self, command: &Command, packets: &[BytesMut]) {
+    pub(super) fn send_packets(&mut self, command: &Command, packets: &[BytesMut]) {
         let mut sequence = command.sequence;
         for packet in packets {
             sequence = sequence.wrapping_add(1);
@@ -190,9 +190,9 @@ impl Session {
 
     /// `COM_RESET_CONNECTION`: a pool hands the connection on.
     pub(super) async fn reset(&mut self, command: &Command) -> Result<(), Stopped> {
-        let status = self.shared.face().await?.status;
+        let status = self.shared.profile().await?.status;
         self.state.reset();
-        self.begin_anew(status);
+        self.reset_session_state(status);
         self.take_defaults(CACHED_FOR).await;
         let mut kept = Vec::new();
         for mut backend in std::mem::take(&mut self.backends) {
@@ -208,13 +208,13 @@ impl Session {
         }
         self.backends = kept;
         self.reads.limit_given(&self.shared.fleet).await;
-        self.say_ok(command);
+        self.send_ok(command);
         Ok(())
     }
 
-    fn begin_anew(&mut self, status: Status) {
+    fn reset_session_state(&mut self, status: Status) {
         self.status = status;
-        (self.home, self.last) = (None, None);
+        (self.source_connection, self.last) = (None, None);
         self.held.clear();
         self.last_insert_id = None;
         let facts = Facts::new(self.facts.flavor);
@@ -222,7 +222,7 @@ impl Session {
         let (local_database, autocommit) = (self.facts.local_database, status.autocommit());
         self.facts = Facts { sql_mode, charset, local_database, autocommit, ..facts };
         self.statements.clear();
-        self.next_at_home = false;
+        self.next_at_source = false;
         self.read_only.reset();
         self.reads.reset(self.shared.default_level(&self.client.user.name));
         self.client.reset_wants();
@@ -232,36 +232,36 @@ impl Session {
     /// `COM_CHANGE_USER`: a new login on an existing connection.
     pub(super) async fn change_user(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let shared = self.shared.clone();
-        let face = shared.face().await?;
+        let profile = shared.profile().await?;
         let attempt = LoginAttempt {
-            face: &face,
+            profile: &profile,
             shared: &shared,
             id: self.client.id,
             from: self.client.from,
         };
         let payload = command.payload().get(1..).unwrap_or_default().to_vec();
         let (before, nonce) = (self.client.manner.clone(), self.client.nonce);
-        let mut guest = match attempt.change(&mut self.client.pipe, &payload, &before, nonce).await
-        {
-            Ok(guest) => guest,
-            Err(Refused::Gone(_)) => return Err(Stopped::Gone),
-            Err(Refused::Told(sequence, error)) => {
-                return Err(Stopped::Told(error, Some(sequence)));
-            }
-        };
-        let sequence = guest.sequence.wrapping_add(1);
-        let message = guest.message.clone();
+        let mut authenticated =
+            match attempt.change(&mut self.client.pipe, &payload, &before, nonce).await {
+                Ok(authenticated) => authenticated,
+                Err(Refused::Gone(_)) => return Err(Stopped::Gone),
+                Err(Refused::WithError(sequence, error)) => {
+                    return Err(Stopped::WithError(error, Some(sequence)));
+                }
+            };
+        let sequence = authenticated.sequence.wrapping_add(1);
+        let message = authenticated.message.clone();
         self.backends.clear();
-        self.state.change_user(guest.manner.database.clone());
-        if face.is_mariadb() {
+        self.state.change_user(authenticated.manner.database.clone());
+        if profile.is_mariadb() {
             // MariaDB adds IGNORE_SPACE to sql_mode only at the first login.
-            guest.manner.capabilities.remove(CapabilityFlags::CLIENT_IGNORE_SPACE);
+            authenticated.manner.capabilities.remove(CapabilityFlags::CLIENT_IGNORE_SPACE);
         }
-        self.client.change(guest);
+        self.client.change(authenticated);
         shared.sessions.is(self.client.id, &self.client.user.name);
-        self.begin_anew(face.status);
+        self.reset_session_state(profile.status);
         self.reads.limit_given(&shared.fleet).await;
-        self.facts = face.facts(&self.client.manner);
+        self.facts = profile.facts(&self.client.manner);
         self.take_defaults(Duration::ZERO).await;
         let packet = table::logged_in(self.status, &message, &self.client.manner);
         self.client.pipe.put_packet(sequence, &packet);

@@ -197,7 +197,7 @@ impl Assignments {
     /// # Errors
     /// An unknown variable, or a value that is invalid or missing.
     pub fn bind(&self, parameters: &[Value]) -> Result<ReadOptions, BadReadOptions> {
-        let (mut wish, mut parameters) = (ReadOptions::default(), parameters.iter());
+        let (mut options, mut parameters) = (ReadOptions::default(), parameters.iter());
         for (name, value) in &self.own {
             let text = match value.as_ref().or_else(|| parameters.next()) {
                 Some(Value::Null) if name == TIMESTAMP => continue,
@@ -207,11 +207,11 @@ impl Assignments {
             };
             match name.as_str() {
                 TIMESTAMP if text.is_empty() => {}
-                TIMESTAMP => wish.say("after", &text)?,
-                name => wish.say(name.strip_prefix(PREFIX).unwrap_or(name), &text)?,
+                TIMESTAMP => options.add("after", &text)?,
+                name => options.add(name.strip_prefix(PREFIX).unwrap_or(name), &text)?,
             }
         }
-        Ok(wish)
+        Ok(options)
     }
 }
 
@@ -259,8 +259,8 @@ mod tests {
         );
         let rest = b"SET sql_mode=CONCAT(@@sql_mode,',A'), NAMES utf8mb4";
         assert_eq!(set.for_server.as_deref(), Some(&rest[..]));
-        let wish = set.bind(&[Value::Text(b"aYB".to_vec())]).unwrap();
-        assert_eq!((wish.level, wish.after.as_deref()), (Some(Level::Strong), Some("aYB")));
+        let options = set.bind(&[Value::Text(b"aYB".to_vec())]).unwrap();
+        assert_eq!((options.level, options.after.as_deref()), (Some(Level::Strong), Some("aYB")));
         assert!(set.bind(&[]).is_err() && set.bind(&[Value::Other]).is_err());
     }
 

@@ -60,7 +60,7 @@ impl Session {
         }
         let columns = super::columns(request);
         let packets = table::prepared(id, parameters, columns, self.status, &self.client.manner);
-        self.say_packets(command, &packets);
+        self.send_packets(command, &packets);
         Ok(())
     }
 

@@ -54,7 +54,7 @@ impl Session {
         if matches!(place, Place::Source { trace, .. } if trace != Trace::None) {
             return Err(Error::ReadOptions(BadReadOptions::Kill).into());
         }
-        let target = Box::pin(self.go_home(self.deadline(&ReadOptions::default()))).await?;
+        let target = Box::pin(self.connect_source(self.deadline(&ReadOptions::default()))).await?;
         let attributes = self.client.has_attributes();
         let backend = self.backend(&target).ok_or(Stopped::Gone)?;
         let rows = backend.select(&sql, attributes).await.map_err(|e| at(&target, e))?.rows;
@@ -69,7 +69,7 @@ impl Session {
     ) -> Result<(), Stopped> {
         match unsigned(id) {
             Some(id) => match Box::pin(self.kill_session(id, mode)).await? {
-                Done::Killed => self.say_ok(command),
+                Done::Killed => self.send_ok(command),
                 Done::AskSource => self.run_at_source(mode.statement(id.into()).as_bytes()).await?,
             },
             // MySQL would cut it to 32 bits.

@@ -158,7 +158,7 @@ impl Session {
         context: &CommandContext,
     ) -> Result<Option<&'static str>, protocol::Error> {
         self.forget_ended_thread();
-        let at_source = self.home.as_ref().is_some_and(|(source, _)| source == target);
+        let at_source = self.source_connection.as_ref().is_some_and(|(source, _)| source == target);
         let thread = self.backend(target).filter(|_| at_source).map(|b| b.greeting.session);
         if let Some(thread) = thread {
             let concerned = self.sql(command, context, concerns_markers) == Some(true);
@@ -236,7 +236,7 @@ impl Session {
     ) -> Result<(), protocol::Error> {
         let (attributes, user) = (self.client.has_attributes(), self.client.user.clone());
         let shared = self.shared.clone();
-        let is_source = self.home.as_ref().is_some_and(|(source, _)| source == target);
+        let is_source = self.source_connection.as_ref().is_some_and(|(source, _)| source == target);
         let Some(backend) = self.backend(target).filter(|b| b.markers != wanted) else {
             return Ok(());
         };

@@ -58,7 +58,7 @@ impl Client {
 
 impl Session {
     /// Sends a command to a server that the session is connected to, where a KILL can find it.
-    pub(in crate::mysql) async fn give(
+    pub(in crate::mysql) async fn send_command(
         &mut self,
         target: &Target,
         command: &mut Command,

@@ -22,7 +22,7 @@ use crate::statement::{Facts, is_local};
 
 /// A server's greeting, as the router repeats it.
 #[derive(Debug)]
-pub struct Face {
+pub struct ServerProfile {
     pub(in crate::mysql) greeting: Greeting,
     /// A new session's `sql_mode`.
     sql_mode: String,
@@ -38,7 +38,10 @@ const LEARN_WITHIN: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// No server answers, or accepts any of the router's users.
-pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, Face), Error> {
+pub async fn learn(
+    shared: &Shared,
+    source: Option<Target>,
+) -> Result<(Target, ServerProfile), Error> {
     let deadline = Instant::now() + LEARN_WITHIN;
     let target = match source {
         Some(source) => source,
@@ -54,7 +57,12 @@ pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, F
                 let status = outcome.status.unwrap_or(Status::FRESH).lasting();
                 return Ok((
                     target,
-                    Face { greeting: backend.greeting, sql_mode, status, user: Some(user.clone()) },
+                    ServerProfile {
+                        greeting: backend.greeting,
+                        sql_mode,
+                        status,
+                        user: Some(user.clone()),
+                    },
                 ));
             }
             Err(error) => {
@@ -80,10 +88,10 @@ pub async fn learn(shared: &Shared, source: Option<Target>) -> Result<(Target, F
         greeting.map_err(|source| Error::Server { server: target.name.to_string(), source })?;
     // A session gets its `sql_mode` with its account's defaults.
     let status = Status(greeting.status).lasting();
-    Ok((target, Face { greeting, sql_mode: String::new(), status, user: None }))
+    Ok((target, ServerProfile { greeting, sql_mode: String::new(), status, user: None }))
 }
 
-impl Face {
+impl ServerProfile {
     /// The source's global settings, for a greeting. Drivers set autocommit only if this differs from what they want.
     pub(in crate::mysql) async fn greeting_status(&self, shared: &Shared) -> StatusFlags {
         let defaults = match self.user.clone().or_else(|| shared.users.last_accepted()) {
@@ -107,10 +115,10 @@ impl Face {
     /// The facts needed to parse a new session's SQL.
     pub fn facts(&self, manner: &Manner) -> Facts {
         let mut facts = Facts::new(if self.is_mariadb() { Flavor::Mariadb } else { Flavor::Mysql });
-        facts.told("sql_mode", &self.sql_mode);
+        facts.note_variable("sql_mode", &self.sql_mode);
         facts.autocommit = self.status.autocommit();
         let collation = Collation::resolve(CollationId::from(u16::from(manner.collation)));
-        facts.told("character_set_client", collation.charset());
+        facts.note_variable("character_set_client", collation.charset());
         facts.local_database = manner.database.as_deref().is_some_and(is_local);
         facts
     }

@@ -23,7 +23,7 @@ use plimsoll_mysql::protocol::server::handshake::{
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_node::explain::Code;
 
-use self::greeting::Face;
+use self::greeting::ServerProfile;
 use self::users::User;
 use super::Shared;
 use super::error::Error;
@@ -34,21 +34,23 @@ pub enum Refused {
     /// The connection is gone.
     Gone(io::Error),
     /// Send this error to the client, with this sequence number.
-    Told(u8, Error),
+    WithError(u8, Error),
 }
 
 impl From<Failure> for Refused {
     fn from(failure: Failure) -> Refused {
         match failure {
             Failure::Gone(error) => Refused::Gone(error),
-            Failure::Invalid(sequence, what) => Refused::Told(sequence, Error::Handshake { what }),
+            Failure::Invalid(sequence, what) => {
+                Refused::WithError(sequence, Error::Handshake { what })
+            }
         }
     }
 }
 
 /// An authenticated client, and the options for its server connections.
 #[derive(Debug, Clone)]
-pub struct Guest {
+pub struct Authenticated {
     pub user: User,
     pub manner: Manner,
     /// The sequence number of the last packet. The OK has the next.
@@ -62,7 +64,7 @@ pub struct Guest {
 }
 
 pub(super) struct LoginAttempt<'a> {
-    pub face: &'a Face,
+    pub profile: &'a ServerProfile,
     pub shared: &'a Shared,
     pub id: u32,
     pub from: IpAddr,
@@ -70,12 +72,16 @@ pub(super) struct LoginAttempt<'a> {
 
 impl LoginAttempt<'_> {
     /// Sends the greeting and authenticates the client. The caller sends the OK.
-    pub async fn admit(&self, pipe: &mut Pipe, status: StatusFlags) -> Result<Guest, Refused> {
-        let (server, tls) = (&self.face.greeting, self.shared.tls.as_ref());
+    pub async fn admit(
+        &self,
+        pipe: &mut Pipe,
+        status: StatusFlags,
+    ) -> Result<Authenticated, Refused> {
+        let (server, tls) = (&self.profile.greeting, self.shared.tls.as_ref());
         let (hello, mut trial) = greet(pipe, Offer { server, id: self.id, status, tls }).await?;
         let Hello { user, plugin, proof, manner, compression } = hello;
         let user = self.check(&mut trial, &user, plugin.as_deref(), proof).await?;
-        Ok(Guest { compression, ..self.guest(user, manner, &trial) })
+        Ok(Authenticated { compression, ..self.authenticated(user, manner, &trial) })
     }
 
     /// Authenticates a `COM_CHANGE_USER`, given its payload after the command byte. A new proof is always requested,
@@ -86,9 +92,9 @@ impl LoginAttempt<'_> {
         payload: &[u8],
         before: &Manner,
         nonce: [u8; NONCE],
-    ) -> Result<Guest, Refused> {
-        let request = read_change(payload).map_err(|error| told(0, error))?;
-        let plugin = usual_plugin(&self.face.greeting).to_vec();
+    ) -> Result<Authenticated, Refused> {
+        let request = read_change(payload).map_err(|error| refuse(0, error))?;
+        let plugin = usual_plugin(&self.profile.greeting).to_vec();
         let mut trial = Trial { pipe, sequence: 0, plugin, nonce };
         let user = self.check(&mut trial, request.user, request.plugin, None).await?;
         let manner = Manner {
@@ -96,12 +102,12 @@ impl LoginAttempt<'_> {
             database: (!request.database.is_empty()).then(|| request.database.to_vec()),
             ..before.clone()
         };
-        Ok(self.guest(user, manner, &trial))
+        Ok(self.authenticated(user, manner, &trial))
     }
 
-    fn guest(&self, user: User, manner: Manner, trial: &Trial<'_>) -> Guest {
+    fn authenticated(&self, user: User, manner: Manner, trial: &Trial<'_>) -> Authenticated {
         let message = trial.certificate_proof(self.shared.tls.as_ref(), &user.credential());
-        Guest {
+        Authenticated {
             user,
             manner,
             sequence: trial.sequence,
@@ -142,7 +148,7 @@ impl LoginAttempt<'_> {
         {
             return self.check_tls(trial, user).await;
         }
-        Err(told(trial.sequence, self.denied(&String::from_utf8_lossy(name), !proof.is_empty())))
+        Err(refuse(trial.sequence, self.denied(&String::from_utf8_lossy(name), !proof.is_empty())))
     }
 
     /// For one of `router.users`. Any other failure at the servers is left to the session's first command.
@@ -153,7 +159,7 @@ impl LoginAttempt<'_> {
             && let Err(error) = Box::pin(self.verify(user.clone())).await
             && error.code() == Code::ROUTER_LOGIN
         {
-            return Err(told(trial.sequence, error));
+            return Err(refuse(trial.sequence, error));
         }
         Ok(user)
     }
@@ -163,8 +169,8 @@ impl LoginAttempt<'_> {
     }
 }
 
-fn told(after: u8, error: Error) -> Refused {
-    Refused::Told(after.wrapping_add(1), error)
+fn refuse(after: u8, error: Error) -> Refused {
+    Refused::WithError(after.wrapping_add(1), error)
 }
 
 /// Parses a `COM_CHANGE_USER` after its command byte.

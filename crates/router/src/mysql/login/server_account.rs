@@ -17,7 +17,7 @@ use plimsoll_node::explain::Code;
 use tokio::time::{Instant, timeout};
 
 use super::users::{Accepted, User};
-use super::{LoginAttempt, Refused, told};
+use super::{LoginAttempt, Refused, refuse};
 use crate::mysql::backend::Backend;
 use crate::mysql::error::{CHECKING_LOGIN, Error};
 use crate::mysql::session::catalog::CACHED_FOR;
@@ -38,7 +38,7 @@ impl LoginAttempt<'_> {
         name: &str,
         proof: Option<Vec<u8>>,
     ) -> Result<User, Refused> {
-        let (began, is_mariadb) = (Instant::now(), self.face.is_mariadb());
+        let (began, is_mariadb) = (Instant::now(), self.profile.is_mariadb());
         let known = self.shared.users.accepted(name).map(|known| known.user.credential());
         let known = known.filter(|known| *known != Credential::Password(Secret::new("")));
         let accounts = match self.shared.directory.last(name, self.from).filter(|_| known.is_some())
@@ -66,20 +66,20 @@ impl LoginAttempt<'_> {
             }
             _ if is_native => {
                 let accounts =
-                    self.accounts(name, began).await.ok_or(told(trial.sequence, NO_AGENT))?;
+                    self.accounts(name, began).await.ok_or(refuse(trial.sequence, NO_AGENT))?;
                 trial.after_native(&proof, &accounts, &self.shared.rsa_key).await?
             }
             _ => trial.password(&self.shared.rsa_key).await?,
         };
         let Some(credential) = credential else {
-            return Err(told(trial.sequence, self.denied(name, true)));
+            return Err(refuse(trial.sequence, self.denied(name, true)));
         };
         let client =
             Client { address: self.from, is_secure: trial.is_secure(), credential: &credential };
         let is_known = known.as_ref() == Some(&credential);
         self.judge(name, &client, is_known, began)
             .await
-            .map_err(|error| told(trial.sequence, error))
+            .map_err(|error| refuse(trial.sequence, error))
     }
 
     async fn accounts(&self, name: &str, since: Instant) -> Option<Arc<Accounts>> {
@@ -162,7 +162,7 @@ impl LoginAttempt<'_> {
             None => Ok(Admission::default()),
             Some(Err(refusal)) => {
                 tracing::info!(from = %self.from, user = ?name, reason = %refusal.reason, "a client's account does not admit it");
-                let (code, state) = refusal.number(self.face.is_mariadb());
+                let (code, state) = refusal.number(self.profile.is_mariadb());
                 let message = format!("{} ({})", refusal.message(name, client), Code::ROUTER_LOGIN);
                 let source = protocol::Error::Server {
                     during: CHECKING_LOGIN,

@@ -40,13 +40,14 @@ impl Session {
         let sql = Bytes::copy_from_slice(command.payload().get(1..).unwrap_or_default());
         let verdict = self.judge(&sql, ReadOptions::default())?;
         let context = CommandContext::new(Expected::Prepared);
-        let done = self.in_read_only_transaction(command, &context, &verdict.place, &verdict.wish);
+        let done =
+            self.in_read_only_transaction(command, &context, &verdict.place, &verdict.options);
         let outcome = match (done.await?, verdict.place) {
             (Some(outcome), _) => outcome,
-            (_, Place::Read) => self.at_reader(command, &context, &verdict.wish).await?,
+            (_, Place::Read) => self.at_reader(command, &context, &verdict.options).await?,
             (_, Place::Last) => self.at_last(command, &context).await?,
             (_, Place::Own(_)) => return Err(Error::NotPrepared.into()),
-            _ => self.at_home(command, &context).await?,
+            _ => self.route_to_source(command, &context).await?,
         };
         if let (Some((id, parameters)), Some(number)) = (outcome.prepared, self.last_number()) {
             self.statements.add_in(self.state.parse_context(), sql, parameters, (number, id));
@@ -79,9 +80,9 @@ impl Session {
         let (sql, sent_ahead) = (statement.sql.clone(), statement.has_long_data);
         let local = statement.context.database.as_deref().is_some_and(is_local);
         let only_at = statement.at.filter(|_| sent_ahead);
-        let said = statement.wish(command.payload(), &execution, command.held);
+        let from_attributes = statement.read_options(command.payload(), &execution, command.held);
         statement.has_long_data = false;
-        let verdict = self.judge_free(&sql, said?).await?;
+        let verdict = self.judge_free(&sql, from_attributes?).await?;
         let has_cursor = execution.has_cursor;
         let (statement, execution) = (Some(id), Some(execution));
         let context = CommandContext {
@@ -91,7 +92,8 @@ impl Session {
             ..CommandContext::new(Expected::Results)
         };
         let context = context.judged(&verdict.place);
-        let done = self.in_read_only_transaction(command, &context, &verdict.place, &verdict.wish);
+        let done =
+            self.in_read_only_transaction(command, &context, &verdict.place, &verdict.options);
         if done.await?.is_some() {
             return Ok(());
         }
@@ -99,7 +101,7 @@ impl Session {
         let bound = has_cursor || sent_ahead || !command.held;
         match verdict.place {
             Place::Read if !bound && !local => {
-                self.at_reader(command, &context, &verdict.wish).await?;
+                self.at_reader(command, &context, &verdict.options).await?;
             }
             Place::Last if !sent_ahead && command.held => {
                 let outcome = self.at_last(command, &context).await?;
@@ -107,8 +109,8 @@ impl Session {
             }
             place => {
                 let changes = self.changes_of_execution(command, &context, &place)?;
-                self.fresh_at_home(&context, &verdict.wish).await?;
-                let outcome = self.at_home(command, &context).await?;
+                self.wait_fresh_at_source(&context, &verdict.options).await?;
+                let outcome = self.route_to_source(command, &context).await?;
                 self.record(changes, &outcome).await;
                 if sent_ahead && outcome.failed == Some(WRONG_ARGUMENTS) {
                     // The server repeats its refusal of long data until the statement is reset.
@@ -132,7 +134,7 @@ impl Session {
         };
         let place = Place::Source { why: Why::Write, trace };
         let changes = self.changes_of_execution(command, &context, &place)?;
-        let outcome = self.at_home(command, &context).await?;
+        let outcome = self.route_to_source(command, &context).await?;
         self.record(changes, &outcome).await;
         Ok(())
     }
@@ -151,7 +153,7 @@ impl Session {
 
     /// Returns whether the data has reached the connection that has the statement's other long data.
     async fn send_ahead(&mut self, command: &mut Command, id: u32) -> Result<bool, Stopped> {
-        let Some(target) = self.go_home_silently().await? else { return Ok(false) };
+        let Some(target) = self.connect_source_silently().await? else { return Ok(false) };
         let statement = self.statements.get(id, "")?;
         let only_at = statement.at.filter(|_| statement.has_long_data);
         let context = CommandContext { only_at, ..CommandContext::new(Expected::One) };
@@ -185,7 +187,7 @@ impl Session {
         if Box::pin(self.at_cursor(command, &context, false)).await? {
             return Ok(());
         }
-        self.at_home(command, &context).await.map(drop)
+        self.route_to_source(command, &context).await.map(drop)
     }
 
     /// `COM_STMT_RESET`: discards the cursor and long data on the connection that has them.
@@ -195,12 +197,14 @@ impl Session {
         (statement.has_long_data, statement.has_cursor) = (false, false);
         let at = statement.at;
         let there = self.backends.iter().find(|backend| Some(backend.number) == at);
-        if there
-            .is_some_and(|there| self.home.as_ref().is_some_and(|(home, _)| there.target == *home))
-        {
+        if there.is_some_and(|there| {
+            self.source_connection
+                .as_ref()
+                .is_some_and(|(source_target, _)| there.target == *source_target)
+        }) {
             let context =
                 CommandContext { statement: Some(id), ..CommandContext::new(Expected::One) };
-            return self.at_home(command, &context).await.map(drop);
+            return self.route_to_source(command, &context).await.map(drop);
         }
         let context = CommandContext {
             statement: Some(id),
@@ -212,7 +216,7 @@ impl Session {
         {
             return Ok(());
         }
-        self.say_ok(command);
+        self.send_ok(command);
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use super::parameters::{self, Value};
 use super::parse_context::ParseContext;
 use crate::level::ReadOptions;
 use crate::mysql::error::Error;
-use crate::mysql::routing::attributes::{OWN, wish};
+use crate::mysql::routing::attributes::{OWN, read_options};
 
 /// Limit for the texts and types of a session's statements. No well-behaved program reaches it.
 pub(in crate::mysql) const STATEMENTS_MAX: usize = 16 << 20;
@@ -186,7 +186,7 @@ impl Statement {
     ///
     /// # Errors
     /// An option is invalid, or follows a long parameter that is not in the packet.
-    pub fn wish(
+    pub fn read_options(
         &self,
         payload: &[u8],
         execution: &Execution,
@@ -200,7 +200,7 @@ impl Statement {
         let all = all.ok().filter(|_| whole && !self.has_long_data);
         let what = "a plimsoll_… query attribute cannot be combined with a long parameter; put the \
              option in an SQL comment";
-        Ok(wish(all.ok_or(Error::Malformed { what })?)?)
+        Ok(read_options(all.ok_or(Error::Malformed { what })?)?)
     }
 
     /// The parameters of an execution; none if it is malformed.
@@ -316,7 +316,7 @@ mod tests {
     const THERE: ConnectionNumber = ConnectionNumber(2);
 
     #[test]
-    fn types_are_said_again_on_another_connection() {
+    fn types_are_sent_again_on_another_connection() {
         let mut all = Statements::default();
         let id = all.next_id();
         all.add(Bytes::from_static(b"SELECT ?, ?"), 2, (HERE, 70));
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn an_execution_says_how_fresh_it_wants_its_rows() {
+    fn an_execution_carries_read_options_in_attributes() {
         let mut all = Statements::default();
         all.add(Bytes::from_static(b"SELECT ?"), 1, (HERE, 1));
         let head = b"\x17\x01\0\0\0\x08\x01\0\0\0\x02\0\x01\x08\0\0\xfe\0\x14plimsoll_consistency";
@@ -346,8 +346,14 @@ mod tests {
         for (packet, level) in [(&first[..], Level::Strong), (again, Level::Eventual)] {
             let execution = all.execution(packet, true).unwrap();
             let statement = all.get(1, "").unwrap();
-            assert_eq!(statement.wish(packet, &execution, true).unwrap().level, Some(level));
-            assert!(statement.wish(packet, &execution, false).is_err(), "it is not all there");
+            assert_eq!(
+                statement.read_options(packet, &execution, true).unwrap().level,
+                Some(level)
+            );
+            assert!(
+                statement.read_options(packet, &execution, false).is_err(),
+                "it is not all there"
+            );
         }
     }
 
@@ -400,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_one_has_a_name_of_its_own() {
+    fn id_minus_one_is_the_latest_statement() {
         let mut all = Statements::default();
         all.add(Bytes::from_static(b"a"), 0, (HERE, 1));
         all.add(Bytes::from_static(b"b"), 0, (HERE, 2));

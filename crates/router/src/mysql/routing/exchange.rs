@@ -183,16 +183,16 @@ impl Exchange<'_> {
                     self.server.tracks && !self.server.tracking_unsure && !self.server.gtids_unsure;
                 self.confirm(outcome.gtid.as_deref(), tracked, ok.status, sequence).await?;
                 outcome.gtid = outcome.gtid.take().or(earlier);
-                let mut told = BytesMut::new();
+                let mut rewritten = BytesMut::new();
                 let token = self.client.token_of(outcome, &self.server.target).await;
                 let more = token.iter().map(|token| (TIMESTAMP, token.as_str()));
                 ok.write_without(
-                    &mut told,
+                    &mut rewritten,
                     self.client.wants,
                     &more.collect::<Vec<_>>(),
                     &self.client.hidden,
                 );
-                packet = told;
+                packet = rewritten;
             }
             Kind::Row => {
                 packet = self
@@ -321,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_result_behind_a_write_may_show_more_than_it() {
+    fn a_result_after_a_write_may_read_newer_data() {
         let ok = |status: u16| {
             let [low, high] = (0x4002 | status).to_le_bytes();
             [&[0, 1, 0, low, high, 0, 0, 0, 6, 3][..], &[4, 0, 2, b'0', b'1']].concat()

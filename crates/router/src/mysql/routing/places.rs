@@ -83,7 +83,7 @@ impl CommandContext {
 
 impl Session {
     /// Runs at the source.
-    pub(in crate::mysql) async fn at_home(
+    pub(in crate::mysql) async fn route_to_source(
         &mut self,
         command: &mut Command,
         context: &CommandContext,
@@ -92,7 +92,7 @@ impl Session {
         let (mut deadline, mut lost) = (self.deadline(&ReadOptions::default()), 0);
         loop {
             self.release_permit();
-            let target = self.go_home(deadline).await?;
+            let target = self.connect_source(deadline).await?;
             let bound = self.facts.transaction != Transaction::None;
             if !self.admit(&target, command, context, deadline).await? {
                 if bound {
@@ -101,9 +101,9 @@ impl Session {
                 continue;
             }
             let server = target.name.to_string();
-            match self.give(&target, command, context).await {
+            match self.send_command(&target, command, context).await {
                 Ok(outcome) => {
-                    return Ok(self.answered_at_home(&target, context, outcome).await);
+                    return Ok(self.answered_at_source(&target, context, outcome).await);
                 }
                 Err(Failure::Client) => return Err(Stopped::Gone),
                 Err(Failure::Refused(stop)) => {
@@ -126,7 +126,7 @@ impl Session {
                         return Err(self.abandon_transaction(&target).await);
                     }
                     let outcome = self.pass_refusal(&stop);
-                    return Ok(self.answered_at_home(&target, context, outcome).await);
+                    return Ok(self.answered_at_source(&target, context, outcome).await);
                 }
                 Err(Failure::Unprepared(source)) => {
                     return Err(Error::Server { server, source }.into());
@@ -143,7 +143,7 @@ impl Session {
                     self.forget(&target);
                     lost += 1;
                     if !(silent && lost < ATTEMPTS && self.is_repeatable(command, context)) {
-                        return Err(self.lost_at_home(&target, command, context, next));
+                        return Err(self.lost_at_source(&target, command, context, next));
                     }
                     deadline = self.deadline(&ReadOptions::default());
                 }
@@ -160,7 +160,7 @@ impl Session {
     }
 
     /// The error for a command that may have run. `next` is as in [`Failure::Lost`].
-    fn lost_at_home(
+    fn lost_at_source(
         &mut self,
         target: &Target,
         command: &Command,
@@ -178,15 +178,15 @@ impl Session {
             return Stopped::Gone;
         }
         if undone {
-            return Stopped::Told(Error::RolledBack { server }, next);
+            return Stopped::WithError(Error::RolledBack { server }, next);
         }
         // A read that checks whether it has run must see it.
         self.reads.saw_at_source(self.shared.fleet.may_have_written(target));
-        Stopped::Told(Error::Uncertain { server }, next)
+        Stopped::WithError(Error::Uncertain { server }, next)
     }
 
     /// Records the source's answer. After an error, asks the source for the session's status.
-    async fn answered_at_home(
+    async fn answered_at_source(
         &mut self,
         target: &Target,
         context: &CommandContext,
@@ -209,7 +209,7 @@ impl Session {
     }
 
     /// Connects to any server: a replica, or the source if the replica refuses, since it may only be lagging.
-    pub(in crate::mysql) async fn look_in(&mut self) -> Result<(), Stopped> {
+    pub(in crate::mysql) async fn connect_any(&mut self) -> Result<(), Stopped> {
         let deadline = self.deadline(&ReadOptions::default());
         let reading = self.shared.fleet.reader(Need::Any, &Seen::default(), deadline).await?;
         match self.connect(&reading.target, !reading.source).await {
@@ -217,35 +217,41 @@ impl Session {
             Err(error) if !reading.source && is_outage(&error) => reading.failed(),
             Err(_) => {}
         }
-        self.go_home(deadline).await.map(drop)
+        self.connect_source(deadline).await.map(drop)
     }
 
     /// The current source connection's server, if the session can stay there.
-    async fn stay_home(&mut self, deadline: Instant) -> Result<Option<Target>, Error> {
-        let Some((home, number)) = self.home.clone() else { return Ok(None) };
-        let alive = self.is_alive(&home)
-            && self.backend(&home).is_some_and(|backend| backend.number == number);
+    async fn reuse_source(&mut self, deadline: Instant) -> Result<Option<Target>, Error> {
+        let Some((source_target, number)) = self.source_connection.clone() else { return Ok(None) };
+        let alive = self.is_alive(&source_target)
+            && self.backend(&source_target).is_some_and(|backend| backend.number == number);
         // A transaction ends where it began, even if the source has changed.
         let bound = self.facts.transaction != Transaction::None;
-        let stays = bound || self.source_by(deadline).await? == home;
-        Ok((alive && stays && self.catch_up(&home, false).await.is_ok()).then_some(home))
+        let stays = bound || self.source_by(deadline).await? == source_target;
+        Ok((alive && stays && self.catch_up(&source_target, false).await.is_ok())
+            .then_some(source_target))
     }
 
     /// Connects to the source for a command without an answer. `None` if that would lose state, which could not be
     /// reported.
-    pub(in crate::mysql) async fn go_home_silently(&mut self) -> Result<Option<Target>, Stopped> {
+    pub(in crate::mysql) async fn connect_source_silently(
+        &mut self,
+    ) -> Result<Option<Target>, Stopped> {
         self.join_source().await?;
         let deadline = self.deadline(&ReadOptions::default());
-        if self.needed_source().is_some() && self.stay_home(deadline).await?.is_none() {
+        if self.needed_source().is_some() && self.reuse_source(deadline).await?.is_none() {
             return Ok(None);
         }
-        self.go_home(deadline).await.map(Some)
+        self.connect_source(deadline).await.map(Some)
     }
 
     /// Connects to the source, or stays there.
-    pub(in crate::mysql) async fn go_home(&mut self, deadline: Instant) -> Result<Target, Stopped> {
-        if let Some(home) = self.stay_home(deadline).await? {
-            return Ok(home);
+    pub(in crate::mysql) async fn connect_source(
+        &mut self,
+        deadline: Instant,
+    ) -> Result<Target, Stopped> {
+        if let Some(source_target) = self.reuse_source(deadline).await? {
+            return Ok(source_target);
         }
         Box::pin(self.leave_source()).await?;
         loop {
@@ -261,7 +267,7 @@ impl Session {
             };
             let source = match connected {
                 Ok(number) => {
-                    self.home = Some((target.clone(), number));
+                    self.source_connection = Some((target.clone(), number));
                     self.carry_insert_id(&target).await?;
                     return Ok(target);
                 }
@@ -300,12 +306,12 @@ impl Session {
         context: &CommandContext,
     ) -> Result<Outcome, Stopped> {
         self.restore_last().await;
-        let home = self.home.as_ref().map(|(home, _)| home);
-        let last = self.last.clone().filter(|last| Some(last) != home);
+        let source_target = self.source_connection.as_ref().map(|(source_target, _)| source_target);
+        let last = self.last.clone().filter(|last| Some(last) != source_target);
         let Some(target) = last.filter(|last| self.is_alive(last)) else {
-            return self.at_home(command, context).await;
+            return self.route_to_source(command, context).await;
         };
-        match self.give(&target, command, context).await {
+        match self.send_command(&target, command, context).await {
             Ok(outcome) => {
                 self.absorb(&target, context, &outcome);
                 Ok(outcome)
@@ -320,7 +326,7 @@ impl Session {
                 self.forget(&target);
                 let next = next.ok_or(Stopped::Gone)?;
                 let server = target.name.to_string();
-                Err(Stopped::Told(Error::Uncertain { server }, Some(next)))
+                Err(Stopped::WithError(Error::Uncertain { server }, Some(next)))
             }
         }
     }
@@ -331,13 +337,13 @@ impl Session {
         command: &mut Command,
         context: &CommandContext,
     ) -> Result<Outcome, Stopped> {
-        if self.home.is_some() || self.facts.pinned {
-            return self.at_home(command, context).await;
+        if self.source_connection.is_some() || self.facts.pinned {
+            return self.route_to_source(command, context).await;
         }
         // A setting reads no data. Drivers send several at login, which must not need the quorum.
         let level = (self.reads.level() == Level::Strong).then_some(Level::Session);
-        let wish = ReadOptions { level, ..ReadOptions::default() };
-        self.at_reader(command, context, &wish).await
+        let options = ReadOptions { level, ..ReadOptions::default() };
+        self.at_reader(command, context, &options).await
     }
 
     pub(in crate::mysql) fn pass_refusal(
@@ -391,12 +397,12 @@ impl Session {
     /// Records reported variables that affect how the session's SQL is parsed.
     pub(in crate::mysql) fn note_variables(&mut self, outcome: &Outcome) {
         for (name, value) in &outcome.variables {
-            self.facts.told(name, value);
+            self.facts.note_variable(name, value);
             self.state.reported(name, value);
         }
     }
 
-    /// The part of [`Session::give`] that talks to the server.
+    /// The part of [`Session::send_command`] that talks to the server.
     pub(in crate::mysql) async fn exchange(
         &mut self,
         target: &Target,
@@ -404,19 +410,22 @@ impl Session {
         context: &CommandContext,
     ) -> Result<Outcome, Failure> {
         let needed = self.needed_source();
-        let at_home = self.home.as_ref().is_some_and(|(home, _)| home == target);
+        let at_source = self
+            .source_connection
+            .as_ref()
+            .is_some_and(|(source_target, _)| source_target == target);
         // SET @id = next_id() may write, too.
         let waits = context.may_write
             || context.trace != Trace::None
-            || at_home && needed.is_none() && self.impact(command, context).is_repeatable();
-        let login_ids = if at_home { self.login_ids(target, command, context) } else { None };
+            || at_source && needed.is_none() && self.impact(command, context).is_repeatable();
+        let login_ids = if at_source { self.login_ids(target, command, context) } else { None };
         let (server, idle_source) = pick(&mut self.backends, target, needed);
         let Some(server) = server else {
             let source = protocol::Error::Closed { during: "connecting" };
             return Err(Failure::NotRun(source));
         };
         let (client, new_id) = (&mut self.client, self.statements.next_id());
-        let source = (at_home && waits).then_some((&self.shared.fleet, target));
+        let source = (at_source && waits).then_some((&self.shared.fleet, target));
         let mut own = match context.statement {
             Some(id) => {
                 let session = (&self.state, &*client);
@@ -427,7 +436,7 @@ impl Session {
             }
             None => None,
         };
-        let effect = at_home.then_some(context.effect);
+        let effect = at_source.then_some(context.effect);
         let in_transaction = self.facts.transaction != Transaction::None;
         let exchange = Exchange {
             committed_before: effect.and_then(|_| client.fleet.committed_up_to()),
@@ -444,7 +453,7 @@ impl Session {
             let running = pin!(exchange.run(own.as_mut().unwrap_or(command)));
             keeping_alive(idle_source, running).await
         };
-        if at_home && needed.is_some() {
+        if at_source && needed.is_some() {
             self.source_used = Instant::now();
         }
         if let Some(own) = own {

@@ -22,42 +22,43 @@ impl Session {
         &mut self,
         command: &mut Command,
         context: &CommandContext,
-        wish: &ReadOptions,
+        options: &ReadOptions,
     ) -> Result<Outcome, Stopped> {
         if self.read_only.connection().is_some() {
             // A setting within a read-only transaction.
-            return self.at_home(command, context).await;
+            return self.route_to_source(command, context).await;
         }
-        let mut deadline = self.deadline(wish);
+        let mut deadline = self.deadline(options);
         let fleet = self.shared.fleet.clone();
         let killable = self.interruptible();
-        let required = self.reads.requirement(wish, &fleet, &mut deadline);
+        let required = self.reads.requirement(options, &fleet, &mut deadline);
         let Some(required) = killable.wait(required).await?? else {
-            return self.at_home(command, context).await;
+            return self.route_to_source(command, context).await;
         };
-        let shows_all = required.need == Need::Strong || self.reads.shows_all(wish);
+        let shows_all = required.need == Need::Strong || self.reads.shows_all(options);
         let mut lost = 0;
         loop {
             let Some(reading) = killable.wait(fleet.route(&required, deadline)).await?? else {
-                return self.at_home(command, context).await;
+                return self.route_to_source(command, context).await;
             };
             let target = reading.target.clone();
             let failed = |source| Error::Server { server: target.name.to_string(), source }.into();
             if let Some(hidden) = self.hidden_at(&reading, command, context).await {
                 drop(reading);
-                return Box::pin(self.read_views_at_home(hidden, command, context, wish)).await;
+                return Box::pin(self.read_views_at_source(hidden, command, context, options))
+                    .await;
             }
             self.leave_former_source(&reading).await?;
             // Also at the source, until the session writes: then what is lost can be read again.
-            let to_read = !reading.source || self.home.is_none();
+            let to_read = !reading.source || self.source_connection.is_none();
             if !to_read && fleet.is_paused(&target) {
                 // A view may call a function that writes.
-                return self.at_home(command, context).await;
+                return self.route_to_source(command, context).await;
             }
             if let Err(error) = self.connect(&target, to_read).await {
                 if is_refusal(&error) || error.class() == ErrorClass::Fatal {
                     // It may not know the database or the account yet.
-                    return self.at_home(command, context).await;
+                    return self.route_to_source(command, context).await;
                 }
                 if is_outage(&error) {
                     reading.failed();
@@ -66,7 +67,7 @@ impl Session {
                 lost += 1;
                 if lost < ATTEMPTS { continue } else { return Err(failed(error)) }
             }
-            match self.give(&target, command, context).await {
+            match self.send_command(&target, command, context).await {
                 Ok(outcome) => {
                     self.reads.saw(reading.seen(), shows_all);
                     self.absorb(&target, context, &outcome);
@@ -75,7 +76,7 @@ impl Session {
                 Err(Failure::Client) => return Err(Stopped::Gone),
                 // It writes after all, or needs an object that the replica does not have yet.
                 Err(Failure::Refused(_) | Failure::Unprepared(_)) => {
-                    return self.at_home(command, context).await;
+                    return self.route_to_source(command, context).await;
                 }
                 Err(Failure::NotRun(source)) => {
                     self.forget(&target);
@@ -106,13 +107,16 @@ impl Session {
             // A read that checks whether it has written must see the write.
             self.reads.saw_at_source(self.shared.fleet.may_have_written(target));
         }
-        Stopped::Told(Error::Uncertain { server: target.name.to_string() }, next)
+        Stopped::WithError(Error::Uncertain { server: target.name.to_string() }, next)
     }
 
     /// The session may not have noticed yet that its source has become the replica that it is about to read.
     async fn leave_former_source(&mut self, reading: &Reading) -> Result<(), Error> {
-        let is_home = self.home.as_ref().is_some_and(|(home, _)| *home == reading.target);
-        if is_home && !reading.source { Box::pin(self.leave_source()).await } else { Ok(()) }
+        let is_own_source = self
+            .source_connection
+            .as_ref()
+            .is_some_and(|(source_target, _)| *source_target == reading.target);
+        if is_own_source && !reading.source { Box::pin(self.leave_source()).await } else { Ok(()) }
     }
 
     /// Whether a read that was lost there has certainly changed nothing.

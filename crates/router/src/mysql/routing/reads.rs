@@ -40,14 +40,14 @@ impl Reads {
     }
 
     /// Applies `SET plimsoll_…`. Fails for an invalid token.
-    pub fn set(&mut self, wish: &ReadOptions, fleet: &Fleet) -> Result<(), Unserved> {
-        if let Some(text) = &wish.after {
+    pub fn set(&mut self, options: &ReadOptions, fleet: &Fleet) -> Result<(), Unserved> {
+        if let Some(text) = &options.after {
             let entry = fleet.entry(text)?;
             self.needs_latest |= entry.is_none();
             self.given = later(self.given, entry);
         }
-        self.level = wish.level.or(self.level);
-        self.max_wait = wish.max_wait.or(self.max_wait);
+        self.level = options.level.or(self.level);
+        self.max_wait = options.max_wait.or(self.max_wait);
         Ok(())
     }
 
@@ -73,8 +73,8 @@ impl Reads {
     }
 
     /// How long a statement may wait, if the session or the statement says so.
-    pub fn max_wait(&self, wish: &ReadOptions) -> Option<Duration> {
-        wish.max_wait.or(self.max_wait)
+    pub fn max_wait(&self, options: &ReadOptions) -> Option<Duration> {
+        options.max_wait.or(self.max_wait)
     }
 
     /// Resets the options but keeps the tokens: the next user of a pooled connection should see the last one's writes.
@@ -114,22 +114,22 @@ impl Reads {
     }
 
     /// Whether a read with these options must see all that the session has written and seen.
-    pub fn shows_all(&self, wish: &ReadOptions) -> bool {
-        matches!(wish.level.unwrap_or(self.level()), Level::Session | Level::Strong)
+    pub fn shows_all(&self, options: &ReadOptions) -> bool {
+        matches!(options.level.unwrap_or(self.level()), Level::Session | Level::Strong)
     }
 
     /// A read's level, and the newest token that it was given.
     fn demand(
         &self,
-        wish: &ReadOptions,
+        options: &ReadOptions,
         fleet: &Fleet,
     ) -> Result<(Level, Option<Token>), Unserved> {
-        let chosen = self.needs_latest.then_some(Level::Strong).or(wish.level).or(self.level);
+        let chosen = self.needs_latest.then_some(Level::Strong).or(options.level).or(self.level);
         let level = chosen.unwrap_or(self.default_level);
-        let Some(text) = wish.request_token() else {
-            return Ok(match wish.after.as_ref().map(|text| fleet.entry(text)).transpose()? {
+        let Some(text) = options.request_token() else {
+            return Ok(match options.after.as_ref().map(|text| fleet.entry(text)).transpose()? {
                 Some(None) => (Level::Strong, self.given),
-                said => (level, later(self.given, said.flatten())),
+                entry => (level, later(self.given, entry.flatten())),
             });
         };
         let is_default = chosen.is_none() && matches!(level, Level::Session | Level::Strong);
@@ -145,7 +145,7 @@ impl Reads {
     /// the source at once. Fails for an invalid or missing token.
     pub async fn requirement(
         &mut self,
-        wish: &ReadOptions,
+        options: &ReadOptions,
         fleet: &Fleet,
         deadline: &mut Instant,
     ) -> Result<Option<Requirement>, Error> {
@@ -155,7 +155,7 @@ impl Reads {
             // If this fails, the read is strong, and reports its own error.
             drop(self.take_latest(fleet, sooner).await);
         }
-        let (level, given) = self.demand(wish, fleet)?;
+        let (level, given) = self.demand(options, fleet)?;
         let Some(sooner) = fleet.observed_deadline(*deadline) else { return Ok(None) };
         *deadline = sooner;
         let (need, seen) = self.need(level, given, fleet, *deadline).await?;
@@ -187,8 +187,8 @@ impl Reads {
 
     /// What must be visible at the source before it answers a read that no other server can. Only the level and the
     /// given tokens count, since the session's own writes are there. Fails for an invalid token.
-    pub fn need_at_source(&self, wish: &ReadOptions, fleet: &Fleet) -> Result<Need, Unserved> {
-        Ok(match self.demand(wish, fleet)? {
+    pub fn need_at_source(&self, options: &ReadOptions, fleet: &Fleet) -> Result<Need, Unserved> {
+        Ok(match self.demand(options, fleet)? {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
             (Level::Bounded(age), None) => Need::Within(age),
             (_, Some(token)) => Need::After(token.timestamp),
@@ -236,7 +236,7 @@ mod tests {
     use plimsoll_node::cluster::MemberName;
 
     #[test]
-    fn what_was_seen_is_kept_until_something_shows_all_of_it() {
+    fn earlier_reads_are_kept_until_one_covers_them() {
         let [one, two, source] = ["s1", "s2", "s3"].map(Seen::at);
         let at = |reads: &Reads| (reads.seen.clone(), reads.elsewhere.len());
         let mut reads = Reads::default();

@@ -124,7 +124,7 @@ impl Session {
         let deadline = self.deadline(&ReadOptions::default());
         for name in variables {
             self.join_source().await?;
-            self.go_home(deadline).await?;
+            self.connect_source(deadline).await?;
             let query =
                 format!("SELECT LEFT(CAST(@`{name}` AS BINARY), {DYNAMIC_SQL_MAX}) LIMIT 1");
             let Ok(Ok(rows)) = self.select(&query).await else { continue };
@@ -135,8 +135,10 @@ impl Session {
                     .calls,
             );
         }
-        let source = match &self.home {
-            Some((home, _)) => self.shared.fleet.source().unwrap_or_else(|_| home.clone()),
+        let source = match &self.source_connection {
+            Some((source_target, _)) => {
+                self.shared.fleet.source().unwrap_or_else(|_| source_target.clone())
+            }
             None => self.source_by(deadline).await?,
         };
         let (shared, user, mut tree) = (&self.shared, &self.client.user, CallTree::new(calls));

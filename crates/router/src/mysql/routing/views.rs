@@ -23,7 +23,10 @@ impl Session {
             return self.hidden_by_views(&reading.target, command, context).await;
         }
         // A new source gets `LAST_INSERT_ID()` only when the session moves there.
-        let has_moved = self.home.as_ref().is_some_and(|(home, _)| *home != reading.target);
+        let has_moved = self
+            .source_connection
+            .as_ref()
+            .is_some_and(|(source_target, _)| *source_target != reading.target);
         let may_ask = context.expected == Expected::Results && self.last_insert_id.is_some();
         (has_moved && may_ask && self.sql(command, context, cannot_write) == Some(false))
             .then_some(Hidden::UNKNOWN)
@@ -50,20 +53,21 @@ impl Session {
     }
 
     /// Runs such a read at the source, as if it had the views' definitions in its text.
-    pub(in crate::mysql) async fn read_views_at_home(
+    pub(in crate::mysql) async fn read_views_at_source(
         &mut self,
         hidden: Hidden,
         command: &mut Command,
         context: &CommandContext,
-        wish: &ReadOptions,
+        options: &ReadOptions,
     ) -> Result<Outcome, Stopped> {
         let place = hidden.place();
         let changes = match context.statement {
             Some(_) => self.changes_of_execution(command, context, &place)?,
             None => self.changes_of_query(command, &place)?,
         };
-        self.fresh_at_home(&CommandContext { may_write: false, ..*context }, wish).await?;
-        let outcome = self.at_home(command, &context.judged(&place)).await?;
+        self.wait_fresh_at_source(&CommandContext { may_write: false, ..*context }, options)
+            .await?;
+        let outcome = self.route_to_source(command, &context.judged(&place)).await?;
         self.record(changes, &outcome).await;
         Ok(outcome)
     }

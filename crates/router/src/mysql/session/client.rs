@@ -14,7 +14,7 @@ use super::registry::SessionSlot;
 use super::tracking::EXTRA;
 use crate::fleet::{Fleet, Target};
 use crate::mysql::cancel::{Activity, SessionIds};
-use crate::mysql::login::Guest;
+use crate::mysql::login::Authenticated;
 use crate::mysql::login::users::User;
 use crate::mysql::routing::exchange::Outcome;
 use crate::mysql::routing::replication::Guard;
@@ -50,10 +50,10 @@ impl Client {
         pipe: Pipe,
         slot: &SessionSlot<'_>,
         from: IpAddr,
-        guest: Guest,
+        authenticated: Authenticated,
         fleet: Fleet,
     ) -> Client {
-        let Guest { user, manner, nonce, .. } = guest;
+        let Authenticated { user, manner, nonce, .. } = authenticated;
         let (id, wants) = (slot.id, Wants::default());
         let (activity, ids) = (slot.activity.clone(), SessionIds::new(id));
         let mut client = Client {
@@ -76,8 +76,8 @@ impl Client {
     }
 
     /// Another user, on the same connection.
-    pub fn change(&mut self, guest: Guest) {
-        (self.user, self.manner) = (guest.user, guest.manner);
+    pub fn change(&mut self, authenticated: Authenticated) {
+        (self.user, self.manner) = (authenticated.user, authenticated.manner);
         self.reset_wants();
     }
 

@@ -31,7 +31,7 @@ impl Session {
         let Some(wanted) = self.wanted_defaults() else { return };
         for name in ["sql_mode", "wait_timeout"] {
             if let Some(value) = wanted.get(name) {
-                self.facts.told(name, value);
+                self.facts.note_variable(name, value);
                 self.state.reported(name, value);
             }
         }

@@ -51,7 +51,7 @@ impl IdleTimer {
 impl Session {
     /// For one wait for a command.
     pub(in crate::mysql) fn idle_timer(&self) -> IdleTimer {
-        let source = self.home.as_ref().map(|(_, number)| *number);
+        let source = self.source_connection.as_ref().map(|(_, number)| *number);
         let has_others = self.backends.iter().any(|backend| Some(backend.number) != source);
         IdleTimer { due: has_others.then(|| Instant::now() + IDLE_AFTER), spare: Vec::new() }
     }
@@ -60,7 +60,10 @@ impl Session {
     pub(in crate::mysql) async fn release_replicas(&mut self, timer: &mut IdleTimer) {
         let may_keep = std::mem::take(&mut timer.spare).is_empty();
         let source = self.shared.fleet.source().ok();
-        let used = [self.home.as_ref().map(|(_, number)| *number), self.read_only.connection()];
+        let used = [
+            self.source_connection.as_ref().map(|(_, number)| *number),
+            self.read_only.connection(),
+        ];
         let all: Vec<_> = self.backends.iter().map(|b| (b.target.clone(), b.number)).collect();
         for (target, number) in all {
             if source.as_ref() == Some(&target)
@@ -69,8 +72,8 @@ impl Session {
             {
                 continue;
             }
-            if may_keep && let Some(place) = self.shared.fleet.spare_connection(&target) {
-                timer.spare.push(place);
+            if may_keep && let Some(slot) = self.shared.fleet.spare_connection(&target) {
+                timer.spare.push(slot);
                 continue;
             }
             let closed = timeout(RELEASE_WITHIN, self.release(&target)).await;

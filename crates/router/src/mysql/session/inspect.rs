@@ -52,7 +52,7 @@ impl Session {
     pub(in crate::mysql) async fn judge_free(
         &mut self,
         sql: &[u8],
-        said: ReadOptions,
+        from_attributes: ReadOptions,
     ) -> Result<Verdict, Error> {
         if let Some(server) = self.held.left_variables_at()
             && reads_unknown_variable(sql, &self.facts, |name| self.held.knows_variable(name))
@@ -61,15 +61,15 @@ impl Session {
             return Err(Error::StateLost { server: server.to_owned(), what });
         }
         if self.held.questions().next().is_none() || self.held.certainly_pins_reads() {
-            return self.judge(sql, said);
+            return self.judge(sql, from_attributes);
         }
         self.facts.pinned = false;
-        let unpinned = self.judge(sql, said.clone()).map(|verdict| verdict.place);
+        let unpinned = self.judge(sql, from_attributes.clone()).map(|verdict| verdict.place);
         if matches!(unpinned, Ok(Place::Read | Place::Begin { read_only: true })) {
             Box::pin(self.inspect(|_| true)).await;
         }
         self.facts.pinned = self.held.pins_reads();
-        self.judge(sql, said)
+        self.judge(sql, from_attributes)
     }
 
     /// Asks the chosen questions. One that the server refuses, perhaps after a late KILL QUERY, stays open.
@@ -106,8 +106,10 @@ impl Session {
         let may_have_locks = hidden || self.held.has_named_locks();
         let lost = may_have_locks && self.release_locks().await.is_err();
         let listed = hidden && !lost && self.list_variables().await;
-        if let Some((home, _)) = self.home.as_ref().filter(|_| hidden && !listed) {
-            self.held.leave_variables(home.name.to_string());
+        if let Some((source_target, _)) =
+            self.source_connection.as_ref().filter(|_| hidden && !listed)
+        {
+            self.held.leave_variables(source_target.name.to_string());
         }
         if lost {
             return;
@@ -227,8 +229,8 @@ impl Session {
             return Ok(());
         }
         self.held.hold(Resource::UnknownLocks);
-        if let Some((home, _)) = self.home.clone() {
-            self.forget(&home);
+        if let Some((source_target, _)) = self.source_connection.clone() {
+            self.forget(&source_target);
         }
         Err(Lost)
     }

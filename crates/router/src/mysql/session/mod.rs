@@ -46,18 +46,18 @@ pub enum Stopped {
     /// The client is gone, or can no longer be sent an error.
     Gone,
     /// Send this error to the client, with this sequence number; by default that of the answer's first packet.
-    Told(Error, Option<u8>),
+    WithError(Error, Option<u8>),
 }
 
 impl From<Error> for Stopped {
     fn from(error: Error) -> Stopped {
-        Stopped::Told(error, None)
+        Stopped::WithError(error, None)
     }
 }
 
 impl From<Unserved> for Stopped {
     fn from(error: Unserved) -> Stopped {
-        Stopped::Told(error.into(), None)
+        Stopped::WithError(error.into(), None)
     }
 }
 
@@ -69,7 +69,7 @@ pub struct Session {
     /// How many connections the session has opened.
     pub(super) opened: u32,
     /// The source connection, which takes the session's writes and has the state that cannot be replayed.
-    pub(super) home: Option<(Target, ConnectionNumber)>,
+    pub(super) source_connection: Option<(Target, ConnectionNumber)>,
     /// Where the last statement ran.
     pub(super) last: Option<Target>,
     pub(super) state: State,
@@ -85,7 +85,7 @@ pub struct Session {
     /// When the source connection last got a command.
     pub(super) source_used: Instant,
     /// After `SET TRANSACTION`, statements go to the source until a transaction has used it.
-    pub(super) next_at_home: bool,
+    pub(super) next_at_source: bool,
     pub(super) last_insert_id: Option<u64>,
 }
 
@@ -99,7 +99,7 @@ impl Session {
             client,
             backends: Vec::new(),
             opened: 0,
-            home: None,
+            source_connection: None,
             last: None,
             state,
             statements: Statements::default(),
@@ -111,7 +111,7 @@ impl Session {
             held: Held::default(),
             admission: Admission::default(),
             source_used: Instant::now(),
-            next_at_home: false,
+            next_at_source: false,
             last_insert_id: None,
         }
     }
@@ -123,9 +123,9 @@ impl Session {
         if self.state.database().is_none() {
             return Ok(());
         }
-        match self.look_in().await {
+        match self.connect_any().await {
             Ok(()) => Ok(()),
-            Err(Stopped::Told(error, _)) => Err(error),
+            Err(Stopped::WithError(error, _)) => Err(error),
             Err(Stopped::Gone) => Err(Error::Killed),
         }
     }
@@ -163,7 +163,7 @@ impl Session {
             match done {
                 Ok(()) => self.client.pipe.flush().await?,
                 Err(Stopped::Gone) => return Ok(()),
-                Err(Stopped::Told(error, sequence)) => {
+                Err(Stopped::WithError(error, sequence)) => {
                     let error = self.as_for_a_replica(&command, error);
                     if command.pass_rest(&mut self.client.pipe, None).await.is_err() {
                         return Ok(());
@@ -215,7 +215,7 @@ impl Session {
                 {
                     Box::pin(replica.keep_alive()).await;
                 }
-                self.say_ok(command);
+                self.send_ok(command);
                 Ok(())
             }
             command::INIT_DB => self.init_db(command).await,
@@ -251,19 +251,19 @@ impl Session {
 
     /// Relays a command that only the source can answer, and that changes nothing in the session.
     async fn pass(&mut self, command: &mut Command, expected: Expected) -> Result<(), Stopped> {
-        self.at_home(command, &CommandContext::new(expected)).await.map(drop)
+        self.route_to_source(command, &CommandContext::new(expected)).await.map(drop)
     }
 
     /// Classifies SQL, and merges its hint with the options from query attributes.
-    pub(super) fn judge(&self, sql: &[u8], said: ReadOptions) -> Result<Verdict, Error> {
+    pub(super) fn judge(&self, sql: &[u8], from_attributes: ReadOptions) -> Result<Verdict, Error> {
         let mut verdict = classify(sql, &self.facts)?;
-        verdict.wish = verdict.wish.or(said);
-        if let Some(token) = verdict.wish.own_token() {
+        verdict.options = verdict.options.or(from_attributes);
+        if let Some(token) = verdict.options.own_token() {
             // A write waits for no token, but the token must still be valid for this cluster.
             self.shared.fleet.entry(token)?;
         }
         // A transaction stays on the source connection, even if it only reads.
-        let bound = self.next_at_home || self.facts.transaction != Transaction::None;
+        let bound = self.next_at_source || self.facts.transaction != Transaction::None;
         if bound && verdict.place == Place::Read {
             verdict.place = Place::Source { why: Why::Transaction, trace: Trace::None };
         }
@@ -271,26 +271,26 @@ impl Session {
     }
 
     pub(super) async fn query(&mut self, command: &mut Command) -> Result<(), Stopped> {
-        let Verdict { place, wish } = if command.held {
+        let Verdict { place, options } = if command.held {
             let sql = command.payload().get(1..).unwrap_or_default();
-            let (said, sql) = self.attributes(sql)?;
-            self.judge_free(sql, said).await?
+            let (from_attributes, sql) = self.attributes(sql)?;
+            self.judge_free(sql, from_attributes).await?
         } else {
             // The command is too long to parse, so the server has to report any state that it leaves.
             let place = Place::Source { why: Why::Unclear, trace: Trace::Unknown };
-            Verdict { place, wish: ReadOptions::default() }
+            Verdict { place, options: ReadOptions::default() }
         };
         let context = CommandContext::new(Expected::Results).judged(&place);
-        if self.in_read_only_transaction(command, &context, &place, &wish).await?.is_some() {
+        if self.in_read_only_transaction(command, &context, &place, &options).await?.is_some() {
             return Ok(());
         }
         match place {
-            Place::Read => drop(self.at_reader(command, &context, &wish).await?),
+            Place::Read => drop(self.at_reader(command, &context, &options).await?),
             Place::Last => drop(self.at_last(command, &context).await?),
             Place::Source { .. } | Place::Begin { .. } | Place::End => {
                 let changes = self.changes_of_query(command, &place)?;
-                self.fresh_at_home(&context, &wish).await?;
-                let outcome = self.at_home(command, &context).await?;
+                self.wait_fresh_at_source(&context, &options).await?;
+                let outcome = self.route_to_source(command, &context).await?;
                 self.record(changes, &outcome).await;
             }
             Place::Settings(_) => Box::pin(self.set(command, place)).await?,
@@ -301,19 +301,19 @@ impl Session {
     }
 
     /// Waits until the source is fresh enough for a read that runs there. A read in a transaction does not wait.
-    pub(super) async fn fresh_at_home(
+    pub(super) async fn wait_fresh_at_source(
         &mut self,
         context: &CommandContext,
-        wish: &ReadOptions,
+        options: &ReadOptions,
     ) -> Result<(), Stopped> {
         if context.may_write || self.facts.transaction != Transaction::None {
             return Ok(());
         }
         let fleet = &self.shared.fleet;
-        match self.reads.need_at_source(wish, fleet)? {
+        match self.reads.need_at_source(options, fleet)? {
             Need::Any => Ok(()),
             need => {
-                let shown = fleet.wait_at_source(need, self.deadline(wish));
+                let shown = fleet.wait_at_source(need, self.deadline(options));
                 Ok(self.interruptible().wait(shown).await??)
             }
         }
@@ -329,7 +329,7 @@ impl Session {
         }
         let split = attributes::split(payload);
         let (all, sql) = split.map_err(|_| Error::Malformed { what: "query attributes" })?;
-        Ok((super::routing::attributes::wish(all)?, sql))
+        Ok((super::routing::attributes::read_options(all)?, sql))
     }
 
     /// Applies `is` to the SQL of a command, if it has any.
@@ -402,15 +402,16 @@ impl Session {
     }
 
     /// An OK of the router's own.
-    pub(super) fn say_ok(&mut self, command: &Command) {
+    pub(super) fn send_ok(&mut self, command: &Command) {
         let mut packet = bytes::BytesMut::new();
         table::ok(&mut packet, 0, self.status);
         self.client.pipe.put_packet(command.sequence.wrapping_add(1), &packet);
     }
 
     /// When a statement that begins now gives up waiting for a server.
-    pub(super) fn deadline(&self, wish: &ReadOptions) -> Instant {
-        let patience: Duration = self.reads.max_wait(wish).unwrap_or(self.shared.config.max_wait);
-        Instant::now() + patience
+    pub(super) fn deadline(&self, options: &ReadOptions) -> Instant {
+        let max_wait: Duration =
+            self.reads.max_wait(options).unwrap_or(self.shared.config.max_wait);
+        Instant::now() + max_wait
     }
 }

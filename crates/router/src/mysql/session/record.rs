@@ -19,7 +19,7 @@ use crate::statement::{Place, Setting, Transaction};
 
 impl Session {
     fn needs_reading(&self, sql: &[u8], place: &Place) -> bool {
-        !self.held.is_empty() || self.next_at_home || may_create_state(sql, place, &self.facts)
+        !self.held.is_empty() || self.next_at_source || may_create_state(sql, place, &self.facts)
     }
 
     /// The effects of a `COM_QUERY`. Must be read before it runs, because it may change how SQL is parsed.
@@ -52,7 +52,7 @@ impl Session {
         let (attributes, mut facts) = (self.client.has_attributes(), self.facts.clone());
         let statement = self.statements.get(id, "mysqld_stmt_execute")?;
         if let Some(mode) = &statement.context.sql_mode {
-            facts.told("sql_mode", mode);
+            facts.note_variable("sql_mode", mode);
         }
         // Long data is not in the packet.
         let execution = context.execution.filter(|_| command.held && context.only_at.is_none());
@@ -85,7 +85,7 @@ impl Session {
             (own.as_mut().unwrap_or(command), CommandContext::new(Expected::Results));
         let outcome = match anywhere {
             true => self.anywhere(command, &context).await?,
-            false => self.at_home(command, &context).await?,
+            false => self.route_to_source(command, &context).await?,
         };
         self.record(Some(changes), &outcome).await;
         Ok(())
@@ -146,12 +146,14 @@ impl Session {
     fn note_next_transaction(&mut self, changes: &Changes, succeeded: bool) {
         for change in &changes.list {
             match change {
-                Change::NextTransaction => self.next_at_home |= succeeded || changes.statements > 1,
-                Change::Transaction => self.next_at_home &= !succeeded,
+                Change::NextTransaction => {
+                    self.next_at_source |= succeeded || changes.statements > 1
+                }
+                Change::Transaction => self.next_at_source &= !succeeded,
                 _ => {}
             }
         }
-        self.next_at_home &= self.facts.transaction == Transaction::None;
+        self.next_at_source &= self.facts.transaction == Transaction::None;
     }
 
     /// Keeps settings that the connection of the last statement has already.

@@ -29,23 +29,23 @@ impl Session {
     /// A transaction is open on the source connection, or `SET TRANSACTION` has prepared one.
     fn has_source_transaction(&self) -> bool {
         let open = self.facts.transaction != Transaction::None;
-        open && !self.read_only.is_only_at_replica() || self.next_at_home
+        open && !self.read_only.is_only_at_replica() || self.next_at_source
     }
 
     /// Whether the client has to be told if the source connection is lost.
-    fn depends_on_home(&self) -> bool {
+    fn depends_on_source(&self) -> bool {
         self.has_source_transaction() || self.held.binds()
     }
 
     /// The source connection, if it has or may have state of the session.
     pub(in crate::mysql) fn needed_source(&self) -> Option<ConnectionNumber> {
-        let (_, number) = self.home.as_ref()?;
-        (self.depends_on_home() || self.held.ran_stored_code()).then_some(*number)
+        let (_, number) = self.source_connection.as_ref()?;
+        (self.depends_on_source() || self.held.ran_stored_code()).then_some(*number)
     }
 
     /// The source connection, unless it is closed.
     pub(in crate::mysql) fn source_backend(&mut self) -> Option<&mut Backend> {
-        let (_, number) = self.home.as_ref()?;
+        let (_, number) = self.source_connection.as_ref()?;
         let backend = self.backends.iter_mut().find(|backend| backend.number == *number)?;
         (!backend.pipe.is_disturbed()).then_some(backend)
     }
@@ -54,8 +54,10 @@ impl Session {
     /// on a named lock: others can take that on the new source.
     fn source_has_moved(&self) -> bool {
         let stays = self.facts.transaction != Transaction::None && !self.held.has_named_locks();
-        let moved = |home| self.shared.fleet.source().is_ok_and(|source| source != home);
-        !stays && self.home.clone().is_some_and(|(home, _)| moved(home))
+        let moved =
+            |source_target| self.shared.fleet.source().is_ok_and(|source| source != source_target);
+        !stays
+            && self.source_connection.clone().is_some_and(|(source_target, _)| moved(source_target))
     }
 
     /// Before every command.
@@ -87,11 +89,11 @@ impl Session {
         if command == PING
             && self.has_source_transaction()
             && !self.held.binds()
-            && let Some((home, _)) = self.home.clone()
+            && let Some((source_target, _)) = self.source_connection.clone()
         {
             // The application may never see the result of a ping, so its next statement fails as well.
-            self.forget(&home);
-            return Err(Error::RolledBack { server: home.name.to_string() });
+            self.forget(&source_target);
+            return Err(Error::RolledBack { server: source_target.name.to_string() });
         }
         self.leave_source().await
     }
@@ -117,18 +119,18 @@ impl Session {
     pub(in crate::mysql) async fn leave_source(&mut self) -> Result<(), Error> {
         self.inspect_former_source().await;
         let rolled_back = self.has_source_transaction();
-        let Some((home, _)) = self.home.take() else { return Ok(()) };
-        self.forget(&home);
+        let Some((source_target, _)) = self.source_connection.take() else { return Ok(()) };
+        self.forget(&source_target);
         // The server could not be asked. A direct client would have lost its connection too.
         if self.held.ran_stored_code() {
             self.held.hold(Resource::RoutineLocks);
         }
         self.held.forget_stored_code();
         if rolled_back {
-            self.next_at_home = false;
+            self.next_at_source = false;
             self.end_transaction();
         }
-        let server = home.name.to_string();
+        let server = source_target.name.to_string();
         match self.held.describe() {
             Some(what) => Err(Error::StateLost { server, what }),
             None if rolled_back => Err(Error::RolledBack { server }),

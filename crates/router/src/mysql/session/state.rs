@@ -205,9 +205,9 @@ impl State {
 }
 
 /// Replaces computed settings with the values that the server has reported. `false` if one was not reported.
-pub fn compute(settings: &mut [Setting], told: &[(String, String)]) -> bool {
+pub fn compute(settings: &mut [Setting], reported_values: &[(String, String)]) -> bool {
     settings.iter_mut().filter(|setting| setting.computed).all(|setting| {
-        let value = told.iter().rfind(|(name, _)| *name == setting.name);
+        let value = reported_values.iter().rfind(|(name, _)| *name == setting.name);
         let Some((name, value)) = value else { return false };
         setting.sql = format!("{name}='{value}'").into_bytes();
         true
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_computed_value_is_repeated_as_it_was_told() {
+    fn a_computed_value_is_replayed_as_reported() {
         let computed =
             Setting { computed: true, ..setting("sql_mode", "sql_mode=CONCAT(@@sql_mode, 'x')") };
         let mut settings = [setting("names", "NAMES utf8"), computed];
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_is_repeated_once_and_in_order() {
+    fn new_settings_are_replayed_once_and_in_order() {
         let mut state = State::new(Some(b"shop".to_vec()));
         assert!(state.since(0, false).is_empty(), "the login has said it");
         state.set(vec![setting("sql_mode", "sql_mode='ANSI'"), setting("names", "NAMES utf8mb4")]);

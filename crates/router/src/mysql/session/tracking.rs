@@ -133,10 +133,10 @@ mod tests {
             adjusted(gtids, "OFF", false),
             ("session_track_gtids='OWN_GTID'".to_owned(), own)
         );
-        let told = Wants { gtids: true, ..own };
+        let with_gtids = Wants { gtids: true, ..own };
         assert_eq!(
             adjusted(gtids, "'ALL_GTIDS'", false),
-            ("session_track_gtids='ALL_GTIDS'".to_owned(), told)
+            ("session_track_gtids='ALL_GTIDS'".to_owned(), with_gtids)
         );
         let variables = "session_track_system_variables";
         let (sql, wants) = adjusted(variables, "'time_zone, plimsoll_timestamp'", true);

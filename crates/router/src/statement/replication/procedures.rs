@@ -40,7 +40,7 @@ impl Procedure {
     pub fn check(&self, row: &[Option<Vec<u8>>], flavor: Flavor) -> Option<Checked> {
         let [_, Some(sql_mode), Some(definition), ..] = row else { return None };
         let mut facts = Facts::new(flavor);
-        facts.told("sql_mode", &String::from_utf8_lossy(sql_mode));
+        facts.note_variable("sql_mode", &String::from_utf8_lossy(sql_mode));
         let mut tokens = facts.scanner(definition);
         tokens.statement().find(|token| token.is("PROCEDURE"))?;
         tokens.take();

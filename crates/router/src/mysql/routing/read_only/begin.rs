@@ -21,11 +21,11 @@ impl Session {
         command: &mut Command,
         context: &CommandContext,
         usage: Usage,
-        wish: &ReadOptions,
+        options: &ReadOptions,
     ) -> Result<Option<Outcome>, Stopped> {
         // `None` if the source connection has characteristics for the next transaction that are not known here.
         let known = self.read_only.next.take();
-        let next = if self.next_at_home { known } else { Some(Characteristics::default()) };
+        let next = if self.next_at_source { known } else { Some(Characteristics::default()) };
         let Some(next) = next.filter(|_| self.facts.transaction == Transaction::None) else {
             return Ok(None);
         };
@@ -50,7 +50,7 @@ impl Session {
         if !suits || !allowed || self.is_pinned().await {
             return Ok(None);
         }
-        if !self.open_at_replica(next.isolation, all.isolation, wish).await? {
+        if !self.open_at_replica(next.isolation, all.isolation, options).await? {
             return Ok(None);
         }
         if matches!(usage, Usage::Read { .. })
@@ -60,11 +60,11 @@ impl Session {
             self.end_read_only(false).await;
             return Ok(None);
         }
-        match self.at_replica(command, context, usage, wish).await {
+        match self.at_replica(command, context, usage, options).await {
             Ok(Ok(outcome)) => {
                 // The source connection must not apply SET TRANSACTION to a later transaction.
-                if std::mem::take(&mut self.next_at_home)
-                    && let Some((_, source)) = self.home
+                if std::mem::take(&mut self.next_at_source)
+                    && let Some((_, source)) = self.source_connection
                 {
                     self.run_quietly(source, &[ROLLBACK.into()]).await;
                 }
@@ -76,7 +76,7 @@ impl Session {
                 };
                 self.forget(&replica);
                 let lost = Error::RolledBack { server: replica.name.to_string() };
-                if next.is_some() { Err(Stopped::Told(lost, next)) } else { Ok(None) }
+                if next.is_some() { Err(Stopped::WithError(lost, next)) } else { Ok(None) }
             }
             Err(stopped) => Err(stopped),
         }
@@ -87,11 +87,11 @@ impl Session {
         &mut self,
         next: Option<Isolation>,
         isolation: Option<Isolation>,
-        wish: &ReadOptions,
+        options: &ReadOptions,
     ) -> Result<bool, Stopped> {
-        let (fleet, mut deadline) = (self.shared.fleet.clone(), self.deadline(wish));
+        let (fleet, mut deadline) = (self.shared.fleet.clone(), self.deadline(options));
         let killable = self.interruptible();
-        let required = self.reads.requirement(wish, &fleet, &mut deadline);
+        let required = self.reads.requirement(options, &fleet, &mut deadline);
         let Some(required) = killable.wait(required).await?? else {
             return Ok(false);
         };
@@ -99,8 +99,12 @@ impl Session {
         let Some(reading) = reading.filter(|reading| !reading.source) else { return Ok(false) };
         let replica = reading.target.clone();
         // The session may not have noticed yet that its source has become a replica.
-        if self.home.as_ref().is_some_and(|(home, _)| *home == replica) {
-            if self.next_at_home {
+        if self
+            .source_connection
+            .as_ref()
+            .is_some_and(|(source_target, _)| *source_target == replica)
+        {
+            if self.next_at_source {
                 return Ok(false);
             }
             self.leave_source().await?;
@@ -122,7 +126,7 @@ impl Session {
         self.read_only.open = Some(Open {
             replica,
             connection,
-            wish: wish.clone(),
+            options: options.clone(),
             isolation: next,
             repeatable: isolation.map(|level| level == Isolation::RepeatableRead),
             has_snapshot: false,

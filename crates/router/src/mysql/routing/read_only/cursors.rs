@@ -36,14 +36,14 @@ impl Session {
         context: &CommandContext,
         closes: bool,
     ) -> Result<bool, Stopped> {
-        let source = self.home.as_ref().map(|(_, number)| *number);
+        let source = self.source_connection.as_ref().map(|(_, number)| *number);
         let there = self.backends.iter().find(|backend| Some(backend.number) == context.only_at);
         let Some(there) = there.filter(|there| Some(there.number) != source) else {
             return Ok(false);
         };
         let replica = there.target.clone();
         let server = replica.name.to_string();
-        let outcome = match self.give(&replica, command, context).await {
+        let outcome = match self.send_command(&replica, command, context).await {
             Ok(outcome) => outcome,
             Err(Failure::Refused(stop)) => self.pass_refusal(&stop),
             Err(Failure::NotRun(source) | Failure::Unprepared(source)) => {
@@ -51,7 +51,7 @@ impl Session {
             }
             Err(Failure::Lost { next: Some(next), .. }) => {
                 self.forget(&replica);
-                return Err(Stopped::Told(Error::Uncertain { server }, Some(next)));
+                return Err(Stopped::WithError(Error::Uncertain { server }, Some(next)));
             }
             Err(Failure::Client | Failure::Lost { .. }) => return Err(Stopped::Gone),
         };

@@ -50,7 +50,7 @@ struct Open {
     replica: Target,
     connection: ConnectionNumber,
     /// The hint of the statement that began it.
-    wish: ReadOptions,
+    options: ReadOptions,
     /// From `SET TRANSACTION`.
     isolation: Option<Isolation>,
     /// Whether all its reads use one snapshot, once that is known.
@@ -118,25 +118,25 @@ impl Session {
         command: &mut Command,
         context: &CommandContext,
         place: &Place,
-        wish: &ReadOptions,
+        options: &ReadOptions,
     ) -> Result<Option<Outcome>, Stopped> {
         let may_begin = matches!(place, Place::Begin { .. })
             || context.trace == Trace::Next
             || !self.facts.autocommit
                 && self.facts.transaction == Transaction::None
-                && (self.next_at_home || self.session_characteristics().read_only == Some(true));
+                && (self.next_at_source || self.session_characteristics().read_only == Some(true));
         if self.read_only.open.is_none() && !may_begin {
             self.read_only.next = None;
             return Ok(None);
         }
-        Box::pin(self.route_read_only(command, context, wish)).await
+        Box::pin(self.route_read_only(command, context, options)).await
     }
 
     async fn route_read_only(
         &mut self,
         command: &mut Command,
         context: &CommandContext,
-        wish: &ReadOptions,
+        options: &ReadOptions,
     ) -> Result<Option<Outcome>, Stopped> {
         let (usage, savepoint) = self.usage(command, context);
         self.read_only.was_manual = !self.facts.autocommit;
@@ -147,15 +147,15 @@ impl Session {
         let Some(open) = &self.read_only.open else {
             return match prepares {
                 true => Ok(None),
-                false => self.begin_read_only(command, context, usage, wish).await,
+                false => self.begin_read_only(command, context, usage, options).await,
             };
         };
-        let wish = wish.clone().or(open.wish.clone());
+        let options = options.clone().or(open.options.clone());
         let replica = open.replica.clone();
         let at_replica = match usage {
-            Usage::Read { .. } if !self.may_read_at_replica(usage, &wish).await? => false,
+            Usage::Read { .. } if !self.may_read_at_replica(usage, &options).await? => false,
             Usage::Read { .. } => match self.hidden_by_views(&replica, command, context).await {
-                Some(hidden) => !self.move_or_fail(hidden.usage(), &wish).await?,
+                Some(hidden) => !self.move_or_fail(hidden.usage(), &options).await?,
                 None => true,
             },
             _ if prepares => false,
@@ -166,14 +166,16 @@ impl Session {
             }
             Usage::End => true,
             Usage::Savepoint => self.read_only.open.as_mut().is_some_and(Open::takes_savepoints),
-            Usage::Portable { .. } | Usage::SourceOnly => !self.move_or_fail(usage, &wish).await?,
+            Usage::Portable { .. } | Usage::SourceOnly => {
+                !self.move_or_fail(usage, &options).await?
+            }
         };
         if !at_replica {
             return Ok(None);
         }
-        let outcome = match self.at_replica(command, context, usage, &wish).await? {
+        let outcome = match self.at_replica(command, context, usage, &options).await? {
             Ok(outcome) => outcome,
-            Err(next) => return self.replica_lost(usage, &wish, next).await.map(|()| None),
+            Err(next) => return self.replica_lost(usage, &options, next).await.map(|()| None),
         };
         match &mut self.read_only.open {
             Some(open) if outcome.failed.is_none() && usage == Usage::End => {
@@ -241,22 +243,22 @@ impl Session {
     async fn may_read_at_replica(
         &mut self,
         usage: Usage,
-        wish: &ReadOptions,
+        options: &ReadOptions,
     ) -> Result<bool, Stopped> {
         let pinned = self.is_pinned().await;
         if usage == (Usage::Read { tables: false }) {
             return Ok(!pinned);
         }
         if pinned {
-            return self.move_or_fail(Usage::SourceOnly, wish).await.map(|moved| !moved);
+            return self.move_or_fail(Usage::SourceOnly, options).await.map(|moved| !moved);
         }
         let Some(open) = &self.read_only.open else { return Ok(false) };
         if open.has_snapshot && open.repeatable == Some(true) {
             return Ok(true);
         }
         let (replica, fleet) = (open.replica.clone(), self.shared.fleet.clone());
-        let mut deadline = self.deadline(wish);
-        let required = self.reads.requirement(wish, &fleet, &mut deadline).await?;
+        let mut deadline = self.deadline(options);
+        let required = self.reads.requirement(options, &fleet, &mut deadline).await?;
         for wait in [false, true] {
             if let Some(required) = &required
                 && fleet.is_fresh(&replica, required, wait).await
@@ -267,7 +269,7 @@ impl Session {
                 return Ok(true);
             }
         }
-        self.move_or_fail(Usage::SourceOnly, wish).await.map(|moved| !moved)
+        self.move_or_fail(Usage::SourceOnly, options).await.map(|moved| !moved)
     }
 
     /// Whether the next read uses a snapshot that was taken before. The replica is asked for the isolation level if the
@@ -295,7 +297,7 @@ impl Session {
         command: &mut Command,
         context: &CommandContext,
         usage: Usage,
-        wish: &ReadOptions,
+        options: &ReadOptions,
     ) -> Result<Result<Outcome, Option<u8>>, Stopped> {
         let Some(open) = &self.read_only.open else { return Ok(Err(None)) };
         let (replica, number) = (open.replica.clone(), open.connection);
@@ -306,7 +308,7 @@ impl Session {
             return Ok(Err(None));
         }
         let applied = self.shared.fleet.applied_at(&replica);
-        let mut outcome = match self.give(&replica, command, context).await {
+        let mut outcome = match self.send_command(&replica, command, context).await {
             Ok(outcome) => outcome,
             Err(Failure::Refused(stop)) => self.pass_refusal(&stop),
             Err(Failure::Unprepared(source)) => {
@@ -325,7 +327,7 @@ impl Session {
             _ => matches!(usage, Usage::Portable { .. }),
         };
         if reads {
-            self.reads.saw(self.shared.fleet.saw(&replica), self.reads.shows_all(wish));
+            self.reads.saw(self.shared.fleet.saw(&replica), self.reads.shows_all(options));
             if let Some(open) = self.read_only.open.as_mut().filter(|open| !open.has_snapshot) {
                 (open.has_snapshot, open.snapshot_from) = (true, applied);
                 open.logs_savepoints =
@@ -344,7 +346,7 @@ impl Session {
     async fn replica_lost(
         &mut self,
         usage: Usage,
-        wish: &ReadOptions,
+        options: &ReadOptions,
         next: Option<u8>,
     ) -> Result<(), Stopped> {
         let Some(open) = &mut self.read_only.open else { return Ok(()) };
@@ -356,11 +358,11 @@ impl Session {
         let replica = open.replica.clone();
         self.forget(&replica);
         if movable {
-            return self.move_to_source(wish).await;
+            return self.move_to_source(options).await;
         }
         self.end_transaction();
         self.end_read_only(true).await;
-        Err(Stopped::Told(Error::RolledBack { server: replica.name.to_string() }, next))
+        Err(Stopped::WithError(Error::RolledBack { server: replica.name.to_string() }, next))
     }
 
     /// After every command: a transaction that the source has ended, by an implicit commit for example, must release

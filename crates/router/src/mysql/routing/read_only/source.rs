@@ -50,12 +50,12 @@ impl Session {
             // Nothing is lost yet with an old source connection.
             self.facts.transaction = Transaction::None;
         }
-        let found = self.go_home(self.deadline(&ReadOptions::default())).await;
+        let found = self.connect_source(self.deadline(&ReadOptions::default())).await;
         if !again {
             self.facts.transaction = transaction;
         }
         let server = found?.name.to_string();
-        let Some((_, source)) = self.home else { return Ok(()) };
+        let Some((_, source)) = self.source_connection else { return Ok(()) };
         if source == replica {
             // The replica has been promoted, and its transaction is the source's now.
             self.read_only.open = None;
@@ -77,11 +77,11 @@ impl Session {
     }
 
     /// Moves a transaction that has no snapshot to keep.
-    pub(super) async fn move_to_source(&mut self, wish: &ReadOptions) -> Result<(), Stopped> {
+    pub(super) async fn move_to_source(&mut self, options: &ReadOptions) -> Result<(), Stopped> {
         let fleet = self.shared.fleet.clone();
-        let need = self.reads.need_at_source(wish, &fleet)?;
+        let need = self.reads.need_at_source(options, &fleet)?;
         if need != Need::Any {
-            fleet.wait_at_source(need, self.deadline(wish)).await?;
+            fleet.wait_at_source(need, self.deadline(options)).await?;
         }
         let savepoints = self.read_only.open.as_ref().and_then(|open| open.savepoints.clone());
         self.start_at_source(START, &savepoints.unwrap_or_default()).await?;
@@ -116,13 +116,13 @@ impl Session {
     pub(super) async fn move_or_fail(
         &mut self,
         usage: Usage,
-        wish: &ReadOptions,
+        options: &ReadOptions,
     ) -> Result<bool, Stopped> {
         let keeps_snapshot = self.keeps_snapshot().await;
         let Some(open) = &self.read_only.open else { return Ok(true) };
         let server = open.replica.name.to_string();
         if !keeps_snapshot && open.savepoints.is_some() {
-            return self.move_to_source(wish).await.map(|()| true);
+            return self.move_to_source(options).await.map(|()| true);
         }
         if keeps_snapshot && self.move_with_snapshot().await? {
             return Ok(true);
@@ -178,7 +178,7 @@ impl Session {
     pub(super) async fn end_at_source(&mut self) {
         let open = self.read_only.open.as_mut();
         if open.is_some_and(|open| std::mem::take(&mut open.at_source_too))
-            && let Some((_, source)) = self.home
+            && let Some((_, source)) = self.source_connection
         {
             self.run_quietly(source, &[ROLLBACK.into()]).await;
         }
