@@ -1,9 +1,8 @@
-//! Pauses between attempts: exponential, with jitter, so that many who lost one peer do not come back
-//! in step.
+//! Exponential retry delays, with jitter so that the clients of a lost peer do not all reconnect at once.
 
 use std::time::Duration;
 
-/// Grows from `min` to `max`, doubling; each pause is drawn from its upper half.
+/// The delay doubles from `min` to `max`. Each pause is a random 50 to 100% of it.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     min: Duration,
@@ -17,7 +16,7 @@ impl Backoff {
         Backoff { min, max, next: min }
     }
 
-    /// The next pause, and a longer one after it.
+    /// Returns the next pause, and doubles the delay.
     pub fn pause(&mut self) -> Duration {
         let pause = self.next;
         self.next = (self.next * 2).min(self.max);
@@ -29,14 +28,14 @@ impl Backoff {
         tokio::time::sleep(self.pause()).await;
     }
 
-    /// The attempt succeeded: the next pause is short again.
+    /// Resets the delay to `min`, after a successful attempt.
     pub fn reset(&mut self) {
         self.next = self.min;
     }
 }
 
 fn jitter() -> f64 {
-    // A simulation runs the same each time.
+    // Simulations must be deterministic.
     #[cfg(feature = "sim")]
     if turmoil::in_simulation() {
         return 0.75;

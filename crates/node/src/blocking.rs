@@ -1,12 +1,12 @@
-//! Work that waits for a disk, on a thread that may.
+//! Runs disk I/O on a blocking thread.
 
 use tokio::task::{JoinError, spawn_blocking};
 
-/// Runs `work` beside the runtime's own threads. In a simulation it is done at once: nothing there waits for a real
-/// disk, and a second thread would end at another moment in each run.
+/// Runs `work` outside the runtime's worker threads. In a simulation it runs inline: there is no real disk, and a
+/// second thread would make runs nondeterministic.
 ///
 /// # Errors
-/// It panicked, or the runtime is ending.
+/// `work` panicked, or the runtime is shutting down.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

@@ -1,7 +1,5 @@
-//! PEM files of certificates and keys, and how long they are good.
-//!
-//! In: paths. Out: what rustls takes, and an [`Expiry`] for status, metrics and the log. Does not: trust
-//! or refuse anybody (rustls does).
+//! Loads PEM certificates and keys for rustls, which does the verification. Reads their [`Expiry`] for status, metrics
+//! and the log.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,29 +14,27 @@ use x509_cert::der::Decode;
 
 use crate::explain::{Code, Coded};
 
-/// Renewed certificates should be in place by then.
+/// How long before a certificate expires the warnings start.
 pub const WARN_BEFORE: Duration = Duration::from_secs(14 * 86_400);
 
 /// A PEM file that cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: no usable PEM data ({problem}); the file must be readable and contain {wanted}", file.display())]
 pub struct Error {
-    /// The file.
     pub file: PathBuf,
-    /// The parser's or system's words.
+    /// The parser's or the operating system's message.
     pub problem: String,
-    /// What should be in it.
+    /// The expected content.
     pub wanted: &'static str,
 }
 
-/// Until when the certificates of one file are good.
+/// When the certificates of one file expire.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expiry {
-    /// What the file is for, as in the configuration: `cluster.tls.cert`.
+    /// The file's configuration key, such as `cluster.tls.cert`.
     pub key: &'static str,
-    /// The file.
     pub file: PathBuf,
-    /// Seconds since 1970 at which the first certificate in it ends.
+    /// The earliest expiry in the file, as Unix time.
     pub not_after: u64,
 }
 
@@ -58,14 +54,12 @@ pub struct CertificateStatus {
 }
 
 impl Error {
-    /// Its page.
     pub fn code(&self) -> Code {
         Code::TLS_FILES
     }
 }
 
 impl Expiry {
-    /// As of `now`.
     pub fn status(&self, now: SystemTime) -> CertificateStatus {
         let seconds_left = self.seconds_left(now);
         CertificateStatus {
@@ -77,14 +71,14 @@ impl Expiry {
         }
     }
 
-    /// Seconds left; negative once it is over.
+    /// Negative after expiry.
     pub fn seconds_left(&self, now: SystemTime) -> i64 {
         let now = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let signed = |seconds: u64| i64::try_from(seconds).unwrap_or(i64::MAX);
         signed(self.not_after) - signed(now)
     }
 
-    /// A sentence for a person, from [`WARN_BEFORE`] on.
+    /// A warning if the certificate has expired, or expires within [`WARN_BEFORE`].
     pub fn warning(&self, now: SystemTime) -> Option<Coded> {
         self.words(now).map(|text| Coded::new(Code::CERTIFICATE_ENDS, text))
     }
@@ -105,9 +99,6 @@ impl Expiry {
 }
 
 /// All certificates of a file, at least one.
-///
-/// # Errors
-/// The file cannot be read, or holds none.
 pub fn chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let wanted = "certificates";
     let pem = read_pem(file).map_err(|error| bad(file, &error, wanted))?;
@@ -118,10 +109,6 @@ pub fn chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     }
 }
 
-/// A private key.
-///
-/// # Errors
-/// The file cannot be read, or holds none.
 pub fn key(file: &Path) -> Result<PrivateKeyDer<'static>, Error> {
     let wanted = "a private key";
     let pem = read_pem(file).map_err(|error| bad(file, &error, wanted))?;
@@ -129,18 +116,12 @@ pub fn key(file: &Path) -> Result<PrivateKeyDer<'static>, Error> {
 }
 
 /// The bytes of a PEM file, without a byte order mark: that would hide the first section.
-///
-/// # Errors
-/// The file cannot be read.
 pub fn read_pem(file: &Path) -> std::io::Result<Vec<u8>> {
     let bytes = crate::text_file::read_bytes(file)?;
     Ok(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes).to_vec())
 }
 
-/// The authorities of a file; several while one is being replaced.
-///
-/// # Errors
-/// As [`chain`], or one of them is no authority.
+/// The CAs in a file. There are several during a CA rotation.
 pub fn authorities(file: &Path) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
     for certificate in chain(file)? {
@@ -149,10 +130,7 @@ pub fn authorities(file: &Path) -> Result<RootCertStore, Error> {
     Ok(roots)
 }
 
-/// Until when the certificates of `file` are good: the first of them that ends.
-///
-/// # Errors
-/// As [`chain`], or one of them cannot be read.
+/// The earliest expiry among the certificates of `file`.
 pub fn expiry(key: &'static str, file: &Path) -> Result<Expiry, Error> {
     let mut first = u64::MAX;
     for certificate in chain(file)? {

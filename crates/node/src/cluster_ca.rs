@@ -85,7 +85,7 @@ impl ClusterCa {
         Ok(ClusterCa { issuer: issuer.ok_or(Error::NoSecret)?, roots, cross_signed })
     }
 
-    /// What a client must trust.
+    /// The root certificates that a client must trust.
     pub fn roots(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
         self.roots.iter().map(Certificate::der)
     }

@@ -16,7 +16,7 @@ pub const CLOCK_COUNTERS: std::ops::Range<u64> = 1 << 50..1 << 52;
 pub struct Cut(pub Timestamp);
 
 impl Cut {
-    /// Whether `text` is meant as one.
+    /// Whether `text` has the prefix of a cut, even if the rest is invalid.
     pub fn is_meant(text: &str) -> bool {
         text.starts_with(PREFIX)
     }

@@ -25,19 +25,12 @@ const ADDRESSES_MAX: usize = 16;
 /// The latest lookup of each host. Names come only from the configuration and the cluster's members (I14).
 static LOOKUPS: Mutex<BTreeMap<String, Arc<Lookup>>> = Mutex::new(BTreeMap::new());
 
-/// Connects to `host:port`.
-///
-/// # Errors
-/// As [`connect_to`].
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let (host, port) = split(address)?;
     connect_to(host, port).await
 }
 
 /// Connects to the first of the host's addresses that accepts.
-///
-/// # Errors
-/// The name has no address, or none accepts.
 pub async fn connect_to(host: &str, port: u16) -> io::Result<TcpStream> {
     let mut addresses = socket_addresses(host).await?;
     addresses.iter_mut().for_each(|address| address.set_port(port));
@@ -45,9 +38,6 @@ pub async fn connect_to(host: &str, port: u16) -> io::Result<TcpStream> {
 }
 
 /// The host's addresses, for a driver that connects by itself.
-///
-/// # Errors
-/// The name has none.
 pub async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
     Ok(socket_addresses(host).await?.iter().map(SocketAddr::ip).collect())
 }

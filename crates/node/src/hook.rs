@@ -1,4 +1,4 @@
-//! An operator's own command, run when something has happened.
+//! Runs an operator's hook command.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -8,11 +8,11 @@ use tokio::time::timeout;
 
 use crate::explain::Code;
 
-/// A command that takes longer is ended.
+/// A command that takes longer is killed.
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Runs `command` by `sh -c` with `environment`; `true` if it ended with 0. What it writes goes where
-/// our own words go. A failure is told, and nothing waits for it that must not.
+/// Runs `command` with `sh -c` and `environment`, and returns whether it exited with 0. The command inherits this
+/// process's stdout and stderr. A failure is logged.
 pub async fn run(
     name: &'static str,
     command: String,

@@ -1,15 +1,14 @@
-//! When a point was passed that others must pass, too, as this process learned it: what a lag in seconds
-//! is counted from.
+//! Records when this process saw a position advance, to measure lag in seconds.
 //!
-//! No clock of another machine has a part in it. Plain data, lost with the process: after a start a lag
-//! is counted from then.
+//! No other machine's clock is involved. The history is not persisted, so after a restart lag counts from that
+//! restart.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// When it came to which point: the commit point to a record, the first server to a timestamp.
+/// When each point was reached: an LSN by the commit point, or a timestamp by the most advanced server.
 #[derive(Debug)]
 pub struct History<P> {
     samples: VecDeque<(Instant, P)>,
@@ -25,10 +24,10 @@ impl<P> Default for History<P> {
 impl<P: Copy + Ord> History<P> {
     /// The resolution of a lag in seconds.
     const STEP: Duration = Duration::from_millis(50);
-    /// Ten minutes of steady commits; a lag that is longer is shown as at least this.
+    /// Ten minutes of steady commits. A longer lag is capped at the age of the oldest sample.
     const SAMPLES: usize = 12_000;
 
-    /// It has come to `point`.
+    /// Records that `point` was reached at `now`.
     pub fn note(&mut self, point: P, now: Instant) {
         self.newest = Some(now);
         if let Some((at, last)) = self.samples.back_mut()
@@ -43,18 +42,18 @@ impl<P: Copy + Ord> History<P> {
         self.samples.push_back((now, point));
     }
 
-    /// The first that is remembered: when it passed what is before that is not known.
+    /// The oldest point that is kept. The times of earlier points are unknown.
     pub fn first(&self) -> Option<P> {
         self.samples.front().map(|(_, point)| *point)
     }
 
-    /// When it passed where another is: `None` where nothing is missing there.
+    /// When the position first went past `other`. `None` if `other` has caught up.
     pub fn passed(&self, other: Option<P>) -> Option<Instant> {
         let first = self.samples.partition_point(|(_, point)| Some(*point) <= other);
         self.samples.get(first).map(|(at, _)| *at)
     }
 
-    /// When it was last heard to move; an idle source's commit point does so each second.
+    /// When the last point was recorded. An idle source's commit point advances each second.
     pub fn newest(&self) -> Option<Instant> {
         self.newest
     }

@@ -1,4 +1,4 @@
-//! What the sessions of a primary wait for, as far as that keeps clients from committing.
+//! Reads the waits of a primary's sessions that keep clients from committing.
 
 use wal::postgres::parse_lsn;
 
@@ -26,7 +26,7 @@ pub struct Activity {
     pub flushed: u64,
     /// A session writes or flushes WAL, or extends a table.
     writes: bool,
-    /// When the oldest COMMIT began that waits for a synchronous standby. Empty if none does.
+    /// The start time of the oldest COMMIT that waits for a synchronous standby. Empty if none waits.
     oldest_unacknowledged: String,
     /// Several queries are reading or sorting on disk.
     pub queries_wait_for_disk: bool,
@@ -56,13 +56,13 @@ impl Activity {
         })
     }
 
-    /// What a promotion would not change.
+    /// A setting that refuses clients, which a promotion would not fix.
     pub fn keeps_clients_out(&self) -> Option<&'static str> {
         let full = self.no_connection_left.then_some("max_connections is reached");
         full.or(self.read_only_by_default.then_some("default_transaction_read_only is on"))
     }
 
-    /// Whether a flush or an acknowledgement that was awaited at `first` still is.
+    /// Whether a flush or an acknowledgement that was pending at `first` is still pending.
     pub fn has_commits_waiting_since(&self, first: &Activity) -> bool {
         let oldest = &self.oldest_unacknowledged;
         self.writes && self.flushed == first.flushed

@@ -28,7 +28,6 @@ impl Session {
         Ok(self.rows(sql).await?.iter().map(|row| text(row, 0).to_owned()).collect())
     }
 
-    /// Whether the role exists.
     pub async fn has_role(&self, name: &str) -> Result<bool, Error> {
         let name = escape_literal(name);
         self.holds(&format!("SELECT EXISTS(SELECT FROM pg_roles WHERE rolname={name})")).await

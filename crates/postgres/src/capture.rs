@@ -19,7 +19,7 @@ use super::protocol::{Feedback, Streamed};
 use super::scanner::Scanner;
 use super::timeline::Timeline;
 
-/// Each status asks for an answer.
+/// Each status message requests a reply.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(5);
 /// Messages that have arrived are joined into pieces of about this size.
@@ -28,7 +28,7 @@ const PIECE_BYTES: usize = 96 << 10;
 /// Where the log ends in the source's WAL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEnd {
-    /// The timeline that it follows.
+    /// The log's current timeline.
     pub timeline: Timeline,
     /// The location after its last byte.
     pub lsn: u64,
@@ -39,7 +39,7 @@ pub struct LogEnd {
 }
 
 impl LogEnd {
-    /// Before any WAL from `lsn` on is logged.
+    /// The end of a log that has no WAL from `lsn` on.
     pub fn at(timeline: Timeline, lsn: u64) -> LogEnd {
         LogEnd { timeline, lsn, complete: lsn, page_crc: None }
     }
@@ -61,12 +61,11 @@ impl LogEnd {
         Ok(end)
     }
 
-    /// As a position.
     pub fn position(&self) -> BinlogPosition {
         position(self.timeline.number, self.lsn)
     }
 
-    /// Moves on, past something that is being logged.
+    /// Advances past `captured`, which is being logged.
     pub fn pass(&mut self, captured: &Captured) {
         match captured {
             Captured::Wal(piece, _) => {
@@ -108,7 +107,7 @@ impl LogEnd {
         Ok(switches)
     }
 
-    /// The server does not have the WAL that the log has.
+    /// The error for a server that lacks WAL which the log has.
     pub fn lost(&self, found: &str) -> Error {
         let text = format!(
             "this server has lost acknowledged WAL, and cannot be the source: the log has WAL up to {} on timeline {}, \
@@ -122,7 +121,7 @@ impl LogEnd {
     }
 }
 
-/// What the records of a piece of WAL are.
+/// A summary of the records in a piece of WAL.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Contents {
     /// The number of commit records.
@@ -131,17 +130,16 @@ pub struct Contents {
     pub shuts_down: bool,
 }
 
-/// What goes into the log next.
+/// The next item to append to the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Captured {
-    /// WAL, and what is in it.
     Wal(Piece, Contents),
     /// A new timeline, and where it forks.
     Timeline(Timeline, u64),
 }
 
 impl Captured {
-    /// As a record.
+    /// The body of its log record.
     pub fn body(&self) -> Body {
         match self {
             Captured::Wal(piece, _) => piece.body(),
@@ -153,7 +151,7 @@ impl Captured {
     }
 }
 
-/// The sending half, and what it has reported.
+/// The sending half of the connection, and the flush position that it has reported.
 struct Reporter {
     writer: Writer,
     flushed: u64,
@@ -176,7 +174,7 @@ impl Reporter {
     }
 }
 
-/// Releases COMMITs at the server. It does not keep the connection open.
+/// Acknowledges COMMITs to the server. It does not keep the connection open.
 pub struct Acknowledger {
     reporter: Weak<Mutex<Reporter>>,
     /// The server's timeline. `None` for a server in recovery, whose next timeline may fork below our report.
@@ -206,11 +204,11 @@ pub struct Capture {
     /// Where the log ended when streaming began, on the timeline that is streamed.
     from: LogEnd,
     scanner: Scanner,
-    /// What has been handed out ends here.
+    /// The end of the WAL that has been returned to the caller.
     position: BinlogPosition,
     /// New WAL that came together with the log's last page.
     first: Option<(Bytes, i64)>,
-    /// What ended the stream after the last piece.
+    /// The error that ended the stream after the last piece.
     ended: Option<Error>,
     heard: Instant,
 }
@@ -276,12 +274,12 @@ impl Capture {
         Ok(())
     }
 
-    /// Where everything ends that was handed out.
+    /// The end of the WAL that has been returned so far.
     pub fn position(&self) -> &BinlogPosition {
         &self.position
     }
 
-    /// Waits for more. Cancel-safe.
+    /// Waits for the next item. Cancel-safe.
     pub async fn next(&mut self) -> Result<Captured, Error> {
         loop {
             if let Some(captured) = self.buffered()? {
@@ -291,7 +289,7 @@ impl Capture {
         }
     }
 
-    /// What has arrived already.
+    /// The next item, if it has already arrived.
     pub fn try_next(&mut self) -> Result<Option<Captured>, Error> {
         loop {
             if let Some(captured) = self.buffered()? {
@@ -366,7 +364,7 @@ impl Capture {
         Ok(None)
     }
 
-    /// Removes what the log has already from the front of `bytes`, and compares it.
+    /// Removes the WAL that is already logged from the front of `bytes`, and checks that it matches the log.
     fn pass_logged(&mut self, bytes: &mut Bytes) -> Result<(), Error> {
         let logged =
             self.from.lsn.saturating_sub(self.scanner.position()).min(bytes.len() as u64) as usize;

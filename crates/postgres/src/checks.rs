@@ -34,27 +34,25 @@ const LOCAL_COMMIT: &str = "synchronous_commit is off or local";
 const STOP_SYNCING: &str =
     "set it to off, and remove a standby's copies of the slots with `plimsoll member rebuild`";
 
-/// Something to change.
+/// A setting that should be changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// The setting.
     pub topic: &'static str,
     /// The server cannot be the source.
     pub refuses: bool,
-    /// What is wrong.
     pub text: String,
-    /// What to do.
     pub fix: String,
 }
 
 impl Problem {
-    /// Both in one.
+    /// The problem and its fix.
     pub fn sentence(&self) -> String {
         format!("{}: {}", self.text, self.fix)
     }
 }
 
-/// Whether it is wrong, the setting, the effect and the fix.
+/// Whether the check fails, the setting, the effect and the fix.
 type Check<'a> = (bool, &'static str, &'a str, &'a str);
 
 /// Everything that rules the server out, then the warnings.

@@ -34,12 +34,11 @@ pub struct Reader {
 pub type Writer = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 
 impl Reader {
-    /// Reads messages from `half`.
     pub fn new(half: impl AsyncRead + Send + Sync + Unpin + 'static) -> Reader {
         Reader { half: Box::new(half), buffer: BytesMut::new() }
     }
 
-    /// The next message that has been read already. An ErrorResponse is an error, and notices are passed.
+    /// The next buffered message. An ErrorResponse becomes an error, and notices are skipped.
     pub fn buffered(&mut self) -> Result<Option<(u8, Bytes)>, Error> {
         loop {
             match take_message(&mut self.buffer)? {
@@ -87,7 +86,6 @@ pub struct Client {
 }
 
 impl Client {
-    /// Logs in.
     pub async fn connect(server: &ServerConfig) -> Result<Client, Error> {
         Client::connect_with(server, &[("replication", "true"), ("options", OPTIONS)]).await
     }
@@ -134,7 +132,7 @@ impl Client {
         within(ANSWER, ask).await.is_ok()
     }
 
-    /// Also returns whether it uses TLS.
+    /// Also returns whether the connection uses TLS.
     async fn open(server: &ServerConfig) -> Result<(Client, bool), Error> {
         let tls = server_tls::connector(server).await;
         let tls = tls.map_err(|error| Error::new(Kind::Unfit, causes(&error)))?;
@@ -224,10 +222,10 @@ impl Client {
 
     /// Has `server` verify its page checksums, as it does for `pg_basebackup`, and send no data.
     pub async fn verify_checksums(server: &ServerConfig) -> Result<(), Error> {
-        /// After its checkpoint, it reports its progress each second.
+        /// After its checkpoint, the server reports progress each second.
         const SILENCE: Duration = Duration::from_secs(600);
         let command = "BASE_BACKUP (TARGET 'blackhole', CHECKPOINT 'fast', WAIT false)";
-        // Under the agent's usual name, it would count as the agent's stream.
+        // Under the agent's usual name, this connection would count as the agent's stream.
         let mode =
             [("replication", "true"), ("options", OPTIONS), ("application_name", "plimsoll_seed")];
         let mut client = Client::connect_with(server, &mode).await?;
@@ -279,7 +277,7 @@ impl Client {
         }
     }
 
-    /// Says goodbye, so that the server logs nothing.
+    /// Sends Terminate, so that the server logs no lost connection.
     pub async fn close(mut self) {
         // The connection ends either way.
         let _ = self.writer.write_all(b"X\0\0\0\x04").await;

@@ -21,7 +21,7 @@ struct Setting {
     is_text: bool,
 }
 
-/// What is not replicated.
+/// A server's settings and `pg_hba.conf` rules, which are not replicated.
 #[derive(Debug, Clone, Default)]
 pub struct Configuration {
     settings: BTreeMap<String, Setting>,
@@ -29,7 +29,7 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Reads it. `agent` is the agents' role.
+    /// `agent` is the agents' role.
     pub async fn read(session: &Session, agent: &str) -> Result<Configuration, Error> {
         let mut settings = BTreeMap::new();
         for row in session.rows(SETTINGS).await? {
@@ -40,7 +40,7 @@ impl Configuration {
         Ok(Configuration { settings, rules: session.hba_rules(agent).await? })
     }
 
-    /// In words, without the settings in `skipped`.
+    /// Describes each difference from `source`, except for the settings in `skipped`.
     pub fn differences(&self, source: &Configuration, skipped: &[&str]) -> Vec<String> {
         let mut found = self.different_rules(source);
         for (name, own) in &self.settings {

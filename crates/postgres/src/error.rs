@@ -13,17 +13,15 @@ const CANNOT_CONNECT_NOW: &str = "57P03";
 const INVALID_CATALOG_NAME: &str = "3D000";
 const NOT_IN_PREREQUISITE_STATE: &str = "55000";
 
-/// An error, with its cause and the fix in words.
+/// An error whose text gives the cause and the fix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Error {
-    /// What callers decide by.
     pub kind: Kind,
     /// For the operator.
     pub text: String,
 }
 
-/// The kinds of [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// The server's port refuses connections, or the server is starting or shutting down.
@@ -42,7 +40,7 @@ pub enum Kind {
     Unfit,
     /// The server's WAL is not the log's.
     Diverged,
-    /// The same, and only a new copy helps.
+    /// As `Diverged`, and only a new copy helps.
     NeedsRebuild,
     /// The log lacks WAL that the standby needs.
     Missing,
@@ -55,7 +53,6 @@ pub enum Kind {
 }
 
 impl Error {
-    /// Of this kind.
     pub fn new(kind: Kind, text: impl Into<String>) -> Error {
         Error { kind, text: text.into() }
     }
@@ -76,13 +73,12 @@ impl Error {
         Error { kind, text }
     }
 
-    /// Puts what was being done before the message.
+    /// Prefixes the message with the action that failed.
     #[must_use]
     pub fn during(self, action: impl std::fmt::Display) -> Error {
         Error { text: format!("cannot {action}: {}", self.text), ..self }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self.kind {
             Kind::Down
@@ -100,7 +96,7 @@ impl Error {
         }
     }
 
-    /// `Fatal` if the cause is on this host and does not pass by itself.
+    /// `Fatal` if the cause is on this host and is not transient.
     pub fn class(&self) -> ErrorClass {
         match self.code() {
             Code::POSTGRES_SERVER => ErrorClass::Reconnect,
@@ -108,13 +104,12 @@ impl Error {
         }
     }
 
-    /// Its code and text.
     pub fn coded(&self) -> Coded {
         Coded::new(self.code(), self.text.clone())
     }
 }
 
-/// Runs `work`, which waits for a disk, on a thread that may.
+/// Runs `work`, which does disk I/O, on a blocking thread.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {

@@ -1,4 +1,4 @@
-//! Reads what a server is like (`Facts`) and what it is doing now (`State`).
+//! Reads a server's properties (`Facts`) and its current state (`State`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::session::{RELEASE_MARK, Row, Session, text};
 use super::timeline::System;
 use super::{NAME, REWIND_SLOT, SLOT, TEMPLATE_SLOT};
 
-/// For a WAL sender to exit on a busy host.
+/// The time that a WAL sender gets to exit on a busy host.
 const SENDER_EXIT: Duration = Duration::from_millis(100);
 const SETTINGS: &str = "'server_version','server_version_num','wal_level','max_wal_senders','max_replication_slots',\
     'hot_standby','fsync','full_page_writes','wal_log_hints','data_checksums','synchronous_commit',\
@@ -31,12 +31,11 @@ pub struct Setting {
     pub source: String,
 }
 
-/// What seldom changes.
+/// A server's properties that seldom change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
-    /// Its WAL.
     pub system: System,
-    /// Those that replication depends on.
+    /// The settings that replication depends on.
     pub settings: BTreeMap<String, Setting>,
     /// `max_data_alignment`, which is 8 on 64-bit platforms.
     pub alignment: u64,
@@ -51,7 +50,7 @@ fn number(row: &Row, index: usize) -> u64 {
 }
 
 impl Facts {
-    /// Reads them. The session must be a superuser's.
+    /// The session must be a superuser's.
     pub async fn read(session: &Session) -> Result<Facts, Error> {
         let role = session
             .row("SELECT current_setting('is_superuser'), quote_ident(current_user)")
@@ -113,7 +112,7 @@ impl Facts {
     }
 }
 
-/// What changes from moment to moment.
+/// A server's current state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct State {
     /// It is a standby.
@@ -126,7 +125,7 @@ pub struct State {
     pub primary_conninfo: String,
     /// The mark of `plimsoll release`.
     pub release_mark: Option<String>,
-    /// The agent's slots that can be used.
+    /// The number of the agent's slots that are usable.
     pub slots: u64,
     /// The WAL that the agent's slot holds back.
     pub retained_bytes: u64,
@@ -136,12 +135,11 @@ pub struct State {
     pub commits_locally: bool,
     /// Roles, databases and subscriptions with such a `synchronous_commit` of their own, in words.
     pub overrides: String,
-    /// It refuses logins, and waits for all sessions to end.
+    /// The server refuses logins, and waits for all sessions to end.
     pub shuts_down: bool,
 }
 
 impl State {
-    /// Reads it.
     pub async fn read(session: &Session) -> Result<State, Error> {
         let state = State::read_once(session).await?;
         if state.impostors == 0 {

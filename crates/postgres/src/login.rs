@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{NAME, pooler};
 
-/// A server whose host has answered nothing for so long is gone.
+/// A server whose host has been silent for this long counts as lost.
 const SILENCE: Duration = Duration::from_secs(10);
 /// The oldest supported `server_version_num`.
 pub const OLDEST: i32 = 150_000;
@@ -48,7 +48,7 @@ pub(crate) fn superuser_options() -> String {
 /// Older servers refuse `event_triggers`, and log that. All servers of a cluster have the same major version.
 static HAS_LOGIN_TRIGGERS: AtomicBool = AtomicBool::new(false);
 
-/// Tells later logins of this process the version of the servers.
+/// Sets the servers' major version for later logins of this process.
 pub fn expect_major(major: u32) {
     HAS_LOGIN_TRIGGERS.store(major >= 17, Ordering::Relaxed);
 }
@@ -65,7 +65,7 @@ pub enum Failure {
     /// The Unix socket.
     #[error(transparent)]
     Socket(#[from] std::io::Error),
-    /// It cannot work until an operator changes something.
+    /// The login cannot succeed until an operator changes something.
     #[error("{0}")]
     Unfit(String),
 }

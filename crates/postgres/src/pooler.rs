@@ -1,6 +1,6 @@
 //! Refuses a connection pooler that would pass a session's settings, locks or prepared statements to other clients.
 //!
-//! No pooler tells its mode, so this observes it, with statements that leave nothing behind.
+//! No pooler reports its mode, so this module detects it, with statements that have no lasting effect.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -53,7 +53,7 @@ pub(crate) async fn admit<F: Future<Output = Result<Connection, Failure>>>(
         return Err(Failure::Unfit(SHARES.to_owned()));
     }
     second.batch_execute(LAST_STATEMENT).await?;
-    // Without its client, the connection says goodbye and ends.
+    // Without its client, the connection sends Terminate and ends.
     drop(second);
     drop(connection.await);
     wait_for_reset(session, &other).await

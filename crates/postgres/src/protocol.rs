@@ -78,7 +78,7 @@ pub struct Feedback {
 }
 
 impl Feedback {
-    /// What satisfies both.
+    /// The feedback that satisfies both: the older of each pair of IDs.
     #[must_use]
     pub fn and(self, other: Feedback) -> Feedback {
         let older = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
@@ -98,14 +98,13 @@ pub enum Streamed {
         start: u64,
         /// Microseconds since 1970 UTC.
         sent_micros: i64,
-        /// The WAL.
         bytes: Bytes,
     },
     /// From the sender.
     Keepalive {
-        /// How far it has sent.
+        /// The end of the WAL that has been sent.
         end: u64,
-        /// It wants a status at once.
+        /// Requests a status at once.
         reply: bool,
     },
     /// From the receiver.
@@ -114,9 +113,8 @@ pub enum Streamed {
         written: u64,
         /// A receiver that sends 0 is never a synchronous standby.
         flushed: u64,
-        /// Replayed.
         applied: u64,
-        /// It wants a keepalive at once.
+        /// Requests a keepalive at once.
         reply: bool,
     },
     /// From the receiver.
@@ -202,15 +200,12 @@ impl Streamed {
 /// The commands that a standby's WAL receiver sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command {
-    /// `IDENTIFY_SYSTEM`.
     IdentifySystem,
-    /// `TIMELINE_HISTORY`.
     TimelineHistory(u32),
     /// `START_REPLICATION`, without a slot.
     StartReplication {
-        /// The first location that it wants.
+        /// The first WAL location to send.
         start: u64,
-        /// The timeline.
         timeline: u32,
     },
 }

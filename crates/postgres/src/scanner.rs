@@ -25,9 +25,9 @@ pub struct Scanner {
     segment_bytes: u64,
     page_bytes: u64,
     at: u64,
-    /// What is left of the current record, with its padding.
+    /// The bytes left in the current record, with its padding.
     remaining: u64,
-    /// What has passed of it. `None` if it began before the first page.
+    /// The bytes of that record that were scanned. `None` if it began before the first page.
     seen: Option<u64>,
     /// The rest of the segment is unused, as after `pg_switch_wal`.
     unused: bool,
@@ -119,7 +119,7 @@ impl Scanner {
         Error::protocol(format!("invalid WAL at {}", lsn_text(self.at)))
     }
 
-    /// Returns how many of `bytes` it has passed.
+    /// Returns how many of `bytes` were consumed.
     fn step(&mut self, bytes: &[u8]) -> Result<usize, Error> {
         let (in_segment, in_page) = (self.at % self.segment_bytes, self.at % self.page_bytes);
         self.unused &= in_segment != 0;

@@ -19,7 +19,7 @@ use crate::directory::programs::major_of;
 use crate::login::{Failure, OPTIONS, expect_major, log_in, log_in_over, superuser_options};
 
 const ANSWER: Duration = Duration::from_secs(5);
-/// For statements that wait for the disk.
+/// The timeout for statements that wait for the disk.
 const SLOW: Duration = Duration::from_secs(600);
 const FILE_CHUNK: usize = 2 << 20;
 /// A promotion waits this long for queries that block replay, rather than `max_standby_streaming_delay`.
@@ -229,7 +229,7 @@ impl Session {
         self.rows("SELECT pg_reload_conf()").await.map(drop)
     }
 
-    /// Why a reload would apply no setting at all, if that is so.
+    /// The configuration error that would keep a reload from applying any setting.
     pub async fn reload_error(&self) -> Result<Option<Coded>, Error> {
         let sql = "SELECT concat_ws(', ', sourcefile, 'line '||sourceline, error) FROM pg_file_settings \
                    WHERE error IS NOT NULL AND NOT EXISTS(SELECT FROM pg_file_settings WHERE applied) ORDER BY seqno LIMIT 1";
@@ -397,7 +397,7 @@ impl Session {
         self.holds(&format!("SELECT EXISTS({REPLAY} AND ({IN_CONFLICT} OR wait_event IN ('RecoveryPause','RecoveryApplyDelay')))")).await
     }
 
-    /// Whether it waits because of `recovery_min_apply_delay`.
+    /// Whether replay waits because of `recovery_min_apply_delay`.
     pub async fn is_replay_delayed(&self) -> Result<bool, Error> {
         self.holds(&format!("SELECT EXISTS({REPLAY} AND wait_event='RecoveryApplyDelay')")).await
     }
@@ -437,7 +437,6 @@ impl Session {
             .unwrap_or_else(|| Error::new(Kind::Down, "the server is shutting down"))
     }
 
-    /// Runs a checkpoint.
     pub async fn checkpoint(&self) -> Result<(), Error> {
         self.query(SLOW, "CHECKPOINT")
             .await

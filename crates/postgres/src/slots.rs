@@ -96,10 +96,10 @@ pub fn awaits_agent(list: &str) -> bool {
     list.split(',').any(|name| name.trim() == SLOT)
 }
 
-/// A server's slots, and what decides about them.
+/// A server's slots, and the settings and state that affect them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Slots {
-    /// By name.
+    /// Sorted by name.
     pub all: Vec<Slot>,
     /// `None` at a standby.
     pub timeline: Option<u32>,
@@ -120,12 +120,10 @@ pub struct Slots {
 }
 
 impl Slots {
-    /// Reads them.
     pub async fn read(session: &Session) -> Result<Slots, Error> {
         serde_json::from_str(&session.value(LIST).await?).map_err(Error::protocol)
     }
 
-    /// The slot of this name.
     pub fn get(&self, name: &str) -> Option<&Slot> {
         self.all.iter().find(|slot| slot.name == name)
     }

@@ -73,7 +73,6 @@ impl System {
 /// A line of a history file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ancestor {
-    /// Its number.
     pub timeline: u32,
     /// Where the next timeline forks from it.
     pub end: u64,
@@ -95,7 +94,6 @@ impl Ancestor {
 /// A timeline of one system.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
-    /// Whose.
     #[serde(flatten)]
     pub system: System,
     /// From 1.

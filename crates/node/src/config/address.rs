@@ -2,10 +2,7 @@
 
 use super::error::Problem;
 
-/// Checks the form `host:port`; IPv6 hosts stand in brackets.
-///
-/// # Errors
-/// [`Problem::Address`] names it.
+/// Checks the form `host:port`. An IPv6 host is in brackets.
 pub fn check(address: &str) -> Result<(), Problem> {
     let bad = || Problem::Address(address.to_owned());
     let (host, port) = address.rsplit_once(':').ok_or_else(bad)?;
@@ -22,7 +19,7 @@ pub fn check(address: &str) -> Result<(), Problem> {
     if !legal || port == 0 { Err(bad()) } else { Ok(()) }
 }
 
-/// Others are told to ask there.
+/// Refuses a wildcard address, for an address that is advertised to other processes.
 pub(super) fn check_reachable(address: &str) -> Result<(), Problem> {
     match address.parse::<std::net::SocketAddr>() {
         Ok(bound) if bound.ip().is_unspecified() => Err(Problem::Nowhere(address.to_owned())),
@@ -30,7 +27,7 @@ pub(super) fn check_reachable(address: &str) -> Result<(), Problem> {
     }
 }
 
-/// Checks every address of a list, and that none stands there twice.
+/// Checks every address of a list, and refuses duplicates.
 pub(super) fn check_list(addresses: &[String]) -> Result<(), Problem> {
     for (index, address) in addresses.iter().enumerate() {
         check(address)?;

@@ -24,29 +24,28 @@ pub struct AgentConfig {
     pub cluster: ClusterConfig,
     /// `cluster.encryption`
     pub encryption: super::Encryption,
-    /// Who it is.
     pub name: MemberName,
-    /// Folder of its state; the log lies in `log` under it.
+    /// The state directory. The log is in its subdirectory `log`.
     pub data_dir: PathBuf,
     /// `host:port` for the other members.
     pub listen: String,
     /// `host:port` of its HTTP API.
     pub http: String,
-    /// Who may use that.
+    /// Authentication for the HTTP API.
     pub access: HttpAccess,
     /// `host:port` of each coordinator, at least one.
     pub coordinators: Vec<String>,
-    /// Bytes at which a segment ends. Default: 64 MiB.
+    /// The size of a log segment. Default: 64 MiB.
     pub segment_bytes: u64,
-    /// Age from which a sealed segment is compressed again; `None`: never. Default: 1 h.
+    /// The age at which a sealed segment is recompressed. `None`: never. Default: 1 h.
     pub recompress_after: Option<Duration>,
-    /// What of the log may go. Default: nothing.
+    /// The log's retention limits.
     pub keep: Keep,
     /// Where the log is archived. Default: nowhere.
     pub archive: Option<ArchiveConfig>,
-    /// The server beside it.
+    /// The member's database server.
     pub backend: Backend,
-    /// Whether that becomes the source.
+    /// Whether that server may become the source.
     pub promotion: Promotion,
     /// `agent.auto_repair`
     pub auto_repair: bool,
@@ -81,7 +80,6 @@ pub enum Backend {
 }
 
 impl AgentConfig {
-    /// Folder of its log.
     pub fn log_dir(&self) -> PathBuf {
         self.data_dir.join("log")
     }
@@ -113,14 +111,14 @@ impl AgentConfig {
     }
 }
 
-/// What of a log may go; all `None`: nothing ever.
+/// Retention limits for a log. If all are `None`, nothing is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Keep {
-    /// Segments that were sealed longer ago than this go.
+    /// Segments that were sealed longer ago than this are deleted.
     pub age: Option<Duration>,
-    /// While the log is larger than so many bytes, its oldest segment goes.
+    /// While the log is larger than this, its oldest segment is deleted.
     pub bytes: Option<u64>,
-    /// So many bytes of the disk stay free, whoever needs the log.
+    /// The bytes to keep free on the disk, even by deleting segments that are still needed.
     pub free: Option<u64>,
 }
 
@@ -129,18 +127,18 @@ pub struct Keep {
 pub struct AgentServer {
     /// How to reach it.
     pub connection: ServerConfig,
-    /// The `server_id` shown as a replica. Default: made from the names of cluster and member.
+    /// The `server_id` that the agent uses as a replica. Default: derived from the cluster and member names.
     pub server_id: u32,
     /// As a replica: write the server's own binlog too. Default: false.
     pub replica_binlog: bool,
     /// First start of the cluster only. Default: `Current`.
     pub start: StartAt,
-    /// Silence after which the source sends a heartbeat. Default: 1 s.
+    /// The heartbeat interval of an idle source. Default: 1 s.
     pub heartbeat: Duration,
     /// Size from which XA and CREATE TABLE … SELECT are shipped in chunks. Default: 256 MiB.
     pub max_transaction_bytes: u64,
-    /// Run by `sh -c` when another server has become the source and this one still holds clients:
-    /// ends its process at once and starts it read-only. Default: nothing; an alarm says so.
+    /// Run by `sh -c` when another server has become the source and this one still has clients. It should kill the
+    /// server and restart it read-only. Default: none, and an alarm is raised.
     pub on_fenced: Option<String>,
 }
 
@@ -212,7 +210,7 @@ pub(super) fn validate(
     })
 }
 
-/// A log that is kept for less than some seconds could go before a member has come back.
+/// The lower bounds keep the log from being deleted before a briefly absent member returns.
 fn keep(raw: &RawAgent) -> Result<Keep, Fault> {
     Ok(Keep {
         age: at("agent.keep_age", raw.keep_age.within(KEEP_AGE))?.map(|age| age.0),

@@ -7,26 +7,25 @@ use super::load::Files;
 use super::{Secret, load};
 use crate::text_file::BOM;
 
-/// Where sealed segments of the log go, and what opens the door there.
+/// The object store for the log's sealed segments, and its credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchiveConfig {
-    /// As written; there is no secret in it.
+    /// As configured. It contains no secret.
     pub url: String,
-    /// Taken apart.
+    /// The store that `url` names.
     pub place: ArchivePlace,
-    /// What stands in front of every name there; may be empty.
+    /// The prefix of every object name. May be empty.
     pub prefix: String,
-    /// Names and values as the storage's own tools take them from the environment, which these come
-    /// before.
+    /// Settings under the names of the store's usual environment variables, which they override.
     pub options: Vec<(String, Secret)>,
 }
 
-/// A kind of storage, and which one.
+/// The kind of store, and its directory, bucket or container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ArchivePlace {
     /// A folder, on a disk that is not the log's.
     Folder(PathBuf),
-    /// A bucket of Amazon S3 or of whatever speaks like it.
+    /// A bucket of Amazon S3 or a compatible store.
     S3(String),
     /// A bucket of Google Cloud Storage.
     Google(String),
@@ -41,7 +40,7 @@ impl ArchiveConfig {
         let (kind, rest) = url.split_once("://")?;
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let named = |make: fn(String) -> ArchivePlace| {
-            // What stands before an @ is a secret elsewhere.
+            // Text before an @ could be a credential.
             let legal = !name.is_empty() && !name.contains(['@', '?', ':']);
             legal.then(|| make(name.to_owned()))
         };
@@ -90,7 +89,7 @@ pub(super) fn validate(
     Ok(Some(config))
 }
 
-/// A line each, `NAME=VALUE`; empty ones and those that begin with `#` say nothing.
+/// One `NAME=VALUE` per line. Empty lines and lines that begin with `#` are ignored.
 fn options(text: &str) -> Result<Vec<(String, Secret)>, Problem> {
     let lines = (1..).zip(text.trim_start_matches(BOM).lines().map(str::trim));
     let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));

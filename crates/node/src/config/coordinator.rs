@@ -14,7 +14,7 @@ use super::units::{DurationText, in_range};
 use super::{AgentConfig, ClusterConfig, EtcdConfig, HttpAccess, address, etcd, http};
 use crate::cluster::{AckWhen, DomainName, MemberName, QuorumPolicy};
 
-/// The coordinator, and the cluster as it is first made.
+/// The coordinator's options, and the cluster's initial configuration.
 #[derive(Debug, Clone)]
 pub struct CoordinatorConfig {
     /// Shared by all processes of the cluster.
@@ -27,7 +27,7 @@ pub struct CoordinatorConfig {
     pub listen: String,
     /// `host:port` of its HTTP API.
     pub http: String,
-    /// Who may use that.
+    /// Authentication for the HTTP API.
     pub access: HttpAccess,
     /// The member whose server takes writes; one of `members`, not a witness.
     pub source: MemberName,
@@ -36,28 +36,28 @@ pub struct CoordinatorConfig {
     /// Failure domains that must have a transaction; more than 1 only where each member has its domain.
     /// Default: 1.
     pub domains: usize,
-    /// What releases COMMIT. Default: `Flushed`.
+    /// When COMMIT returns. Default: `Flushed`.
     pub ack: AckWhen,
-    /// Agents whose timestamp servers count: odd, no more than there are members. Default: 3, or 1 with
-    /// fewer than three members.
+    /// How many agents run a timestamp server: odd, and at most the number of members. Default: 3, or 1 with fewer
+    /// than three members.
     pub timestamps: usize,
     /// All members; names and addresses differ.
     pub members: Vec<MemberConfig>,
-    /// Whether a dead source is followed without asking. Default: `Auto`.
+    /// Whether failover is automatic. Default: `Auto`.
     pub promote: Promote,
-    /// Without a word of its agent for so long the source is doubted. Default: 600 ms.
+    /// The source is suspected once its agent has been silent for this long. Default: 600 ms.
     pub silence: Duration,
-    /// So long its agent may be away while its server answers; `Duration::MAX` for "never". Default: 10 s.
+    /// How long the source's agent may be down while its server answers. `Duration::MAX` for "never". Default: 10 s.
     pub agent_grace: Duration,
     /// The least time between two promotions. Default: 5 s.
     pub promote_pause: Duration,
     /// A failover that would take longer raises an alarm. Default: 1 minute.
     pub slow_failover: Duration,
-    /// A source that is well makes room for another where COMMITs would long have been much faster. Default: false.
+    /// Switch over from a healthy source if COMMITs would long have been much faster elsewhere. Default: false.
     pub rebalance: bool,
     /// Replace a source whose commits take seconds.
     pub replace_slow_source: bool,
-    /// Run by `sh -c` when a new source is open. Default: nothing.
+    /// Run by `sh -c` when a new source is writable. Default: none.
     pub on_promoted: Option<String>,
     /// A new cluster starts in observe mode. An existing one keeps its mode. Default: false.
     pub starts_observing: bool,
@@ -123,7 +123,7 @@ impl CoordinatorConfig {
         self.managed_etcd.as_ref().is_none_or(|managed| managed.first)
     }
 
-    /// `tolerate` + 1 members, in as many `domains` as are asked for: never more than there are.
+    /// The quorum policy: `tolerate` + 1 members, in at least `domains` failure domains.
     pub fn rule(&self) -> QuorumPolicy {
         let (k, least) = (self.tolerate + 1, self.domains);
         if least <= 1 {
@@ -146,13 +146,12 @@ pub enum StoreConfig {
 /// A member as the coordinator's file names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberConfig {
-    /// Its name.
     pub name: MemberName,
     /// `host:port` at which the other members reach it.
     pub listen: String,
     /// Has no server.
     pub witness: bool,
-    /// With whom it may be lost.
+    /// Its failure domain.
     pub domain: Option<DomainName>,
 }
 

@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration, in words an operator can act on.
+//! Configuration errors, worded so that an operator can act on them.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::cluster::ErrorClass;
 use crate::explain::Code;
 
-/// A configuration that cannot be used. Every text names the file, the key, the fault, the way out.
+/// An unusable configuration. Each message names the file, the key, the problem and the fix.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file is not there, or not readable.
@@ -15,41 +15,35 @@ pub enum Error {
         file.display()
     )]
     Read {
-        /// The configuration file.
         file: PathBuf,
-        /// What the system said.
         #[source]
         source: io::Error,
     },
-    /// No TOML, an unknown key, or a value of the wrong kind. Never shows the line itself.
+    /// Invalid TOML, an unknown key, or a value of the wrong type. Never shows the line itself.
     #[error(
         "{}:{line}: {message}; `plimsoll config example` shows every key",
         file.display(), message = message.trim_end()
     )]
     Syntax {
-        /// The configuration file.
         file: PathBuf,
         /// From 1.
         line: usize,
-        /// The parser's words.
+        /// The parser's message.
         message: String,
     },
-    /// A value that cannot be.
+    /// An invalid value.
     #[error("{}: {key}: {problem}", file.display())]
     Key {
-        /// The configuration file.
         file: PathBuf,
         /// Dotted path of the key: `agent.server.port`.
         key: &'static str,
-        /// Fault and way out.
         problem: Problem,
     },
-    /// The file is good, but for another role.
+    /// The file is valid, but has no table for this role.
     #[error(
         "{}: has no [{table}] table; add one (see `plimsoll config example`) or use another file", file.display()
     )]
     NoTable {
-        /// The configuration file.
         file: PathBuf,
         /// The role's table.
         table: &'static str,
@@ -57,12 +51,10 @@ pub enum Error {
 }
 
 impl Error {
-    /// A configuration does not repair itself.
     pub fn class(&self) -> ErrorClass {
         ErrorClass::Fatal
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Read { .. } => Code::CONFIG_UNREADABLE,
@@ -73,13 +65,13 @@ impl Error {
     }
 }
 
-/// What is wrong with one key, and the way out.
+/// What is wrong with one key, and how to fix it.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
     /// Not of the form `host:port`.
     #[error("{0:?} is not a valid address; write host:port with a port from 1 to 65535")]
     Address(String),
-    /// Every address of the machine, and so none.
+    /// A wildcard address, which others cannot connect to.
     #[error(
         "{0:?} is a wildcard address; with several coordinators, write the address at which others \
          reach this coordinator"
@@ -91,12 +83,10 @@ pub enum Problem {
     /// The same address for two things.
     #[error("{address:?} is also {other}; give each its own port")]
     SameAddress {
-        /// The address.
         address: String,
         /// The other key.
         other: String,
     },
-    /// Cannot name a cluster.
     #[error("{0:?} is not a valid cluster name; use 1 to 63 letters, digits, '_', '.' or '-'")]
     ClusterName(String),
     /// Neither or both sources of a secret.
@@ -110,49 +100,34 @@ pub enum Problem {
         /// Key that names a variable.
         env: &'static str,
     },
-    /// The secret's file.
+    /// The secret's file cannot be read.
     #[error("{} cannot be read ({error}); it must be a text file that this user, and no other, can \
          read", path.display())]
-    SecretFile {
-        /// The file.
-        path: PathBuf,
-        /// What the system said.
-        error: io::Error,
-    },
-    /// The secret's variable.
+    SecretFile { path: PathBuf, error: io::Error },
+    /// The secret's environment variable cannot be read.
     #[error(
         "environment variable {0} is not set, or is not valid UTF-8; set it, or use a file instead"
     )]
     SecretEnv(String),
-    /// Guessable.
+    /// Short enough to be guessed.
     #[error(
         "the secret has {bytes} bytes; it needs at least {least} \
          (`head -c 32 /dev/urandom | base64` makes one)"
     )]
-    SecretShort {
-        /// Length found.
-        bytes: usize,
-        /// Length asked for.
-        least: usize,
-    },
+    SecretShort { bytes: usize, least: usize },
     /// Too large to be a secret: probably the wrong file.
     #[error("the secret has more than {0} bytes; check that this is the right file")]
     SecretLong(usize),
-    /// More lines than a change of secrets takes.
+    /// More lines than a rotation needs.
     #[error("has {lines} lines, one secret each; at most {most} are accepted at a time")]
-    SecretCount {
-        /// Found.
-        lines: usize,
-        /// Allowed.
-        most: usize,
-    },
-    /// Would not survive an HTTP header.
+    SecretCount { lines: usize, most: usize },
+    /// The token cannot be sent in an HTTP header.
     #[error(
         "a token must be printable ASCII without spaces (`head -c 32 /dev/urandom | base64` makes \
          one)"
     )]
     TokenLetters,
-    /// Whoever reaches the port could use it.
+    /// Anyone who reaches the port could use it.
     #[error(
         "no credential is configured; set token_file (or token_env), or client_ca in tls. On \
          loopback addresses, open = true disables authentication"
@@ -161,112 +136,96 @@ pub enum Problem {
     /// `open` contradicts a credential.
     #[error("is true, but a token or client_ca is set; remove one of them")]
     OpenWithCredential,
-    /// Open to others than this machine.
+    /// `open` on an address that other hosts can reach.
     #[error(
         "{0:?} is not a loopback address, so [http] open = true is not allowed; set token_file \
          instead"
     )]
     OpenAddress(String),
-    /// Not the URL of a storage.
+    /// Not the URL of an object store.
     #[error(
         "is not an archive URL; write s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, \
          az://CONTAINER/PREFIX or file:///DIRECTORY, without credentials"
     )]
     Archive,
-    /// What opens the archive's door.
+    /// A problem with the archive's credentials file.
     #[error("{0}; the file takes one NAME=VALUE per line, such as AWS_ACCESS_KEY_ID=...")]
     Credentials(String),
-    /// Nothing listed.
     #[error("is empty; {0}")]
     Empty(&'static str),
-    /// Listed twice.
     #[error("{0:?} is listed twice; remove the duplicate")]
     Twice(String),
-    /// N = 2M - 1.
+    /// An invalid number of timestamp servers.
     #[error("is {timestamps}; it must be odd, at most 9, and no more than the {members} members")]
-    TimestampCount {
-        /// As configured.
-        timestamps: usize,
-        /// Members listed.
-        members: usize,
-    },
-    /// Not a place in a binlog.
+    TimestampCount { timestamps: usize, members: usize },
+    /// Not a binlog position or GTID set.
     #[error(
         "{0:?} is not a start position; write \"current\", \"earliest\", FILE:POS \
          (\"bin.000042:4\") or a GTID set (\"uuid:1-30\", \"0-1-100\")"
     )]
     Start(String),
-    /// A number or amount outside what works.
+    /// A number or amount out of range.
     #[error("is {value}; it must be between {least} and {most}")]
     Range {
-        /// As written.
         value: String,
         /// Lower bound, included.
         least: String,
         /// Upper bound, included.
         most: String,
     },
-    /// `verify-ca` needs an authority.
+    /// `verify-ca` needs a CA.
     #[error("is missing; tls = \"{0}\" needs the PEM file of the trusted CA")]
     MissingCa(&'static str),
-    /// An authority without TLS would be silently unused.
+    /// A CA would be silently unused in this TLS mode.
     #[error("is set, but would not be used; choose tls = \"verify-ca\" or \"verify-full\"")]
     UnusedCa,
     /// A key is of no use alone.
     #[error("is missing; tls_key needs the PEM file of its certificate")]
     MissingCertificate,
-    /// The source is nobody.
+    /// The source is not a member.
     #[error("{0:?} is not in coordinator.members; add it there or name one that is")]
     UnknownSource(String),
-    /// A witness has no server to be the source of.
+    /// A witness has no server, so it cannot be the source.
     #[error("{0:?} is a witness and has no server; name a member with a server")]
     WitnessSource(String),
-    /// k > n.
+    /// The quorum is larger than the cluster.
     #[error(
         "tolerating the loss of {tolerate} needs {} members that flush before COMMIT returns, but \
          there are {members}; add members or lower it", tolerate + 1
     )]
-    TooFewMembers {
-        /// As configured.
-        tolerate: usize,
-        /// Members listed.
-        members: usize,
-    },
-    /// k > members that can apply.
+    TooFewMembers { tolerate: usize, members: usize },
+    /// The quorum is larger than the number of members that can apply.
     #[error(
         "\"applied\" with tolerate = {tolerate} needs {} members with a server (the source is one \
          of them), but there are {servers}; add replicas, lower tolerate, or use \"flushed\"",
         tolerate + 1
     )]
     TooFewAppliers {
-        /// As configured.
         tolerate: usize,
         /// Members that are not witnesses.
         servers: usize,
     },
-    /// It could stand anywhere.
+    /// A member has no failure domain, and the quorum policy needs one.
     #[error("requires failure domains, but {0:?} has none; set domain = \"...\" for every member")]
     NoDomain(String),
-    /// d > domains.
+    /// The quorum policy needs more failure domains than there are.
     #[error(
         "is {least}, but the members are in {there} failure domains; add members in other domains \
          or lower it"
     )]
     TooFewDomains {
-        /// As configured.
         least: usize,
-        /// Of the members listed.
+        /// The number of domains among all members.
         there: usize,
     },
-    /// d > domains with somebody who can apply.
+    /// The quorum policy needs more failure domains than have a member that can apply.
     #[error(
         "\"applied\" with domains = {least} needs servers in that many failure domains, but they \
          are in {there}; add replicas in other domains, lower domains, or use \"flushed\""
     )]
     TooFewAppliedDomains {
-        /// As configured.
         least: usize,
-        /// Of the members that are not witnesses.
+        /// The number of domains among the members that are not witnesses.
         there: usize,
     },
     /// Two tables of one file disagree.
@@ -274,13 +233,12 @@ pub enum Problem {
     Disagree {
         /// The member.
         name: String,
-        /// How.
+        /// The disagreement.
         what: &'static str,
     },
 }
 
 impl Problem {
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Problem::Address(_)

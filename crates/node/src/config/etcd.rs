@@ -7,14 +7,14 @@ use super::load::{Fault, Files, at};
 use super::raw::RawEtcd;
 use super::{Secret, address};
 
-/// An etcd cluster, and what opens its door.
+/// An etcd cluster, and its credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EtcdConfig {
     /// URL of each node, without a path; at least one.
     pub endpoints: Vec<String>,
     /// Account and password.
     pub login: Option<(String, Secret)>,
-    /// Authority that signed its certificates. Default: those that browsers trust.
+    /// The CA that signed etcd's certificates. Default: the public web CAs.
     pub ca: Option<PathBuf>,
     /// A client's certificate chain, and its private key.
     pub own: Option<(PathBuf, PathBuf)>,

@@ -1,4 +1,4 @@
-//! Who may use the HTTP API of agent and coordinator.
+//! Authentication for the HTTP API of agents and coordinators.
 
 use std::path::PathBuf;
 
@@ -8,11 +8,11 @@ use super::raw::RawHttp;
 use super::{ClusterConfig, Encryption, Origin, Secret};
 use crate::cluster_ca::CaSeeds;
 
-/// What a request must show. Where tokens and `client_ca` are set, both; where neither is, nothing:
-/// only the playground does that, on loopback.
+/// The credentials that a request needs. If tokens and `client_ca` are both set, it needs both. If neither is set, it
+/// needs none: only the playground does that, on loopback.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HttpAccess {
-    /// Bearer tokens: the first is ours as a client, each is accepted. Printable ASCII.
+    /// Bearer tokens, in printable ASCII. All are accepted, and the first is sent as a client.
     pub tokens: Vec<Secret>,
     /// Bearer tokens for status and metrics only.
     pub read_tokens: Vec<Secret>,
@@ -39,9 +39,9 @@ pub struct HttpTls {
     pub cert: PathBuf,
     /// Its private key.
     pub key: PathBuf,
-    /// Authority of clients' certificates; with it, one is demanded.
+    /// The CA for client certificates. If set, clients must present one.
     pub client_ca: Option<PathBuf>,
-    /// Authority of servers' certificates, for clients. Default: `client_ca`.
+    /// The CA with which a client verifies servers. Default: `client_ca`.
     pub ca: Option<PathBuf>,
 }
 
@@ -115,7 +115,7 @@ fn load_tokens(
     if tokens.iter().all(legal) { Ok(tokens) } else { Err(Problem::TokenLetters) }
 }
 
-/// A role with an HTTP port needs the table, and an open one a loopback address.
+/// A role with an HTTP port needs `[http]`. A port without authentication needs a loopback address.
 pub(super) fn required(
     access: Option<HttpAccess>,
     key: &'static str,

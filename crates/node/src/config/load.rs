@@ -1,4 +1,4 @@
-//! From a path to validated options.
+//! Reads and validates a configuration file.
 
 pub(super) mod managed_marker;
 pub(super) mod partial;
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::text_file::{self, BOM};
 
-/// A key and what is wrong with it; the file is added where it is known.
+/// A key and its problem. The caller that knows the file's name adds it.
 pub(super) type Fault = (&'static str, Problem);
 
 /// Names the key of a problem.
@@ -23,9 +23,9 @@ pub(super) fn at<T>(key: &'static str, result: Result<T, Problem>) -> Result<T, 
 
 /// Guessing 16 random bytes is out of reach; an attacker who sees a handshake can guess off-line.
 const SECRET_BYTES_MIN: usize = 16;
-/// No password or secret is longer; a longer file is a wrong one.
+/// No password or secret is longer, so a longer file must be the wrong file.
 const SECRET_BYTES_MAX: usize = 4096;
-/// The old and the new one; a third if the next change comes before the last is over everywhere.
+/// The old and the new secret, and a third if a rotation starts before the previous one has finished.
 const SECRETS_MAX: usize = 3;
 
 /// Where relative paths start, and where secrets come from.
@@ -36,7 +36,7 @@ pub(super) struct Files<'a> {
 }
 
 impl Files<'_> {
-    /// `path`, relative to the folder of the configuration file.
+    /// `path`, relative to the directory of the configuration file.
     pub fn path(&self, path: PathBuf) -> PathBuf {
         self.config.parent().unwrap_or(Path::new("")).join(path)
     }
@@ -61,8 +61,8 @@ impl Files<'_> {
         Ok(Secret::new(text))
     }
 
-    /// As [`Files::secret`], a line each: what is shared between processes cannot be changed
-    /// everywhere at once. At least one; each of at least [`SECRET_BYTES_MIN`] bytes.
+    /// As [`Files::secret`], with one secret per line, because a shared secret cannot be changed on all hosts at once.
+    /// Returns at least one, each of at least [`SECRET_BYTES_MIN`] bytes.
     pub fn secrets(
         &self,
         file: Option<PathBuf>,
@@ -118,9 +118,6 @@ pub(super) fn read_secret(path: PathBuf) -> Result<String, Problem> {
 
 impl Config {
     /// Reads and checks the file and the secrets it names.
-    ///
-    /// # Errors
-    /// [`Error`] says file, key, what is wrong and the way out.
     pub fn load(path: &Path) -> Result<Config, Error> {
         let text = text_file::read(path)
             .map_err(|source| Error::Read { file: path.to_owned(), source })?;
@@ -137,26 +134,14 @@ impl Config {
             .map_err(|(key, problem)| Error::Key { file: path.to_owned(), key, problem })
     }
 
-    /// The agent's table.
-    ///
-    /// # Errors
-    /// The file has none.
     pub fn into_agent(self) -> Result<AgentConfig, Error> {
         self.agent.ok_or(Error::NoTable { file: self.path, table: "agent" })
     }
 
-    /// The coordinator's table.
-    ///
-    /// # Errors
-    /// The file has none.
     pub fn into_coordinator(self) -> Result<CoordinatorConfig, Error> {
         self.coordinator.ok_or(Error::NoTable { file: self.path, table: "coordinator" })
     }
 
-    /// The router's table.
-    ///
-    /// # Errors
-    /// The file has none.
     pub fn into_router(self) -> Result<RouterConfig, Error> {
         self.router.ok_or(Error::NoTable { file: self.path, table: "router" })
     }
@@ -202,7 +187,7 @@ fn validate(raw: RawConfig, files: &Files) -> Result<Config, Fault> {
     if let Some((router, own)) = router.as_mut().zip(own)
         && !router.coordinators.contains(&own.listen)
     {
-        // It names the leader, also when every listed host is down.
+        // The local coordinator names the leader, even when every listed host is down.
         router.coordinators.push(own.listen.clone());
     }
     let path = files.config.to_owned();
@@ -271,7 +256,7 @@ fn check_ports(config: &Config) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Where one file has both tables, they speak of the same cluster.
+/// If one file has both `[agent]` and `[coordinator]`, they must agree.
 fn check_membership(config: &Config) -> Result<(), Problem> {
     let (Some(agent), Some(coordinator)) = (&config.agent, &config.coordinator) else {
         return Ok(());

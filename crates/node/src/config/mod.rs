@@ -1,15 +1,12 @@
-//! One TOML file, a table per role, unknown keys refused.
+//! The configuration: one TOML file with a table for each role. Unknown keys are refused.
 //!
-//! In: the path of a file; beside it the files and variables it names for secrets. Out: validated
-//! options per role ([`AgentConfig`], [`CoordinatorConfig`], [`RouterConfig`]), in which every
-//! default is filled in and every relation between keys was checked, so that no part checks again.
+//! Loading reads the file, and the secret files and variables that it names. The result is validated options for each
+//! role ([`AgentConfig`], [`CoordinatorConfig`], [`RouterConfig`]), with defaults filled in and relations between keys
+//! checked, so other code need not check them again. Loading does not connect, bind or create directories.
 //!
-//! Invariants: a secret comes from a file or the environment, is never in the TOML itself, never
-//! printed, and no error shows a line of the file (somebody may have written a password there).
-//! Relative paths are relative to the folder of the file. Every [`Error`] says file, key, what is
-//! wrong and the way out.
-//!
-//! Does not: connect, bind, create folders, or look at a server.
+//! A secret comes from a file or the environment, never from the TOML itself, and is never printed. No error shows a
+//! line of the file, which might contain a password. Relative paths are relative to the file's directory. Every
+//! [`Error`] names the file, the key, the problem and the fix.
 
 mod address;
 mod agent;
@@ -99,8 +96,8 @@ pub struct Config {
 pub struct ClusterConfig {
     /// Name, in every handshake. 1 to 63 of `[A-Za-z0-9_.-]`.
     pub name: String,
-    /// Shared secrets, at least one, each of at least 16 bytes. The first is proven in handshakes,
-    /// each is accepted: more than one only while it is being changed.
+    /// Shared secrets, at least one, each of at least 16 bytes. Handshakes prove the first, and accept any. There are
+    /// several only during a rotation.
     pub secrets: Vec<Secret>,
     /// Mutual TLS between the processes of the cluster. Default: none, plain TCP.
     pub tls: Option<TlsFiles>,
@@ -119,7 +116,7 @@ pub enum Encryption {
 /// PEM files for mutual TLS between the processes of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Authority that signed every process's certificate.
+    /// The CA that signed every process's certificate.
     pub ca: PathBuf,
     /// This process's certificate chain.
     pub cert: PathBuf,

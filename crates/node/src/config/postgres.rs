@@ -103,9 +103,6 @@ pub(super) struct RawPostgres {
 
 impl PostgresConfig {
     /// Checks a `schema_prefix`, which SQL then needs no quotes for.
-    ///
-    /// # Errors
-    /// What it should look like.
     pub fn prefix(text: &str) -> Result<String, String> {
         let is_plain =
             |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';

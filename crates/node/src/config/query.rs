@@ -13,7 +13,7 @@ use super::{DefaultLevel, HttpAccess, RouterUser, Secret, ServerConfig, TlsMode,
 pub struct QueryConfig {
     /// `host:port`.
     pub http: String,
-    /// Who may use it.
+    /// Authentication for that port.
     pub access: HttpAccess,
     /// The servers' account that all requests run as.
     pub user: String,
@@ -23,18 +23,18 @@ pub struct QueryConfig {
     pub tls: TlsMode,
     /// The default database. Default: none.
     pub database: Option<String>,
-    /// To each server that only read, and as many to the source that write. Half of them at most are held by
-    /// transactions. Default: 32.
+    /// Read connections per server, and as many write connections to the source. Transactions hold at most half of
+    /// them. Default: 32.
     pub connections: usize,
-    /// How long a server that is fresh enough, or the source, is waited for: as `[router]` has it.
+    /// `router.max_wait`: how long to wait for the source, or for a server that is fresh enough.
     pub max_wait: Duration,
-    /// The server breaks a read off after this; zero for "never", as on the server. Default: 60 s.
+    /// The server aborts a read after this long. Zero means no limit, as on the server. Default: 60 s.
     pub max_statement: Duration,
     /// A transaction without a request for so long is rolled back. Default: 30 s.
     pub transaction_idle: Duration,
     /// How long the answer of a write with an Idempotency-Key is kept. Default: 24 h.
     pub keep_answers: Duration,
-    /// Of requests that ask for no level: that of its user.
+    /// The level of requests that specify none: the user's default.
     pub consistency: DefaultLevel,
 }
 
@@ -52,19 +52,19 @@ const MAX_STATEMENT: (DurationText, DurationText) =
     (DurationText(Duration::from_millis(1)), DurationText(Duration::from_secs(7 * 86_400)));
 const TRANSACTION_IDLE: (DurationText, DurationText) =
     (DurationText(Duration::from_secs(1)), DurationText(Duration::from_secs(3600)));
-/// A retry comes within minutes; a month of answers is an archive.
+/// Retries come within minutes, so a month is ample.
 const KEEP_ANSWERS: (DurationText, DurationText) =
     (DurationText(Duration::from_secs(60)), DurationText(Duration::from_secs(31 * 86_400)));
 
-/// What `[router]` says for both of its ports.
+/// The `[router]` settings that apply to both of its ports.
 pub(super) struct Shared<'a> {
     /// At least one.
     pub users: &'a [RouterUser],
     /// Towards the servers.
     pub tls: &'a TlsMode,
-    /// For a server.
+    /// How long to wait for a suitable server.
     pub max_wait: Duration,
-    /// Of users that have none of their own.
+    /// The level of users that have none of their own.
     pub consistency: DefaultLevel,
 }
 

@@ -19,7 +19,7 @@ pub fn reference() -> String {
     TEMPLATE.replace("{tables}\n", &tables).replace("{example}\n", EXAMPLE)
 }
 
-/// The definition behind a reference, an optional value or an array's items.
+/// The definition that a reference, an optional value or an array's items point to.
 fn resolve<'a>(root: &'a Value, schema: &'a Value) -> &'a Value {
     if let Some(inner) = schema.pointer("/anyOf/0").or(schema.get("items")) {
         return resolve(root, inner);

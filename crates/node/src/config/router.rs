@@ -32,7 +32,7 @@ pub struct RouterConfig {
     pub coordinators: Vec<String>,
     /// Sessions at a time. Default: 1000.
     pub connections: usize,
-    /// A session that gives no command for so long is ended; `Duration::MAX` for "never". Default: 8 h.
+    /// A session that sends no command for this long is closed. `Duration::MAX` for "never". Default: 8 h.
     pub idle: Duration,
     /// How long a statement waits for a server that may serve it. Default: 10 s.
     pub max_wait: Duration,
@@ -40,11 +40,11 @@ pub struct RouterConfig {
     pub tls: Option<RouterTls>,
     /// TLS towards the servers.
     pub server_tls: TlsMode,
-    /// For the coordinators' addresses. Default: none.
+    /// Where the router saves the coordinators' addresses. Default: none.
     pub data_dir: Option<std::path::PathBuf>,
     /// Names that are not in `users` are the servers' accounts.
     pub server_accounts: bool,
-    /// Those are chosen by the client's address.
+    /// A server account is chosen by the client's address.
     pub match_client_address: bool,
     /// Their names differ. At least one, unless `server_accounts` is set.
     pub users: Vec<RouterUser>,
@@ -52,7 +52,7 @@ pub struct RouterConfig {
     pub query: Option<QueryConfig>,
     /// `host:port` for health, status and metrics, and its authentication. Default: none.
     pub http: Option<(String, HttpAccess)>,
-    /// Of reads that ask for no level. Default: `Strong`.
+    /// The level of reads that specify none. Default: `Strong`.
     pub consistency: DefaultLevel,
     /// Without `tls`, a self-signed certificate is offered. Default: true.
     pub self_signed_tls: bool,
@@ -97,7 +97,7 @@ impl TryFrom<String> for DefaultLevel {
     }
 }
 
-/// PEM files of the router's front.
+/// PEM files for TLS with clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouterTls {
     /// The chain that clients see.
@@ -109,7 +109,7 @@ pub struct RouterTls {
 /// An application's account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouterUser {
-    /// As the application logs in at the router.
+    /// The name with which the application logs in to the router.
     pub name: String,
     /// Its password there.
     pub password: Secret,
@@ -121,7 +121,7 @@ pub struct RouterUser {
     pub consistency: Option<DefaultLevel>,
 }
 
-/// More than a machine's file descriptors are good for is a slip of the pen.
+/// A value beyond a machine's file descriptors is probably a typo.
 const CONNECTIONS: (usize, usize) = (1, 100_000);
 const IDLE: (DurationText, DurationText) =
     (DurationText(Duration::from_secs(1)), DurationText(Duration::from_secs(365 * 86_400)));

@@ -13,7 +13,6 @@ pub struct Secret {
 }
 
 impl Secret {
-    /// Wraps the text.
     pub fn new(text: impl Into<String>) -> Secret {
         Secret { text: text.into() }
     }
@@ -24,9 +23,6 @@ impl Secret {
     }
 
     /// Reads the file of a `--password-file` flag, without its trailing line ends.
-    ///
-    /// # Errors
-    /// The file cannot be read, or is not text.
     pub fn from_password_file(path: &Path) -> io::Result<Secret> {
         Ok(Secret::new(text_file::read(path)?.trim_end_matches(['\r', '\n'])))
     }

@@ -16,14 +16,14 @@ pub enum TlsMode {
     Preferred,
     /// TLS, with any certificate.
     Required,
-    /// The chain must hold; the name may differ (servers' self-made certificates carry none).
+    /// Verifies the certificate chain, but not the host name, which servers' self-generated certificates lack.
     VerifyCa {
-        /// PEM file of the authorities.
+        /// PEM file of the CAs.
         ca: PathBuf,
     },
-    /// The chain must hold and name the host.
+    /// Verifies the certificate chain and the host name.
     VerifyFull {
-        /// PEM file of the authorities.
+        /// PEM file of the CAs.
         ca: PathBuf,
     },
 }
@@ -34,7 +34,7 @@ impl TlsMode {
         *self == TlsMode::Required || self.ca().is_some()
     }
 
-    /// The file of the authorities, if the certificate is verified.
+    /// The CA file, if the certificate is verified.
     pub fn ca(&self) -> Option<&Path> {
         match self {
             TlsMode::VerifyCa { ca } | TlsMode::VerifyFull { ca } => Some(ca),
@@ -58,21 +58,18 @@ pub struct ClientCertificate {
     pub key: PathBuf,
 }
 
-/// A server, and whom to log in as.
+/// A server's address, and the account to log in with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerConfig {
     /// Name or address.
     pub host: String,
-    /// TCP port.
     pub port: u16,
-    /// A port of its own for when all connections are used up by waiting COMMITs: MySQL's
-    /// `admin_port`, MariaDB's `extra_port`. Tried after the main port refuses with 1040.
+    /// A separate port for when waiting COMMITs hold all connections: MySQL's `admin_port`, MariaDB's `extra_port`.
+    /// Tried after the main port refuses with 1040.
     pub fallback_port: Option<u16>,
     /// Account of the agent.
     pub user: String,
-    /// Its password.
     pub password: Secret,
-    /// Transport security.
     pub tls: TlsMode,
     /// Replaces `host` and `port` for logins.
     pub socket: Option<LocalSocket>,

@@ -1,18 +1,18 @@
-//! Where the very first start begins.
+//! `agent.server.start`: where a new cluster starts reading the binlog.
 
 use wal::{BinlogPosition, Gtid};
 
 use super::error::Problem;
 
-/// Where the first shipper of a cluster begins in the source's binlog. Later ones go on from the
-/// log (I17) and do not look at this.
+/// Where a cluster's first shipper starts in the source's binlog. Later shippers continue from the log (I17), and
+/// ignore this.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StartAt {
-    /// The binlog's end at that moment: what is older must already be on the replicas.
+    /// The binlog's current end. The replicas must already have all earlier transactions.
     Current,
     /// The oldest binlog file that the server still has.
     Earliest,
-    /// A place in a file.
+    /// A binlog file and offset.
     Position(BinlogPosition),
     /// After this GTID set, in the server's own spelling. Only its outer form is checked here.
     Gtid(String),

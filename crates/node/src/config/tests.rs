@@ -174,7 +174,7 @@ fn an_unknown_key_is_named_with_its_line_and_no_value() {
     assert!(!error.contains("hunter2"), "{error}");
 }
 
-/// Each line: a text of the whole file, what it is replaced by, the key and a word of the error.
+/// Each case has a text in the file, its replacement, and the key and a word of the expected error.
 #[test]
 fn what_cannot_be_is_refused_with_key_and_way_out() {
     #[rustfmt::skip]

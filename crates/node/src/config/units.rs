@@ -110,19 +110,13 @@ fn parse_bytes(text: &str) -> Result<u64, &'static str> {
     multiply(number, one.as_u64()).ok_or(TOO_LARGE)
 }
 
-/// A duration as it is written in the configuration, for other places where people write one.
-///
-/// # Errors
-/// What the text should look like.
+/// Parses a duration in the configuration's syntax. The error describes the expected form.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let micros = parse_micros(text).map_err(|why| format!("invalid duration {text:?}: {why}"))?;
     Ok(Duration::from_micros(micros))
 }
 
-/// A number of bytes as it is written in the configuration, for the command line.
-///
-/// # Errors
-/// What the text should look like.
+/// Parses a size in the configuration's syntax. The error describes the expected form.
 pub fn size(text: &str) -> Result<u64, String> {
     parse_bytes(text).map_err(|why| format!("invalid size {text:?}: {why}"))
 }
@@ -288,7 +282,7 @@ impl JsonSchema for SizeText {
     }
 }
 
-/// Refuses what is outside of both ends.
+/// Refuses a value outside the inclusive range.
 pub(super) fn in_range<T: PartialOrd + std::fmt::Display>(
     value: T,
     (least, most): (T, T),

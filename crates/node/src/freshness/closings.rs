@@ -1,17 +1,17 @@
-//! Who waits for a closed timestamp: that of a record which is appended and committed from now on (I11).
+//! Requests for a closed timestamp: that of a record which is appended and committed after the request (I11).
 //!
-//! The shipper's next record answers all who wait: a transaction, or a heartbeat if none has arrived. So a thousand
-//! strong reads cost one record.
+//! The shipper's next record answers all waiting requests. It is a transaction, or a heartbeat if none has arrived. So
+//! a thousand strong reads cost one record.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Notify, oneshot};
 use wal::Timestamp;
 
-/// Askers at once: each router has one question under way.
+/// The limit on waiting requests. Each router has one outstanding at a time.
 pub const WAITING_MAX: usize = 1024;
 
-/// Shared by the agent's shipper and those who serve its routers.
+/// Shared by the agent's shipper and the tasks that serve routers.
 #[derive(Debug, Clone, Default)]
 pub struct Closings(Arc<Inner>);
 
@@ -22,8 +22,8 @@ struct Inner {
 }
 
 impl Closings {
-    /// Asks for the timestamp of a record that is appended after this call. `Err` when the shipper is over, and at once
-    /// where too many wait: ask again.
+    /// Requests the timestamp of a record that is appended after this call. The receiver gets `Err` when the shipper
+    /// ends, or at once if too many requests wait. The caller should then retry.
     pub fn ask(&self) -> oneshot::Receiver<Timestamp> {
         let (answer, answered) = oneshot::channel();
         let mut waiting = self.waiting();
@@ -35,15 +35,15 @@ impl Closings {
         answered
     }
 
-    /// For the shipper: returns when somebody waits. Cancel-safe.
+    /// For the shipper: returns when a request is waiting. Cancel-safe.
     pub async fn asked(&self) {
-        // A notice may be left over from somebody who was answered since.
+        // A notification may be left over from a request that has been answered since.
         while self.waiting().is_empty() {
             self.0.asked.notified().await;
         }
     }
 
-    /// For the shipper, before it appends a record: whom that record answers.
+    /// For the shipper, before it appends a record: takes the requests that the record will answer.
     pub fn take(&self) -> Vec<oneshot::Sender<Timestamp>> {
         std::mem::take(&mut *self.waiting())
     }

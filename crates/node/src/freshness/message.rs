@@ -1,6 +1,6 @@
 //! Messages between an agent and a router: `schemas/wire.md`, section "Router messages".
 //!
-//! Fixed little-endian bytes, except for what is said once ([`Server`], JSON). All are small.
+//! Frequent messages have a fixed little-endian layout. Others, such as [`Server`], are JSON. All are small.
 
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use wal::{Epoch, Gtid, Timestamp};
 /// The largest message of either side.
 pub const LIMIT: usize = 64 << 10;
 
-/// Names in one message at most. A GTID has up to 90 letters: with [`LIMIT`] a message holds them.
+/// The most GTIDs in one message. A GTID has up to 90 characters, so they fit in [`LIMIT`].
 pub const NAMES_MAX: usize = 512;
 
 /// The longest GTID: uuid, tag and number of MySQL.
@@ -17,35 +17,35 @@ const GTID_BYTES_MAX: usize = 96;
 
 const _: () = assert!(NAMES_MAX * (8 + 1 + GTID_BYTES_MAX) < LIMIT);
 
-/// Kinds 96 to 127 of the wire are these.
+/// Message kinds. The wire protocol reserves 96 to 127 for these.
 pub mod kind {
     /// JSON [`super::Server`]: first on every connection of a router.
     pub const SERVER: u8 = 96;
-    /// [`super::ServerFreshness`]: unasked, and to an ask.
+    /// [`super::ServerFreshness`]: sent unsolicited, and in reply to [`ASK`].
     pub const STANDING: u8 = 97;
     /// [`super::encode_names`]: transactions that the quorum has.
     pub const NAMED: u8 = 98;
-    /// A number: say where you stand now.
+    /// A request number: asks for the server's current freshness.
     pub const ASK: u8 = 99;
-    /// A number: close a timestamp, taken from now on.
+    /// A request number: asks for a closed timestamp that is taken after this request.
     pub const CLOSE: u8 = 100;
-    /// Number and timestamp: the answer.
+    /// The reply to [`CLOSE`]: its number and a timestamp.
     pub const CLOSED: u8 = 101;
-    /// A number, and a GTID as text: when was it committed?
+    /// A request number and a GTID as text: asks for that transaction's timestamp.
     pub const FIND: u8 = 102;
-    /// Number and timestamp: the answer.
+    /// The reply to [`FIND`]: its number and a timestamp.
     pub const FOUND: u8 = 103;
-    /// A timestamp: find out whether the server shows everything up to it.
+    /// A timestamp: asks the agent to check whether the server has made everything up to it visible.
     pub const SHOW: u8 = 104;
-    /// A number: does the quorum have all that the server has committed? Answered by [`FOUND`].
+    /// A request number: asks whether the quorum has all that the server has committed. Answered by [`FOUND`].
     pub const CONFIRM: u8 = 105;
     /// The number of a pause: the router admits no new writes, and waits for those in progress.
     pub const PAUSING: u8 = 106;
     /// The number of a pause: the router has no write in progress.
     pub const PAUSED: u8 = 107;
-    /// A number: to whom is your log promised, and what is your read index?
+    /// A request number: asks to whom the member's log is promised, and for its read index.
     pub const POLL: u8 = 108;
-    /// JSON: the answer.
+    /// JSON: the reply to [`POLL`].
     pub const VOTE: u8 = 109;
 }
 
@@ -56,7 +56,7 @@ pub struct Announcement {
     pub description: Description,
     /// The number of the switchover for which routers hold back writes, or 0.
     pub pause: u64,
-    /// It answers [`kind::POLL`], as every agent since 0.3.0 does.
+    /// The agent answers [`kind::POLL`], as every agent since 0.3.0 does.
     #[serde(default)]
     pub votes: bool,
     /// [`super::Shown::views_version`]. `None` from an agent of 0.3.0, which does not list its views.
@@ -99,31 +99,30 @@ pub struct CommitMode {
 pub struct Server {
     /// Name or address, as the agent knows it.
     pub host: String,
-    /// TCP port.
     pub port: u16,
 }
 
-/// What a member's server is, and shows.
+/// The role of a member's server, and which transactions are visible there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServerFreshness {
-    /// The number of the [`kind::ASK`] that it answers; 0: unasked.
+    /// The number of the [`kind::ASK`] that this answers, or 0 if unsolicited.
     pub answers: u64,
     /// The server takes writes, or is about to.
     pub source: bool,
-    /// It answers, and may be used.
+    /// The server responds, and may be used.
     pub serving: bool,
     /// The epoch that a source was granted, or the highest that a replica has promised.
     pub epoch: Option<Epoch>,
-    /// Tells lives of the server's data apart: under one number it only grows. 0: nothing is known.
+    /// The generation of the server's data. Within one generation the data only grows. 0 if unknown.
     pub life: u64,
-    /// Everything committed up to here is shown.
+    /// Everything committed up to here is visible.
     pub up_to: Option<Timestamp>,
-    /// Nothing later is shown.
+    /// Nothing later is visible.
     pub ceiling: Option<Timestamp>,
 }
 
 impl ServerFreshness {
-    /// Bytes of a standing.
+    /// The encoded length.
     pub const LEN: usize = 8 + 1 + 4 + 8 + 8 + 8;
 
     /// As sent: answers u64, flags u8 (1 source, 2 serving), epoch u32, life u64, up to u64, ceiling
@@ -140,7 +139,7 @@ impl ServerFreshness {
         bytes
     }
 
-    /// From its bytes; `None` for what is none.
+    /// `None` if `body` is malformed.
     pub fn decode(mut body: Bytes) -> Option<ServerFreshness> {
         if body.len() != ServerFreshness::LEN {
             return None;
@@ -158,12 +157,12 @@ impl ServerFreshness {
     }
 }
 
-/// Names of transactions, each as its timestamp u64, a length u8 and the GTID as text.
+/// Encodes each transaction as its timestamp u64, a length u8 and the GTID as text.
 pub fn encode_names(names: &[(Timestamp, Gtid)]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(names.len() * 56);
     for (timestamp, gtid) in names {
         let text = gtid.to_string();
-        // No server gives a longer one; what cannot be said is asked for.
+        // No server has a longer GTID. A router can still request one that is left out.
         let Some(len) = u8::try_from(text.len()).ok().filter(|_| text.len() <= GTID_BYTES_MAX)
         else {
             continue;
@@ -175,7 +174,7 @@ pub fn encode_names(names: &[(Timestamp, Gtid)]) -> Vec<u8> {
     bytes
 }
 
-/// The other way; `None` for what is none.
+/// The inverse of [`encode_names`]. `None` if `body` is malformed.
 pub fn decode_names(mut body: Bytes) -> Option<Vec<(Timestamp, Gtid)>> {
     let mut names = Vec::new();
     while body.has_remaining() {
@@ -189,7 +188,7 @@ pub fn decode_names(mut body: Bytes) -> Option<Vec<(Timestamp, Gtid)>> {
     Some(names)
 }
 
-/// A number and a timestamp: an answer. 0: there is none.
+/// Encodes a reply: the request number and a timestamp, which is 0 for `None`.
 pub fn encode_answer(number: u64, timestamp: Option<Timestamp>) -> [u8; 16] {
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&number.to_le_bytes());
@@ -197,14 +196,14 @@ pub fn encode_answer(number: u64, timestamp: Option<Timestamp>) -> [u8; 16] {
     bytes
 }
 
-/// The other way; `None` for what is none.
+/// The inverse of [`encode_answer`]. `None` if `body` is malformed.
 pub fn decode_answer(body: &[u8]) -> Option<(u64, Option<Timestamp>)> {
     let (number, timestamp) = body.split_first_chunk::<8>()?;
     let timestamp = u64::from_le_bytes(timestamp.try_into().ok()?);
     Some((u64::from_le_bytes(*number), Timestamp::from_bits(timestamp)))
 }
 
-/// A number alone: a question, or the timestamp of [`kind::SHOW`].
+/// A body of one number: a request number, or the timestamp of [`kind::SHOW`].
 pub fn decode_number(body: &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(body.try_into().ok()?))
 }
@@ -214,7 +213,7 @@ pub fn encode_find(number: u64, gtid: &Gtid) -> Vec<u8> {
     [&number.to_le_bytes()[..], gtid.to_string().as_bytes()].concat()
 }
 
-/// The other way; `None` for what is none.
+/// The inverse of [`encode_find`]. `None` if `body` is malformed.
 pub fn decode_find(body: &[u8]) -> Option<(u64, Gtid)> {
     let (number, text) = body.split_first_chunk::<8>()?;
     Some((u64::from_le_bytes(*number), gtid(text)?))

@@ -1,16 +1,14 @@
-//! What agents tell routers, so that a read with a fresh replica asks nobody.
+//! The state that agents push to routers, so that a read on a fresh replica needs no extra round trip.
 //!
-//! In, at an agent: what its server shows, and at the source the name and the timestamp of each
-//! transaction that the quorum has. Out: messages to each router that is connected (`schemas/wire.md`,
-//! "Router messages"), and a router's questions to the shipper ([`Closings`]).
+//! An agent records what is visible on its server. The source's agent also records the GTID and timestamp of each
+//! transaction. Both go to each connected router (`schemas/wire.md`, "Router messages"). Routers' requests reach the
+//! shipper through [`Closings`].
 //!
-//! `message` has the bytes; `names` the source's newest transactions by name; `closings` those who wait
-//! for a timestamp that is taken from now on; `shown` what a server shows.
+//! `message` has the encoding, `names` the source's latest GTIDs, `closings` the requests for a closed timestamp, and
+//! `shown` the server's visible timestamps. The connections are in the agent's `routers` and the router's `fleet`.
 //!
-//! Invariants: memory is bounded, whatever routers do ([`names::KEPT`], [`closings::WAITING_MAX`]); a
-//! shipper never waits for a router.
-//!
-//! Does not: connect (the agent's `routers` serves, the router's `fleet` asks), or choose a server.
+//! Memory is bounded whatever routers do ([`names::KEPT`], [`closings::WAITING_MAX`]), and a shipper never waits for a
+//! router.
 
 pub mod closings;
 pub mod message;
@@ -24,10 +22,10 @@ pub use shown::{Shown, Shows};
 /// What an agent keeps for routers, shared by its parts. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Freshness {
-    /// What this member's server shows.
+    /// What is visible on this member's server.
     pub shown: Shown,
     /// The newest transactions of its epoch.
     pub names: Names,
-    /// Who waits for its shipper to close a timestamp.
+    /// Requests for the shipper to close a timestamp.
     pub closings: Closings,
 }

@@ -1,7 +1,7 @@
-//! The source's newest transactions: their names, and where they stand.
+//! The source's latest transactions, with their GTIDs and positions.
 //!
-//! A transaction is here before it is acknowledged: whoever learns its name from the server's OK can
-//! turn it into a timestamp.
+//! A transaction is added before it is acknowledged, so a GTID from the server's OK packet can be mapped to a
+//! timestamp.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,24 +9,24 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 use wal::{BinlogPosition, Gtid, Lsn, Timestamp};
 
-/// Transactions kept: more than can wait for their quorum, and some seconds of a busy source's for a
-/// router that was away. Older ones are found in the log.
+/// The number of transactions kept: more than can wait for the quorum, and some seconds' worth of a busy source for a
+/// router that reconnects. Older ones are found in the log.
 pub const KEPT: usize = 8192;
 
 /// A shipped transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Named {
-    /// Its record: the last one, of a large transaction.
+    /// Its record, or the last record of a large transaction.
     pub lsn: Lsn,
     /// That record's timestamp.
     pub timestamp: Timestamp,
-    /// Its name; `None` where the server gives none.
+    /// `None` if the server assigns no GTID.
     pub gtid: Option<Gtid>,
     /// Where it ends in the source's binlog.
     pub end: BinlogPosition,
 }
 
-/// Shared by the shipper, which adds, and those who serve routers.
+/// Shared by the shipper, which adds transactions, and the tasks that serve routers.
 #[derive(Debug, Clone)]
 pub struct Names(Arc<Inner>);
 
@@ -58,18 +58,18 @@ impl Names {
         self.0.count.send_modify(|count| *count += added);
     }
 
-    /// Another epoch: the records behind the adopted log are not the same ones any more.
+    /// Clears the list for a new epoch, which may have other records after the end of the recovered log.
     pub fn begin(&self) {
         self.ring().clear();
     }
 
-    /// Woken when there are more.
+    /// Notified when transactions are added.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.0.count.subscribe()
     }
 
-    /// What was added behind the first `seen`, as far as it is still here and not more than `most`; and
-    /// what `seen` is then.
+    /// Up to `most` transactions that were added after the first `seen` and are still kept. Also returns the next
+    /// value of `seen`.
     pub fn behind(&self, seen: u64, most: usize) -> (Vec<(Timestamp, Gtid)>, u64) {
         self.behind_while(seen, most, |_| true)
     }

@@ -1,4 +1,4 @@
-//! What a member's server shows to whoever reads there now.
+//! Tracks which transactions are visible to readers on a member's server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,16 +6,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 use wal::Timestamp;
 
-/// What is known of one life of a server's data.
+/// The visible timestamp within one generation of a server's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Shows {
-    /// Tells lives apart: under one number the data only grows. 0: nothing is known.
+    /// The generation. Within one generation the data only grows. 0 if unknown.
     pub life: u64,
-    /// Everything committed up to here is shown.
+    /// Everything committed up to here is visible.
     pub up_to: Option<Timestamp>,
 }
 
-/// [`Shows`] now and from now on, and the other end of it: nothing later than the ceiling is shown.
+/// The current [`Shows`], and an upper bound: nothing later than the ceiling is visible.
 #[derive(Debug, Clone, Default)]
 pub struct Shown {
     shows: watch::Sender<Shows>,
@@ -25,7 +25,7 @@ pub struct Shown {
 }
 
 impl Shown {
-    /// The server shows this; wakes nobody where it is no news.
+    /// Notifies watchers only if the value has changed.
     pub fn set(&self, shows: Shows) {
         self.shows.send_if_modified(|now| {
             let changed = *now != shows;
@@ -34,12 +34,10 @@ impl Shown {
         });
     }
 
-    /// What it shows.
     pub fn now(&self) -> Shows {
         *self.shows.borrow()
     }
 
-    /// Woken at each change.
     pub fn watch(&self) -> watch::Receiver<Shows> {
         self.shows.subscribe()
     }
@@ -49,23 +47,22 @@ impl Shown {
         self.ceiling.fetch_max(timestamp.bits(), Ordering::SeqCst);
     }
 
-    /// Nothing later is shown; `None` while that is not known. Never falls.
+    /// Nothing later is visible. `None` while unknown. Never decreases.
     pub fn ceiling(&self) -> Option<Timestamp> {
         Timestamp::from_bits(self.ceiling.load(Ordering::SeqCst))
     }
 
-    /// To be called after DDL that may have changed a view, and before that is shown.
+    /// To be called after DDL that may have changed a view, and before the DDL is reported as visible.
     pub fn views_changed(&self) {
         self.view_changes.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Another number whenever a replica's views may have changed.
+    /// Changes whenever a replica's views may have changed.
     pub fn views_version(&self) -> u64 {
         self.now().life.wrapping_add(self.view_changes.load(Ordering::SeqCst))
     }
 
-    /// Somebody wants to read at the source what is committed up to `timestamp`: it is to be found out
-    /// whether its server shows that.
+    /// Requests a check whether the source's server has made everything up to `timestamp` visible, for a waiting read.
     pub fn want(&self, timestamp: Timestamp) {
         self.wanted.send_if_modified(|wanted| {
             let more = *wanted < Some(timestamp);
@@ -74,12 +71,12 @@ impl Shown {
         });
     }
 
-    /// What is wanted, for who finds out.
+    /// The highest timestamp passed to [`Shown::want`], for the task that checks it.
     pub fn wanted(&self) -> watch::Receiver<Option<Timestamp>> {
         self.wanted.subscribe()
     }
 
-    /// Another role begins: nothing is known of what the server shows.
+    /// Forgets what is visible, when the member changes its role.
     pub fn clear_role(&self) {
         self.wanted.send_replace(None);
         self.set(Shows::default());

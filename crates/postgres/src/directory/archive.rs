@@ -16,13 +16,13 @@ use super::{DataDirectory, failed};
 use crate::error::{Error, Kind, within};
 use crate::timeline::{System, Timeline};
 
-/// For one file.
+/// The timeout for archiving or restoring one file.
 const ARCHIVE: Duration = Duration::from_secs(60);
-/// A failover waits for this.
+/// The timeout for restoring a history file. A failover waits for it.
 const RESTORE: Duration = Duration::from_secs(5);
 /// Where PostgreSQL restores history files to.
 const RESTORED: &str = "pg_wal/RECOVERYHISTORY";
-/// PostgreSQL's tools pass over this prefix. Its own `RECOVERYXLOG` is not used, because the server removes that.
+/// PostgreSQL's tools skip this prefix. Its own `RECOVERYXLOG` is not used, because the server removes that.
 const RESTORED_SEGMENT: &str = "pg_wal/pgsql_tmp.restored";
 const UNARCHIVED: &str = "unarchived-wal";
 
@@ -103,7 +103,7 @@ impl DataDirectory {
         save().map_err(failed("save unarchived WAL in", &saved))
     }
 
-    /// That directory, until an operator has removed it.
+    /// The `unarchived-wal` directory, until an operator has removed it.
     pub fn unarchived(&self) -> Option<PathBuf> {
         Some(self.work.join(UNARCHIVED)).filter(|saved| saved.exists())
     }

@@ -12,7 +12,7 @@ use crate::error::Error;
 const SAVED: &str = "postgres-config";
 /// The options of the server's last start.
 pub(super) const OPTIONS: &str = "postmaster.opts";
-/// What belongs to the data or to the log, besides the directories named `pg_*`.
+/// The entries that are data or logs, besides the directories named `pg_*`.
 const DATA: [&str; 15] = [
     super::staging::STAGING,
     "PG_VERSION",
@@ -54,7 +54,8 @@ fn own_files(root: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Copies durably. The file comes back as `user`'s, and a private key of that user must not be readable by its group.
+/// Copies durably. The file is later restored with `user` as its owner, and a private key of that user must not be
+/// readable by its group.
 fn copy_file(path: &Path, copy: &Path, user: u32) -> io::Result<()> {
     fs::copy(path, copy)?;
     let found = fs::metadata(path)?;

@@ -16,14 +16,14 @@ pub const LIMITS: [(&str, &str); 5] = [
     ("max_locks_per_transaction", "max_locks_per_xact setting"),
 ];
 
-/// What `pg_controldata` says.
+/// The output of `pg_controldata`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Control {
     /// In decimal.
     pub system_id: String,
-    /// It was shut down cleanly, as a primary or as a standby.
+    /// The server was shut down cleanly, as a primary or as a standby.
     pub shut_down: bool,
-    /// It has data checksums or `wal_log_hints`, one of which `pg_rewind` needs.
+    /// The server has data checksums or `wal_log_hints`, one of which `pg_rewind` needs.
     pub rewindable: bool,
     /// The timeline of `reached`.
     pub timeline: u32,
@@ -70,7 +70,6 @@ impl DataDirectory {
         file.is_ok_and(|bytes| bytes.len() < BYTES || bytes.iter().all(|byte| *byte == 0))
     }
 
-    /// Reads the control file.
     pub async fn control(&self) -> Result<Control, Error> {
         let output =
             self.output("pg_controldata", self.major(), &[self.path().as_os_str()]).await?;

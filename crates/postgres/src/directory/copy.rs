@@ -78,11 +78,11 @@ fn parse_end(output: &str) -> Option<u64> {
     parse_lsn(output.rsplit_once("write-ahead log end point: ")?.1.split_whitespace().next()?)
 }
 
-/// How far `pg_rewind` got, by its `output`. After a reboot, that can lack its end.
+/// How far `pg_rewind` got, judging by its `output`. After a reboot, the end of the output can be missing.
 fn judge_rewind(output: &str, rebooted: bool) -> Rewound {
     let why = last_lines(output);
     if output.contains("on the same timeline") {
-        // It has compared nothing.
+        // `pg_rewind` has compared nothing.
         Rewound::Refused(why)
     } else if output.contains("pg_rewind: Done!") || output.contains("no rewind required") {
         Rewound::Done
@@ -125,7 +125,7 @@ impl DataDirectory {
         }
     }
 
-    /// Forgets the last program's output, after waiting for its end.
+    /// Waits for the last program to exit, and clears its output.
     pub async fn clear_output(&self) -> Result<(), Error> {
         let mut file = self.lock_output().await?;
         file.set_len(0)
@@ -188,7 +188,7 @@ impl DataDirectory {
         output.is_ok_and(|output| output.status.success())
     }
 
-    /// Whether it has nothing but a file system's own directory, and a `standby.signal` that the agent may have written.
+    /// Whether the directory is empty apart from `lost+found` and a `standby.signal` that the agent may have written.
     pub fn is_empty(&self) -> Result<bool, Error> {
         let mut entries = fs::read_dir(self.path()).map_err(failed("read", self.path()))?;
         let is_no_data = |name: OsString| name == "lost+found" || name == SIGNAL;
@@ -235,7 +235,7 @@ impl DataDirectory {
         links.filter_map(|link| fs::read_link(link.path()).ok()).collect()
     }
 
-    /// How the directories in a tablespace begin that belong to this server's version, or to the donor's `major`.
+    /// The name prefixes of a tablespace's directories for this server's version and for the donor's `major`.
     pub(super) fn versions(&self, major: u32) -> Vec<String> {
         self.major().into_iter().chain([major]).map(|major| format!("PG_{major}_")).collect()
     }

@@ -15,7 +15,7 @@ use crate::scanner::Scanner;
 use crate::timeline::{System, Timeline, parse_history};
 
 const SAVED: &str = "diverged-wal";
-/// Begins the name of a file in there that describes discarded commits.
+/// The name prefix of the files that describe discarded commits.
 const NOTE: &str = "discarded-after-";
 const WAL_NAME_BYTES: usize = 24;
 
@@ -25,8 +25,8 @@ impl DataDirectory {
         self.work.join(SAVED)
     }
 
-    /// Copies the WAL files `names` there. They replace earlier ones, unless those have discarded commits. Then
-    /// the newest of those stay.
+    /// Copies the WAL files `names` to that directory. They replace earlier files, unless those have discarded
+    /// commits, in which case the newest earlier files are kept.
     pub fn save_wal(&self, names: impl Iterator<Item = String>) -> Result<(), Error> {
         let saved = self.diverged_wal();
         let save = || {
@@ -47,7 +47,7 @@ impl DataDirectory {
         save().map_err(failed("save the diverged WAL in", &saved))
     }
 
-    /// What [`DataDirectory::save_discarded_commits`] has found, oldest first, until an operator removes it.
+    /// The notes of [`DataDirectory::save_discarded_commits`], oldest first, until an operator removes them.
     pub fn discarded_commits(&self) -> Vec<String> {
         let entries = fs::read_dir(self.diverged_wal()).into_iter().flatten().flatten();
         let notes = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(NOTE));

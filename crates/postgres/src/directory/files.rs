@@ -14,7 +14,7 @@ pub(super) const SIGNAL: &str = "standby.signal";
 const AUTO_CONF: &str = "postgresql.auto.conf";
 /// Ends each line of [`DataDirectory::set_temporarily`].
 const TEMPORARY: &str = " # temporary, set by plimsoll\n";
-/// The WAL files that are kept of a former primary.
+/// The maximum number of a former primary's WAL files that are saved.
 pub(super) const SAVED_SEGMENTS: usize = 64;
 /// The server's newest log files that are kept, and how much of the end of each.
 const LOG_FILES: usize = 6;
@@ -42,10 +42,10 @@ pub(super) fn fresh_directory(path: &Path) -> io::Result<()> {
 }
 
 impl DataDirectory {
-    /// Replaces a file in the directory, durably and as its owner's.
+    /// Durably replaces a file in the directory. The file belongs to the directory's owner.
     pub fn write(&self, name: impl AsRef<Path>, content: &[u8]) -> Result<(), Error> {
         let ((user, group), path) = (self.owner()?, self.path().join(name));
-        // PostgreSQL's tools pass over files with this prefix.
+        // PostgreSQL's tools skip files with this prefix.
         let temporary = path.with_file_name("pgsql_tmp.plimsoll");
         let write = || {
             let mode = fs::metadata(self.path())?.permissions().mode() & 0o640;
@@ -134,7 +134,7 @@ impl DataDirectory {
 
     /// Writes the history files of `timeline`, so that the server follows it from its start.
     pub fn write_history(&self, timeline: &Timeline) -> Result<(), Error> {
-        // It finds them only if no number is missing, and cannot start with an empty one as its newest.
+        // The server finds them only if no number is missing, and cannot start if the newest one is empty.
         let oldest = timeline.numbers().next().unwrap_or(timeline.number);
         for number in (oldest.max(2)..=timeline.number).rev() {
             let (name, content) =

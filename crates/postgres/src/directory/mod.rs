@@ -48,7 +48,6 @@ pub fn failed(action: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Error
 }
 
 impl DataDirectory {
-    /// Its path.
     pub fn path(&self) -> &Path {
         &self.config.data_directory
     }
@@ -81,7 +80,7 @@ impl DataDirectory {
         Ok((found.uid(), found.gid()))
     }
 
-    /// Checks that this is the directory of the server that has read `pid_file` in its own.
+    /// Checks that this is the data directory of the server whose `postmaster.pid` contains `pid_file`.
     pub fn confirm(&self, pid_file: &str) -> Result<(), Error> {
         self.owner()?;
         let ours = fs::read_to_string(self.path().join("postmaster.pid")).unwrap_or_default();

@@ -20,14 +20,14 @@ use super::server_log::{OUTPUT, STDERR};
 use super::{DataDirectory, failed, pid_file};
 use crate::error::{Error, Kind};
 
-/// For a shutdown checkpoint.
+/// The timeout for a shutdown, including its checkpoint.
 const STOP: Duration = Duration::from_secs(600);
-/// For a service manager to pass the signal on.
+/// The time that a service manager gets to pass the signal on.
 const STOP_BEGINS: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(10);
 /// The server's environment when it last ran, in the agent's `data_dir`.
 const ENVIRONMENT: &str = "postgres-environment";
-/// What belongs to one start of the server.
+/// Environment variables that apply to only one start of the server.
 const NOT_KEPT: [&[u8]; 2] = [b"PG_GRANDPARENT_PID", b"NOTIFY_SOCKET"];
 
 /// The options in a `postmaster.opts`. A relative `-D` is left out: it was relative to another working directory.
@@ -102,8 +102,8 @@ impl DataDirectory {
         }
     }
 
-    /// If one of Plimsoll's processes [has the ID](pid_file). The other lines stay, because they protect against a
-    /// crashed server's backends.
+    /// Invalidates the ID in `postmaster.pid` if one of Plimsoll's processes [has it](pid_file). The other lines stay,
+    /// because they protect against a crashed server's backends.
     fn disown_pid_file(&self) -> Result<(), Error> {
         let name = |pid: Pid| fs::read_link(format!("/proc/{}/exe", pid.as_raw_nonzero())).ok();
         let Some(program) = self.postmaster().and_then(name) else { return Ok(()) };
@@ -235,7 +235,7 @@ impl DataDirectory {
             )
     }
 
-    /// As [`DataDirectory::configured`]. Fails with the server's own words if its configuration has an error.
+    /// As [`DataDirectory::configured`]. Fails with the server's message if its configuration has an error.
     pub async fn read_setting(&self, name: &str) -> Result<String, Error> {
         let options =
             self.read_own(OPTIONS).and_then(|text| start_options(&text)).unwrap_or_default();

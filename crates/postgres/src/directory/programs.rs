@@ -11,7 +11,7 @@ use super::config::OPTIONS;
 use super::{DataDirectory, failed};
 use crate::error::{Error, Kind};
 
-/// What programs inherit. The agent's other variables can hold secrets, or redirect libpq.
+/// The environment variables that programs inherit. The agent's others can hold secrets, or redirect libpq.
 const INHERITED: [&str; 6] = ["PATH", "LANG", "LC_ALL", "TZ", "LD_LIBRARY_PATH", "HOME"];
 
 /// The groups of `user` besides `group`, with commas. Debian's server needs `ssl-cert` to read its TLS key.
@@ -23,7 +23,7 @@ fn other_groups(user: u32, group: u32) -> Option<String> {
     (!others.is_empty()).then(|| others.join(","))
 }
 
-/// The version in what a program prints for `--version`, unless it is of `major`. Empty if it prints none.
+/// The version in a program's `--version` output, unless it is of `major`. Empty if the output has none.
 pub fn other_version(output: &str, major: u32) -> Option<&str> {
     let version = output.split_whitespace().nth(2).unwrap_or_default();
     let digits = version.split(|letter: char| !letter.is_ascii_digit()).next();

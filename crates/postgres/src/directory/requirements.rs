@@ -12,9 +12,9 @@ use super::{DataDirectory, failed};
 use crate::error::{Error, Kind, blocking};
 use crate::session::{Session, text};
 
-/// For a statement that looks at every file.
+/// The timeout for a statement that examines every file.
 const ALL_FILES: Duration = Duration::from_secs(600);
-/// A copy beside the old data leaves so much for its WAL and for other programs.
+/// A copy beside the old data leaves this much space for its WAL and for other programs.
 const SPARE_BYTES: u64 = 1 << 30;
 const SIZE: &str = "SELECT pg_tablespace_size('pg_default') + pg_tablespace_size('pg_global')";
 /// Each setting that names files, and whether ALTER SYSTEM has set it. The agent does not copy TLS settings from a
@@ -25,7 +25,8 @@ const FILES: &str = "SELECT name, setting, sourcefile LIKE '%postgresql.auto.con
       OR name ~ '^ssl_(cert|key|ca|crl)_file$' AND current_setting('ssl')::bool AND starts_with(sourcefile, data) \
         AND setting LIKE '/%' AND NOT starts_with(setting, data))";
 
-/// Opens what is not PostgreSQL's own in the data directory, down to a depth. Empty files are left out, as sockets are.
+/// SQL that opens the files in the data directory that are not PostgreSQL's own, down to `depth`. It skips empty
+/// files, and so sockets.
 fn read_foreign_files(depth: u8) -> String {
     format!(
         "WITH RECURSIVE found(path, depth) AS ( \
@@ -64,7 +65,7 @@ fn missing_library<'a>(libraries: &'a str, directory: &Path) -> Option<&'a str> 
     })
 }
 
-/// What deleting all below `root` would free. Fails at a directory that the agent cannot empty.
+/// The bytes that deleting everything below `root` would free. Fails at a directory that the agent cannot empty.
 fn deletable_bytes(root: PathBuf) -> Result<u64, Error> {
     let (mut bytes, mut directories) = (0, vec![root]);
     while let Some(directory) = directories.pop() {
@@ -92,15 +93,15 @@ fn deletable_bytes(root: PathBuf) -> Result<u64, Error> {
     Ok(bytes)
 }
 
-/// On the file system of `path`.
+/// The free space on the file system of `path`.
 pub(super) fn free_bytes(path: &Path) -> Result<u64, Error> {
     let disk = rustix::fs::statvfs(path).map_err(|error| failed("examine", path)(error.into()))?;
     Ok(disk.f_bavail * disk.f_frsize)
 }
 
 impl DataDirectory {
-    /// Checks that this server's data can be deleted, and that the donor's fits in its place. An empty directory has nothing to lose, and may be
-    /// on a file system that compresses.
+    /// Checks that this server's data can be deleted, and that the donor's fits in its place. An empty directory
+    /// passes: it has nothing to lose, and may be on a file system that compresses.
     pub async fn check_disk_space(&self, donor: &Session) -> Result<(), Error> {
         if self.is_empty()? {
             return Ok(());

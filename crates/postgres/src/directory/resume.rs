@@ -20,9 +20,9 @@ use super::{DataDirectory, failed};
 use crate::error::{Error, Kind, blocking};
 use crate::session::{Session, text};
 
-/// A page that has changed since the last attempt costs so many bytes.
+/// The unit of comparison: a page that has changed since the last attempt costs this many bytes.
 const PIECE: usize = 256 << 10;
-/// For a checkpoint, or a list of all files.
+/// The timeout for a checkpoint, or for listing all files.
 const SLOW: Duration = Duration::from_secs(3600);
 /// What `pg_basebackup` takes, each directory before its entries: the path, whether it is a directory, its size, and a
 /// tablespace's location. Of a tablespace, only this version's directory counts.
@@ -43,7 +43,7 @@ const LIST: &str = r"WITH RECURSIVE found(path, name, isdir, size) AS (
 struct Writer {
     root: PathBuf,
     owner: Option<(u32, u32)>,
-    /// Of a directory.
+    /// The mode of new directories.
     mode: u32,
 }
 
@@ -94,7 +94,7 @@ impl Writer {
         self.directory(&self.root.join("pg_wal/archive_status"))
     }
 
-    /// `pg_basebackup` has not flushed what it left.
+    /// Flushes all files, including those that `pg_basebackup` left unflushed.
     fn flush(&self, listed: &[Vec<String>]) -> io::Result<()> {
         let paths =
             listed.iter().map(|row| self.root.join(text(row, 0))).chain([self.root.clone()]);
@@ -104,7 +104,7 @@ impl Writer {
     }
 }
 
-/// Keeps to a rate, and reports the progress.
+/// Limits the copy rate, and reports progress.
 struct Meter<F> {
     began: Instant,
     max_rate: Option<u64>,

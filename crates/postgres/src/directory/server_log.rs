@@ -54,7 +54,7 @@ impl DataDirectory {
             |path: &PathBuf| path.metadata().ok().filter(fs::Metadata::is_file)?.modified().ok();
         files.retain(|path| changed(path).is_some());
         files.sort_by_cached_key(changed);
-        // `pg_ctl` writes its own complaint after the server's.
+        // `pg_ctl` writes its own error after the server's.
         let mut newest = files.iter().rev().map(|path| read_end(path));
         let last = newest.next()?;
         fatal_message(&last)

@@ -22,7 +22,6 @@ const WAL_MAX: u64 = 4 << 30;
 
 /// A logical slot's files, as read at the source.
 pub struct SlotFiles {
-    /// The slot's name.
     pub name: String,
     restart: u64,
     state: Vec<u8>,
@@ -44,7 +43,7 @@ impl SlotFiles {
         for path in paths {
             others.extend(source.read_file(&path).await?.map(|content| (path, content)));
         }
-        // Last, so that a checkpoint cannot have removed any of those.
+        // Read last, so that a checkpoint cannot have removed any of the other files.
         let state = source.read_file(&format!("{SLOTS}/{}/state", slot.name)).await?;
         let state =
             state.filter(|state| state.get(RESTART_LSN) == Some(&restart.to_le_bytes()[..]));

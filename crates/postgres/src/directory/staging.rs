@@ -11,14 +11,14 @@ use super::files::ignore_missing;
 use super::{DataDirectory, failed};
 use crate::error::Error;
 
-/// PostgreSQL's tools pass over names with this prefix.
+/// PostgreSQL's tools skip names with this prefix.
 pub(super) const STAGING: &str = "pgsql_tmp.plimsoll_copy";
 
 /// The directories of a copy.
 #[derive(Debug, Clone)]
 pub struct Staging {
     pub(super) data: PathBuf,
-    /// The donor's.
+    /// The donor's tablespaces.
     pub(super) tablespaces: Vec<PathBuf>,
 }
 
@@ -47,7 +47,7 @@ impl Staging {
     /// Deletes the copy.
     pub fn clear(&self) {
         for parent in self.tablespaces.iter().chain([&self.wal(), &self.data]) {
-            // `pg_basebackup` names a directory that is left.
+            // If a directory remains, `pg_basebackup` reports it.
             let _ = fs::remove_dir_all(parent.join(STAGING));
         }
     }
@@ -104,7 +104,7 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
     File::open(to)?.sync_all()
 }
 
-/// Deletes `path` but for mount points and the new copy. What is mounted there is emptied only if it `is_data`.
+/// Deletes `path`, except for mount points and the new copy. A mounted file system is emptied only if `is_data`.
 fn delete(path: &Path, is_data: bool) -> io::Result<()> {
     if path.ends_with(STAGING) || path.ends_with("lost+found") {
         return Ok(());

@@ -25,44 +25,44 @@ const STARTUP_MAX: u32 = 10_000;
 const STARTUP: Duration = Duration::from_secs(5);
 /// The log is read ahead of the socket by this much (I14).
 const AHEAD_BYTES: usize = 512 << 10;
-/// Records between two looks at the socket, when none of them is sent.
+/// The number of skipped records after which the socket is polled.
 const BATCH_RECORDS: usize = 4096;
 const KEEPALIVE: Duration = Duration::from_secs(1);
 /// A standby reports when it has caught up. Until then it is asked this often.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-/// What is known of the standby.
+/// The standby's last known state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Standby {
     /// The timeline that it is streaming now.
     pub timeline: Option<u32>,
-    /// It has this timeline's WAL on its disk up to here.
+    /// The standby has flushed this timeline's WAL up to here.
     pub flushed: u64,
     /// Its replay position, as last reported on any connection.
     pub replayed: u64,
-    /// The last record that it shows. `None` without a connection, because a restart moves its replay back.
+    /// The last record that is visible on the standby. `None` without a connection, because a restart moves its replay
+    /// back.
     pub applied: Option<(Lsn, Timestamp)>,
-    /// What its queries need of the source.
+    /// Its `hot_standby_feedback`.
     pub feedback: Feedback,
-    /// Why it cannot be served, until it gets WAL again.
+    /// Why the standby cannot be served. Cleared when it gets WAL again.
     pub error: Option<Error>,
 }
 
-/// What a connection reads and writes.
+/// The handles that a connection uses.
 #[derive(Clone)]
 pub struct Feed {
-    /// The log.
     pub log: LogReader,
     /// The last record that may be served.
     pub limit: watch::Receiver<Option<Lsn>>,
-    /// Where the standby stands.
+    /// Publishes the standby's state.
     pub standby: watch::Sender<Standby>,
     /// The standby's files.
     pub directory: Arc<DataDirectory>,
 }
 
 impl Feed {
-    /// Forgets what holds only during a connection.
+    /// Clears the state that is valid only during a connection.
     pub fn disconnected(&self) {
         self.standby.send_modify(|now| {
             *now = Standby { replayed: now.replayed, error: now.error.take(), ..Standby::default() }
@@ -88,7 +88,7 @@ impl Feed {
     }
 }
 
-/// Answers the standby until it leaves. With `refusal`, it only gets that message.
+/// Serves the standby until it disconnects. With `refusal`, only sends that message as an error.
 pub async fn serve(mut socket: UnixStream, feed: Feed, refusal: Option<&str>) -> Result<(), Error> {
     within(STARTUP, read_startup(&mut socket)).await?;
     let (reader, writer) = socket.into_split();

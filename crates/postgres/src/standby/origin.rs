@@ -1,4 +1,4 @@
-//! Tells from a standby's files whether its timeline is the log's (I23).
+//! Determines from a standby's files whether its timeline is the log's (I23).
 //!
 //! A server that was promoted and made a standby again is on a timeline of its own. The cluster can have one with the
 //! same number, and even the same fork. Only the WAL differs then.
@@ -21,7 +21,7 @@ use crate::timeline::{Timeline, parse_history};
 const RECORD_START: u64 = 40;
 const PAGE_HEADER: u64 = 24;
 
-/// Who has written the WAL that a standby has replayed.
+/// The origin of the WAL that a standby has replayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     /// Nothing contradicts the log.
@@ -33,9 +33,6 @@ pub enum Origin {
 }
 
 /// Compares the standby in `directory` with a log whose last record is `tail`.
-///
-/// # Errors
-/// The log or the standby's files cannot be read.
 pub async fn of(
     directory: Arc<DataDirectory>,
     log: LogReader,

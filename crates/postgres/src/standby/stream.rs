@@ -1,4 +1,4 @@
-//! Records in, a timeline's WAL out; a replay position in, the applied record out. Pure.
+//! Turns log records into a timeline's WAL, and maps a replay position to the applied record. Pure.
 
 use std::collections::VecDeque;
 
@@ -17,7 +17,7 @@ const MARKS_MAX: usize = 1 << 16;
 /// has it may need a restart if a failover cuts the record off (`directory/torn_record.rs`).
 const HOLD_MAX: usize = 4 << 20;
 
-/// A standby that has replayed up to `replay` shows everything up to this record.
+/// Once a standby has replayed up to `replay`, everything up to `record` is visible there.
 #[derive(Debug, Clone, Copy)]
 struct Mark {
     replay: u64,
@@ -29,9 +29,8 @@ struct Mark {
 pub enum Step {
     /// Nothing to send.
     Pass,
-    /// This message.
     Send(Streamed),
-    /// Its timeline has ended here, and that one follows.
+    /// The timeline ends at this location, and the given timeline follows.
     Fork(u64, u32),
 }
 
@@ -116,7 +115,7 @@ impl Stream {
         })
     }
 
-    /// What was held and `new`, except for the last `keep` bytes.
+    /// Returns the held bytes followed by `new`, and holds back the last `keep` bytes.
     fn release(&mut self, new: Bytes, keep: usize) -> Bytes {
         if self.held.is_empty() && keep == 0 {
             return new;
@@ -133,7 +132,7 @@ impl Stream {
         self.marks.push_back(mark);
     }
 
-    /// The last record that a standby shows which has replayed up to `replay`, if that is a later one than before.
+    /// The last record that is visible on a standby that has replayed up to `replay`. `None` unless it has advanced.
     pub fn applied(&mut self, replay: u64) -> Option<(Lsn, Timestamp)> {
         std::iter::from_fn(|| self.marks.pop_front_if(|mark| mark.replay <= replay))
             .last()
