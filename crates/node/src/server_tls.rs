@@ -40,7 +40,7 @@ pub fn system_roots() -> PathBuf {
     named.map_or_else(|| usual().unwrap_or(SYSTEM_ROOTS[0]).into(), PathBuf::from)
 }
 
-/// What `mode` means at `host`. It is never [`TlsMode::Auto`].
+/// Resolves [`TlsMode::Auto`] for `host`. Other modes are returned unchanged.
 pub async fn mode_at(mode: &TlsMode, host: &str) -> TlsMode {
     if *mode != TlsMode::Auto {
         return mode.clone();
@@ -64,7 +64,8 @@ fn is_this_host(address: IpAddr) -> bool {
     address.is_loopback() || address.is_unspecified() || from().is_ok_and(|it| it.ip() == address)
 }
 
-/// How to speak TLS with `server`; `None` for not at all. If the server offers none, [`ServerConfig::requires_tls`] decides.
+/// The TLS connector for `server`, or `None` for no TLS. If the server offers none, [`ServerConfig::requires_tls`]
+/// decides.
 pub async fn connector(server: &ServerConfig) -> Result<Option<TlsConnector>, BadFile> {
     let bad = |path: &Path, source| BadFile { path: path.to_owned(), source };
     let verifier = match (server.pinned_certificate, mode_at(&server.tls, &server.host).await) {
@@ -104,7 +105,8 @@ fn trusting(file: &Path, checks_name: bool) -> Result<Verifier, BoxError> {
     Ok(Verifier::Database { chain, roots, checks_name })
 }
 
-/// Leaves it to the server to compare the two, because rustls cannot parse a version 1 certificate.
+/// Leaves it to the server to check that the key matches the certificate, because rustls cannot parse a version 1
+/// certificate.
 fn identity(own: &ClientCertificate) -> Result<CertifiedKey, BoxError> {
     let key =
         crate::crypto::provider().key_provider.load_private_key(certificate::key(&own.key)?)?;

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use crate::wall_clock::Time;
 
 thread_local! {
-    /// Microseconds by which they are wrong. A simulation runs on one thread.
+    /// The error of the simulated wall clocks, in microseconds. A simulation runs on one thread.
     static WRONG: Cell<i64> = const { Cell::new(0) };
 }
 
@@ -14,13 +14,13 @@ pub fn is_running() -> bool {
     turmoil::in_simulation()
 }
 
-/// What they show; `None` outside a simulation.
+/// The simulated wall-clock time. `None` outside a simulation.
 pub(crate) fn now() -> Option<Time> {
     let since = turmoil::in_simulation().then(turmoil::since_epoch)??;
     Some(Time::from_micros(since.as_micros() as i64 + WRONG.get()))
 }
 
-/// From now on they are wrong by so many microseconds.
+/// Sets the error of the simulated wall clocks, in microseconds.
 pub fn jump(wrong: i64) {
     WRONG.set(wrong);
 }

@@ -1,15 +1,14 @@
-//! What a client carries from a write to a read: cluster, epoch and timestamp in one short text.
+//! The token that a client carries from a write to a read: cluster, epoch and a committed timestamp.
 //!
-//! In: a timestamp that is committed. Out: 28 characters of `[A-Za-z0-9._~-]`, which a reader
-//! checks before it waits for that timestamp. Layout: `schemas/token.md`. Any one changed, swapped or
-//! missing character is refused.
+//! Its text is 28 characters of `[A-Za-z0-9._~-]`, laid out as in `schemas/token.md`. A reader validates it before
+//! waiting for the timestamp. Any single changed, swapped or missing character is detected.
 //!
-//! A cluster never gives up what it has acknowledged by itself, so its tokens are good for as long as it lives. Where a
-//! person has done so ([`GivenUp`]), those that may name it are refused. One that is set up anew, under the same name or
-//! on the same servers, has another id, and refuses the tokens of the one before by name.
+//! A cluster never discards acknowledged writes by itself, so its tokens stay valid for its lifetime. After a forced
+//! promotion ([`GivenUp`]), tokens that may refer to discarded writes are refused. A recreated cluster has a new id,
+//! even under the same name or on the same servers, and refuses its predecessor's tokens.
 //!
-//! Does not: keep a token secret, or prove who made it. It is a check against mistakes, not against
-//! forgery: a forged one makes its own reader wait, no more.
+//! A token is neither secret nor authenticated. The checks catch mistakes, not forgery: a forged token only makes its
+//! own reader wait.
 
 use std::fmt;
 
@@ -23,50 +22,44 @@ use crate::explain::Code;
 /// Everything acknowledged up to a timestamp, in one cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Token {
-    /// Whose timestamp it is. The text holds 32 bits of its hash.
+    /// The text holds a 32-bit hash of this id.
     pub cluster: ClusterId,
-    /// The epoch in which it was made.
+    /// The epoch in which the token was issued.
     pub epoch: Epoch,
     /// A reader must have applied up to here.
     pub timestamp: Timestamp,
 }
 
-/// Writes that may be lost since a person had another server take over without a quorum.
+/// Writes that may be lost because an operator forced a promotion without a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GivenUp {
     /// They were made in this epoch or before.
     pub epoch: Epoch,
-    /// The new source has everything up to here; `None`: that is not known.
+    /// The new source has everything up to here. `None` if unknown.
     pub after: Option<Timestamp>,
 }
 
 /// A text that is not a token of this cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Letters, length or checksum are wrong.
+    /// Invalid characters, length or checksum.
     #[error(
         "the token is malformed; pass exactly what /v1/token or SHOW PLIMSOLL TIMESTAMP returned"
     )]
     Damaged,
-    /// Sound, but of writes that this cluster never had.
+    /// Well-formed, but from another cluster.
     #[error(
         "the token is from epoch {epoch} of another cluster, or of this one before it was \
          recreated; its writes may be missing here. Check for them and get a new token"
     )]
-    ForeignCluster {
-        /// Theirs.
-        epoch: Epoch,
-    },
-    /// Of writes that a person has given up.
+    ForeignCluster { epoch: Epoch },
+    /// Refers to writes that a forced promotion may have discarded.
     #[error(
         "the token refers to writes of epoch {epoch} that a forced promotion discarded; they may \
          be missing here. Check for them and get a new token"
     )]
-    GivenUp {
-        /// Theirs.
-        epoch: Epoch,
-    },
-    /// Of a form this build does not know.
+    GivenUp { epoch: Epoch },
+    /// A format version that this build does not know.
     #[error(
         "the token has an unknown version; it is not a token, or it comes from a newer plimsoll and \
          this one needs an upgrade"
@@ -75,7 +68,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Damaged | Error::UnknownVersion => Code::TOKEN,
@@ -84,16 +76,12 @@ impl Error {
     }
 }
 
-/// First letter of the text. Another form takes another letter.
+/// The first letter of the text. A new format gets another letter.
 const VERSION: u8 = b'a';
 /// Cluster hash, epoch, timestamp; then the CRC32.
 const BODY: usize = 4 + 4 + 8;
 
 impl Token {
-    /// Checks `text` and reads it.
-    ///
-    /// # Errors
-    /// [`Error`] says what is wrong with it.
     pub fn parse(text: &str, cluster: ClusterId) -> Result<Token, Error> {
         let Fields { cluster: hash, epoch, timestamp } = Fields::parse(text)?;
         if hash != hash_of(cluster) {
@@ -120,7 +108,7 @@ impl Fields {
         if *version != VERSION {
             return Err(Error::UnknownVersion);
         }
-        // Refuses what is not the one spelling of its bytes.
+        // Refuses non-canonical base64.
         let mut bytes = [0; BODY + 4 + 4];
         let len = URL_SAFE_NO_PAD.decode_slice(letters, &mut bytes).map_err(|_| Error::Damaged)?;
         let bytes: &[u8; BODY + 4] = bytes[..len].try_into().map_err(|_| Error::Damaged)?;
@@ -138,10 +126,7 @@ impl Fields {
 }
 
 impl Token {
-    /// Refuses what may name writes that were given up.
-    ///
-    /// # Errors
-    /// [`Error::GivenUp`].
+    /// Fails with [`Error::GivenUp`] if the token may refer to writes that a forced promotion discarded.
     pub fn kept(self, given_up: &[GivenUp]) -> Result<Token, Error> {
         let names = |gone: &&GivenUp| {
             self.epoch <= gone.epoch && gone.after.is_none_or(|after| self.timestamp > after)
@@ -168,7 +153,7 @@ pub(crate) fn hash_of(cluster: ClusterId) -> [u8; 4] {
     crc32fast::hash(cluster.bytes()).to_be_bytes()
 }
 
-/// Over the version too: a body is not good under another letter.
+/// Covers the version too, so a body is invalid under another version letter.
 fn checksum(body: &[u8]) -> u32 {
     crc32fast::hash(&[&[VERSION], body].concat())
 }

@@ -33,7 +33,7 @@ fn algorithms() -> WebPkiSupportedAlgorithms {
     crate::crypto::provider().signature_verification_algorithms
 }
 
-/// The name is checked last, so the chain is valid.
+/// Whether only the name check has failed. The name is checked last, so the chain is then valid.
 fn is_only_the_name(error: &rustls::Error) -> bool {
     use CertificateError::{NotValidForName, NotValidForNameContext};
     matches!(

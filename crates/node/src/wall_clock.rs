@@ -15,7 +15,6 @@ const EPOCH: DateTime = civil::date(1970, 1, 1).at(0, 0, 0, 0);
 pub struct Time(i64);
 
 impl Time {
-    /// So many microseconds since 1970 UTC.
     pub fn from_micros(micros: i64) -> Time {
         Time(micros)
     }

@@ -62,7 +62,8 @@ pub enum Reason {
 #[derive(Debug, Clone)]
 pub struct Refusal {
     pub reason: Reason,
-    /// A server does not tell a client with a wrong password which accounts it has.
+    /// Whether the client may be given the reason. A server does not reveal its accounts to a client with a wrong
+    /// password.
     pub may_tell: bool,
 }
 
@@ -111,7 +112,8 @@ impl Admission {
 }
 
 impl Client<'_> {
-    /// Its address at the server. A client on our own host would reach another host from the same address as we do.
+    /// The client's address as the server would see it. A client on our host would reach another host from our
+    /// address.
     pub fn seen_as(address: IpAddr, own: IpAddr) -> IpAddr {
         let (address, own) = (address.to_canonical(), own.to_canonical());
         if address.is_loopback() && !own.is_loopback() { own } else { address }
@@ -122,7 +124,7 @@ impl AccountList {
     /// Admits the client if the server would, with the same privileges. `own` is the address from which we log in.
     ///
     /// # Errors
-    /// The server would refuse the client, or its answer to our login would not tell.
+    /// The server would refuse the client, or its answer to our login would be inconclusive.
     pub fn admit(&self, client: &Client<'_>, own: IpAddr) -> Result<Admission, Refusal> {
         let address = Client::seen_as(client.address, own);
         let (Some(theirs), Some(ours)) = (self.matching(address), self.matching(own)) else {
@@ -172,10 +174,8 @@ impl AccountList {
         Err(Refusal { reason, may_tell: true })
     }
 
-    /// Admits the client to our account from any address, unless its own is locked or requires TLS.
-    ///
-    /// # Errors
-    /// That, or the server would certainly refuse our login.
+    /// Admits the client to our account from any address, unless its own account is locked or requires TLS, or the
+    /// server would certainly refuse our login.
     pub fn admit_any_address(
         &self,
         client: &Client<'_>,

@@ -22,7 +22,7 @@ pub use self::read::{common_hosts, read};
 use crate::protocol::server::handshake::Credential;
 pub use spare::Spare;
 
-/// How the accounts with one user name authenticate. An agent tells a router, in answer to an inquiry.
+/// How the accounts with one user name authenticate. An agent sends this in reply to a router's inquiry.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Accounts {
@@ -74,7 +74,7 @@ struct Account {
     ssl_type: String,
     /// A digest of its global privileges, roles and resource limits.
     global_grants: String,
-    /// One of its privileges on databases, tables and routines. Empty if it has none.
+    /// A digest of its privileges on databases, tables and routines. Empty if it has none.
     object_grants: String,
 }
 
@@ -131,7 +131,7 @@ impl AccountList {
     }
 }
 
-/// Those among which the server chooses.
+/// The best-ranked of the `matching` accounts, among which the server chooses.
 fn first<'a, 'b>(matching: &'a [&'b Account]) -> &'a [&'b Account] {
     matching.chunk_by(|one, next| one.rank == next.rank).next().unwrap_or_default()
 }

@@ -11,7 +11,7 @@ use crate::server::{Error, Flavor, Row, Session, quote, text, version};
 
 /// With more accounts, a list has only those for the addresses that were asked about.
 const COMPLETE_MAX: usize = 8;
-/// Those that match the addresses. An answer has 64 KiB.
+/// The limit on accounts that match the addresses, because a reply is limited to 64 KiB.
 const MATCHING_MAX: usize = 64;
 const NATIVE_HASHES_MAX: usize = 256;
 const ROWS_MAX: usize = 100_000;
@@ -42,9 +42,6 @@ const MYSQL: &str = "SELECT Host, User = '', plugin, COALESCE(authentication_str
     FROM mysql.default_roles r WHERE r.HOST = u.Host AND r.USER = u.User)), @@skip_name_resolve + 0 FROM mysql.user u WHERE";
 
 /// The host patterns that many accounts have. They only make [`read`] faster, so they may be out of date.
-///
-/// # Errors
-/// The session's.
 pub async fn common_hosts(session: &mut Session) -> Result<Vec<String>, Error> {
     let has_global_priv = session.flavor() == Flavor::Mariadb
         && version::has_new_account_order(session.flavor(), session.version());
@@ -66,9 +63,6 @@ fn index_condition(user: &str, hosts: &[String]) -> String {
 }
 
 /// The list covers at least these `addresses`. Without any, there is no list. `hosts` are [`common_hosts`], if known.
-///
-/// # Errors
-/// The session's.
 pub async fn read(
     session: &mut Session,
     user: &str,

@@ -23,12 +23,12 @@ impl<T> std::fmt::Debug for Spare<T> {
 }
 
 impl<T: Send + 'static> Spare<T> {
-    /// Its peer may have closed it.
+    /// The peer may have closed the returned connection.
     pub fn take(&self) -> Option<T> {
         self.replace(None)
     }
 
-    /// It is dropped unless it is taken soon.
+    /// Keeps `connection`, and drops it unless it is taken soon.
     pub fn keep(&self, connection: T) {
         let spare = Spare(self.0.clone());
         let timer = tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! Raw events in, whole transactions out: the state machine of the stream.
+//! The state machine that assembles raw events into whole transactions.
 
 use bytes::{Bytes, BytesMut};
 use wal::{BinlogPosition, Transaction};
@@ -10,51 +10,51 @@ use super::{
     MysqlGtidSet, Rotate,
 };
 
-/// What the stream says, in order.
+/// An item of the assembled stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Assembled {
     /// A whole transaction, and whether the server waits for an ACK of its end.
     Transaction(Transaction, bool),
-    /// Whole events of a transaction that is larger than [`PIECE_BYTES`]; the first piece begins with
-    /// its GTID event. It may yet turn out never to have been committed.
+    /// Whole events of a transaction that is larger than [`PIECE_BYTES`]. The first chunk begins with its GTID event.
+    /// The transaction may still turn out to be uncommitted.
     Piece(Bytes),
-    /// The transaction whose pieces came before; its events are the last ones. Likewise.
+    /// The last events of a chunked transaction, and whether the server waits for an ACK of its end.
     Pieced(Transaction, bool),
     /// The layout of events changed: raw event, and where it ends.
     FormatDescription {
-        /// Offset behind the event.
+        /// The position after the event.
         position: BinlogPosition,
         /// The raw event.
         event: Bytes,
     },
-    /// Nothing happened; the dump stands here, between transactions.
+    /// The dump is idle at this position, between transactions.
     Heartbeat {
         /// Where the next event will start.
         position: BinlogPosition,
     },
-    /// The stream goes on in another file.
+    /// The stream continues in another file.
     Rotated(BinlogPosition),
 }
 
 /// What the assembler must know before the first event.
 #[derive(Debug, Clone)]
 pub struct AssemblerOptions {
-    /// Where the dump was asked to start; only names the place of errors before the first ROTATE.
+    /// The dump's requested start. Used only as the position of errors before the first ROTATE.
     pub start: Option<BinlogPosition>,
     /// Whether the artificial ROTATE that starts a dump has a checksum.
     pub checksum: Checksum,
     /// The server may leave out transactions (start by GTID): offsets may jump between transactions.
     pub may_skip: bool,
-    /// Largest event, and largest transaction of those that are not cut into pieces (DDL, XA, and
-    /// what the server compressed as a whole), in bytes.
+    /// The size limit for an event, and for a transaction that is not chunked (DDL, XA, and those that the server
+    /// compressed as a whole).
     pub max_transaction_bytes: usize,
 }
 
-/// Keeps position, layout and the open transaction. After an error it must not be used again.
+/// Tracks the position, the event format and the open transaction. It must not be used after an error.
 ///
-/// Offsets are counted by adding lengths, since events carry only 32 bits of them, and compared with
-/// what each event says: a lost event is [`Error::Gap`], not a silent skip (I9). MariaDB 11.4 and later
-/// write `end_log_pos` 0 inside a transaction; its last event has a position, which checks the sum.
+/// Events carry only 32 bits of their offset, so offsets are computed by adding lengths, and compared with each
+/// event's. A lost event is therefore [`Error::Gap`], not a silent skip (I9). MariaDB 11.4 and later write
+/// `end_log_pos` 0 inside a transaction. Its last event has a position, which verifies the sum.
 #[derive(Debug)]
 pub struct Assembler {
     options: AssemblerOptions,
@@ -80,15 +80,13 @@ pub(crate) const EVENT_MAX: usize = 1 << 30;
 /// A transaction that is kept whole must fit in a frame, with room to spare.
 const WHOLE_MAX: usize = wal::MAX_FRAME_RAW as usize / 2;
 
-/// A transaction of rows goes on in pieces of about this size (I14).
+/// A large row transaction is passed on in chunks of about this size (I14).
 pub const PIECE_BYTES: usize = 1 << 20;
 
-/// What is left of a buffer that grew beyond this is given back: small transactions cut from it would
-/// keep all of it alive.
+/// A buffer that has grown beyond this is replaced. Small transactions split from it would keep all of it allocated.
 const KEEP_BUFFER_BYTES: usize = 1 << 20;
 
 impl Assembler {
-    /// Before the first event.
     pub fn new(options: AssemblerOptions) -> Assembler {
         Assembler {
             position: options.start.clone().unwrap_or_else(|| BinlogPosition::new("", 0)),
@@ -119,12 +117,12 @@ impl Assembler {
         self.previous_gtids.as_ref()
     }
 
-    /// The raw format description in force; `None` until the stream brought one.
+    /// The current raw format description. `None` until the stream has sent one.
     pub fn format_description(&self) -> Option<&Bytes> {
         self.format.as_ref()
     }
 
-    /// Whether events end with a CRC32, as the format description in force says.
+    /// Whether events end with a CRC32, according to the current format description.
     pub fn checksum(&self) -> Checksum {
         self.checksum
     }
@@ -137,7 +135,7 @@ impl Assembler {
     /// Takes the next raw event. `wants_ack`: the server waits for an ACK of its end.
     ///
     /// # Errors
-    /// Any of [`Error`], with position and type: the stream cannot go on (I9).
+    /// An error has the event's position and type, and ends the stream (I9).
     pub fn push(&mut self, raw: &[u8], wants_ack: bool) -> Result<Option<Assembled>, Error> {
         let header = match EventHeader::decode(raw) {
             Ok(header) => header,
@@ -147,7 +145,7 @@ impl Assembler {
         taken.map_err(|error| self.place(header.kind, error))
     }
 
-    /// Adds place and type to an error that does not name them.
+    /// Adds the position and event type to an error that lacks them.
     fn place(&self, kind: EventKind, error: Error) -> Error {
         match error {
             Error::Unsupported { .. }
@@ -196,14 +194,14 @@ impl Assembler {
         Some(Assembled::FormatDescription { position: self.position.clone(), event })
     }
 
-    /// Layout of what follows; verified by its own CRC32.
+    /// Handles a FORMAT_DESCRIPTION, which its own CRC32 verifies.
     fn format_described(
         &mut self,
         header: &EventHeader,
         raw: &[u8],
     ) -> Result<Option<Assembled>, Error> {
         let description = FormatDescription::decode(raw)?;
-        // A dump that starts inside a file gets a copy of the file's first event, without a place.
+        // A dump that starts inside a file gets a copy of the file's first event, without a position.
         if !self.is_artificial(header) {
             self.advance(header)?;
             (self.in_header, self.previous_gtids) = (true, None);
@@ -248,7 +246,7 @@ impl Assembler {
         if heartbeat.file.is_none_or(|file| file == self.position.file) {
             let low = heartbeat.offset_low.filter(|&low| low != 0);
             let told = heartbeat.offset.or(low.map(|low| lift(self.position.offset, low)));
-            // Behind transactions that the server left out it tells where it stands.
+            // After transactions that the server skipped, a heartbeat gives the new position.
             if let Some(offset) = told.filter(|&offset| offset > self.position.offset)
                 && self.options.may_skip
             {
@@ -268,7 +266,7 @@ impl Assembler {
                 self.previous_gtids =
                     Some(super::GtidList::decode(body)?.gtids.into_iter().collect());
             }
-            // Of the file only: the dump sends what follows decrypted, as the CRC32s prove.
+            // Applies only to the file: the dump sends the following events decrypted, as their CRC32s prove.
             EventKind::START_ENCRYPTION if self.checksum == Checksum::Crc32 => {}
             EventKind::START_ENCRYPTION => {
                 let reason = "without binlog_checksum, Plimsoll cannot verify that the following events are \
@@ -287,7 +285,7 @@ impl Assembler {
         Ok(None)
     }
 
-    /// Part of a transaction.
+    /// Handles an event that belongs to a transaction.
     fn change(
         &mut self,
         header: &EventHeader,
@@ -315,7 +313,7 @@ impl Assembler {
             }
         };
         (self.in_header, self.seeking) = (false, false);
-        // Of what goes on in pieces, only the next event is held.
+        // For a transaction that can be chunked, only the next event counts against the limit.
         let in_pieces = self.group.as_ref().is_some_and(Group::is_divisible);
         let held = if in_pieces { 0 } else { self.buffer.len() };
         if !self.capturing && held + raw.len() > self.options.max_transaction_bytes {
@@ -338,7 +336,7 @@ impl Assembler {
         }
     }
 
-    /// The events so far, where they are enough for a piece.
+    /// The buffered events, if they fill a chunk.
     fn piece(&mut self) -> Option<Assembled> {
         let group = self.group.as_mut()?;
         let over_limit = self.buffer.len() > self.options.max_transaction_bytes.min(WHOLE_MAX);
@@ -394,7 +392,7 @@ impl Assembler {
         }
     }
 
-    /// Moves behind the event; where it starts.
+    /// Advances past the event, and returns its start offset.
     fn advance(&mut self, header: &EventHeader) -> Result<u64, Error> {
         let len = u64::from(header.event_len);
         let mut end = self.position.offset + len;
@@ -418,8 +416,8 @@ impl Assembler {
     }
 }
 
-/// An event between transactions that starts none: one that nobody knows and that may be ignored is
-/// passed over, all others are refused.
+/// Handles an event between transactions that does not start one. An unknown event that is flagged as ignorable is
+/// skipped. All others are refused.
 fn outside(header: &EventHeader, at: Place<'_>) -> Result<Option<Assembled>, Error> {
     refuse_or_keep(header, at)?;
     let (position, place) = (at.position(), "is outside a transaction");

@@ -1,4 +1,4 @@
-//! One transaction being assembled: which event ends it, and what it is.
+//! One transaction being assembled: finds its last event and its class.
 
 use bytes::Bytes;
 use wal::{BinlogPosition, Gtid, TransactionClass};
@@ -10,7 +10,7 @@ use super::{
     Payload, QueryRole, RowsEvent, XaPrepare, expand_compressed,
 };
 
-/// Where an event starts; owned only where it is kept.
+/// An event's start position. It is borrowed, and copied only if it must be kept.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place<'a> {
     pub file: &'a str,
@@ -26,7 +26,7 @@ impl Place<'_> {
 /// What the last event did to the transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// It goes on.
+    /// More events follow.
     More,
     /// That was its last event.
     Done,
@@ -35,7 +35,7 @@ pub(super) enum Step {
 /// What ends the transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Ending {
-    /// MySQL, GTID seen: the next statement tells.
+    /// MySQL, after the GTID event: the next statement decides.
     Undecided,
     /// MariaDB, STANDALONE: the next statement, or the last rows of one.
     Statement,
@@ -54,15 +54,15 @@ pub(super) struct Group {
     /// Some of its events have been passed on.
     pub in_pieces: bool,
     ending: Ending,
-    /// Its statement is the first half of a two-phase ALTER (MariaDB), or undoes one: it changes
-    /// nothing, the second half says the statement again.
+    /// Its statement starts or rolls back a two-phase ALTER (MariaDB), and changes nothing. COMMIT ALTER repeats the
+    /// statement.
     announces: bool,
     /// Its size in bytes, as MySQL's GTID event declares it; 0 if unknown.
     length: u64,
 }
 
 impl Group {
-    /// A new one if the event starts a transaction.
+    /// A new group, if the event starts a transaction.
     pub fn open(
         header: &EventHeader,
         body: &[u8],
@@ -110,8 +110,8 @@ impl Group {
         if self.ending == Ending::Commit { Step::More } else { Step::Done }
     }
 
-    /// Whether its events can go on before its last one has come: what it is must be known, and
-    /// applying it must be undone by a ROLLBACK alone.
+    /// Whether its events can be shipped before the last one has arrived. Its class must be known, and a plain
+    /// ROLLBACK must be able to undo it.
     pub fn is_divisible(&self) -> bool {
         (self.class, self.ending) == (TransactionClass::Rows, Ending::Commit)
     }
@@ -129,7 +129,7 @@ impl Group {
             EventKind::QUERY => {
                 let last = at.offset + raw.len() as u64 - self.start.offset == self.length;
                 let role = match QueryEvent::decode(body)?.role() {
-                    // The words START TRANSACTION stood in a trailing comment.
+                    // The words START TRANSACTION were in a trailing comment.
                     QueryRole::CreateTableStart if last => QueryRole::CreateTable,
                     role => role,
                 };
@@ -192,7 +192,7 @@ impl Group {
     fn rows(&self, kind: EventKind, body: &[u8], at: Place<'_>) -> Result<Step, Error> {
         match self.ending {
             Ending::Commit => Ok(Step::More),
-            // Flags stand at the same place in every version, compressed or not.
+            // The flags have the same offset in every version, compressed or not.
             Ending::Statement => match body.get(6) {
                 Some(flags) if flags & RowsEvent::STATEMENT_END as u8 != 0 => Ok(Step::Done),
                 _ => Ok(Step::More),
@@ -201,8 +201,8 @@ impl Group {
         }
     }
 
-    /// The whole rest of the transaction; its first event tells what it is. Only an XA transaction
-    /// is opened for that, since its last event tells whether it is parked.
+    /// A payload holds the rest of the transaction, and its first event gives the class. Only an XA transaction is
+    /// decompressed fully, because its last event shows whether it stays prepared.
     fn payload(&mut self, raw: &[u8], checksum: Checksum, at: Place<'_>) -> Result<Step, Error> {
         let kind = EventKind::TRANSACTION_PAYLOAD;
         if self.ending != Ending::Undecided {
@@ -240,7 +240,7 @@ impl Group {
     }
 
     fn xa_prepared(&mut self, body: &[u8], at: Place<'_>) -> Result<Step, Error> {
-        // XA COMMIT … ONE PHASE parks nothing: an ordinary transaction.
+        // XA COMMIT … ONE PHASE leaves nothing prepared, so it is an ordinary transaction.
         self.class = match XaPrepare::decode(body)?.one_phase {
             true => TransactionClass::Rows,
             false => TransactionClass::XaPrepare,
@@ -258,7 +258,7 @@ fn mariadb_ending(event: &MariadbGtidEvent) -> (TransactionClass, Ending) {
     }
 }
 
-/// Refuses what a stream cannot be passed on with, and what nobody knows (I9).
+/// Refuses events that cannot be replicated, and unknown ones (I9).
 pub(super) fn refuse_or_keep(header: &EventHeader, at: Place<'_>) -> Result<(), Error> {
     let kind = header.kind;
     let reason = match kind {

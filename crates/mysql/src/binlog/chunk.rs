@@ -1,4 +1,4 @@
-//! Chunks of a large transaction: how they are cut, and what the first one says.
+//! Splits a large transaction into chunks, and classifies it by the first one.
 
 use bytes::Bytes;
 

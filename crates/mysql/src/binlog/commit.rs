@@ -35,10 +35,7 @@ pub enum CommitOrder {
     },
 }
 
-/// The transactions in `bytes`, which stand at `start`. Events before the first GTID event are skipped.
-///
-/// # Errors
-/// An event is truncated or malformed.
+/// The transactions in `bytes`, which begin at `start`. Events before the first GTID event are skipped.
 pub fn commits(
     bytes: &Bytes,
     start: &BinlogPosition,

@@ -41,7 +41,7 @@ pub fn expand_compressed(event: &Event, checksum: Checksum, limit: u64) -> Resul
     Event::new(build(&header, &[plain, &unpacked], checksum)?)
 }
 
-/// The part that is as it was, and the compressed rest.
+/// Splits a body into its uncompressed head and the compressed rest.
 fn split(kind: EventKind, body: &[u8]) -> Result<(&[u8], &[u8]), Error> {
     let mut reader = Reader::new(body, "compressed event");
     if kind == EventKind::QUERY_COMPRESSED {

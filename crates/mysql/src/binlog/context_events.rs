@@ -28,9 +28,7 @@ pub enum UserValue {
     String(u32, Vec<u8>),
     /// A finite double.
     Real(f64),
-    /// A signed integer.
     Signed(i64),
-    /// An unsigned integer.
     Unsigned(u64),
     /// A decimal number's digits, with sign and point.
     Decimal(String),
@@ -42,9 +40,6 @@ impl Eq for ContextEvent {}
 
 impl ContextEvent {
     /// Decodes the body of an INTVAR, RAND or USER_VAR event.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`]; [`Error::Malformed`], also for another event type.
     pub fn decode(kind: EventKind, body: &[u8]) -> Result<ContextEvent, Error> {
         let mut reader = Reader::new(body, kind.name().unwrap_or("event"));
         match kind {
@@ -89,9 +84,6 @@ impl UserValue {
 }
 
 /// Splits the body of a BEGIN_LOAD_QUERY or APPEND_BLOCK event into its file id and its data.
-///
-/// # Errors
-/// [`Error::Truncated`].
 pub fn file_block(body: &[u8]) -> Result<(u32, &[u8]), Error> {
     let mut reader = Reader::new(body, "LOAD DATA block");
     Ok((reader.u32()?, reader.rest()))
@@ -122,10 +114,6 @@ pub struct ExecuteLoad<'a> {
 }
 
 impl<'a> ExecuteLoad<'a> {
-    /// Decodes the event's body.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`], [`Error::Malformed`].
     pub fn decode(body: &'a [u8]) -> Result<ExecuteLoad<'a>, Error> {
         let mut reader = Reader::new(body, "EXECUTE_LOAD_QUERY");
         let (thread_id, seconds) = (reader.u32()?, reader.u32()?);

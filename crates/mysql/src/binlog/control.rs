@@ -1,14 +1,14 @@
-//! Small events that steer the stream.
+//! Small events that control the stream.
 
 use wal::{BinlogPosition, Gtid};
 
 use super::reader::Reader;
 use super::{Error, EventHeader, EventKind};
 
-/// No file is longer: the servers' own offsets have a sign. Lengths may be added to it.
+/// The servers' offsets are signed, so no file is longer. Adding an event's length to it cannot overflow.
 const OFFSET_MAX: u64 = i64::MAX as u64;
 
-/// ROTATE: where the next events stand.
+/// ROTATE: the position of the next events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rotate {
     /// File and offset of the next event.
@@ -16,10 +16,6 @@ pub struct Rotate {
 }
 
 impl Rotate {
-    /// From the event's body.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`]; [`Error::Malformed`] where the name is no text.
     pub fn decode(body: &[u8]) -> Result<Rotate, Error> {
         let mut reader = Reader::new(body, "ROTATE");
         let offset = reader.u64()?;
@@ -31,7 +27,7 @@ impl Rotate {
     }
 }
 
-/// HEARTBEAT v1 and v2: nothing happened up to here.
+/// HEARTBEAT v1 and v2: the idle dump's position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heartbeat {
     /// File of the dump; v2 may leave it out.
@@ -43,10 +39,6 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// From the event's header and body.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`], [`Error::Malformed`].
     pub fn decode(header: &EventHeader, body: &[u8]) -> Result<Heartbeat, Error> {
         let mut reader = Reader::new(body, "HEARTBEAT");
         if header.kind != EventKind::HEARTBEAT_V2 {
@@ -92,10 +84,6 @@ fn text(reader: &Reader<'_>, bytes: &[u8]) -> Result<Option<String>, Error> {
 pub struct Xid(pub u64);
 
 impl Xid {
-    /// From the event's body.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`].
     pub fn decode(body: &[u8]) -> Result<Xid, Error> {
         Reader::new(body, "XID").u64().map(Xid)
     }
@@ -104,21 +92,16 @@ impl Xid {
 /// XA_PREPARE: end of an XA transaction's first phase.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct XaPrepare {
-    /// XA COMMIT … ONE PHASE: nothing is parked.
+    /// XA COMMIT … ONE PHASE: nothing stays prepared.
     pub one_phase: bool,
-    /// Format id.
     pub format_id: u32,
-    /// Global part, then branch part.
+    /// The global part of the xid.
     pub gtrid: Vec<u8>,
-    /// Branch part.
+    /// The branch part of the xid.
     pub bqual: Vec<u8>,
 }
 
 impl XaPrepare {
-    /// From the event's body.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`]; [`Error::Malformed`] where a part is longer than 64 bytes.
     pub fn decode(body: &[u8]) -> Result<XaPrepare, Error> {
         let mut reader = Reader::new(body, "XA_PREPARE");
         let one_phase = reader.u8()? != 0;
@@ -139,15 +122,10 @@ impl XaPrepare {
 /// GTID_LIST: MariaDB's GTIDs before this file; several per domain, the last one executed last.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GtidList {
-    /// As listed.
     pub gtids: Vec<Gtid>,
 }
 
 impl GtidList {
-    /// From the event's body.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`].
     pub fn decode(body: &[u8]) -> Result<GtidList, Error> {
         let mut reader = Reader::new(body, "GTID_LIST");
         let count = reader.u32()? & 0x0fff_ffff;

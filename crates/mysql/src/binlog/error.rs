@@ -1,4 +1,4 @@
-//! What can be wrong with a binlog.
+//! Errors in reading a binlog.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use wal::BinlogPosition;
 
 use super::EventKind;
 
-/// Bytes that are no binlog, or a binlog that cannot be passed on.
+/// A malformed binlog, or one that cannot be replicated.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The bytes end inside a field.
@@ -16,9 +16,9 @@ pub enum Error {
     Truncated {
         /// Field or structure.
         what: &'static str,
-        /// Bytes that its length asks for.
+        /// The bytes needed.
         need: u64,
-        /// Bytes that are there.
+        /// The bytes left.
         have: usize,
     },
     /// A value that no server writes.
@@ -27,55 +27,48 @@ pub enum Error {
         /// Field or structure.
         what: &'static str,
     },
-    /// The header's length is not the number of bytes that came.
+    /// The length in the header differs from the bytes received.
     #[error("{kind}: header says {declared} bytes, but {actual} were received")]
     Length {
-        /// Type of the event.
         kind: EventKind,
         /// From the header.
         declared: u32,
         /// Received.
         actual: usize,
     },
-    /// The CRC32 that ends the event is not that of its bytes.
+    /// The event's CRC32 does not match its bytes.
     #[error("{kind}: CRC32 is {computed:08x}, the event says {stored:08x}")]
     Checksum {
-        /// Type of the event.
         kind: EventKind,
         /// As the server wrote it.
         stored: u32,
-        /// Of the bytes that came.
+        /// Of the bytes received.
         computed: u32,
     },
-    /// An error met while reading a stream, with its place.
+    /// An error in a stream, with its position.
     #[error("at {position}, event {kind}")]
     At {
         /// Where the event starts.
         position: BinlogPosition,
-        /// Its type.
         kind: EventKind,
-        /// What is wrong with it.
         #[source]
         source: Box<Error>,
     },
-    /// An event that this version cannot pass on (I9).
+    /// An event that this version cannot replicate (I9).
     #[error("at {position}: event {kind} cannot be replicated: {reason}")]
     Unsupported {
         /// Where the event starts.
         position: BinlogPosition,
-        /// Its type.
         kind: EventKind,
-        /// Why, in words for a person.
         reason: &'static str,
     },
-    /// A known event where it makes no sense.
+    /// A known event in an invalid context.
     #[error("at {position}: event {kind} {place}")]
     OutOfPlace {
         /// Where the event starts.
         position: BinlogPosition,
-        /// Its type.
         kind: EventKind,
-        /// Where it was met.
+        /// The context, such as "is inside a transaction".
         place: &'static str,
     },
     /// The event does not start where the one before ended: something between was lost.
@@ -83,7 +76,6 @@ pub enum Error {
     Gap {
         /// Where the event must start.
         position: BinlogPosition,
-        /// Its type.
         kind: EventKind,
         /// Low 32 bits of its end, from its header.
         log_pos: u32,
@@ -95,7 +87,6 @@ pub enum Error {
     TransactionTooLarge {
         /// Where it starts.
         start: BinlogPosition,
-        /// The limit.
         limit: usize,
     },
     /// Expansion would pass a limit.
@@ -105,7 +96,6 @@ pub enum Error {
         what: &'static str,
         /// Bytes declared or produced.
         bytes: u64,
-        /// The limit.
         limit: u64,
     },
     /// The compressed bytes do not decompress.
@@ -113,7 +103,6 @@ pub enum Error {
     Decompress {
         /// What was to be expanded.
         what: &'static str,
-        /// The decompressor's words.
         #[source]
         source: io::Error,
     },
@@ -129,7 +118,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// A damaged byte may be the wire's: another connection brings it again. All else stays as it is.
+    /// A corrupt event may be the network's fault, and a new connection reads it again. All other errors are
+    /// permanent.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Checksum { .. } | Error::Length { .. } => ErrorClass::Reconnect,
@@ -138,7 +128,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Unsupported { .. } | Error::OutOfPlace { .. } => Code::EVENT_UNSUPPORTED,

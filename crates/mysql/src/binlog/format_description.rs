@@ -1,4 +1,4 @@
-//! FORMAT_DESCRIPTION: how the events behind it are laid out.
+//! FORMAT_DESCRIPTION: the layout of the events that follow it.
 
 use super::event::{body_of, check_len, verify_crc};
 use super::reader::Reader;
@@ -23,11 +23,11 @@ const VERSION_LEN: usize = 50;
 const CREATED: std::ops::Range<usize> = 52..56;
 
 impl FormatDescription {
-    /// From the raw event. It ends with a CRC32 whatever it says of the others; that is compared too.
+    /// Decodes the raw event and verifies its CRC32, which it has even if other events have none.
     ///
     /// # Errors
-    /// [`Error::Checksum`], [`Error::Length`], [`Error::Truncated`]; [`Error::Malformed`] for a binlog
-    /// version other than 4 or an unknown checksum algorithm.
+    /// [`Error::Checksum`], [`Error::Length`], [`Error::Truncated`]; [`Error::Malformed`] for a binlog version other
+    /// than 4 or an unknown checksum algorithm.
     pub fn decode(raw: &[u8]) -> Result<FormatDescription, Error> {
         let header = EventHeader::decode(raw)?;
         check_len(&header, raw.len())?;

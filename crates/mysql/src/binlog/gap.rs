@@ -9,9 +9,6 @@ const LOST_EVENTS: [u8; 2] = [1, 0];
 const MESSAGE: &[u8] = b"plimsoll resync: the log lacks transactions of the source";
 
 /// The marker for a log that continues at `position`. It takes no room in the binlog.
-///
-/// # Errors
-/// As [`build_event`].
 pub fn marker(
     position: &BinlogPosition,
     (server_id, checksum): (u32, Checksum),
@@ -37,7 +34,7 @@ pub fn marker(
     })
 }
 
-/// Whether [`marker`] has made it.
+/// Whether `transaction` is a [`marker`].
 pub fn is_marker(transaction: &Transaction) -> bool {
     let first = || events(&transaction.events).next().and_then(Result::ok);
     transaction.start == transaction.end

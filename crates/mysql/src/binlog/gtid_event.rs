@@ -27,10 +27,6 @@ pub struct MysqlGtidEvent {
 const STAMPED_TWICE: u64 = 1 << 55;
 
 impl MysqlGtidEvent {
-    /// From the event's header and body.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`], [`Error::Malformed`].
     pub fn decode(header: &EventHeader, body: &[u8]) -> Result<MysqlGtidEvent, Error> {
         match header.kind {
             EventKind::GTID_TAGGED => Self::decode_tagged(body),
@@ -110,7 +106,7 @@ impl MysqlGtidEvent {
                 7 => original = Some(reader.varlen()?),
                 8 => transaction_length = reader.varlen()?,
                 9..=11 => drop(reader.varlen()?),
-                // Fields of later versions; `last_known` says that they may be passed over.
+                // Fields of later versions. According to `last_known`, they may be skipped.
                 _ => break,
             }
         }
@@ -141,7 +137,6 @@ pub(super) fn decode_tag(reader: &mut Reader<'_>) -> Result<String, Error> {
 /// The XA transaction that a MariaDB GTID event names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MariadbXid {
-    /// Format id.
     pub format_id: u32,
     /// Global part.
     pub gtrid: Vec<u8>,
@@ -152,7 +147,6 @@ pub struct MariadbXid {
 /// GTID of MariaDB; implies BEGIN unless [`MariadbGtidEvent::STANDALONE`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MariadbGtidEvent {
-    /// Its name.
     pub gtid: Gtid,
     /// `FL_…` bits.
     pub flags: u8,
@@ -190,20 +184,15 @@ impl MariadbGtidEvent {
     /// Second half of a two-phase ALTER that failed.
     pub const EXTRA_ROLLBACK_ALTER: u8 = 8;
 
-    /// `true` if all of `bits` are set.
     pub fn has(&self, bits: u8) -> bool {
         self.flags & bits == bits
     }
 
-    /// The half of a two-phase ALTER that changes nothing by itself: its beginning, or its undoing.
+    /// START ALTER or ROLLBACK ALTER: the parts of a two-phase ALTER that change nothing by themselves.
     pub fn announces_alter(&self) -> bool {
         self.extra_flags & (Self::EXTRA_START_ALTER | Self::EXTRA_ROLLBACK_ALTER) != 0
     }
 
-    /// From the event's header and body.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`], [`Error::Malformed`].
     pub fn decode(header: &EventHeader, body: &[u8]) -> Result<MariadbGtidEvent, Error> {
         let mut reader = Reader::new(body, "GTID (MariaDB)");
         let (sequence, domain, flags) = (reader.u64()?, reader.u32()?, reader.u8()?);

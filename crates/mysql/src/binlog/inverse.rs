@@ -1,16 +1,16 @@
-//! Rows events the other way round: what takes a change of rows back.
+//! Inverts rows events, to undo their changes.
 
 use super::rebuild::rebuild;
 use super::{Checksum, Error, Event, EventKind, RowsEvent, TableMap};
 
-/// The rows event that takes `event` back: what was inserted is deleted, what was deleted inserted, and an
-/// update's images are swapped; the last row first. `None` where an image lacks a column.
+/// The rows event that undoes `event`. Inserts become deletes, deletes become inserts, and an update's images are
+/// swapped. The rows are in reverse order. `None` if an image lacks a column.
 ///
-/// It does not end its statement; and it is applied without checks of foreign keys, and so without their
-/// cascades: the rows come back exactly as they were.
+/// The result does not end its statement. It disables foreign key checks, and so their cascades, to restore the rows
+/// exactly.
 ///
 /// # Errors
-/// Those of [`RowsEvent::decode`] and [`RowsEvent::walk`]; a compressed event must be expanded first.
+/// Those of [`RowsEvent::decode`] and [`RowsEvent::walk`]. A compressed event must be expanded first.
 pub fn inverse(event: &Event, table: &TableMap, on: Checksum) -> Result<Option<Event>, Error> {
     let body = event.body(on)?;
     let rows = RowsEvent::decode(event.header.kind, body)?;

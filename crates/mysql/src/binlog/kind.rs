@@ -30,7 +30,7 @@ kinds! {
     START_V3 = 1;
     /// A statement: BEGIN, COMMIT, DDL, SAVEPOINT, XA …, or DML in statement format.
     QUERY = 2;
-    /// The server ended in order; last event of a file.
+    /// The server shut down cleanly. The last event of a file.
     STOP = 3;
     /// The next file; real at the end of a file, artificial at the start of a dump.
     ROTATE = 4;
@@ -38,7 +38,7 @@ kinds! {
     INTVAR = 5;
     /// LOAD DATA of old servers.
     LOAD = 6;
-    /// Not written by anyone.
+    /// No server writes it.
     SLAVE = 7;
     /// LOAD DATA of old servers.
     CREATE_FILE = 8;
@@ -62,7 +62,7 @@ kinds! {
     BEGIN_LOAD_QUERY = 17;
     /// A LOAD DATA statement, statement format.
     EXECUTE_LOAD_QUERY = 18;
-    /// Names the table that rows events speak of.
+    /// Describes the table that rows events refer to.
     TABLE_MAP = 19;
     /// Rows of MySQL 5.1 betas.
     PRE_GA_WRITE_ROWS = 20;
@@ -78,11 +78,11 @@ kinds! {
     DELETE_ROWS_V1 = 25;
     /// Something happened that the binlog does not show.
     INCIDENT = 26;
-    /// Nothing happened; position of the dump.
+    /// The position of an idle dump.
     HEARTBEAT = 27;
-    /// May be ignored by who does not know it.
+    /// A reader that does not know it may skip it.
     IGNORABLE = 28;
-    /// The statement behind row events, as a comment (MySQL).
+    /// The statement that caused the row events, as a comment (MySQL).
     ROWS_QUERY = 29;
     /// Inserted rows; MySQL's usual.
     WRITE_ROWS = 30;
@@ -110,7 +110,7 @@ kinds! {
     HEARTBEAT_V2 = 41;
     /// Start of a transaction whose GTID has a tag (MySQL 8.3 and later).
     GTID_TAGGED = 42;
-    /// The statement behind row events, as a comment (MariaDB).
+    /// The statement that caused the row events, as a comment (MariaDB).
     ANNOTATE_ROWS = 160;
     /// Oldest file that recovery needs (MariaDB).
     BINLOG_CHECKPOINT = 161;
@@ -152,7 +152,7 @@ impl EventKind {
         matches!(self.0, 25 | 32 | 168 | 171)
     }
 
-    /// The first event of a transaction, on every server that is supported; it may give its name.
+    /// The first event of a transaction on every supported server. It may carry a GTID.
     pub const fn begins_transaction(self) -> bool {
         matches!(self.0, 33 | 34 | 42 | 162)
     }

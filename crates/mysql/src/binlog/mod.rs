@@ -1,15 +1,12 @@
-//! The binlog's language: bytes of events to facts, and events to whole transactions.
+//! Decodes binlog events, and assembles them into transactions. Pure.
 //!
-//! In: raw events as a server wrote them (header, body, checksum). Out: decoded headers, control
-//! events, GTID sets, table maps and rows; and, from the [`Assembler`], whole transactions with
-//! their events kept byte for byte.
+//! From raw events (header, body, checksum) it decodes headers, control events, GTID sets, table maps and rows. The
+//! [`Assembler`] yields whole transactions, with their events unchanged. `tail` does the networking, and `changes`
+//! turns cells into typed values.
 //!
-//! Invariants: pure (no network, clock or files); every input byte may be hostile: errors, never a
-//! panic, and no allocation that a length on the wire decides alone; an event that is not understood
-//! stops the stream with its position, number and name (I9), never a warning and on.
-//!
-//! Does not: connect (`tail`), stamp or number (`log`), decide what can be applied (`apply`), turn
-//! cells into typed values.
+//! Any input may be hostile. It causes errors but never a panic, and no allocation depends only on a length from the
+//! wire. An event that is not understood stops the stream with its position, type code and name (I9). It is never
+//! skipped with a warning.
 
 mod assembly;
 mod assembly_group;

@@ -14,16 +14,13 @@ const FIRST_EVENT_MAX: usize = 256 * 1024;
 /// How a payload is compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PayloadCompression {
-    /// Zstandard.
     Zstd,
-    /// Not at all.
     None,
 }
 
 /// A payload event's parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Payload<'a> {
-    /// Algorithm.
     pub compression: PayloadCompression,
     /// Bytes of the events after decompression, as the server declares it.
     pub uncompressed: u64,
@@ -32,10 +29,6 @@ pub struct Payload<'a> {
 }
 
 impl<'a> Payload<'a> {
-    /// From the event's body.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`]; [`Error::Malformed`] for an unknown algorithm or wrong sizes.
     pub fn decode(body: &'a [u8]) -> Result<Payload<'a>, Error> {
         let mut reader = Reader::new(body, WHAT);
         let (mut size, mut uncompressed, mut algorithm) = (None, None, None);
@@ -78,9 +71,6 @@ impl<'a> Payload<'a> {
     }
 
     /// The first event inside, without decompressing the rest. It has no checksum.
-    ///
-    /// # Errors
-    /// As [`expand_payload`].
     pub fn first_event(&self) -> Result<Event, Error> {
         let mut reader = self.open()?;
         let mut raw = vec![0; EventHeader::LEN];
@@ -135,14 +125,14 @@ impl<'a> Payload<'a> {
     }
 }
 
-/// The events inside the payload event `event`, one after another as [`super::events`] reads them.
+/// The events inside the payload `event`, concatenated for [`super::events`].
 ///
-/// Inside a payload events have no checksum; each gets its own here where `checksum` says so, so that
-/// they fit the format description in force.
+/// Inside a payload, events have no checksum. If `checksum` requires one, each gets its own here, to match the current
+/// format description.
 ///
 /// # Errors
-/// [`Error::TooLarge`] if they are declared as more than `limit` bytes; [`Error::Decompress`];
-/// [`Error::Malformed`] where there are not as many bytes as declared; [`Error::Length`].
+/// [`Error::TooLarge`] if the declared size exceeds `limit`; [`Error::Decompress`]; [`Error::Malformed`] if the size
+/// differs from the declared one; [`Error::Length`].
 pub fn expand_payload(event: &Event, checksum: Checksum, limit: u64) -> Result<Bytes, Error> {
     let unpacked = Bytes::from(Payload::decode(event.body(checksum)?)?.unpack(limit)?);
     if checksum == Checksum::None {

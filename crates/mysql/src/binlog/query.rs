@@ -8,9 +8,9 @@ use super::{Error, QueryRole, StatusVars};
 pub struct QueryEvent<'a> {
     /// Connection id at the server.
     pub thread_id: u32,
-    /// Seconds that it took.
+    /// The statement's execution time.
     pub seconds: u32,
-    /// The server's error, where it failed half way.
+    /// The server's error, if the statement failed halfway.
     pub error_code: u16,
     /// Status variables, raw.
     pub status_vars: &'a [u8],
@@ -22,9 +22,6 @@ pub struct QueryEvent<'a> {
 
 impl<'a> QueryEvent<'a> {
     /// From the body of a QUERY event (a compressed one is expanded first).
-    ///
-    /// # Errors
-    /// [`Error::Truncated`], [`Error::Malformed`].
     pub fn decode(body: &'a [u8]) -> Result<QueryEvent<'a>, Error> {
         let mut reader = Reader::new(body, "QUERY");
         let (thread_id, seconds) = (reader.u32()?, reader.u32()?);
@@ -40,16 +37,14 @@ impl<'a> QueryEvent<'a> {
         Ok(QueryEvent { thread_id, seconds, error_code, status_vars, database, text })
     }
 
-    /// The session: sql_mode, character sets, time zone and the rest.
+    /// The session state: sql_mode, character sets, time zone and more.
     ///
     /// # Errors
-    /// [`Error::UnknownStatusVar`]: what is not understood cannot be set up again (I9).
-    /// [`Error::Truncated`].
+    /// [`Error::UnknownStatusVar`], because an unknown setting cannot be reproduced (I9). [`Error::Truncated`].
     pub fn session(&self) -> Result<StatusVars<'a>, Error> {
         StatusVars::decode(self.status_vars)
     }
 
-    /// What it does to its transaction.
     pub fn role(&self) -> QueryRole {
         QueryRole::of(self.text)
     }

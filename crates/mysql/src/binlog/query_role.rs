@@ -1,4 +1,4 @@
-//! What a QUERY event does to the transaction that it stands in, told from its text.
+//! Determines from a QUERY event's text what it does to its transaction.
 
 /// The part a statement plays. The servers write these texts themselves, in one spelling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,6 @@ pub enum QueryRole {
 }
 
 impl QueryRole {
-    /// From the statement's text.
     pub fn of(text: &[u8]) -> QueryRole {
         let text = text.trim_ascii();
         let mut words = text

@@ -10,22 +10,20 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Over `bytes`; errors name `what`.
+    /// Errors name the structure `what`.
     pub fn new(bytes: &'a [u8], what: &'static str) -> Reader<'a> {
         Reader { rest: bytes, what }
     }
 
-    /// What was not read yet.
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// `true` at the end.
     pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// The error of this structure.
+    /// [`Error::Malformed`] for this structure.
     pub fn malformed(&self) -> Error {
         Error::Malformed { what: self.what }
     }
@@ -60,7 +58,6 @@ impl<'a> Reader<'a> {
         Ok(array)
     }
 
-    /// One byte.
     #[inline]
     pub fn u8(&mut self) -> Result<u8, Error> {
         Ok(self.array::<1>()?[0])
@@ -106,7 +103,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Bytes behind their length-encoded length.
+    /// A length-encoded string.
     pub fn text(&mut self) -> Result<&'a [u8], Error> {
         let len = self.lenenc()?;
         self.take_u64(len)

@@ -13,9 +13,6 @@ const FLAGS: usize = 2;
 
 /// An event like `like`, whose images must have all columns, with other rows. Each row has a `before` image, an `after`
 /// image or both. The event does not end its statement.
-///
-/// # Errors
-/// Those of [`RowsEvent::decode`].
 pub fn with_rows(
     like: &Event,
     (before, after): (bool, bool),
@@ -46,7 +43,7 @@ pub(super) fn rebuild(
     let (fixed, rest) = event.body(checksum)?.split_at(TABLE_ID + FLAGS);
     let extra = if old.kind >= EventKind::WRITE_ROWS { &NO_EXTRA[..] } else { &[] };
     let bitmaps = old.present.len() * if old.kind.is_update_rows() { 2 } else { 1 };
-    // The number of columns, as long as it was written.
+    // The column count, in its original encoding.
     let columns = &rest[extra.len() + old.extra.len()..rest.len() - old.rows.len() - bitmaps];
     let second = if new.kind.is_update_rows() { new.present_after } else { &[] };
     let flags = new.flags.to_le_bytes();

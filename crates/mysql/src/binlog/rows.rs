@@ -22,18 +22,16 @@ pub struct Cell<'a> {
     pub image: Image,
     /// Index of the column in the table map.
     pub column: usize,
-    /// Its type.
     pub kind: ColumnType,
-    /// The bytes, without the length that stands before some types; `None` for NULL.
+    /// The bytes, without the length prefix of some types. `None` for NULL.
     pub value: Option<&'a [u8]>,
-    /// The bytes are differences to the JSON document before.
+    /// The bytes are a partial update of the previous JSON document.
     pub partial: bool,
 }
 
 /// A rows event of any version, not compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RowsEvent<'a> {
-    /// Type.
     pub kind: EventKind,
     /// The table map that it refers to.
     pub table_id: u64,
@@ -61,13 +59,13 @@ impl<'a> RowsEvent<'a> {
     pub const NO_FOREIGN_KEY_CHECKS: u16 = 2;
     /// Flag: written with `unique_checks=0`.
     pub const RELAXED_UNIQUE_CHECKS: u16 = 4;
-    /// Flag of MySQL 9: what foreign keys changed in other tables stands in rows events of its own.
+    /// Flag of MySQL 9: foreign key cascades are logged as rows events of their own.
     pub const CASCADES_ARE_ROWS: u16 = 0x10;
 
-    /// From the event's body; a compressed one is expanded first.
+    /// Decodes the event's body. A compressed event must be expanded first.
     ///
     /// # Errors
-    /// [`Error::Truncated`]; [`Error::Malformed`] also for a type that is no rows event.
+    /// [`Error::Truncated`]; [`Error::Malformed`], also for a type that is not a rows event.
     pub fn decode(kind: EventKind, body: &'a [u8]) -> Result<RowsEvent<'a>, Error> {
         let mut reader = Reader::new(body, "rows event");
         if !matches!(kind.0, 23..=25 | 30..=32 | 39) {
@@ -97,8 +95,7 @@ impl<'a> RowsEvent<'a> {
         self.flags & Self::STATEMENT_END != 0
     }
 
-    /// Whether each image has every column of the table, as it is: `binlog_row_image=FULL`, and no JSON as
-    /// differences.
+    /// Whether each image has the full value of every column: `binlog_row_image=FULL`, and no partial JSON updates.
     pub fn is_whole(&self, table: &TableMap) -> bool {
         let all = |present| {
             let mut columns = table.columns.iter().enumerate();
@@ -107,11 +104,11 @@ impl<'a> RowsEvent<'a> {
         self.kind != EventKind::PARTIAL_UPDATE_ROWS && all(self.present) && all(self.present_after)
     }
 
-    /// Shows every cell to `visit`, row by row, before image first. The number of rows.
+    /// Calls `visit` for every cell, row by row, before image first. Returns the number of rows.
     ///
     /// # Errors
-    /// [`Error::NoTableMap`] if `table` is another one; [`Error::Truncated`], [`Error::Malformed`],
-    /// [`Error::UnknownColumnType`]. Cells seen before the error are right.
+    /// [`Error::NoTableMap`] if `table` has another id; [`Error::Truncated`], [`Error::Malformed`],
+    /// [`Error::UnknownColumnType`]. Cells visited before the error are valid.
     pub fn walk<F>(&self, table: &TableMap, mut visit: F) -> Result<usize, Error>
     where
         F: FnMut(Cell<'a>),
@@ -123,11 +120,8 @@ impl<'a> RowsEvent<'a> {
         Ok(row)
     }
 
-    /// Shows the cells of one row, before image first: number `row`, which begins `offset` bytes
-    /// into the rows. Where the next one begins; `None` if none begins here.
-    ///
-    /// # Errors
-    /// As [`RowsEvent::walk`].
+    /// As [`RowsEvent::walk`] for the row with the number `row`, which begins `offset` bytes into the rows. Returns
+    /// the next row's offset, or `None` if no row begins here.
     pub fn row<F>(
         &self,
         table: &TableMap,
@@ -184,7 +178,7 @@ impl<'a> RowsEvent<'a> {
             self.image(&mut reader, table, (row, Image::After, self.present_after), visit)?;
         }
         let next = self.rows.len() - reader.rest().len();
-        // A row of no bytes would go on for ever.
+        // An empty row would cause an endless loop.
         if next == offset {
             return Err(reader.malformed());
         }

@@ -36,7 +36,7 @@ pub struct StatusVars<'a> {
     pub collation_database: Option<u16>,
     /// Tables of a multi-table update, bits.
     pub table_map_for_update: Option<u64>,
-    /// Bytes that the master wrote (never used).
+    /// Bytes that the source wrote (never used).
     pub master_data_written: Option<u32>,
     /// User and host of a definer.
     pub invoker: Option<(&'a [u8], &'a [u8])>,
@@ -68,16 +68,12 @@ pub struct StatusVars<'a> {
 const TOO_MANY_DATABASES: u8 = 254;
 
 impl<'a> StatusVars<'a> {
-    /// As [`super::MariadbGtidEvent::announces_alter`], said again with the statement.
+    /// As [`super::MariadbGtidEvent::announces_alter`], from the copy of those flags in the QUERY event.
     pub fn announces_alter(&self) -> bool {
         let bits = MariadbGtidEvent::EXTRA_START_ALTER | MariadbGtidEvent::EXTRA_ROLLBACK_ALTER;
         self.mariadb_gtid_flags.is_some_and(|flags| flags & bits != 0)
     }
 
-    /// From their bytes in a QUERY event.
-    ///
-    /// # Errors
-    /// [`Error::UnknownStatusVar`], [`Error::Truncated`].
     pub fn decode(bytes: &'a [u8]) -> Result<StatusVars<'a>, Error> {
         let mut reader = Reader::new(bytes, "status variables of QUERY");
         let mut vars = StatusVars::default();

@@ -1,4 +1,4 @@
-//! TABLE_MAP: which table the rows events behind it speak of.
+//! TABLE_MAP: describes the table that the following rows events refer to.
 
 use super::Error;
 use super::reader::Reader;
@@ -46,13 +46,10 @@ impl ColumnType {
 /// Table id, names, columns. Names are bytes in utf8.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableMap {
-    /// What rows events refer to; 48 bits.
+    /// The 48-bit id that rows events refer to.
     pub table_id: u64,
-    /// Flags.
     pub flags: u16,
-    /// Database.
     pub database: Vec<u8>,
-    /// Table.
     pub table: Vec<u8>,
     /// Columns in order.
     pub columns: Vec<ColumnType>,
@@ -62,7 +59,7 @@ pub struct TableMap {
     pub optional: Vec<u8>,
 }
 
-/// Types of old that are CHAR in the type list and something else in the metadata.
+/// These types are all CHAR in the type list. The metadata has the real type.
 const ENUM: u8 = 247;
 const SET: u8 = 248;
 const STRING: u8 = 254;
@@ -71,10 +68,6 @@ pub(super) const TYPED_ARRAY: u8 = 20;
 pub(super) const JSON: u8 = 245;
 
 impl TableMap {
-    /// From the event's body.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`], [`Error::Malformed`], [`Error::UnknownColumnType`].
     pub fn decode(body: &[u8]) -> Result<TableMap, Error> {
         let mut reader = Reader::new(body, "TABLE_MAP");
         let table_id = reader.uint(6)?;
@@ -101,9 +94,6 @@ impl TableMap {
     }
 
     /// The optional metadata: `binlog_row_metadata` says how much of it the server writes.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`], [`Error::Malformed`].
     pub fn metadata(&self) -> Result<TableMetadata<'_>, Error> {
         TableMetadata::decode(&self.optional)
     }

@@ -1,4 +1,4 @@
-//! How an XA transaction is named, the same from its event and from the servers' statements.
+//! The text of an xid, which is the same whether it comes from an event or from a statement.
 
 use super::XaPrepare;
 

@@ -1,11 +1,11 @@
-//! Character sets, by the numbers of their collations: names of all, texts of the common ones.
+//! Maps collation ids to character sets, and decodes text in the common ones.
 
 /// A character set, as both flavors call it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Charset(&'static str);
 
-/// First and last collation of a run. Read from MariaDB 10.11 and MySQL 9.7.4; a test on real servers
-/// compares.
+/// The first and last collation id of each range. Read from MariaDB 10.11 and MySQL 9.7.4, and checked by a test on
+/// real servers.
 const RUNS: &[(u16, u16, &str)] = &[
     (1, 1, "big5"),
     (2, 2, "latin2"),
@@ -110,14 +110,14 @@ const RUNS: &[(u16, u16, &str)] = &[
 ];
 
 const BINARY: &str = "binary";
-/// MariaDB's collations without padding: as many above the one that pads.
+/// A MariaDB NO PAD collation has the id of its padding one plus this.
 const NOPAD: u64 = 1024;
 /// MariaDB's UCA 14.0.0: a block of 256 for each of these.
 const UCA1400: u64 = 2048;
 const UCA1400_BLOCKS: [&str; 5] = ["utf8mb3", "utf8mb4", "ucs2", "utf16", "utf32"];
 
 impl Charset {
-    /// That of a collation; `None` where it is unknown here.
+    /// `None` for an unknown collation.
     pub fn of_collation(id: u64) -> Option<Charset> {
         if let Some(above) = id.checked_sub(UCA1400) {
             let block = usize::try_from(above >> 8).ok()?;
@@ -160,7 +160,7 @@ impl Charset {
         matches!(self.0, "utf8mb4" | "utf8mb3")
     }
 
-    /// The text, where these bytes are one in a character set that is converted here, exactly.
+    /// Decodes `bytes` exactly. `None` if they are invalid, or this character set is not converted here.
     pub fn text(self, bytes: &[u8]) -> Option<String> {
         match self.0 {
             "utf8mb4" | "utf8mb3" => std::str::from_utf8(bytes).ok().map(str::to_owned),
@@ -192,7 +192,7 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
     if rest.is_empty() { letters.collect::<Result<_, _>>().ok() } else { None }
 }
 
-/// The servers' latin1 is Windows' code page 1252; the five letters that it lacks are themselves.
+/// The servers' latin1 is Windows code page 1252. Its five unassigned bytes map to the same code points.
 fn latin1(byte: u8) -> char {
     const FROM_80: [u16; 32] = [
         0x20ac, 0x81, 0x201a, 0x0192, 0x201e, 0x2026, 0x2020, 0x2021, 0x02c6, 0x2030, 0x0160,

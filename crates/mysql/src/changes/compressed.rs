@@ -11,7 +11,8 @@ const LENGTH: u8 = 0x07;
 const RAW: u8 = 0x08;
 const ZLIB: u8 = 0x80;
 
-/// The value of a COMPRESSED column; `None` where the bytes are none. Grows by what is really there.
+/// Decompresses the value of a COMPRESSED column. `None` if it is malformed. Memory grows with the actual data, not
+/// with the declared length.
 pub fn expand(packed: &[u8]) -> Option<Vec<u8>> {
     let Some((&head, rest)) = packed.split_first() else {
         return Some(Vec::new());

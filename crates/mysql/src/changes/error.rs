@@ -1,14 +1,13 @@
-//! Why a transaction cannot be told as changes.
+//! Errors in decoding a transaction into changes.
 
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::{Code, of_log};
 
 use crate::binlog;
 
-/// Bytes that are no changes, or changes that cannot be told.
+/// Malformed events, or events that cannot be represented as changes.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The events.
     #[error(transparent)]
     Binlog(#[from] binlog::Error),
     /// A piece of the transaction that cannot be read.
@@ -26,14 +25,10 @@ pub enum Error {
     },
     /// Something that is not a change of rows and not a statement.
     #[error("{what} cannot be represented as row changes")]
-    Untellable {
-        /// What.
-        what: String,
-    },
+    Untellable { what: String },
 }
 
 impl Error {
-    /// The bytes stay as they are.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Binlog(error) => error.class(),
@@ -41,7 +36,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Binlog(error) => error.code(),

@@ -1,4 +1,4 @@
-//! What a consumer reads: one JSON object for each change.
+//! The change feed's format: one JSON object for each change.
 
 use std::borrow::Cow;
 use std::fmt::{self, Display, Formatter};
@@ -13,13 +13,11 @@ use super::{Change, Changes, Detail, Error, Operation, Row, RowChange, Table, Va
 /// What all lines of a transaction have in common.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Envelope {
-    /// Acknowledges everything up to this transaction; reads it at a replica.
+    /// A consumer uses it to acknowledge everything up to this transaction, or to read the transaction at a replica.
     pub token: String,
-    /// Number of the record.
     pub lsn: Lsn,
     /// Its logical time, `COUNTER.SERVER`.
     pub timestamp: String,
-    /// The transaction's name at the source.
     pub gtid: Option<Gtid>,
     /// Where it ends in the source's binlog.
     pub position: BinlogPosition,
@@ -28,7 +26,7 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// Of a transaction that is the record `lsn`.
+    /// For the transaction in the record `lsn`.
     pub fn new(token: String, lsn: Lsn, timestamp: Timestamp, of: &Transaction) -> Envelope {
         Envelope {
             token,
@@ -40,7 +38,7 @@ impl Envelope {
         }
     }
 
-    /// A line for each change, the last one marked. `wanted` chooses tables; statements always come.
+    /// A line for each change, with the last one marked. `wanted` selects tables. Statements are always included.
     pub fn lines<W>(
         &self,
         changes: Changes,
@@ -90,10 +88,7 @@ struct TableName<'a> {
 }
 
 impl<'a> Line<'a> {
-    /// Of one change of the transaction.
-    ///
-    /// # Errors
-    /// [`Error::Untellable`]: the binlog does not say which number a value is.
+    /// Fails with [`Error::Untellable`] if the binlog does not say whether a value is signed.
     pub fn new(envelope: &'a Envelope, one: &'a Numbered) -> Result<Line<'a>, Error> {
         let mut line = Line {
             envelope,
@@ -154,14 +149,13 @@ impl Display for Line<'_> {
     }
 }
 
-/// A change and its place in its transaction.
+/// A change and its index in its transaction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Numbered {
-    /// What changed.
     pub change: Change,
     /// From 0.
     pub index: u64,
-    /// None follows.
+    /// It is the transaction's last change.
     pub last: bool,
 }
 
@@ -189,7 +183,7 @@ pub fn numbered_where(
             Ok(change) => change,
             Err(error) => return Some(Err(error)),
         };
-        // What cannot be read behind it ends the transaction: this was not its last one.
+        // If the next change cannot be read, fail now: this one must not be marked as the last.
         let last = match changes.next_if(Result::is_err) {
             Some(Err(error)) => return Some(Err(error)),
             _ => changes.peek().is_none(),

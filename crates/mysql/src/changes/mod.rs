@@ -1,18 +1,14 @@
-//! From a transaction's raw events to changes with names and typed values. Pure.
+//! Decodes a transaction's raw events into changes with column names and typed values. Pure.
 //!
-//! In: the raw events of a transaction as the log keeps them. Out: one [`Change`] after another, each
-//! a row's before and after image, or a statement; [`Line`] is what a consumer reads of it
-//! (`schemas/change.md`, `schemas/change.schema.json`).
+//! Each [`Change`] is a row's before and after image, or a statement. [`Line`] is its form for consumers
+//! (`schemas/change.md`, `schemas/change.schema.json`). Rows that the transaction rolled back are left out.
 //!
-//! Invariants: any bytes end in an error, never in a panic; one row is in memory at a time, beside the
-//! transaction's raw events; no value is rounded: what JSON's numbers cannot hold is text, bytes that
-//! are no text in a character set known here are base64. I9: an event that is not understood is an
-//! error, never left out. Rows that the transaction rolled back are left out.
+//! Malformed input causes an error, never a panic. An event that is not understood is an error, and is never skipped
+//! (I9). Besides the raw events, one row is in memory at a time. No value is rounded: numbers that JSON cannot hold
+//! become text, and bytes that are not text in a known character set become base64.
 //!
-//! Names of columns, signs, character sets and the words of ENUM and SET come with the table maps, as
-//! `binlog_row_metadata` says. [`Detail`] tells how much was there.
-//!
-//! Does not: read the log, know what is committed or who listens.
+//! Column names, signedness, character sets and the labels of ENUM and SET come from the table maps, depending on
+//! `binlog_row_metadata`. [`Detail`] says how much they had.
 
 mod cascade;
 mod compressed;
@@ -54,5 +50,5 @@ pub use temporal::{clock, day};
 pub use transaction::{Change, Changes, Operation, Row, RowChange, xid};
 pub use value::Value;
 
-/// A compressed event of the source may not grow beyond what the source could have held.
+/// A compressed event may not expand beyond the size that the source could have held.
 const EXPANDED_MAX: u64 = 1 << 30;

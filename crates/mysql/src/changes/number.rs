@@ -7,7 +7,7 @@ use crate::binlog::{ColumnType, decimal_len};
 /// Little-endian, of up to 8 bytes, with its sign.
 pub fn signed(bytes: &[u8]) -> Option<i64> {
     let unused = 64_u32.checked_sub(8 * u32::try_from(bytes.len()).ok()?)?;
-    // Shifted up and down again, the highest bit fills the bytes that are not there.
+    // Shifting left and back extends the sign bit.
     Some(((unsigned(bytes)? << (unused % 64)) as i64) >> (unused % 64))
 }
 
@@ -30,15 +30,15 @@ pub fn big_endian(bytes: &[u8]) -> Option<u64> {
 const GROUP: usize = 9;
 const BYTES: [usize; GROUP + 1] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 
-/// The digits of a DECIMAL as its server shows them; `None` where the bytes are none. Precision is in
-/// the low byte of the type's meta, scale in the high one.
+/// The digits of a DECIMAL as the server prints them. `None` if the bytes are malformed. The low byte of the type's
+/// meta is the precision, and the high byte the scale.
 pub fn decimal(kind: ColumnType, bytes: &[u8]) -> Option<String> {
     let (precision, scale) = (usize::from(kind.meta & 0xff), usize::from(kind.meta >> 8));
     if decimal_len(kind.meta)? != bytes.len() {
         return None;
     }
     let positive = bytes.first()? & 0x80 != 0;
-    // The sign bit is turned, and all bits of a negative number.
+    // The sign bit is inverted, and so are all bits of a negative number.
     let mask = if positive { 0 } else { 0xff };
     let mut plain: Vec<u8> = bytes.iter().map(|byte| byte ^ mask).collect();
     *plain.first_mut()? ^= 0x80;

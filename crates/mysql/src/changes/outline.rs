@@ -40,7 +40,7 @@ pub(super) struct Outline {
     pub cascades: CascadeSigns,
 }
 
-/// Where a statement stands in its transaction.
+/// A statement's position in its transaction.
 #[derive(Clone, Copy, Default)]
 struct Place {
     /// Row events before it.
@@ -141,7 +141,7 @@ impl Outline {
     }
 }
 
-/// Calls `visit` for each statement. Returns what the events between them show.
+/// Calls `visit` for each statement. Returns the signs of cascades in the other events.
 fn statements(
     chunks: impl Iterator<Item = Result<Bytes, Error>>,
     dialect: Dialect,

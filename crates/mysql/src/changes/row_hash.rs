@@ -42,7 +42,8 @@ pub trait DeclaredColumns: std::fmt::Debug + Send + Sync {
     }
 }
 
-/// Removes them. A user's last column can have the same name and type, which only `declared` can tell.
+/// Removes these columns from `table`. A user's last column can have the same name and type, which only `declared` can
+/// tell.
 pub(super) fn remove(table: &mut Table, declared: Option<&dyn DeclaredColumns>) {
     while let Some(column) = table.columns.last()
         && let Some(number) = column.name.strip_prefix("DB_ROW_HASH_")

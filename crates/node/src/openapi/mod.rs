@@ -23,7 +23,6 @@ pub struct Document {
 }
 
 impl Document {
-    /// Starts without routes.
     pub fn new(role: &'static str) -> Document {
         let settings = SchemaSettings::draft2020_12()
             .with(|settings| settings.definitions_path = "/components/schemas".into());

@@ -1,4 +1,4 @@
-//! Connections: making them, accepting them.
+//! Opens and accepts connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -35,7 +35,7 @@ pub struct Connection {
 }
 
 enum Stream {
-    /// With the flag that says that encryption has been turned on since.
+    /// The flag is set when this process turns encryption on.
     Plain(TcpStream, Arc<AtomicBool>),
     Tls(Box<TlsStream<TcpStream>>),
     #[cfg(feature = "sim")]
@@ -49,13 +49,12 @@ impl std::fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Who is there.
     pub fn peer(&self) -> &Peer {
         &self.peer
     }
 
-    /// Both directions, each for one task. The connection ends when both are dropped; the peer sees
-    /// the end as soon as the sender is.
+    /// Splits the connection into halves for two tasks. It ends when both are dropped. The peer sees the end as soon
+    /// as the sender is dropped.
     pub fn split(self) -> (Sender, Receiver) {
         let address = self.peer.address.to_string();
         let mut ends_when = None;
@@ -81,7 +80,7 @@ impl Connection {
         )
     }
 
-    /// Ends it in good order: the peer sees an end and no error, with TLS too.
+    /// Shuts down cleanly: the peer sees the end of the stream and no error, also with TLS.
     pub async fn close(self) {
         // It may have ended by itself.
         let _ = match self.stream {
@@ -93,9 +92,6 @@ impl Connection {
     }
 
     /// Makes incoming data wake `runtime`'s thread and no other. Returns the runtime to serve it on.
-    ///
-    /// # Errors
-    /// [`Error::Lost`].
     pub fn hand_to(mut self, runtime: &Handle) -> Result<(Connection, Handle), Error> {
         let socket = match &mut self.stream {
             Stream::Plain(socket, _) => socket,
@@ -121,9 +117,6 @@ impl Connection {
 
 /// Connects to `address` (`host:port`) and goes through the handshake, all within `deadline`.
 /// `wanted` is the role expected there.
-///
-/// # Errors
-/// Whatever kept the connection from being made; see [`Error::class`].
 pub async fn connect(
     address: &str,
     me: &Identity,
@@ -135,8 +128,8 @@ pub async fn connect(
     tokio::time::timeout(deadline, connecting).await.map_err(late)?
 }
 
-/// While the secret is being changed, a peer may know one of ours only: whoever turns the first away
-/// is tried with the next, on a new connection.
+/// During a secret rotation, a peer may know only one of our secrets. If it refuses one, the next is tried on a new
+/// connection.
 async fn connect_now(address: &str, me: &Identity, wanted: PeerRole) -> Result<Connection, Error> {
     let keys = me.keys();
     let mut refused = None;
@@ -253,26 +246,19 @@ impl Socket {
 
 impl Listener {
     /// Listens on `address` (`host:port`).
-    ///
-    /// # Errors
-    /// [`Error::Bind`].
     pub async fn bind(address: &str, me: Identity) -> Result<Listener, Error> {
         let failed = |source| Error::Bind { address: address.to_owned(), source };
         let (socket, address) = Socket::listen(address).await.map_err(failed)?;
         Ok(Listener { socket, address, me, places: Arc::new(Semaphore::new(STRANGERS_MAX)) })
     }
 
-    /// Where it listens.
     pub fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// The next TCP connection; who it is shows [`Incoming::handshake`], to be awaited in a task of
-    /// its own, so that a slow peer holds up nobody. Waits while [`STRANGERS_MAX`] are under way.
-    /// Cancel-safe. A system that refuses for a while is waited for.
-    ///
-    /// # Errors
-    /// None today.
+    /// The next TCP connection. Await [`Incoming::handshake`] in a separate task, so that a slow peer does not block
+    /// others. Waits while [`STRANGERS_MAX`] handshakes are in progress. Cancel-safe. Errors of the system call are
+    /// retried, so this never fails.
     pub async fn accept(&self) -> Result<Incoming, Error> {
         let place = self.places.clone().acquire_owned().await;
         let place = place.expect("the semaphore is never closed");
@@ -287,8 +273,8 @@ impl Listener {
     }
 }
 
-/// Accepted connections inherit the keep-alive: a peer whose host vanished while nobody sent anything
-/// is found by the kernel in the end, and its place is free again.
+/// Accepted connections inherit TCP keep-alive, so the kernel eventually detects an idle peer whose host has vanished,
+/// and its slot is freed.
 async fn listen(address: &str) -> io::Result<TcpListener> {
     let mut failure = io::ErrorKind::AddrNotAvailable.into();
     for address in tokio::net::lookup_host(address).await? {
@@ -306,7 +292,7 @@ async fn listen(address: &str) -> io::Result<TcpListener> {
     Err(failure)
 }
 
-/// A TCP connection that has not proven anything yet.
+/// A TCP connection that has not authenticated yet.
 #[derive(Debug)]
 pub struct Incoming {
     stream: Accepted,
@@ -316,15 +302,13 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Where it comes from.
+    /// The remote address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Has the peer prove itself, within [`HANDSHAKE_DEADLINE`].
-    ///
-    /// # Errors
-    /// The connection is closed; a stranger was sent nothing.
+    /// Authenticates the peer within [`HANDSHAKE_DEADLINE`]. On failure the connection is closed. A peer without the
+    /// secret has been sent nothing.
     pub async fn handshake(self) -> Result<Connection, Error> {
         self.handshake_within(HANDSHAKE_DEADLINE).await
     }

@@ -1,13 +1,13 @@
-//! Both sides' way through the handshake.
+//! Both sides of the handshake.
 //!
 //! ```text
 //! connector                                   listener
-//!   hello_c, proof(knock)            ──▶        closes without a word if the proof does not hold
-//!   checks, closes on any fault      ◀──        hello_l, proof(listener)
-//!   proof(connector)                 ──▶        checks, closes on any fault
+//!   hello_c, proof(knock)            ──▶        closes silently if the proof is invalid
+//!   checks, closes on any error      ◀──        hello_l, proof(listener)
+//!   proof(connector)                 ──▶        checks, closes on any error
 //! ```
 //!
-//! Either side may send [`START_TLS`] in place of the second or third message. It all starts again inside TLS.
+//! Either side may send [`START_TLS`] in place of the second or third message. The handshake then restarts inside TLS.
 
 use std::io;
 
@@ -18,7 +18,7 @@ use super::hello::{Hello, MAGIC, NONCE_LEN, PROOF_LEN, Step, Transcript, VERSION
 use super::{Error, HANDSHAKE_BYTES_MAX, Identity, PeerRole};
 use crate::config::Secret;
 
-/// A peer's hello, checked, and the version to speak.
+/// A peer's verified hello, and the negotiated version.
 pub(super) type Met = (Hello, u16);
 
 const START_TLS: &[u8; PROOF_LEN] = b"plimsoll wire 1: please use TLS.";
@@ -60,7 +60,7 @@ pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(Some((hello, version)))
 }
 
-/// The side that was connected to. `secrets`: whichever the peer proves, of them, is proven back.
+/// The accepting side. It answers with the one of `secrets` that the peer has proven.
 pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     me: &Identity,
@@ -81,7 +81,7 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     transcript.listener = own_hello(me, VERSIONS)?.encode();
     let proof = transcript.prove(secret, Step::Listener);
     write(stream, &[&transcript.listener, &proof], peer).await?;
-    // Only now, so that the peer learns of our versions and can name the fault too.
+    // Checked only now, so that the peer learns our versions and can report the mismatch too.
     let version = check_version(&hello, peer)?;
     let proof = read(stream, peer).await?;
     if proof == START_TLS {
@@ -136,8 +136,8 @@ pub(super) async fn write<S: AsyncWrite + Unpin>(
     written.await.map_err(|source| Error::Refused { peer: peer.to_owned(), source })
 }
 
-/// One handshake message. Its length is bounded, and of the first one also its first bytes are
-/// looked at before more is read: whoever speaks another protocol is let go at once.
+/// Reads one handshake message of bounded length. A hello's magic bytes are checked before the rest is read, so a
+/// client of another protocol is rejected at once.
 pub(super) async fn read<S: AsyncRead + Unpin>(
     stream: &mut S,
     peer: &str,

@@ -13,7 +13,7 @@ pub(super) const MAGIC: [u8; 4] = *b"PLM1";
 pub(super) const NONCE_LEN: usize = 32;
 pub(super) const PROOF_LEN: usize = 32;
 
-/// What this build speaks.
+/// The protocol versions that this build supports.
 pub const VERSIONS: Versions = Versions { least: 2, most: 2 };
 
 /// For a peer of 0.2.0, which speaks the same wire version as 0.3.0, or of an earlier release.
@@ -43,7 +43,7 @@ impl fmt::Display for Versions {
     }
 }
 
-/// Who speaks, for which cluster, with which nonce.
+/// The sender's identity, cluster, versions and nonce.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
     pub versions: Versions,
@@ -70,8 +70,8 @@ impl Hello {
         bytes
     }
 
-    /// `None` for whatever is no hello. Bytes after the known fields are a later build's: they are
-    /// under the proof, and ignored.
+    /// `None` if `bytes` is not a hello. Trailing bytes come from a later build: the proof covers them, and they are
+    /// ignored.
     pub fn decode(bytes: &[u8]) -> Option<Hello> {
         let mut rest = bytes;
         if take(&mut rest)? != MAGIC {
@@ -103,10 +103,10 @@ fn take_name(rest: &mut &[u8]) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// Which of the three proofs: one made for a step proves nothing in another, so an echo is worthless.
+/// The three proofs. Each is valid only for its own step, so echoing one is useless.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The connector's first message, so that the listener answers no stranger.
+    /// The connector's first message, so that the listener never answers an unauthenticated client.
     Knock,
     /// The listener's, over both hellos.
     Listener,
@@ -124,7 +124,7 @@ impl Step {
     }
 }
 
-/// What a proof is over: both hellos as they were sent, and the TLS session's own key material.
+/// The input of a proof: both hellos as they were sent, and the TLS session's key material.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Transcript {
     /// Empty without TLS. With it, a proof cannot be carried over to another TLS session.

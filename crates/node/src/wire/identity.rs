@@ -1,4 +1,4 @@
-//! Who we are towards peers, and who they are towards us.
+//! The identities of this process and its peers.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use crate::cluster::MemberName;
 use crate::cluster_ca::CaSeeds;
 use crate::config::{ClusterConfig, Encryption, Secret};
 
-/// What a process is to its peers. The numbers are on the wire.
+/// A process's role. The numbers are part of the wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum PeerRole {
@@ -21,7 +21,7 @@ pub enum PeerRole {
     Coordinator = 2,
     /// Takes timestamps, at the port of a member that hosts a timestamp server.
     TimestampClient = 3,
-    /// Only asks: an operator's verb.
+    /// A subcommand, which only sends requests.
     Client = 4,
     /// `plimsoll router`.
     Router = 5,
@@ -47,18 +47,18 @@ impl fmt::Display for PeerRole {
     }
 }
 
-/// Who we are, and how we prove it. Cheap to clone.
+/// This process's identity and credentials. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Identity {
     pub(super) cluster: String,
     pub(super) role: PeerRole,
     pub(super) name: String,
     keys: Arc<RwLock<Arc<Keys>>>,
-    /// Whether it insists on TLS. Without that, it still agrees when a peer does.
+    /// Whether this process requires TLS. If not, it still agrees when a peer does.
     pub(super) encrypts: Arc<AtomicBool>,
 }
 
-/// What is proven and shown in handshakes: one state of it, as of the start or a renewal.
+/// The secrets and certificates for handshakes, as of the start or the last reload.
 #[derive(Debug)]
 pub struct Keys {
     /// At least one. The first is proven, each is accepted.
@@ -87,10 +87,11 @@ impl Keys {
 }
 
 impl Identity {
-    /// `name` tells processes of one role apart: a member's name, `coordinator`. Same letters.
+    /// `name` distinguishes processes of one role: a member's name, or `coordinator`. It must be a valid
+    /// [`MemberName`].
     ///
     /// # Errors
-    /// A bad name, or TLS files that cannot be used (they are read here, and at each renewal).
+    /// An invalid name, or unusable TLS files. They are read here, and at each reload.
     pub fn new(cluster: &ClusterConfig, role: PeerRole, name: &str) -> Result<Identity, Error> {
         for text in [cluster.name.as_str(), name] {
             MemberName::new(text).map_err(|_| Error::Name(text.to_owned()))?;
@@ -114,7 +115,7 @@ impl Identity {
         self.encrypts.load(Ordering::Relaxed)
     }
 
-    /// The same process in another role; renewed with this one.
+    /// The same process in another role. Both identities share their keys, also after a reload.
     #[must_use]
     pub fn in_role(&self, role: PeerRole) -> Identity {
         Identity { role, ..self.clone() }
@@ -136,13 +137,12 @@ impl Identity {
         if switched { Err(Error::TlsSwitched) } else { Ok(keys) }
     }
 
-    /// From now on these, in every clone and for all handshakes to come; connections that are there
-    /// live on.
+    /// Makes every clone use `keys` for future handshakes. Existing connections stay open.
     pub fn put(&self, keys: Keys) {
         *self.keys.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(keys);
     }
 
-    /// Until when the certificates are good; none without TLS.
+    /// When the certificates of `[cluster] tls` expire. Empty without that table.
     pub fn expiries(&self) -> Vec<Expiry> {
         self.keys().tls.as_ref().map(|tls| tls.expiries.clone()).unwrap_or_default()
     }
@@ -156,17 +156,14 @@ impl Identity {
         self.keys.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The cluster's name.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// Our role.
     pub fn role(&self) -> PeerRole {
         self.role
     }
 
-    /// Our name.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -175,12 +172,12 @@ impl Identity {
 /// A peer that has proven the cluster's secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// As it says; any holder of the secret could say it.
+    /// As claimed by the peer. Any holder of the secret can claim any role.
     pub role: PeerRole,
-    /// As it says, likewise; legal as a [`MemberName`].
+    /// Also as claimed. A valid [`MemberName`].
     pub name: String,
     /// Highest version that both sides speak.
     pub version: u16,
-    /// Where it connects from, or where we reached it.
+    /// The remote address.
     pub address: SocketAddr,
 }

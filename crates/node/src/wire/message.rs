@@ -1,4 +1,4 @@
-//! Whole messages, one direction each.
+//! Sends and receives whole messages.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -16,26 +16,22 @@ use super::{Error, MESSAGE_BYTES_DEFAULT, SEND_DEADLINE};
 const LEN_BYTES: usize = 4;
 /// Length and kind.
 const HEAD_BYTES: usize = LEN_BYTES + 1;
-/// Up to here a message is copied together: one small write is cheaper than a list of slices.
+/// Up to this size a message is copied into one buffer: one small write is cheaper than a vectored one.
 const COPY_MAX: usize = 16 << 10;
 /// Free space made before a read. A longer message grows the buffer as its bytes arrive, never ahead
 /// of them by more than this or by doubling.
 const READ_BYTES: usize = 64 << 10;
 
-/// A message as it came. What the kind and body mean is the parts' affair.
+/// A received message. The caller interprets its kind and body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
     /// 1 to 31 timestamp, 32 to 63 member, 64 to 95 coordinator, 96 to 127 router.
     pub kind: u8,
-    /// The rest.
     pub body: Bytes,
 }
 
 impl Message {
     /// The body of a JSON message.
-    ///
-    /// # Errors
-    /// [`Error::Json`].
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         let kind = self.kind;
         serde_json::from_slice(&self.body).map_err(|source| Error::Json { kind, source })
@@ -76,12 +72,12 @@ impl Sender {
         self
     }
 
-    /// Sends one message whose body is `parts` one after another, and flushes. When it returns the
-    /// bytes are with the kernel: nothing is known of the peer.
+    /// Sends one message whose body is the concatenation of `parts`, and flushes. On return the kernel has the bytes,
+    /// but the peer may not.
     ///
     /// # Errors
-    /// The connection is over ([`Error::Lost`], [`Error::Stuck`], [`Error::Torn`]); not so for
-    /// [`Error::Unsendable`], of which nothing was sent.
+    /// [`Error::Lost`], [`Error::Stuck`] and [`Error::Torn`] end the connection. After [`Error::Unsendable`] nothing
+    /// was sent, and it is still usable.
     pub async fn send(&mut self, kind: u8, parts: &[&[u8]]) -> Result<(), Error> {
         if self.torn {
             return Err(Error::Torn { peer: self.peer.clone() });
@@ -172,9 +168,6 @@ impl Receiver {
 
     /// The next message; `None` when the peer has ended the connection between messages.
     /// Cancel-safe: what has arrived of a message is kept.
-    ///
-    /// # Errors
-    /// The connection is over.
     pub async fn next(&mut self) -> Result<Option<Message>, Error> {
         loop {
             if let Some(message) = self.take()? {
@@ -190,15 +183,12 @@ impl Receiver {
         }
     }
 
-    /// Bytes received of the messages that [`Receiver::next`] has not given yet.
+    /// The buffered bytes of messages that [`Receiver::next`] has not returned yet.
     pub fn received(&self) -> usize {
         self.buffer.len()
     }
 
     /// A whole message that is already in memory, without waiting; `None` if there is none yet.
-    ///
-    /// # Errors
-    /// The peer broke the protocol.
     pub fn take(&mut self) -> Result<Option<Message>, Error> {
         let Some(len) = self.buffer.first_chunk::<LEN_BYTES>() else {
             return Ok(None);

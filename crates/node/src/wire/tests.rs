@@ -59,7 +59,7 @@ async fn pair() -> (Connection, Connection) {
     (connector.unwrap(), accepter.unwrap())
 }
 
-/// A stranger's connection to a fresh listener, and what the listener made of it.
+/// Sends `bytes` to a new listener without authenticating. Returns the socket and the listener's result.
 async fn stranger(bytes: &[u8]) -> (TcpStream, Result<Connection, Error>) {
     let (listener, address) = listener(coordinator()).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -400,8 +400,8 @@ async fn a_taken_port_is_named() {
 }
 
 proptest::proptest! {
-    /// Whatever arrives, in whatever pieces: messages, then an end or an error; never a panic, never
-    /// more memory than the limit asks for.
+    /// Any input, split in any way, yields messages and then an end or an error. It never causes a panic, or more
+    /// memory use than the limit allows.
     #[test]
     fn no_bytes_panic_a_receiver(
         pieces in proptest::collection::vec(proptest::collection::vec(0u8..5, 0..40), 0..20)

@@ -19,11 +19,10 @@ use crate::cluster_ca::{self, CaSeeds, ClusterCa};
 use crate::config::TlsFiles;
 use crate::verifier::Verifier;
 
-/// Both ends' TLS settings, made from the cluster's files. Cheap to clone.
+/// TLS settings for both ends, built from the cluster's files. Cheap to clone.
 ///
-/// Each side demands a certificate signed by the cluster's authority. Names in it are not compared
-/// with addresses: being in the cluster is what the authority (and the secret) vouch for, and
-/// addresses change. So the authority must sign nothing else.
+/// Each side requires a certificate signed by the cluster's CA. Its names are not compared with addresses: the CA and
+/// the secret vouch for membership in the cluster, and addresses change. So the CA must sign nothing else.
 #[derive(Debug, Clone)]
 pub struct TlsMaterial {
     pub(super) client: Arc<ClientConfig>,
@@ -32,10 +31,7 @@ pub struct TlsMaterial {
 }
 
 impl TlsMaterial {
-    /// Reads the files.
-    ///
-    /// # Errors
-    /// A file that cannot be used is named; so are certificate and key that do not fit.
+    /// Fails if a file is unusable, or the certificate and key do not match.
     pub fn load(files: &TlsFiles) -> Result<TlsMaterial, Error> {
         let roots = certificate::authorities(&files.ca)?;
         let (chain, key) = (certificate::chain(&files.cert)?, certificate::key(&files.key)?);
@@ -92,8 +88,8 @@ pub(super) fn split(stream: TlsStream<TcpStream>) -> (Reader, Writer) {
     (Reader(reader), Writer(writer))
 }
 
-/// A peer that dies sends no `close_notify`. That is an ordinary end: messages carry their length, so a cut one is
-/// still detected.
+/// A peer that dies sends no `close_notify`. That counts as a normal end: messages carry their length, so a truncated
+/// one is still detected.
 pub(super) struct Reader(ReadHalf<TlsStream<TcpStream>>);
 
 impl AsyncRead for Reader {

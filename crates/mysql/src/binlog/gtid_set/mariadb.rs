@@ -8,7 +8,7 @@ use wal::Gtid;
 
 use super::BadGtidSet;
 
-/// `0-1-100,1-2-7`: everything up to these has happened, domain by domain.
+/// `0-1-100,1-2-7`: includes each domain's transactions up to its GTID.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MariadbGtidList {
     /// Domain to (server, sequence).
@@ -16,12 +16,10 @@ pub struct MariadbGtidList {
 }
 
 impl MariadbGtidList {
-    /// Nothing has happened.
     pub fn new() -> MariadbGtidList {
         MariadbGtidList::default()
     }
 
-    /// No domain at all.
     pub fn is_empty(&self) -> bool {
         self.last.is_empty()
     }
@@ -54,7 +52,7 @@ impl MariadbGtidList {
         true
     }
 
-    /// Both: the later one of each domain.
+    /// The later GTID of each domain.
     #[must_use]
     pub fn union(&self, other: &MariadbGtidList) -> MariadbGtidList {
         let mut union = self.clone();

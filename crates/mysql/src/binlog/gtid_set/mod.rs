@@ -1,7 +1,7 @@
-//! Sets of transactions, as each flavor counts them.
+//! GTID sets of both flavors.
 //!
-//! MySQL: intervals per server uuid and tag. MariaDB: the last GTID of each domain. Both are read and
-//! written as the servers' own text. What cannot be said here: a MariaDB domain with holes.
+//! MySQL has intervals per server uuid and tag. MariaDB has the last GTID of each domain, which cannot express gaps.
+//! Both are parsed and printed in the servers' own syntax.
 
 mod mariadb;
 mod mysql;
@@ -27,7 +27,6 @@ pub enum GtidSet {
 }
 
 impl GtidSet {
-    /// No transaction at all.
     pub fn is_empty(&self) -> bool {
         match self {
             GtidSet::Mysql(set) => set.is_empty(),
@@ -85,7 +84,7 @@ impl FromStr for GtidSet {
     }
 }
 
-/// A text that is no set of either flavor.
+/// A text that is not a GTID set of either flavor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is neither uuid[:tag]:1-5,… nor domain-server-sequence,…")]
 pub struct BadGtidSet(String);

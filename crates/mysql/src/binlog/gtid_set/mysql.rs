@@ -33,12 +33,10 @@ pub struct MysqlGtidSet {
 }
 
 impl MysqlGtidSet {
-    /// The empty set.
     pub fn new() -> MysqlGtidSet {
         MysqlGtidSet::default()
     }
 
-    /// `true` for the empty set.
     pub fn is_empty(&self) -> bool {
         self.sources.is_empty()
     }
@@ -49,7 +47,6 @@ impl MysqlGtidSet {
         lens.fold(0, u64::saturating_add)
     }
 
-    /// `true` if `gtid` is in the set.
     pub fn contains(&self, gtid: &Gtid) -> bool {
         let Gtid::Mysql { uuid, tag, number } = gtid else {
             return false;
@@ -99,7 +96,6 @@ impl MysqlGtidSet {
         intervals.splice(first..last, [merged]);
     }
 
-    /// All of both.
     #[must_use]
     pub fn union(&self, other: &MysqlGtidSet) -> MysqlGtidSet {
         let mut union = self.clone();
@@ -109,7 +105,6 @@ impl MysqlGtidSet {
         union
     }
 
-    /// What is in `self` and not in `other`.
     #[must_use]
     pub fn subtract(&self, other: &MysqlGtidSet) -> MysqlGtidSet {
         let mut difference = MysqlGtidSet::new();
@@ -123,18 +118,16 @@ impl MysqlGtidSet {
         difference
     }
 
-    /// What is in both.
     #[must_use]
     pub fn intersect(&self, other: &MysqlGtidSet) -> MysqlGtidSet {
         self.subtract(&self.subtract(other))
     }
 
-    /// Everything in `self` is in `other`.
     pub fn is_subset(&self, other: &MysqlGtidSet) -> bool {
         self.subtract(other).is_empty()
     }
 
-    /// By uuid and tag.
+    /// Sorted by uuid and tag.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8; 16], &str, &[Interval])> {
         self.sources.iter().map(|((uuid, tag), parts)| (uuid, tag.as_str(), parts.as_slice()))
     }
@@ -244,7 +237,7 @@ impl FromStr for MysqlGtidSet {
     }
 }
 
-/// `uuid:1-5:7:tag:1-3`: a tag holds for the intervals behind it.
+/// `uuid:1-5:7:tag:1-3`: a tag applies to the intervals after it.
 fn parse_source(set: &mut MysqlGtidSet, text: &str) -> Option<()> {
     let mut words = text.split(':').map(str::trim);
     let uuid = words.next()?;
@@ -252,7 +245,7 @@ fn parse_source(set: &mut MysqlGtidSet, text: &str) -> Option<()> {
     let mut any = false;
     for word in words {
         if !word.starts_with(|first: char| first.is_ascii_digit()) {
-            // `Gtid` knows how a uuid and a tag look.
+            // `Gtid` validates the uuid and the tag.
             let probe: Gtid = format!("{uuid}:{}:1", word.to_ascii_lowercase()).parse().ok()?;
             let Gtid::Mysql { uuid, tag, .. } = probe else {
                 return None;

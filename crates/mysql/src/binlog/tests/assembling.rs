@@ -1,4 +1,4 @@
-//! Transactions by their real bounds.
+//! Transaction boundaries in real binlogs.
 
 use std::fmt::Write;
 

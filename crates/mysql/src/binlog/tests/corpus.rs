@@ -9,7 +9,7 @@ use crate::binlog::*;
 pub struct Captured {
     pub name: &'static str,
     pub bytes: &'static [u8],
-    /// What its transactions are, reviewed by hand.
+    /// The expected description of its transactions.
     pub expected: &'static str,
 }
 
@@ -26,12 +26,12 @@ pub const MARIADB: Captured = Captured {
 };
 
 impl Captured {
-    /// The file's events, behind its four magic bytes.
+    /// The file's events, after its four magic bytes.
     pub fn events(&self) -> Vec<Event> {
         events(&Bytes::from_static(&self.bytes[4..])).map(|event| event.unwrap()).collect()
     }
 
-    /// An assembler that stands at the start of the file.
+    /// An assembler at the start of the file.
     pub fn assembler(&self) -> Assembler {
         Assembler::new(AssemblerOptions {
             start: Some(BinlogPosition::new("bin.000002", BinlogPosition::FIRST_OFFSET)),

@@ -1,4 +1,4 @@
-//! Damaged and hostile bytes: an error, never a panic, and no more memory than the input explains.
+//! Corrupt and hostile input causes an error, never a panic, and memory use stays proportional to the input.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -14,7 +14,7 @@ fn damaged(captured: &Captured, which: usize, flips: &[(prop::sample::Index, u8)
     let at = which % events.len();
     let mut raw = events[at].raw.to_vec();
     for (place, with) in flips {
-        // Length and type stay, so that the damage goes deeper than the first check.
+        // The length and type stay valid, so that the corruption gets past the first check.
         let place = place.index(raw.len());
         if !(9..13).contains(&place) {
             raw[place] ^= with;
@@ -97,7 +97,7 @@ fn one_flipped_bit_is_found_and_named() {
 fn a_lost_event_is_a_gap() {
     for captured in [MYSQL, MARIADB] {
         let events = captured.events();
-        // Behind the first transaction: a dump may begin anywhere.
+        // After the first transaction, because a dump may begin anywhere.
         for lost in 8..events.len() - 1 {
             let mut assembler = captured.assembler();
             let mut failed = false;
@@ -142,7 +142,7 @@ fn a_transaction_over_the_limit_is_named() {
     let events = MYSQL.events();
     let error = events.iter().find_map(|event| assembler.push(&event.raw, false).err());
     let Some(Error::TransactionTooLarge { start, limit: 300 }) = error else { panic!("{error:?}") };
-    // Those of rows before it go on in pieces.
+    // The row transactions before it are chunked.
     let transactions = MYSQL.transactions();
     let refused = transactions.iter().find(|transaction| transaction.start == start).unwrap();
     assert_ne!(refused.class, wal::TransactionClass::Rows);

@@ -1,4 +1,4 @@
-//! What takes the rows of real binlogs back.
+//! Inverts the rows events of real binlogs.
 
 use std::collections::HashMap;
 
@@ -7,7 +7,7 @@ use crate::binlog::*;
 
 type Cells = Vec<(usize, Option<Vec<u8>>)>;
 
-/// Of each row its images, before and after; an inserted row has nothing before.
+/// Each row's before and after image. An inserted row has no before image.
 fn rows(event: &Event, table: &TableMap) -> Vec<[Cells; 2]> {
     let body = event.body(Checksum::Crc32).unwrap();
     let decoded = RowsEvent::decode(event.header.kind, body).unwrap();

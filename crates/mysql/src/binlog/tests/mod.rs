@@ -1,4 +1,4 @@
-//! Captured binlogs of both flavors, read, assembled, compared with other readers, and damaged.
+//! Tests with captured binlogs of both flavors: decoding, assembly, comparison with other readers, and corruption.
 
 mod assembling;
 mod corpus;

@@ -1,4 +1,4 @@
-//! What the dump thread makes up, leaves out, or repeats, and what must stop the stream.
+//! Events that the dump thread generates, skips or repeats, and those that must stop the stream.
 
 use bytes::Bytes;
 use wal::BinlogPosition;
@@ -112,7 +112,7 @@ fn heartbeats_of_both_versions_tell_the_place() {
         let (mut assembler, events) = started(&MYSQL, 5, false);
         let said = assembler.push(&heartbeat, false).unwrap();
         assert_eq!(said, Some(Assembled::Heartbeat { position: position.clone() }));
-        // Inside a transaction it says nothing.
+        // Inside a transaction, a heartbeat yields nothing.
         assembler.push(&events[0].raw, false).unwrap();
         assert_eq!(assembler.push(&heartbeat, false).unwrap(), None);
     }

@@ -1,10 +1,10 @@
-//! MySQL's binary JSON: to a tree, changed by differences, to text.
+//! Decodes MySQL's binary JSON into a tree, applies partial updates, and prints it.
 //!
-//! In: the bytes of a JSON column, or of the differences that PARTIAL_UPDATE_ROWS carries. Out: JSON
-//! text with the server's spacing; numbers keep all their digits.
+//! The input is a JSON column, or the differences in a PARTIAL_UPDATE_ROWS event. The text has the server's spacing,
+//! and numbers keep all their digits.
 //!
-//! Invariants: a tree has no more nodes and text than its bytes pay for (values that point at each
-//! other would double at each level), and at most [`DEPTH_MAX`] levels.
+//! A tree's nodes and text are bounded by the input's size, because values that point at each other could double it at
+//! each level. It has at most [`DEPTH_MAX`] levels.
 
 mod patch;
 mod read;
@@ -24,13 +24,10 @@ pub const DECIMAL: u8 = 246;
 pub enum Json {
     /// `null`, `true`, `false`, or digits: text as it is.
     Plain(String),
-    /// A DOUBLE.
     Double(f64),
-    /// A text.
     Text(String),
-    /// What JSON has no type for: the code of its column type, and how the server shows it.
+    /// A value for which JSON has no type: its column type code, and the server's text for it.
     Typed(u8, String),
-    /// In order.
     Array(Vec<Json>),
     /// In the order of the bytes: shorter keys first, then by bytes.
     Object(Vec<(String, Json)>),

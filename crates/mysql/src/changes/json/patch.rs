@@ -1,4 +1,4 @@
-//! The differences of PARTIAL_UPDATE_ROWS: applied to the document before, they give the one after.
+//! Applies the differences in PARTIAL_UPDATE_ROWS to the old document, which gives the new one.
 
 use super::read::within;
 use super::{DEPTH_MAX, Json};
@@ -13,7 +13,6 @@ enum Leg {
 /// One difference.
 #[derive(Debug, Clone, PartialEq, serde::Serialize)]
 pub struct Difference {
-    /// What is done there.
     pub op: Operation,
     /// Where: `$.key[7]`.
     pub path: String,
@@ -26,11 +25,9 @@ pub struct Difference {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Operation {
-    /// Another value instead of the one there.
     Replace,
-    /// A new member, or an element in front of the one there.
+    /// Adds a member, or inserts an element before the one at the path.
     Insert,
-    /// The one there goes.
     Remove,
 }
 
@@ -41,7 +38,7 @@ fn as_text<S: serde::Serializer>(value: &Option<Json>, to: S) -> Result<S::Ok, S
     }
 }
 
-/// Differences by themselves, in their order. `None`: the bytes are none.
+/// Decodes the differences, in order. `None` if they are malformed.
 pub fn differences(bytes: &[u8]) -> Option<Vec<Difference>> {
     let mut reader = Reader::new(bytes, "JSON differences");
     let mut all = Vec::new();
@@ -53,7 +50,7 @@ pub fn differences(bytes: &[u8]) -> Option<Vec<Difference>> {
             _ => return None,
         };
         let path = std::str::from_utf8(field(&mut reader)?).ok()?.to_owned();
-        // One inside another they would make a tree deeper than any stack.
+        // Nested differences could otherwise build a tree that overflows the stack.
         let depth = DEPTH_MAX.checked_sub(legs(&path)?.len())?;
         let value = match op {
             Operation::Remove => None,
@@ -64,7 +61,7 @@ pub fn differences(bytes: &[u8]) -> Option<Vec<Difference>> {
     Some(all)
 }
 
-/// The document after. `None`: these are no differences of that document.
+/// The updated document. `None` if the differences are malformed, or do not fit `json`.
 pub fn patch(mut json: Json, bytes: &[u8]) -> Option<Json> {
     for Difference { op, path, value } in differences(bytes)? {
         let mut legs = legs(&path)?;
@@ -129,7 +126,7 @@ fn remove(parent: &mut Json, last: &Leg) -> Option<()> {
 
 /// `$.key."another key"[7]`, as the server writes it.
 fn legs(path: &str) -> Option<Vec<Leg>> {
-    // Old servers leave the `$` away.
+    // Old servers omit the `$`.
     let mut rest = path.strip_prefix('$').unwrap_or(path);
     let mut legs = Vec::new();
     while !rest.is_empty() {
@@ -214,7 +211,7 @@ mod tests {
     fn differences_do_not_make_a_tree_too_deep() {
         let mut nested = vec![2, 0, 0, 4, 0];
         for _ in 0..60 {
-            // One element, all bytes, its entry: a small array right behind.
+            // One element, the total size, and its entry: a small array that follows directly.
             let length = u16::try_from(nested.len() - 1 + 7).unwrap().to_le_bytes();
             let head = [2, 1, 0, length[0], length[1], 2, 7, 0];
             nested.splice(..1, head);

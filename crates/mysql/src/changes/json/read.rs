@@ -1,4 +1,4 @@
-//! Bytes to tree. Layout: MySQL's `sql-common/json_binary.h`.
+//! Decodes binary JSON. The layout is in MySQL's `sql-common/json_binary.h`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -7,17 +7,17 @@ use super::{DECIMAL, DEPTH_MAX, Json};
 use crate::binlog::ColumnType;
 use crate::changes::{number, temporal};
 
-/// A document. No bytes at all are `null`. `None`: no document.
+/// Empty input is `null`. `None` if the document is malformed.
 pub fn document(bytes: &[u8]) -> Option<Json> {
     within(bytes, DEPTH_MAX)
 }
 
-/// A document of at most so many levels.
+/// As [`document`], with at most `depth` levels.
 pub fn within(bytes: &[u8], depth: usize) -> Option<Json> {
     let Some((&kind, rest)) = bytes.split_first() else {
         return Some(Json::Plain("null".to_owned()));
     };
-    // Each node and each byte of text stands in the bytes once.
+    // In a valid document, each node and each byte of text takes at least one byte of input.
     Reader { budget: bytes.len() }.value(kind, rest, depth)
 }
 
@@ -92,7 +92,7 @@ impl Reader {
         Some(Json::Typed(code, shown))
     }
 
-    /// Count, bytes in all, entries of keys, entries of values; what they point at, behind.
+    /// The layout: count, total size, key entries, value entries, and then the data that they point to.
     fn members(&mut self, layout: Layout, bytes: &[u8], depth: usize) -> Option<Json> {
         let Layout { object, width } = layout;
         let number = |at: usize, len: usize| {
@@ -105,7 +105,7 @@ impl Reader {
         let value_entry = width + 1;
         let keys = 2 * width;
         let values = keys.checked_add(if object { count.checked_mul(key_entry)? } else { 0 })?;
-        // All entries are there before anything is made for them.
+        // Checks that all entries are present before allocating for them.
         bytes.get(values..values.checked_add(count.checked_mul(value_entry)?)?)?;
         let mut array = Vec::new();
         let mut members = Vec::new();
@@ -138,12 +138,12 @@ fn integer_len(kind: u8) -> Option<usize> {
     })
 }
 
-/// Does the value stand where its offset would?
+/// Whether the value is stored in place of its offset.
 fn inlined(kind: u8, width: usize) -> bool {
     matches!(kind, 4..=6) || (width == 4 && matches!(kind, 7 | 8))
 }
 
-/// Bytes behind their length, which has seven bits in each byte, low ones first.
+/// Length-prefixed bytes. The length has seven bits in each byte, low bits first.
 fn sized(bytes: &[u8]) -> Option<&[u8]> {
     let mut len = 0_u64;
     for (index, &byte) in bytes.iter().enumerate().take(5) {

@@ -1,4 +1,4 @@
-//! Tree to text, spaced as the server does.
+//! Prints JSON with the server's spacing.
 
 use std::fmt::{self, Display, Formatter};
 
