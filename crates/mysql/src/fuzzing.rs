@@ -1,4 +1,4 @@
-//! What a server sends as its binlog.
+//! Fuzz targets for the binlog that a server sends.
 
 use std::io::Write;
 
@@ -15,7 +15,7 @@ const EXPANDED_MAX: u64 = 1 << 20;
 const TRANSACTION_MAX: usize = 1 << 20;
 /// Offset of the length in an event's header.
 const LENGTH: usize = 9;
-/// Offset of the end's offset.
+/// Offset of `log_pos` in the header.
 const LOG_POS: usize = 13;
 
 /// One event of any type, without its checksum.
@@ -32,7 +32,7 @@ pub fn event(bytes: &[u8]) {
     }
 }
 
-/// The bytes as an event: header filled up with zeros, length and checksum made right.
+/// Makes an event of the bytes: pads the header with zeros, and corrects the length and checksum.
 fn signed(bytes: &[u8], checksum: Checksum) -> Vec<u8> {
     let mut raw = bytes.to_vec();
     raw.resize(raw.len().max(EventHeader::LEN), 0);
@@ -45,7 +45,7 @@ fn signed(bytes: &[u8], checksum: Checksum) -> Vec<u8> {
     raw
 }
 
-/// Asks everything that can be asked of an event, whatever its type says.
+/// Runs every decoder on the event, whatever its type.
 pub fn read_event(event: &Event, checksum: Checksum) {
     let Ok(body) = event.body(checksum) else { return };
     let of_kind = |kind| EventHeader { kind, ..event.header };
@@ -108,7 +108,7 @@ fn feed_statement(event: &Event, checksum: Checksum) {
     }
 }
 
-/// Events that are then compressed in both flavors' ways: they come back as they went.
+/// Compresses events in both flavors' formats, and checks the round trip.
 pub fn payload(bytes: &[u8]) {
     let whole = Bytes::copy_from_slice(bytes);
     let packed = zstd::encode_all(bytes, 1).expect("memory is written to");
@@ -129,7 +129,7 @@ pub fn payload(bytes: &[u8]) {
 
     let mut zlib = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
     let packed = zlib.write_all(bytes).and_then(|()| zlib.finish()).expect("memory is written to");
-    // Table id, flags, extra data of version 2, one column; then how long the rows are, and they.
+    // Table id, flags, extra data of version 2, one column; then the length of the rows, and the rows.
     let mut body = vec![1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1, 1];
     body.push(0x84);
     body.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
@@ -153,7 +153,7 @@ pub fn rows(bytes: &[u8]) {
     tell_rows(&events);
 }
 
-/// As a named consumer gets them: every line is JSON.
+/// Encodes the rows as the change feed does, and checks that every line is JSON.
 fn tell_rows(events: &[Event]) {
     let expanded = events.iter().filter_map(|event| {
         let event = expand_compressed(event, Checksum::None, EXPANDED_MAX).ok()?;
@@ -196,12 +196,12 @@ pub fn json(bytes: &[u8]) {
     }
 }
 
-/// Also no deeper than a reader takes.
+/// Also checks that the nesting is within a parser's limit.
 fn is_json(tree: &json::Json) {
     serde_json::from_str::<IgnoredAny>(&tree.to_string()).expect("its text is JSON");
 }
 
-/// Events one after another, the last one as long as there are bytes.
+/// Splits the bytes into events. The last one is truncated to fit.
 pub fn cut(bytes: &[u8]) -> Vec<Event> {
     let (mut events, mut rest) = (Vec::new(), bytes);
     while rest.len() >= EventHeader::LEN {
@@ -228,7 +228,7 @@ pub fn walk_rows(events: &[Event], checksum: Checksum) {
         else {
             continue;
         };
-        // As if the numbers were right: the rows are what is asked about.
+        // Make the table ids match, so that the rows are decoded.
         table.table_id = rows.table_id;
         let (mut cells, mut bytes) = (0, 0);
         let walked = rows.walk(table, |cell| {
@@ -246,7 +246,7 @@ pub fn walk_rows(events: &[Event], checksum: Checksum) {
     }
 }
 
-/// A binlog from its format description on, as a dump sends it: checksums and offsets made right.
+/// A binlog from its format description on, as a dump sends it, with corrected checksums and offsets.
 pub fn stream(bytes: &[u8]) {
     for may_skip in [false, true] {
         dump(bytes, may_skip);
@@ -278,7 +278,7 @@ fn dump(bytes: &[u8], may_skip: bool) {
     }
 }
 
-/// A transaction's events are whole, and as many bytes as was allowed.
+/// Checks that a transaction's events are complete, and within the size limit.
 fn whole(transaction: &wal::Transaction) {
     assert!(transaction.events.len() <= TRANSACTION_MAX);
     assert!(!transaction.events.is_empty());

@@ -1,4 +1,4 @@
-//! Whether a doubted source's server is there, seen from here.
+//! Probes from this host whether a suspected source's server is reachable.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::protocol::login::{Connection, Manner};
 use crate::protocol::transport::{Stream, Transport};
 
-/// How long a try of a doubted server's port takes at most (`View::doubted`).
+/// The timeout of one probe of a suspected server's port (`View::doubted`).
 pub const REACH_WITHIN: Duration = Duration::from_millis(200);
 /// The name that port probes show in the server's log. No such account is needed.
 const PROBE_USER: &str = "plimsoll_port_probe";
@@ -92,9 +92,6 @@ impl LocalProbe {
     }
 
     /// Waits until the server sends its greeting or closes the connection.
-    ///
-    /// # Errors
-    /// The connection broke.
     pub async fn greeting(&self) -> io::Result<()> {
         match self {
             LocalProbe::Tcp(stream) => stream.peek(&mut [0]).await.map(drop),
@@ -132,7 +129,7 @@ fn attempt_login(stream: Box<dyn Stream>, transport: Transport) {
     }));
 }
 
-/// The pause before the next probe of a server that has been doubted for `doubted`.
+/// The pause before the next probe of a server that has been suspected for `doubted`.
 pub fn probe_pause(doubted: Duration) -> Duration {
     (doubted / 10).clamp(REACH_WITHIN * 2, HANDSHAKE)
 }

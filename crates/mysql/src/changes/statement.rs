@@ -17,9 +17,6 @@ const DML: &[&str] =
 const EXCERPT_CHARS: usize = 200;
 
 /// The body of a QUERY event, or of an EXECUTE_LOAD_QUERY event in the same layout.
-///
-/// # Errors
-/// The event is truncated.
 pub fn query_body(event: &Event, checksum: Checksum) -> Result<Option<Bytes>, Error> {
     /// Length of a QUERY event's fixed fields, and of the file fields that LOAD DATA adds.
     const FIXED: usize = 13;

@@ -1,4 +1,4 @@
-//! What a table map says of its columns, ready for reading values.
+//! Parses a table map's column metadata, for decoding values.
 
 use super::Error;
 use super::charset::Charset;
@@ -7,20 +7,15 @@ use super::row_hash::{self, DeclaredColumns};
 use crate::binlog::reader::Reader;
 use crate::binlog::{Checksum, ColumnType, FormatDescription, TableMap, TableMetadata};
 
-/// What a format description says about reading the events behind it.
+/// The parts of a format description that decoding the following events depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Dialect {
-    /// Of the events.
     pub checksum: Checksum,
     /// MariaDB counts GEOMETRY among the columns that have a character set.
     pub mariadb: bool,
 }
 
 impl Dialect {
-    /// From the raw event.
-    ///
-    /// # Errors
-    /// [`Error::Binlog`].
     pub fn of(event: &[u8]) -> Result<Dialect, Error> {
         let format = FormatDescription::decode(event)?;
         let mariadb = format.server_version.contains("MariaDB");
@@ -32,7 +27,7 @@ impl Dialect {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Detail {
-    /// FULL: names, keys, words of ENUM and SET.
+    /// FULL: names, keys, and the labels of ENUM and SET.
     Full,
     /// MINIMAL: signs and character sets; columns are called `@1`, `@2`, …
     Minimal,
@@ -43,15 +38,11 @@ pub enum Detail {
 /// A table at the moment of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
-    /// Database.
     pub database: String,
-    /// Name.
     pub name: String,
-    /// In order.
     pub columns: Vec<Column>,
-    /// The primary key, as indices of columns; empty where there is none or it is not told.
+    /// The primary key, as column indices. Empty if there is none, or the table map omits it.
     pub key: Vec<usize>,
-    /// How much is known.
     pub detail: Detail,
     /// As in the binlog.
     pub(super) map: TableMap,
@@ -62,13 +53,12 @@ pub struct Table {
 pub struct Column {
     /// Its name, or `@` and its number from 1.
     pub name: String,
-    /// Its type.
     pub kind: ColumnType,
     /// Its numbers are UNSIGNED.
     pub unsigned: bool,
-    /// Of texts, ENUM and SET, where told.
+    /// For strings, ENUM and SET, if the table map has it.
     pub(super) charset: Option<Charset>,
-    /// Of ENUM and SET, where told and convertible.
+    /// The labels of an ENUM or SET, if the table map has them and they can be converted.
     pub(super) words: Vec<String>,
     /// Its values are wanted as they are stored: see [`Table::verbatim`].
     pub(super) verbatim: bool,
@@ -108,10 +98,7 @@ const ENUM_SET_DEFAULT_CHARSET: u8 = 10;
 const ENUM_SET_COLUMN_CHARSET: u8 = 11;
 
 impl Table {
-    /// From a table map in a binlog of that dialect.
-    ///
-    /// # Errors
-    /// [`Error::Binlog`]: its metadata cannot be read, or speaks of other columns.
+    /// Fails if the map's metadata is malformed, or does not match its columns.
     pub fn new(map: TableMap, dialect: Dialect) -> Result<Table, Error> {
         Table::read(map, dialect, false, None)
     }
@@ -198,8 +185,8 @@ impl Table {
         Err(Error::Untellable { what })
     }
 
-    /// With values as they are stored, for who writes them again: texts that are not UTF-8 stay bytes of
-    /// their character set, ENUM and SET numbers.
+    /// Keeps values as they are stored, for callers that write them back: text that is not UTF-8 stays in its
+    /// character set, and ENUM and SET stay numbers.
     pub(super) fn verbatim(mut self) -> Table {
         for column in &mut self.columns {
             column.verbatim = true;
@@ -275,7 +262,7 @@ fn words_of(
             let word = reader.take_u64(len)?;
             words.push(column.label(word));
         }
-        // All or none: a number says as much as a word.
+        // Unless all labels convert, use none: the numbers carry the same information.
         column.words = words.into_iter().collect::<Option<_>>().unwrap_or_default();
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Dates and times of all formats, as text. Parts that no server writes come out as they are.
+//! Formats dates and times of all binlog formats. Out-of-range fields are printed as they are.
 
 use plimsoll_node::wall_clock::Time;
 
@@ -13,7 +13,7 @@ struct Parts {
     time: u64,
 }
 
-/// The text of a value of type 7, 10-14 or 17-19; `None` where the bytes are none.
+/// The text of a value of type 7, 10-14 or 17-19. `None` if the bytes are malformed.
 pub fn text(kind: ColumnType, bytes: &[u8]) -> Option<String> {
     if let Some(digits) = kind.old_fraction() {
         return with_old_fraction(kind.code, digits, big_endian(bytes)?);
@@ -51,7 +51,7 @@ pub fn text(kind: ColumnType, bytes: &[u8]) -> Option<String> {
 
 /// The formats of MariaDB 5.3, which count in units of the last digit.
 fn with_old_fraction(code: u8, digits: u16, value: u64) -> Option<String> {
-    /// The seconds that a TIME is stored with added.
+    /// The offset in seconds that is added to a stored TIME.
     const TIME_ZERO: u64 = 839 * 3600;
     let (units, width) = (10u64.pow(digits.into()), usize::from(digits));
     let fraction = |value: u64| format!(".{:0width$}", value % units);
@@ -77,7 +77,7 @@ fn with_old_fraction(code: u8, digits: u16, value: u64) -> Option<String> {
     }
 }
 
-/// A signed number around the middle of its range: whole seconds above, their fraction below.
+/// A signed number, offset by half its range: whole seconds in the high bits, and the fraction in the low bits.
 fn time(kind: ColumnType, bytes: &[u8]) -> Option<String> {
     let fraction_bytes = bytes.len().checked_sub(3).filter(|&len| len <= 3)?;
     let bits = 8 * u32::try_from(fraction_bytes).ok()?;
@@ -88,7 +88,7 @@ fn time(kind: ColumnType, bytes: &[u8]) -> Option<String> {
     Some(format!("{sign}{}{}", packed_clock(whole), self::fraction(kind, fraction)))
 }
 
-/// `.` and as many digits as the type has; two digits a byte are there.
+/// `.` and as many digits as the type has. Each stored byte holds two digits.
 fn fraction(kind: ColumnType, value: u64) -> String {
     let digits = usize::from(kind.meta.min(6));
     let width = digits.div_ceil(2) * 2;
@@ -135,8 +135,8 @@ fn date_time(parts: &Parts) -> String {
     format!("{}T{}", packed_day(parts.date), packed_clock(parts.time))
 }
 
-/// A date or time inside a MySQL JSON document: eight bytes, microseconds below, all signed. As the
-/// server shows it.
+/// A date or time inside a MySQL JSON document, as the server prints it. It is a signed 8-byte number, with
+/// microseconds in the low bits.
 pub fn in_json(code: u8, bytes: &[u8]) -> Option<String> {
     let value = i64::from_le_bytes(bytes.try_into().ok()?);
     let sign = if value < 0 { "-" } else { "" };

@@ -10,7 +10,7 @@ const CORPUS: [(&[u8], bool); 2] = [
     (include_bytes!("../../../../tests/corpus/binlog/mariadb-10.11.bin"), true),
 ];
 
-/// What changes rows, of a whole file, as if it were one transaction.
+/// The row-changing events of a whole file, as if it were one transaction.
 fn rows_of(file: &'static [u8]) -> Vec<Event> {
     let wanted = |event: &Event| {
         let kind = event.header.kind;

@@ -1,4 +1,4 @@
-//! The changes of one transaction, one after another.
+//! Iterates over the changes of one transaction.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,10 +18,8 @@ use crate::binlog::{
 };
 use crate::provider;
 
-/// One change.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
-    /// Of a row.
     Row(RowChange),
     /// DDL or account management. On request also DML in statement format, and its savepoints.
     Statement {
@@ -38,24 +36,19 @@ pub enum Change {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Operation {
-    /// It came.
     Insert,
-    /// It changed.
     Update,
-    /// It went.
     Delete,
-    /// A statement instead.
+    /// A statement, not a row.
     Ddl,
 }
 
-/// A row's change: at least one image is there.
+/// A row's change. It has at least one image.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RowChange {
-    /// Whose row.
     pub table: Arc<Table>,
     /// Of the rows event ([`RowsEvent::flags`]).
     pub flags: u16,
-    /// What happened.
     pub operation: Operation,
     /// Of an update or a delete.
     pub before: Option<Row>,
@@ -66,7 +59,6 @@ pub struct RowChange {
 /// An image of a row: the columns that `binlog_row_image` lets the server write.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Row {
-    /// Whose.
     pub table: Arc<Table>,
     /// Index of the column, and its value.
     pub values: Vec<(usize, Value)>,
@@ -84,10 +76,10 @@ impl Serialize for Row {
     }
 }
 
-/// The changes of a transaction in their order. After an error it ends.
+/// The changes of a transaction, in order. The iterator ends after an error.
 ///
-/// An XA PREPARE gives the changes that its XA COMMIT makes visible; who listens for what is committed
-/// asks for them then. XA COMMIT and XA ROLLBACK give none.
+/// An XA PREPARE yields the changes that its XA COMMIT makes visible, so a consumer of committed changes reads them at
+/// that commit. XA COMMIT and XA ROLLBACK yield none.
 #[derive(Debug)]
 pub struct Changes {
     class: TransactionClass,
@@ -109,7 +101,7 @@ pub struct Changes {
     more: More,
 }
 
-/// The pieces to come.
+/// The remaining chunks.
 struct More(Box<dyn Iterator<Item = Result<Bytes, Error>> + Send>);
 
 impl std::fmt::Debug for More {
@@ -125,9 +117,6 @@ impl Changes {
     }
 
     /// Of a whole transaction in a binlog of that dialect.
-    ///
-    /// # Errors
-    /// [`Error::Binlog`].
     pub fn of(transaction: &Transaction, dialect: Dialect) -> Result<Changes, Error> {
         let open = || Ok(std::iter::once(Ok(transaction.events.clone())));
         Ok(Changes::in_chunks(dialect, open)?.with_class(transaction.class))
@@ -135,9 +124,6 @@ impl Changes {
 
     /// Of a transaction of rows whose raw events come in chunks of whole events. `open` gives them from the
     /// start, up to three times.
-    ///
-    /// # Errors
-    /// [`Error::Binlog`], and those of the chunks.
     pub fn in_chunks<I>(
         dialect: Dialect,
         open: impl Fn() -> Result<I, Error>,
@@ -149,8 +135,8 @@ impl Changes {
         Ok(Changes { outline, ..Changes::in_pieces(dialect, open()?) })
     }
 
-    /// Of a transaction of rows whose raw events come in pieces of whole events. Its savepoints are all
-    /// told, and so are the rows that it rolls back: whether it goes back to one shows only later.
+    /// For a row transaction that is read once, in chunks of whole events. All its savepoints are reported, and so are
+    /// the rows that it rolls back, because a rollback is seen only later.
     pub fn in_pieces(
         dialect: Dialect,
         pieces: impl Iterator<Item = Result<Bytes, Error>> + Send + 'static,
@@ -171,8 +157,8 @@ impl Changes {
         }
     }
 
-    /// The same with values as they are stored: texts that are not UTF-8 as bytes, ENUM and SET as
-    /// numbers. For who writes them again.
+    /// The same with values as they are stored, for callers that write them back: text that is not UTF-8 as bytes, and
+    /// ENUM and SET as numbers.
     pub fn verbatim(self) -> Changes {
         Changes { verbatim: true, ..self }
     }
@@ -376,7 +362,7 @@ fn statement(event: &Event, query: &QueryEvent<'_>, text: String) -> Change {
     Change::Statement { database, text, event: event.clone() }
 }
 
-/// Cells becoming values.
+/// Collects the values of one row's cells.
 struct Reading<'a, 'b> {
     table: &'a Table,
     /// Bytes of the before image, for JSON differences.
@@ -417,9 +403,6 @@ impl Iterator for Changes {
 }
 
 /// The XA transaction that this one prepares, commits or rolls back, as in the servers' statements.
-///
-/// # Errors
-/// [`Error::Binlog`].
 pub fn xid(transaction: &Transaction, checksum: Checksum) -> Result<Option<String>, Error> {
     xid_in(&transaction.events, checksum)
 }

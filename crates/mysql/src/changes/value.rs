@@ -1,4 +1,4 @@
-//! One value of one row: bytes of the binlog to what a consumer reads.
+//! Decodes one cell of a row into the value that a consumer sees.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,20 +9,18 @@ use super::json::{self, Difference, Json};
 use super::{Column, Detail, compressed, number, temporal};
 use crate::binlog::Cell;
 
-/// A value. How each column type is written stands in `schemas/change.md`: by the type alone, never by
-/// the value's size.
+/// A column's value. `schemas/change.md` gives each column type's form, which never depends on the value's size.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// NULL.
     Null,
-    /// TINYINT to INT, YEAR, ENUM and SET without their words: a number that every JSON reader holds.
+    /// TINYINT to INT, YEAR, and an ENUM without labels: a number that every JSON parser can hold.
     Integer(i64),
     /// An integer with its highest bit set, where the binlog does not say whether the column is UNSIGNED.
     /// People are shown both readings. A [`Line`](super::Line) refuses it.
     Ambiguous {
-        /// If it is not.
+        /// The value if the column is signed.
         signed: i64,
-        /// If it is.
+        /// The value if it is UNSIGNED.
         unsigned: u64,
     },
     /// FLOAT: the shortest number that reads back as the same.
@@ -37,28 +35,26 @@ pub enum Value {
     Bytes {
         /// As in the table.
         bytes: Vec<u8>,
-        /// The text's; `None` for bytes.
+        /// The character set of text. `None` for binary data.
         charset: Option<&'static str>,
     },
-    /// A shape.
     Geometry {
         /// Its reference system.
         srid: u32,
         /// Well-known binary.
         wkb: Vec<u8>,
     },
-    /// VECTOR.
     Vector(Vec<f32>),
-    /// What changed in a JSON document, where the one before is not there.
+    /// A partial update of a JSON document whose before image is missing.
     Differences(Vec<Difference>),
 }
 
-/// Where the character set is not told.
+/// The character set's name if the table map has none.
 const UNKNOWN: &str = "unknown";
 
 impl Value {
-    /// Reads a cell. `before` is the same column's bytes before, for JSON differences. `None`: the
-    /// bytes are no value of that type.
+    /// Decodes a cell. `before` is the column's before image, for partial JSON updates. `None` if the bytes are
+    /// invalid for the type.
     pub(super) fn read(
         column: &Column,
         detail: Detail,
@@ -108,8 +104,8 @@ impl Value {
     }
 }
 
-/// Whose character set is not told is text where all its letters are printed ASCII, which is the same
-/// in nearly all of them, and bytes otherwise.
+/// Without a known character set, a value is text if it is all printable ASCII, which nearly all sets share. Otherwise
+/// it is bytes.
 pub(super) fn text(column: &Column, bytes: Vec<u8>) -> Value {
     let charset = column.charset;
     let is_binary = charset.is_some_and(Charset::is_binary);
@@ -128,7 +124,7 @@ pub(super) fn text(column: &Column, bytes: Vec<u8>) -> Value {
     }
 }
 
-/// The servers leave the zeros away that a BINARY ends with.
+/// The servers omit the trailing zero bytes of a BINARY.
 fn padded(meta: u16, bytes: &[u8]) -> Vec<u8> {
     let mut all = bytes.to_vec();
     all.resize(bytes.len().max(usize::from(meta)), 0);
@@ -157,7 +153,7 @@ pub(super) fn vector(bytes: &[u8]) -> Option<Value> {
     rest.is_empty().then(|| Value::Vector(numbers.collect()))
 }
 
-/// By number from 1; 0 is what a server keeps for a word that the column does not have.
+/// Labels count from 1. The server stores 0 for an invalid label.
 fn enumerated(column: &Column, number: u64) -> Option<Value> {
     let Some(before) = number.checked_sub(1).filter(|_| !column.words.is_empty()) else {
         return match column.words.is_empty() {
@@ -169,7 +165,7 @@ fn enumerated(column: &Column, number: u64) -> Option<Value> {
     word.cloned().map(Value::Text)
 }
 
-/// By bits, the lowest is the first word. Without words the bits are a number, as text: there may be 64.
+/// The lowest bit is the first label. Without labels, the value is the number as text, because it may have 64 bits.
 fn set(column: &Column, bits: u64) -> Option<Value> {
     if column.words.is_empty() {
         return Some(Value::Text(bits.to_string()));
@@ -195,7 +191,7 @@ impl Serialize for Value {
                 map.serialize_entry("unsigned", unsigned)?;
                 map.end()
             }
-            // No server keeps such a number; damaged bytes may hold one.
+            // No server stores such a number, but corrupt bytes may hold one.
             Value::Float(number) if !number.is_finite() => to.collect_str(number),
             Value::Double(number) if !number.is_finite() => to.collect_str(number),
             Value::Float(number) => to.serialize_f32(*number),

@@ -1,4 +1,4 @@
-//! What can go wrong between us and a server until it does what was asked.
+//! Errors in connecting to a server, logging in, or running a command.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
 
-/// Why there is no connection, or why it ended, or what the server answered instead.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No TCP connection.
@@ -14,43 +13,36 @@ pub enum Error {
     Unreachable {
         /// `host:port`.
         address: String,
-        /// The system's words.
         #[source]
         source: io::Error,
     },
-    /// The server closed the connection.
     #[error("the server closed the connection while {during}")]
     Closed {
-        /// What was going on.
+        /// The operation in progress.
         during: &'static str,
     },
-    /// The connection broke.
     #[error("the connection broke while {during}")]
     Io {
-        /// What was going on.
+        /// The operation in progress.
         during: &'static str,
-        /// The system's words.
         #[source]
         source: io::Error,
     },
     /// A file of certificates cannot be used.
     #[error("{path}: no usable certificate", path = .path.display())]
     CertificateFile {
-        /// The file.
         path: PathBuf,
-        /// Why.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// TLS is asked for and the server has none.
+    /// TLS is required, and the server does not offer it.
     #[error("the server offers no TLS; set up its certificates, or do not require TLS")]
     NoTls,
-    /// TLS could not be agreed on; a wrong certificate is here.
+    /// The TLS handshake failed, which includes a rejected certificate.
     #[error("TLS handshake with {host} failed")]
     Tls {
         /// Name that was to be verified.
         host: String,
-        /// What TLS says.
         #[source]
         source: io::Error,
     },
@@ -58,54 +50,43 @@ pub enum Error {
     #[error(
         "authentication plugin {plugin:?} is not supported (known: caching_sha2_password, mysql_native_password, ed25519, sha256_password)"
     )]
-    Plugin {
-        /// Its name.
-        plugin: String,
-    },
+    Plugin { plugin: String },
     /// The plugin would send the password in clear.
     #[error(
         "authentication plugin {plugin:?} would send the password in clear text; use another \
          plugin for this account"
     )]
-    ClearPassword {
-        /// Its name.
-        plugin: String,
-    },
+    ClearPassword { plugin: String },
     /// A step of the authentication failed at our side.
     #[error("authentication failed")]
     Authentication {
-        /// Why.
         #[source]
         source: mysql_common::auth::plugins::Error,
     },
     /// The server refused.
     #[error("the server returned error {code} ({state}) while {during}: {message}")]
     Server {
-        /// What was asked.
+        /// The operation in progress.
         during: &'static str,
-        /// Error number.
         code: u16,
         /// SQLSTATE; empty before the login.
         state: String,
-        /// The server's words.
         message: String,
     },
-    /// Bytes that are no packet of the protocol.
+    /// A malformed packet.
     #[error("protocol error: malformed packet in {what}")]
     Malformed {
         /// Which packet.
         what: &'static str,
     },
-    /// A packet larger than any may be here.
+    /// A packet that exceeds the limit.
     #[error("received a packet of more than {limit} bytes")]
-    PacketTooLarge {
-        /// The limit.
-        limit: usize,
-    },
+    PacketTooLarge { limit: usize },
 }
 
 const ER_CON_COUNT: u16 = 1040;
-/// A wrong password, a missing privilege, an account that is locked or must use TLS: a person acts.
+/// Errors that an operator must fix: a wrong password, a missing privilege, or an account that is locked or must use
+/// TLS.
 const ER_ACCESS_DENIED: [u16; 10] = [1044, 1045, 1130, 1142, 1227, 1251, 1396, 1698, 3118, 3159];
 
 impl Error {
@@ -119,7 +100,7 @@ impl Error {
         matches!(self, Error::Server { code, .. } if crate::server::LOGIN_REFUSED.contains(code))
     }
 
-    /// Whatever a new connection may cure is `Reconnect`.
+    /// `Reconnect` if a new connection may succeed.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Server { code, .. } if ER_ACCESS_DENIED.contains(code) => ErrorClass::Fatal,
@@ -142,7 +123,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Unreachable { .. } => Code::SERVER_UNREACHABLE,

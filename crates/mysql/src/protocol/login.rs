@@ -22,10 +22,10 @@ use crate::binlog::reader::Reader;
 
 /// Nothing before the dump is larger.
 const LOGIN_PACKET_BYTES: usize = 1 << 20;
-/// What we tell the server that we can take; it is its own limit that counts.
+/// The maximum packet size that we announce. The server's own limit applies.
 const MAX_PACKET: u32 = 1 << 30;
 const COLLATION_UTF8MB4: u8 = 45;
-/// Behind the capabilities and the largest packet.
+/// The collation's offset in the handshake response, after the capabilities and the maximum packet size.
 const COLLATION_AT: usize = 8;
 const SSL_REQUEST_BYTES: usize = 32;
 /// Rounds of an authentication: a switch, a key and an answer, for each of an account's methods.
@@ -62,16 +62,16 @@ pub(crate) fn refusal_notes(server: &ServerConfig, port: u16) -> String {
     notes
 }
 
-/// What a session is to be like from its first moment on.
+/// The session options that are chosen at login.
 #[derive(Debug, Clone)]
 pub struct Manner {
     /// Beyond what the login itself needs.
     pub capabilities: CapabilityFlags,
-    /// Those that only MariaDB knows; it looks at them if `CLIENT_LONG_PASSWORD` is not set.
+    /// MariaDB's extended capabilities. It reads them only if `CLIENT_LONG_PASSWORD` is not set.
     pub mariadb_capabilities: MariadbCapabilities,
     pub collation: u8,
     pub database: Option<Vec<u8>>,
-    /// What the session says of its program.
+    /// Connection attributes, which describe the client program.
     pub attributes: Option<HashMap<String, String>>,
 }
 
@@ -93,7 +93,6 @@ impl Default for Manner {
 pub struct Connection {
     pub stream: Box<dyn Stream>,
     pub packets: PacketBuffer,
-    /// What the server said of itself.
     pub greeting: Greeting,
     /// It uses TLS.
     pub is_encrypted: bool,
@@ -101,10 +100,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects and logs in; on the fallback port if the first says that it is full.
-    ///
-    /// # Errors
-    /// [`Error`]; nothing of the connection is left.
+    /// Connects and logs in. Tries the fallback port if the main port has no connection left.
     pub async fn connect(server: &ServerConfig, manner: &Manner) -> Result<Connection, Error> {
         let attempt = |server: ServerConfig| async move {
             match (Self::open_at(&server, manner, server.port).await, server.fallback_port) {
@@ -118,9 +114,6 @@ impl Connection {
     }
 
     /// Reads a server's greeting without logging in. The server counts that as an aborted connection.
-    ///
-    /// # Errors
-    /// [`Error`].
     pub async fn greeting_of(host: &str, port: u16) -> Result<Greeting, Error> {
         let unreachable = |source| Error::Unreachable { address: format!("{host}:{port}"), source };
         let stream = connect(host, port).await.map_err(unreachable)?;
@@ -204,7 +197,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// The next packet, whatever it says.
+    /// The next packet, even an error packet.
     pub async fn packet(&mut self) -> Result<BytesMut, Error> {
         loop {
             if let Some(packet) = self.packets.next()? {
@@ -229,7 +222,7 @@ impl Connection {
         }
     }
 
-    /// A new exchange: a command and what it is for.
+    /// Sends a command, which starts a new exchange. `doing` describes it in errors.
     pub async fn command(&mut self, doing: &'static str, payload: &[u8]) -> Result<(), Error> {
         self.doing = doing;
         self.packets.sequence = 0;
@@ -367,9 +360,9 @@ pub fn switch(rest: &[u8]) -> Result<(Vec<u8>, Vec<u8>), Error> {
 /// The server's first packet.
 #[derive(Debug, Clone)]
 pub struct Greeting {
-    /// As MariaDB sends it, with a version of MySQL before its own, for clients of old.
+    /// As sent. MariaDB prefixes its own version with a MySQL version, for old clients.
     version: String,
-    /// Of the session at this server.
+    /// The connection id.
     pub session: u32,
     pub capabilities: CapabilityFlags,
     pub mariadb_capabilities: MariadbCapabilities,
@@ -445,12 +438,11 @@ impl Greeting {
         self.version.strip_prefix("5.5.5-").unwrap_or(&self.version)
     }
 
-    /// As it stands in the packet.
+    /// With MariaDB's prefix, if there is one.
     pub fn version_as_sent(&self) -> &str {
         &self.version
     }
 
-    /// `true` for MariaDB.
     pub fn is_mariadb(&self) -> bool {
         self.version.contains("MariaDB")
     }

@@ -1,13 +1,11 @@
-//! The protocol between clients and servers of both flavors, as far as more than one part speaks it.
+//! The client/server protocol of both flavors, shared by several components.
 //!
-//! In: a socket, and whom to log in as. Out: a logged-in [`Connection`] on which commands are given and
-//! packets come back, whole and bounded. The replication client (`tail`) and the router's backends are
-//! built on it.
+//! A logged-in [`Connection`] sends commands, and receives whole packets of bounded size. The replication client
+//! (`tail`) and the router's backends are built on it. Outside `server`, this module does not parse results,
+//! reconnect, or send more than 16 MiB in one packet.
 //!
-//! Invariants: no password crosses in clear but inside TLS or a Unix socket; nothing is allocated that a length in
-//! received bytes decides alone.
-//!
-//! Outside `server`, does not: understand results, reconnect, or send more than 16 MiB in one packet.
+//! No password is sent in clear text, except inside TLS or over a Unix socket. No allocation depends only on a
+//! received length.
 
 mod error;
 pub mod login;

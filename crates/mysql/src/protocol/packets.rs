@@ -1,4 +1,4 @@
-//! Packets of the client protocol: cut from what was received, and framed to be sent.
+//! Splits received bytes into packets of the client protocol, and frames packets for sending.
 
 use bytes::{Buf, BufMut, BytesMut};
 
@@ -6,7 +6,7 @@ use super::Error;
 
 /// A frame of this length is followed by another of the same packet.
 pub const MAX_FRAME: usize = 0xff_ffff;
-/// Length and sequence number stand before each frame.
+/// Each frame's header has its length and a sequence number.
 pub const HEAD: usize = 4;
 /// Room for one read: large reads cost fewer system calls, and the buffer is reused.
 const READ_BYTES: usize = 256 << 10;
@@ -29,12 +29,12 @@ impl PacketBuffer {
         PacketBuffer { received, joined: None, limit, sequence: 0 }
     }
 
-    /// Another largest packet, for what follows the login.
+    /// Changes the limit, for the packets after the login.
     pub fn set_limit(&mut self, limit: usize) {
         self.limit = limit;
     }
 
-    /// Where to read into: room for the rest of the frame under way, and for much more if there is.
+    /// The buffer to read into. It has room for at least the rest of the current frame.
     pub fn room(&mut self) -> &mut BytesMut {
         let frame = self.frame_len().unwrap_or(0);
         let missing = (HEAD + frame).saturating_sub(self.received.len());
@@ -50,10 +50,10 @@ impl PacketBuffer {
         Some(usize::from(head[0]) | usize::from(head[1]) << 8 | usize::from(head[2]) << 16)
     }
 
-    /// The next whole packet; `None` until it was received.
+    /// The next whole packet, or `None` until it has been received.
     ///
     /// # Errors
-    /// [`Error::PacketTooLarge`], before the memory for it is taken.
+    /// [`Error::PacketTooLarge`], before memory is allocated for it.
     #[allow(clippy::should_implement_trait, reason = "it can fail, and None is not the end")]
     pub fn next(&mut self) -> Result<Option<BytesMut>, Error> {
         while let Some(len) = self.frame_len() {
@@ -84,9 +84,6 @@ impl PacketBuffer {
 }
 
 /// Adds `payload` (less than 16 MiB) to `to` as one packet.
-///
-/// # Errors
-/// [`Error::PacketTooLarge`].
 pub fn frame(to: &mut BytesMut, sequence: u8, payload: &[u8]) -> Result<(), Error> {
     if payload.len() >= MAX_FRAME {
         return Err(Error::PacketTooLarge { limit: MAX_FRAME });
@@ -117,13 +114,13 @@ pub fn put_lenenc(to: &mut BytesMut, value: u64) {
     }
 }
 
-/// Adds bytes behind their length.
+/// Adds a length-encoded string.
 pub fn put_text(to: &mut BytesMut, text: &[u8]) {
     put_lenenc(to, text.len() as u64);
     to.put_slice(text);
 }
 
-/// What an error packet says; `None` if it is none.
+/// The error in an error packet. `None` for any other packet.
 pub fn refused(packet: &[u8], during: &'static str) -> Option<Error> {
     let [0xff, low, high, rest @ ..] = packet else {
         return None;

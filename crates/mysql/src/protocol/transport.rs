@@ -9,10 +9,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio_rustls::client::TlsStream;
 
-/// A server that has said nothing for so long is asked whether its machine is still there.
+/// TCP keep-alive probes start after this much silence.
 const SILENT: Duration = Duration::from_secs(10);
-/// Without an answer it is lost after this: longer than a server waits for a lock before it takes more of a
-/// file.
+/// An unresponsive connection counts as lost after this. It is longer than a server's lock wait, during which the
+/// server reads no more of a LOAD DATA file.
 const LOST_AFTER: Duration = Duration::from_secs(60);
 
 /// A byte stream, plain or TLS.
@@ -29,9 +29,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync + 'static {
     }
 }
 
-/// What is read from, by one task.
 pub type ReadHalf = Box<dyn AsyncRead + Unpin + Send + Sync>;
-/// What is written to, by another.
 pub type WriteHalf = Box<dyn AsyncWrite + Unpin + Send + Sync>;
 
 impl Stream for TcpStream {
@@ -92,7 +90,7 @@ fn prepared(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
     Ok(Box::new(stream))
 }
 
-/// A machine that has vanished says no goodbye: the system finds out, whether or not something is being sent.
+/// Has the kernel detect a vanished host, whether or not data is being sent.
 fn notice_loss(stream: &TcpStream) -> io::Result<()> {
     keep_alive(stream)?;
     Ok(sockopt::set_tcp_user_timeout(stream, LOST_AFTER.as_millis() as u32)?)
@@ -105,7 +103,7 @@ pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     Ok(sockopt::set_tcp_keepintvl(stream, SILENT)?)
 }
 
-/// The place of a stream that is being upgraded to TLS.
+/// A placeholder for a stream that is being upgraded to TLS.
 impl Stream for tokio::io::Empty {}
 
 /// What a login runs over. `caching_sha2_password` expects the password itself over TLS and over a Unix

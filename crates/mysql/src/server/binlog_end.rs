@@ -8,10 +8,7 @@ use crate::server::connection::session::text;
 /// Syntax error: the server does not know this spelling.
 pub(super) const SYNTAX: u16 = 1064;
 
-/// The end of the binlog now: what is written so far, also transactions that still wait.
-///
-/// # Errors
-/// [`Error::NoBinlog`]; [`Error::Privilege`]; as [`Session::rows`].
+/// The binlog's current end. It includes transactions that still wait for an ACK.
 pub async fn binlog_end(session: &mut Session) -> Result<BinlogPosition, Error> {
     let row = status(session).await?;
     if row.is_empty() {
@@ -44,9 +41,6 @@ const WHAT: &str = "read the binlog position";
 const PRIVILEGES: &str = "REPLICATION CLIENT (MariaDB: BINLOG MONITOR)";
 
 /// Whether the server's binlog has this position, or has purged a file of this name.
-///
-/// # Errors
-/// [`Error::Privilege`]; as [`Session::rows`].
 pub async fn had_position(session: &mut Session, file: &str, offset: u64) -> Result<bool, Error> {
     let files = match session.rows("SHOW BINARY LOGS").await {
         Err(error) if error.number() == Some(1381) => return Ok(false),
@@ -65,9 +59,6 @@ pub async fn had_position(session: &mut Session, file: &str, offset: u64) -> Res
 }
 
 /// The oldest binlog file that the server still has.
-///
-/// # Errors
-/// [`Error::NoBinlog`]; [`Error::Privilege`]; as [`Session::rows`].
 pub async fn first_binlog_file(session: &mut Session) -> Result<String, Error> {
     match session.row("SHOW BINARY LOGS").await {
         Ok(row) if row.is_empty() => Err(Error::NoBinlog),

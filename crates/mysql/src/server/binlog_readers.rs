@@ -78,9 +78,6 @@ pub async fn disconnect(session: &mut Session) -> Result<(), Error> {
 }
 
 /// An account of a native replica or CDC tool, which may be disconnected just now. An administrator's is no sign of one.
-///
-/// # Errors
-/// The server's.
 pub async fn account(session: &mut Session, agent: &ServerConfig) -> Result<Option<String>, Error> {
     let sql = format!(
         "SELECT User FROM mysql.user WHERE CAST(Repl_slave_priv AS BINARY)='Y' \

@@ -1,8 +1,8 @@
-//! What stands between a client's COMMIT and its OK at a server right now.
+//! Whether a server's COMMITs currently wait for an ACK, or are prevented by `read_only`.
 
 use super::{Error, Flavor, SemiSync, Session, Variables};
 
-/// The semi-sync timeout that agents set, in milliseconds. A shorter one is somebody else's setup.
+/// The semi-sync timeout that agents set, in milliseconds. A shorter one was not set by an agent.
 const UNLIMITED: u64 = 4_294_967_295;
 
 const VARIABLES: &str =

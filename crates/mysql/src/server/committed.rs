@@ -25,9 +25,6 @@ pub enum Committed {
 
 impl Committed {
     /// Asks the server. Does not wait behind COMMITs that wait for an ACK.
-    ///
-    /// # Errors
-    /// As [`Session::rows`].
     pub async fn read(session: &mut Session) -> Result<Committed, Error> {
         if session.flavor() == Flavor::Mysql {
             return Ok(match session.value("SELECT @@GLOBAL.gtid_mode").await?.as_deref() {
@@ -44,7 +41,7 @@ impl Committed {
         Ok(Committed::UpTo(BinlogPosition::new(file, offset)))
     }
 
-    /// Whether `commit` is inside the bound; `true` if that cannot be told.
+    /// Whether `commit` is inside the bound. `true` if that is unknown.
     pub fn includes(&self, commit: &Commit) -> bool {
         match self {
             Committed::UpTo(position) => commit.end <= *position,
@@ -58,9 +55,6 @@ impl Committed {
 
 /// Whether the server crashed in the file whose last transaction ends at `last`: it writes to a newer
 /// file now, and closed that one with neither a Stop nor a Rotate event.
-///
-/// # Errors
-/// As [`Session::rows`].
 pub async fn crashed_after(session: &mut Session, last: &BinlogPosition) -> Result<bool, Error> {
     if binlog_end(session).await?.file == last.file {
         return Ok(false);

@@ -66,7 +66,7 @@ impl DataDirectory {
         }
     }
 
-    /// Syncs its whole file system, because the databases' directories are usually closed to the agent.
+    /// Syncs its whole file system, because the agent usually cannot open the databases' directories.
     pub async fn sync(self) {
         in_own_thread(move || self.sync_with(|open| Ok(rustix::fs::syncfs(open)?))).await;
     }

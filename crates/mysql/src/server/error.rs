@@ -1,4 +1,4 @@
-//! What can go wrong between us and a server.
+//! Errors of a SQL session.
 
 use std::time::Duration;
 
@@ -8,68 +8,33 @@ use plimsoll_node::explain::Code;
 use super::version;
 use crate::server::connection::external;
 
-/// Why a server could not be asked, or refused.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No connection, or it broke.
     #[error("cannot connect to {}: {}; check that the server is running at that address", address(host, *port), driver_text(r#source))]
-    Connect {
-        /// Name or address that was tried.
-        host: String,
-        /// Port that was tried.
-        port: u16,
-        /// What the driver says.
-        r#source: Box<mysql_async::Error>,
-    },
-    /// User or password are wrong, or the account may not come from here.
+    Connect { host: String, port: u16, r#source: Box<mysql_async::Error> },
+    /// The user or password is wrong, or the account does not admit this host.
     #[error("{} refuses user {user:?}: {message}; check the user name and password", address(host, *port))]
-    Login {
-        /// Name or address that was tried.
-        host: String,
-        /// Port that was tried.
-        port: u16,
-        /// The account.
-        user: String,
-        /// The server's words.
-        message: String,
-    },
+    Login { host: String, port: u16, user: String, message: String },
     /// Every connection of the server is in use.
     #[error(
         "{} has no connection left ({message}); raise max_connections, or set fallback_port to the \
          server's admin_port (MySQL, with admin_address) or extra_port (MariaDB)", address(host, *port)
     )]
-    Full {
-        /// Name or address that was tried.
-        host: String,
-        /// Port that was tried.
-        port: u16,
-        /// The server's words.
-        message: String,
-    },
-    /// The connection broke under a statement.
+    Full { host: String, port: u16, message: String },
+    /// The connection broke during a statement.
     #[error("the connection to the server was lost: {}", driver_text(r#source))]
-    Lost {
-        /// What the driver says.
-        r#source: Box<mysql_async::Error>,
-    },
+    Lost { r#source: Box<mysql_async::Error> },
     /// No answer in time.
     #[error("no answer from the server within {waited:?} to {what}")]
     Deadline {
-        /// What was asked.
+        /// The statement or operation.
         what: String,
-        /// How long we waited.
         waited: Duration,
     },
     /// The server answered a statement with an error.
     #[error("the server returned error {code} ({state}): {message}")]
-    Server {
-        /// The server's error number.
-        code: u16,
-        /// SQLSTATE.
-        state: String,
-        /// The server's words.
-        message: String,
-    },
+    Server { code: u16, state: String, message: String },
     /// The account lacks a privilege.
     #[error("the agent's account may not {what}: {message}; grant it {privileges} on *.*")]
     Privilege {
@@ -77,7 +42,6 @@ pub enum Error {
         what: &'static str,
         /// What to grant.
         privileges: &'static str,
-        /// The server's words.
         message: String,
     },
     /// The server has no semi-sync replication.
@@ -86,70 +50,50 @@ pub enum Error {
          semi-sync plugin (MySQL: semisync_source.so in plugin_dir; MariaDB has it built in)"
     )]
     SemiSyncUnavailable {
-        /// What the server said when it was asked for.
+        /// The server's error.
         message: String,
     },
-    /// Something else undoes our settings.
+    /// A setting has another value than we have just set.
     #[error(
         "{variable} is {found:?} after it was set to {wanted:?}; check whether another tool \
          changes it"
     )]
-    NotTaken {
-        /// The server's variable.
-        variable: String,
-        /// What we set.
-        wanted: String,
-        /// What it is.
-        found: String,
-    },
+    NotTaken { variable: String, wanted: String, found: String },
     /// COMMITs wait for an ACK at a server that is to be a replica.
     #[error(
         "{sessions} COMMITs on this replica wait for a semi-sync acknowledgement that will never \
          come: kill those sessions or restart the server; the agent then continues"
     )]
-    Waiting {
-        /// How many.
-        sessions: u64,
-    },
+    Waiting { sessions: u64 },
     /// A server that is to replicate natively has transactions of its own.
     #[error(
         "this server has executed {gtids}, which the source has not; native replication would not \
          notice these errant transactions. Rebuild it from a backup of the source"
     )]
-    Foreign {
-        /// Which.
-        gtids: String,
-    },
-    /// Writes cannot be held up for a moment.
+    Foreign { gtids: String },
+    /// Writes could not be blocked in time.
     #[error(
         "a statement or COMMIT on the server did not finish within {seconds} s, so nothing was \
          changed: retry when it has finished (see SHOW PROCESSLIST)"
     )]
-    NotStill {
-        /// How long was waited.
-        seconds: u32,
-    },
+    NotStill { seconds: u32 },
     /// Native replication does not run as it was set up.
     #[error("native replication is not running: {why}")]
-    Replication {
-        /// The server's words.
-        why: String,
-    },
+    Replication { why: String },
     /// The server writes no binlog.
     #[error("the server writes no binlog: start it with --log-bin (and binlog_format=ROW)")]
     NoBinlog,
-    /// An answer that does not look as it must, or that names an unsupported version.
+    /// An unexpected result, or one that names an unsupported version.
     #[error("{}", answer_text(what, found))]
     Answer {
         /// What was asked.
         what: &'static str,
-        /// What came.
+        /// The result.
         found: String,
     },
     /// An error of the driver that is neither connection nor server.
     #[error("MySQL driver error: {source}")]
     Driver {
-        /// What the driver says.
         #[source]
         source: Box<mysql_async::Error>,
     },
@@ -186,13 +130,12 @@ pub(super) fn address(host: &str, port: u16) -> String {
     if port == 0 { host.to_owned() } else { format!("{host}:{port}") }
 }
 
-/// Errors of a server that go away by trying again: lock wait timeout, deadlock, and MySQL's
-/// "lock wait aborted" under group commit.
+/// Transient errors: lock wait timeout, deadlock, and MySQL's "lock wait aborted" under group commit.
 const PASSING: [u16; 3] = [1205, 1213, 3572];
 /// The server is going down, or ended this session: a new session may work.
 /// During its shutdown, MySQL fails logged COMMITs with 3100.
 const GOING_DOWN: [u16; 10] = [1053, 1152, 1153, 1158, 1159, 1160, 1161, 1927, 3100, 4031];
-/// Only for connects: too many connections, host blocked, account out of resources, offline mode.
+/// Access denied for lack of a privilege.
 const NO_PRIVILEGE: [u16; 4] = [1044, 1142, 1227, 3892];
 /// At a login: the host is blocked or not allowed, the authentication method is unsupported, TLS is required, or the
 /// account is blocked or locked.
@@ -207,7 +150,6 @@ impl Error {
             if matches!(&**source, mysql_async::Error::Server(error) if ACCOUNT_LIMIT.contains(&error.code)))
     }
 
-    /// What a supervisor does about it.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Waiting { .. } | Error::NotStill { .. } => ErrorClass::Retry,
@@ -217,7 +159,7 @@ impl Error {
             | Error::Deadline { .. }
             | Error::Answer { what: external::MOVED, .. } => ErrorClass::Reconnect,
             Error::Server { code, .. } if PASSING.contains(code) => ErrorClass::Retry,
-            // Killed (1317 query, 1927 connection) or shutting down: the checkpoint knows where.
+            // Killed (1317 query, 1927 connection) or shutting down. A new session resumes from the checkpoint.
             Error::Server { code, .. } if GOING_DOWN.contains(code) || *code == 1317 => {
                 ErrorClass::Reconnect
             }
@@ -227,7 +169,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Connect { .. } => Code::SERVER_UNREACHABLE,
@@ -260,7 +201,7 @@ impl Error {
             Error::Server { code, .. } => NO_PRIVILEGE.contains(code),
             Error::Connect { source, .. } => match &**source {
                 Driver::Server(error) => NO_LOGIN.contains(&error.code),
-                // So the tunnel reports a server without TLS, or with a certificate that is not accepted.
+                // This is how the tunnel reports a server without TLS, or with a certificate that is not accepted.
                 Driver::Io(IoError::Io(error)) => error.kind() == std::io::ErrorKind::InvalidData,
                 _ => false,
             },

@@ -1,23 +1,21 @@
-//! Which of the two flavors a server is of.
+//! Detects whether a server is MySQL or MariaDB.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A server's flavor: two protocols' worth of differences. Versions inside a flavor are never
-/// compared; a feature is asked for.
+/// A server's flavor. Within a flavor, features are probed for instead of being inferred from the version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Flavor {
-    /// MySQL and what calls itself compatible with it (Percona Server).
+    /// MySQL, and compatible servers such as Percona Server.
     Mysql,
-    /// MariaDB.
     Mariadb,
 }
 
 impl Flavor {
-    /// From `@@version` and `@@version_comment`. MariaDB writes its name into both; a server may be
-    /// told to lie in the first (`--version`), so the second is looked at too.
+    /// From `@@version` and `@@version_comment`. MariaDB puts its name in both. `--version` can override the first, so
+    /// the second is checked too.
     pub fn detect(version: &str, comment: &str) -> Flavor {
         let says = |text: &str| text.to_ascii_lowercase().contains("mariadb");
         if says(version) || says(comment) { Flavor::Mariadb } else { Flavor::Mysql }

@@ -1,4 +1,4 @@
-//! What a server counts as executed, and how that is taken back.
+//! Reads and resets a server's executed GTIDs.
 
 use wal::{BinlogPosition, Gtid};
 
@@ -11,9 +11,6 @@ const PRIVILEGES: &str = "RELOAD and SUPER (MySQL: SYSTEM_VARIABLES_ADMIN; Maria
 
 /// What the server has executed, as text: MySQL's `gtid_executed`, MariaDB's `gtid_binlog_pos`.
 /// Empty on MySQL with GTIDs off.
-///
-/// # Errors
-/// As [`Session::rows`].
 pub async fn executed_gtids(session: &mut Session) -> Result<String, Error> {
     value(session, executed(session.flavor())).await
 }
@@ -26,9 +23,6 @@ fn executed(flavor: Flavor) -> &'static str {
 }
 
 /// As [`executed_gtids`]; empty also where GTIDs were switched off since.
-///
-/// # Errors
-/// As [`Session::rows`].
 pub async fn gtids_in_use(session: &mut Session) -> Result<String, Error> {
     let sql = match session.flavor() {
         Flavor::Mysql => "SELECT IF(@@GLOBAL.gtid_mode = 'OFF', '', @@GLOBAL.gtid_executed)",
@@ -42,11 +36,8 @@ async fn value(session: &mut Session, sql: impl AsRef<[u8]>) -> Result<String, E
     Ok(found.chars().filter(|letter| !letter.is_whitespace()).collect())
 }
 
-/// What the server had executed when its binlog ended at `end`, if `later` are the transactions behind that:
-/// for [`reset_binlog`].
-///
-/// # Errors
-/// As [`Session::rows`].
+/// The GTIDs that the server had executed when its binlog ended at `end`, for [`reset_binlog`]. `later` are the
+/// transactions after that.
 pub async fn gtids_before(
     session: &mut Session,
     end: &BinlogPosition,
@@ -75,8 +66,8 @@ pub async fn gtids_before(
     }
 }
 
-/// MariaDB's state: the last GTID of each server in each domain, the domain's last one behind the others.
-/// `at_end` has the last one of each domain, where the binlog was to end.
+/// MariaDB's state has the last GTID of each server in each domain, with the domain's latest one last. `at_end` has
+/// each domain's last GTID at the binlog's new end.
 fn state_before(state: &str, at_end: &str, later: &[Gtid]) -> Result<String, Error> {
     let (mut all, at_end) = (gtids(state)?, gtids(at_end)?);
     all.retain(|gtid| !later.iter().chain(&at_end).any(|other| same_origin(gtid, other)));
@@ -84,7 +75,7 @@ fn state_before(state: &str, at_end: &str, later: &[Gtid]) -> Result<String, Err
     Ok(all.iter().map(Gtid::to_string).collect::<Vec<_>>().join(","))
 }
 
-/// A list of MariaDB's, perhaps an empty one.
+/// Parses a MariaDB GTID list, which may be empty.
 fn gtids(text: &str) -> Result<Vec<Gtid>, Error> {
     let unread = |_| Error::Answer { what: "a list of GTIDs", found: text.to_owned() };
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
@@ -99,11 +90,11 @@ fn same_origin(one: &Gtid, other: &Gtid) -> bool {
     origin(one) == origin(other)
 }
 
-/// Has a server that is to replicate natively stand at exactly `gtids`, the source's own executed ones: it will
-/// ask for everything else. Its replication must not run.
+/// Sets the position of a future native replica to exactly `gtids`, the source's executed GTIDs. It will request all
+/// others. Its replication must be stopped.
 ///
 /// # Errors
-/// [`Error::Foreign`] where it has executed others; as [`Session::execute`].
+/// [`Error::Foreign`] if a MySQL server has executed other GTIDs; as [`Session::execute`].
 pub async fn stand_at(session: &mut Session, gtids: &str) -> Result<(), Error> {
     let sql = match session.flavor() {
         Flavor::Mariadb => format!("SET GLOBAL gtid_slave_pos={}", quote(gtids)),
@@ -129,11 +120,10 @@ pub async fn stand_at(session: &mut Session, gtids: &str) -> Result<(), Error> {
     done.map(drop).map_err(|error| error.or_privilege("set its GTIDs", PRIVILEGES))
 }
 
-/// Empties the server's binlog, and has it go on as if it had executed exactly `gtids`. Can be done again
-/// where it was cut short.
+/// Empties the server's binlog, and sets its executed GTIDs to exactly `gtids`. Can be repeated after an interruption.
 ///
 /// # Errors
-/// [`Error::Waiting`] while a COMMIT waits: it would be told OK (I3). [`Error::Privilege`];
+/// [`Error::Waiting`] while a COMMIT waits, because that would return OK (I3). [`Error::Privilege`];
 /// [`Error::NotTaken`].
 pub async fn reset_binlog(session: &mut Session, gtids: &str) -> Result<(), Error> {
     let waiting = semi_sync(session).await?.map_or(0, |now| now.waiting);
@@ -154,7 +144,7 @@ pub async fn reset_binlog(session: &mut Session, gtids: &str) -> Result<(), Erro
     done.map_err(|error| error.or_privilege(WHAT, PRIVILEGES))?;
     let set = session.execute(format!("SET GLOBAL {variable}={}", quote(gtids))).await;
     set.map_err(|error| error.or_privilege(WHAT, PRIVILEGES))?;
-    // They would wait at the end of a deleted file.
+    // Readers would wait at the end of a deleted file.
     binlog_readers::disconnect(session).await?;
     let found = value(session, format!("SELECT @@GLOBAL.{variable}")).await?;
     let sorted = |text: &str| {

@@ -1,28 +1,23 @@
-//! Who a server is.
+//! Identifies a server.
 
 use super::{Error, Flavor, Session, quote};
 use crate::server::connection::session::text;
 
-/// A server, told apart from every other and from its own copies.
+/// Distinguishes a server from all others, including its own copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerIdentity {
     /// `@@server_uuid` on MySQL. MariaDB has none: an id that we keep in `plimsoll.identity`.
     pub uuid: String,
     /// `@@version`.
     pub version: String,
-    /// Its flavor.
     pub flavor: Flavor,
     /// `@@server_id`.
     pub server_id: u32,
 }
 
-/// Asks who the server is. On MariaDB the id is made at the first time, with the binlog off, and
-/// made anew where it was copied from a server of another `server_id` (a restored backup brings the
-/// row along, and two servers of one name would share a resume position, I17).
-/// The `plimsoll` schema must exist ([`super::create_schema`]).
-///
-/// # Errors
-/// As [`Session::execute`].
+/// Reads the server's identity. On MariaDB the id is generated on first use, with the binlog off. It is regenerated if
+/// it was copied from a server with another `server_id`: a restored backup includes the row, and two servers with one
+/// id would share a resume position (I17). The `plimsoll` schema must exist ([`super::create_schema`]).
 pub async fn identity(session: &mut Session) -> Result<ServerIdentity, Error> {
     let flavor = session.flavor();
     let server_id = session.value("SELECT @@server_id").await?.unwrap_or_default();

@@ -1,15 +1,12 @@
-//! SQL sessions to a MySQL or MariaDB server, and what the agent asks of a server through them.
+//! SQL sessions to a MySQL or MariaDB server, and the agent's operations through them.
 //!
-//! In: a [`plimsoll_node::config::ServerConfig`]. Out: a [`Session`], and facts and settings of the server:
-//! who it is ([`identity`]), where its binlog begins and ends, semi-sync for a source, read-only for a
-//! replica, the `plimsoll` schema. Whether it is as it must be is `doctor`'s.
+//! A [`Session`] is opened from a [`plimsoll_node::config::ServerConfig`]. The other modules read and set the server's
+//! state: its [`identity`], its binlog's bounds, semi-sync for a source, read-only for a replica, and the `plimsoll`
+//! schema. `doctor` checks whether the settings are right.
 //!
-//! Invariants: whatever the agent writes on a server is written with the session's binlog off, so
-//! that it never waits for an ACK that nobody gives yet and never makes a transaction of its own.
-//! Only `version` decides from version numbers, which mean different things in the two flavors and
-//! change their scheme: the server is asked what it knows. No session that may wait is killed (I3).
-//!
-//! Does not: read the binlog (tail), apply anything (apply), decide who is source (agent).
+//! The agent writes on a server only with the session's binlog off, so it creates no transaction of its own, and never
+//! waits for an ACK that nothing sends yet. Features are probed for, and only `version` decides by version numbers,
+//! whose meaning differs between the flavors and over time. No session that may wait for an ACK is killed (I3).
 
 mod connection;
 mod binlog_end;

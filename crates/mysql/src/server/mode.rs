@@ -5,19 +5,19 @@ use super::{Error, Flavor, Session, Variables, scheduled_events};
 const ADMIN: &str = "SUPER (MySQL: SYSTEM_VARIABLES_ADMIN and CONNECTION_ADMIN; \
                      MariaDB: READ_ONLY ADMIN)";
 
-/// Writers wait at most so many seconds, twice or thrice, behind a statement that does not end.
+/// The lock timeout in seconds. Writers wait up to two or three times this long behind a statement that does not end.
 const HELD_UP: u32 = 2;
 /// Lock wait timeout exceeded.
 const LOCK_WAIT: u16 = 1205;
 
-/// Opens a server for writing, or closes it for all but privileged accounts.
+/// Makes a server writable, or read-only for all but privileged accounts.
 ///
-/// Never to be closed while a COMMIT may wait for an ACK: it would hang until all have returned
-/// (I3). Opening also lifts MySQL's `super_read_only` and `offline_mode`; closing never sets them,
-/// because `super_read_only` refuses the applier's BINLOG statements (error 1290).
+/// Never make it read-only while a COMMIT may wait for an ACK: that would hang until all have returned (I3). Making it
+/// writable also clears MySQL's `super_read_only` and `offline_mode`. Making it read-only never sets them, because
+/// `super_read_only` refuses the applier's BINLOG statements (error 1290).
 ///
 /// # Errors
-/// [`Error::Privilege`]; [`Error::Deadline`] where sessions hold it up.
+/// [`Error::Privilege`]; [`Error::Deadline`] if other sessions block it.
 pub async fn set_read_only(session: &mut Session, read_only: bool) -> Result<(), Error> {
     let sql = match (session.flavor(), read_only) {
         (Flavor::Mariadb, true) => "SET GLOBAL read_only=1",
@@ -31,11 +31,11 @@ pub async fn set_read_only(session: &mut Session, read_only: bool) -> Result<(),
     done.map(drop).map_err(|error| error.or_privilege("change read_only", ADMIN))
 }
 
-/// Lets COMMITs under way end, and keeps every other write waiting until [`let_write`] or the session's end. For
-/// milliseconds: nobody gets an error.
+/// Lets running COMMITs finish, and blocks all other writes until [`let_write`] or the session's end. It is meant to
+/// last milliseconds, and no client gets an error.
 ///
 /// # Errors
-/// [`Error::NotStill`] where a statement or a COMMIT does not end; [`Error::Privilege`].
+/// [`Error::NotStill`] if a statement or a COMMIT does not finish; [`Error::Privilege`].
 pub async fn hold_writes(session: &mut Session) -> Result<(), Error> {
     session.execute(format!("SET SESSION lock_wait_timeout={HELD_UP}")).await?;
     let held = session.execute("FLUSH TABLES WITH READ LOCK").await;
@@ -45,18 +45,12 @@ pub async fn hold_writes(session: &mut Session) -> Result<(), Error> {
     })
 }
 
-/// Ends [`hold_writes`].
-///
-/// # Errors
-/// As [`Session::execute`]; the lock goes with the session.
+/// Ends [`hold_writes`]. The end of the session also releases the lock.
 pub async fn let_write(session: &mut Session) -> Result<(), Error> {
     session.execute("UNLOCK TABLES").await.map(drop)
 }
 
 /// Whether the server refuses writes of ordinary accounts, for whichever reason. Never waits.
-///
-/// # Errors
-/// [`Error`] of the session.
 pub async fn is_read_only(session: &mut Session) -> Result<bool, Error> {
     // MariaDB has the first only.
     let sets: [&[&str]; 2] = [&["read_only", "super_read_only", "offline_mode"], &["read_only"]];
@@ -66,9 +60,6 @@ pub async fn is_read_only(session: &mut Session) -> Result<bool, Error> {
 
 /// Makes a server what a replica must be: `read_only`, its event scheduler off and its events disabled, so
 /// that nothing but the applier writes. Idempotent; sets only what differs.
-///
-/// # Errors
-/// As [`set_read_only`].
 pub async fn make_replica(session: &mut Session) -> Result<(), Error> {
     let sets: [&[&str]; 2] = [&["read_only", "super_read_only"], &["read_only"]];
     let variables = Variables::first_known(session, &sets).await?.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The server's own replication: seen, begun at an exact place, and ended.
+//! Reads, starts and stops a server's native replication.
 
 use std::time::Duration;
 
@@ -9,22 +9,23 @@ use wal::BinlogPosition;
 
 use super::{Error, Flavor, Session, Variables, disable_semi_sync, version};
 
-/// The server's own replication from one source, as it is set up; it may stand still.
+/// One configured channel of native replication. It may be stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Native {
     /// `host:port` of the source.
     pub source: String,
     /// The source has begun to send.
     pub receives: bool,
-    /// What has come is applied.
+    /// The SQL thread is running.
     pub applies: bool,
-    /// What is wrong, in the server's words.
+    /// The server's last I/O or SQL error.
     pub trouble: Option<String>,
     /// Applied up to here in the source's binlog.
     pub applied: BinlogPosition,
-    /// MariaDB's name of the connection; empty for the one that `STOP REPLICA` and the like mean. MySQL's mean all.
+    /// MariaDB's connection name. Empty for the default connection, which `STOP REPLICA` and the like affect. On MySQL
+    /// they affect all.
     pub connection: String,
-    /// What it leaves out or writes elsewhere, as `Option=value`.
+    /// Its replication filters and rewrites, as `Option=value`.
     pub filters: Vec<String>,
 }
 
@@ -42,15 +43,12 @@ pub struct Upstream {
     pub password: String,
 }
 
-/// A source answers within milliseconds, but is searched for a place.
+/// A source answers within milliseconds, but may need time to find the start position.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(50);
 const PRIVILEGES: &str = "REPLICATION_SLAVE_ADMIN and REPLICATION CLIENT (MariaDB: REPLICATION SLAVE ADMIN, SLAVE MONITOR)";
 
-/// What is set up here; mostly nothing, or one source.
-///
-/// # Errors
-/// [`Error::Privilege`]; as [`Session::rows`].
+/// The configured channels: usually none, or one.
 pub async fn native(session: &mut Session) -> Result<Vec<Native>, Error> {
     let sql = match session.flavor() {
         // Only an external source can be so old.
@@ -74,7 +72,7 @@ impl Native {
             return None;
         }
         let runs = |names| text(names).eq_ignore_ascii_case("yes");
-        // Named once the source has found the place that it was asked for.
+        // The file name is set once the source has found the requested position.
         let sends = !text(&["source_log_file", "master_log_file"]).is_empty();
         let errors = [text(&["last_io_error"]), text(&["last_sql_error"])];
         let position = text(&["exec_source_log_pos", "exec_master_log_pos"]).parse().unwrap_or(0);
@@ -99,7 +97,7 @@ impl Upstream {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// From the GTIDs that the server has, or where they are off from `from`.
+    /// The statement that sets up replication: from the position `from` if GTIDs are off, and otherwise by GTID.
     fn follow(&self, flavor: Flavor, tls: bool, from: Option<&BinlogPosition>) -> String {
         let (statement, word) = match flavor {
             Flavor::Mariadb => ("CHANGE MASTER TO", "MASTER"),
@@ -131,20 +129,20 @@ fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
-/// Begins to replicate from `upstream`, behind what the server has by its GTIDs (`stand_at`), or from `from` where
-/// those are off. Returns when the source sends; nothing is applied yet.
+/// Starts the I/O thread from `upstream`, after the server's GTIDs (`stand_at`), or at `from` if GTIDs are off.
+/// Returns when the source is sending. Nothing is applied yet.
 ///
 /// # Errors
-/// [`Error::Replication`] with the server's words: what was set up is taken back.
+/// [`Error::Replication`] with the server's message. The configuration is then removed again.
 pub async fn replicate(
     session: &mut Session,
     upstream: &Upstream,
     tls: bool,
     from: Option<&BinlogPosition>,
 ) -> Result<(), Error> {
-    // It may have been a source: what is applied is written to its own binlog, and nobody acknowledges that.
+    // A former source writes applied transactions to its binlog, and nothing would acknowledge them.
     disable_semi_sync(session).await?;
-    // And one acknowledging replica more would let COMMITs at the source go.
+    // Another acknowledging replica would release COMMITs at the source.
     let variables = Variables::global(session).await?;
     let acknowledges = ["rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled"];
     if let Some((name, _)) =
@@ -165,10 +163,10 @@ pub async fn replicate(
     begun
 }
 
-/// Applies what comes, from here on.
+/// Starts applying.
 ///
 /// # Errors
-/// [`Error::Replication`] with the server's words; what is set up stays.
+/// [`Error::Replication`] with the server's message. The configuration stays.
 pub async fn resume(session: &mut Session) -> Result<(), Error> {
     session.execute("START REPLICA").await?;
     until(session, |native| native.receives && native.applies).await
@@ -191,18 +189,12 @@ async fn until(session: &mut Session, done: impl Fn(&Native) -> bool) -> Result<
     }
 }
 
-/// Stands still behind a whole transaction, which may take as long as that.
-///
-/// # Errors
-/// As [`Session::execute_unbounded`].
+/// Stops replication after the current transaction, however long that takes.
 pub async fn stop_replicating(session: &mut Session) -> Result<(), Error> {
     session.execute_unbounded("STOP REPLICA").await.map(drop)
 }
 
-/// Ends it, and forgets its source.
-///
-/// # Errors
-/// As [`stop_replicating`].
+/// Stops replication, and removes its configuration.
 pub async fn withdraw(session: &mut Session) -> Result<(), Error> {
     stop_replicating(session).await?;
     session.execute("RESET REPLICA ALL").await.map(drop)

@@ -1,6 +1,6 @@
 //! A request for the global read lock that stays queued at the server when this process ends.
 //!
-//! A server gives up a lock wait when it finds the client's socket closed, but takes a socket with unread bytes for
+//! A server abandons a lock wait when it finds the client's socket closed, but considers a socket with unread bytes
 //! open. So a ping is sent right after the request. The SQL driver cannot send two commands at once.
 
 use mysql_common::constants::{CapabilityFlags, Command};
@@ -19,9 +19,6 @@ pub struct ReadLock(Connection);
 
 impl ReadLock {
     /// Logs in and sends the request. While it is queued, no write statement starts.
-    ///
-    /// # Errors
-    /// The login has failed.
     pub async fn request(server: &ServerConfig) -> Result<ReadLock, Error> {
         let mut manner = Manner::default();
         manner.capabilities |=
@@ -37,7 +34,7 @@ impl ReadLock {
         Ok(lock)
     }
 
-    /// The server's number for this session.
+    /// The connection id.
     pub fn id(&self) -> u32 {
         self.0.greeting.session
     }

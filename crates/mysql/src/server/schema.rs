@@ -1,4 +1,4 @@
-//! The `plimsoll` schema on a server: `schemas/checkpoint.sql`, as it is.
+//! Creates the `plimsoll` schema on a server, from `schemas/checkpoint.sql`.
 
 use super::{Error, Session};
 
@@ -10,9 +10,6 @@ const EXISTING: &str =
 
 /// Creates the `plimsoll` schema and its tables where they do not exist yet, with the session's
 /// binlog off: it belongs to this server alone, and must not wait for an ACK.
-///
-/// # Errors
-/// [`Error::Privilege`]; as [`Session::execute`].
 pub async fn create_schema(session: &mut Session) -> Result<(), Error> {
     session.without_binlog().await?;
     // CREATE ... IF NOT EXISTS waits for a backup's DDL lock even where there is nothing to create.
@@ -21,7 +18,7 @@ pub async fn create_schema(session: &mut Session) -> Result<(), Error> {
     if tables().all(exists) {
         return Ok(());
     }
-    // In one packet: a new source does this before it is open.
+    // In one packet, because a new source does this before it becomes writable.
     let done = session.execute(statements(SCHEMA).join(";")).await;
     done.map(drop).map_err(|error| {
         error.or_privilege("create its schema plimsoll", "CREATE, SELECT, INSERT, UPDATE, DELETE")

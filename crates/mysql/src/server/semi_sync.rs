@@ -1,16 +1,16 @@
-//! Semi-synchronous replication at a source: COMMIT waits for our ACK, for ever if need be.
+//! Semi-synchronous replication at a source: COMMIT waits for our ACK, indefinitely if necessary.
 
 use super::variables::is_on;
 use super::{Error, Session, Variables};
 
-/// The longest timeout both flavors take, in milliseconds (49 days), started anew by every wait:
-/// with "wait without replica" on, neither server was ever seen to fall back to asynchronous.
+/// The longest timeout that both flavors accept, in milliseconds (49 days). Each wait restarts it. With "wait without
+/// replica" on, neither server has been seen to fall back to asynchronous.
 const TIMEOUT: &str = "4294967295";
 
 /// Both flavors' default, in milliseconds.
 const USUAL_TIMEOUT: &str = "10000";
 
-/// One set of names for the same variables. A feature is asked for by name, never by version.
+/// One set of names for the semi-sync variables. The set is found by probing, never by version.
 struct Spelling {
     enabled: &'static str,
     timeout: &'static str,
@@ -50,22 +50,21 @@ const PLUGINS: [&str; 2] = [
     "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'",
     "INSTALL PLUGIN rpl_semi_sync_master SONAME 'semisync_master.so'",
 ];
-/// The plugin is installed already: another agent was quicker.
+/// The plugin is already installed, by another agent that was faster.
 const INSTALLED: [u16; 2] = [1125, 1968];
 
 const WHAT: &str = "set up semi-synchronous replication";
 const PRIVILEGES: &str = "SUPER (MySQL: SYSTEM_VARIABLES_ADMIN, and INSERT on mysql.plugin; \
                           MariaDB: REPLICATION MASTER ADMIN)";
 
-/// What semi-sync is at a server now.
+/// A server's current semi-sync state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SemiSync {
     /// COMMIT waits.
     pub enabled: bool,
     /// The server has not fallen back to asynchronous.
     pub active: bool,
-    /// Acknowledging replicas attached now. More than our own one voids the quorum: a foreign ACK
-    /// releases every COMMIT.
+    /// The attached semi-sync replicas. Any besides ours bypasses the quorum, because its ACK releases every COMMIT.
     pub clients: u32,
     /// Sessions whose COMMIT waits now.
     pub waiting: u64,
@@ -91,13 +90,12 @@ impl SemiSync {
     }
 }
 
-/// Makes COMMIT at this server wait for an ACK after the binlog's fsync and before the engine's
-/// commit (AFTER_SYNC), without end, also while nobody is attached. Installs MySQL's plugin where
-/// needed. Everything else is set before it is enabled, so that there is no moment with a short
-/// timeout. Checked by reading back. Idempotent.
+/// Makes COMMIT wait for an ACK after the binlog's fsync and before the engine's commit (AFTER_SYNC), indefinitely,
+/// even with no replica attached. Installs MySQL's plugin if needed. Semi-sync is enabled last, so that it never runs
+/// with a short timeout. The settings are verified by reading them back. Idempotent.
 ///
 /// # Errors
-/// [`Error::SemiSyncUnavailable`] and [`Error::Privilege`] with the way out; [`Error::NotTaken`].
+/// [`Error::SemiSyncUnavailable`], [`Error::Privilege`], [`Error::NotTaken`].
 pub async fn enable_semi_sync(session: &mut Session) -> Result<(), Error> {
     let (spelling, before) = match known(session).await? {
         Some(known) => known,
@@ -137,11 +135,11 @@ pub async fn install_semi_sync(session: &mut Session) -> Result<(), Error> {
     Ok(())
 }
 
-/// Lets COMMITs of a *replica* that writes its own binlog return: nobody acknowledges them there. Restores relaxed
+/// Turns semi-sync off at a *replica* that writes its own binlog, where nothing acknowledges COMMITs. Restores relaxed
 /// flushes first.
 ///
 /// # Errors
-/// [`Error::Waiting`] if a session waits already: switching it off would tell that client OK (I3).
+/// [`Error::Waiting`] if a session already waits: turning it off would return OK to that client (I3).
 pub async fn disable_semi_sync(session: &mut Session) -> Result<(), Error> {
     super::flushes::restore(session).await?;
     let on = known(session).await?.filter(|(found, variables)| variables.is_on(found.enabled));
@@ -157,11 +155,8 @@ pub async fn disable_semi_sync(session: &mut Session) -> Result<(), Error> {
     done.map(drop).map_err(|error| error.or_privilege(WHAT, PRIVILEGES))
 }
 
-/// As [`disable_semi_sync`], at a server that we leave: whoever enables it again finds the time-out that
-/// servers come with, not one that waits for us.
-///
-/// # Errors
-/// As [`disable_semi_sync`].
+/// As [`disable_semi_sync`], for a server that we leave. Also restores the default timeout, in case an operator
+/// enables semi-sync again.
 pub async fn leave_semi_sync(session: &mut Session) -> Result<(), Error> {
     disable_semi_sync(session).await?;
     if let Some((spelling, _)) = known(session).await? {
@@ -172,17 +167,14 @@ pub async fn leave_semi_sync(session: &mut Session) -> Result<(), Error> {
     Ok(())
 }
 
-/// What semi-sync is now; `None` where the server has none.
-///
-/// # Errors
-/// As [`Session::rows`].
+/// The current semi-sync state. `None` if the server has no semi-sync.
 pub async fn semi_sync(session: &mut Session) -> Result<Option<SemiSync>, Error> {
     let Some((_, variables)) = known(session).await? else { return Ok(None) };
     let status = Variables::semi_sync_status(session).await?;
     Ok(SemiSync::of(&variables, &status))
 }
 
-/// How the server spells the variables, and what they are.
+/// The server's names for the variables, and their values.
 async fn known(session: &mut Session) -> Result<Option<(&'static Spelling, Variables)>, Error> {
     let names =
         SPELLINGS.each_ref().map(|one| [one.enabled, one.timeout, one.wait_point, one.wait_alone]);

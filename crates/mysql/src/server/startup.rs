@@ -30,9 +30,6 @@ pub enum Startup {
 }
 
 /// Whether read-only is stored. `None` if nothing is. A row that came with another server's backup does not count.
-///
-/// # Errors
-/// As [`Session::rows`].
 pub async fn is_read_only(session: &mut Session) -> Result<Option<bool>, Error> {
     match session.value(STORED).await {
         Err(error) if error.number().is_some_and(|number| MISSING.contains(&number)) => Ok(None),
@@ -41,9 +38,6 @@ pub async fn is_read_only(session: &mut Session) -> Result<Option<bool>, Error> 
 }
 
 /// Stores it durably, outside the binlog. The running server does not change.
-///
-/// # Errors
-/// As [`Session::execute`].
 pub async fn store(session: &mut Session, startup: Startup) -> Result<(), Error> {
     let (stored, read_only) = (is_read_only(session).await?, startup == Startup::ReadOnly);
     let persists = session.flavor() == Flavor::Mysql;

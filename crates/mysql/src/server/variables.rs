@@ -14,18 +14,12 @@ pub struct Variables(BTreeMap<String, String>);
 
 impl Variables {
     /// All global variables.
-    ///
-    /// # Errors
-    /// As [`Session::rows`].
     pub async fn global(session: &mut Session) -> Result<Variables, Error> {
         Variables::read(session, "SHOW GLOBAL VARIABLES").await
     }
 
-    /// Those of the first set of names that the server knows whole; `None` where it knows none. All of them cost
-    /// a server some milliseconds each time, these nothing: a new source asks often before it is open.
-    ///
-    /// # Errors
-    /// As [`Session::rows`].
+    /// Reads the first of `sets` whose names the server all knows. `None` if there is no such set. Reading all
+    /// variables takes milliseconds, and a new source does this often before it becomes writable.
     pub(super) async fn first_known(
         session: &mut Session,
         sets: &[&[&str]],
@@ -46,9 +40,6 @@ impl Variables {
     }
 
     /// The status counters of semi-sync.
-    ///
-    /// # Errors
-    /// As [`Session::rows`].
     pub async fn semi_sync_status(session: &mut Session) -> Result<Variables, Error> {
         Variables::read(session, "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'").await
     }
@@ -92,7 +83,7 @@ impl Variables {
         self.0.iter().map(|(name, value)| (name.clone(), value.clone()))
     }
 
-    /// Whether it is on, in any of the ways servers say so.
+    /// Whether the value is `1` or `ON`.
     pub fn is_on(&self, name: &str) -> bool {
         self.get(name).is_some_and(is_on)
     }

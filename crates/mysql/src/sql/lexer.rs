@@ -1,4 +1,4 @@
-//! SQL to tokens, as both flavors' own lexers cut it. Bytes, not UTF-8; nothing is copied.
+//! Splits SQL into tokens as both flavors' lexers do. It works on bytes, not UTF-8, and copies nothing.
 
 use std::ops::Range;
 
@@ -40,19 +40,19 @@ pub struct Syntax {
 pub enum Token<'a> {
     /// A keyword, or a name without quotes.
     Word(&'a [u8]),
-    /// A name in quotes, as it stands between them: doubled quotes are still doubled.
+    /// A quoted name without its outer quotes. Doubled quotes are still doubled.
     Name(&'a [u8]),
-    /// A string, as it stands between its quotes.
+    /// A string without its outer quotes, and still escaped.
     Text(&'a [u8]),
     /// Digits with or without point and exponent, `0x…`, `0b…`.
     Number(&'a [u8]),
-    /// What stands in `/* … */`.
+    /// The text inside `/* … */`.
     Comment(&'a [u8]),
     /// `:=`
     Assign,
-    /// Any other letter.
+    /// Any other character.
     Symbol(u8),
-    /// From here on the server may read something else than we do. Nothing follows.
+    /// From here on the server may parse the text differently. No token follows.
     Unclear(Doubt),
 }
 
@@ -110,7 +110,7 @@ impl Encoding {
     }
 }
 
-/// Cuts one token after another. A clone looks ahead.
+/// An iterator over tokens. A clone looks ahead.
 #[derive(Debug, Clone)]
 pub struct Lexer<'a> {
     /// The whole text.
@@ -163,7 +163,7 @@ impl<'a> Lexer<'a> {
         Lexer::in_session(sql, &StatusVars::default(), Flavor::Mariadb)
     }
 
-    /// Where the last token stands, with its quotes.
+    /// The range of the last token, with its quotes.
     pub fn span(&self) -> Range<usize> {
         self.start.min(self.at())..self.at()
     }
@@ -223,7 +223,7 @@ impl<'a> Lexer<'a> {
 
     fn comment(&mut self) -> Token<'a> {
         let body = self.sql.get(self.at + 2..).unwrap_or_default();
-        // Run by some servers, and skipped by others: by flavor and version.
+        // Whether a server runs an executable comment depends on its flavor and version.
         match self.logged {
             Some(flavor) => {
                 if let Some(marker) = executable_marker(body, flavor) {
@@ -279,7 +279,7 @@ impl<'a> Lexer<'a> {
             len += self.encoding.width(&rest[len..]);
         }
         let word = &rest[..len];
-        // Outside of quotes such a byte may be a letter, or a blank that parts two keywords.
+        // Outside quotes such a byte may be a letter, or a blank that separates two keywords.
         if !self.syntax.utf8 && !word.is_ascii() {
             return self.unclear(Doubt::Syntax);
         }
@@ -350,7 +350,7 @@ fn is_letter(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$') || !byte.is_ascii()
 }
 
-/// How many bytes at the beginning are such.
+/// The number of leading bytes that satisfy `such`.
 fn run(text: &[u8], such: impl Fn(u8) -> bool) -> usize {
     text.iter().position(|&byte| !such(byte)).unwrap_or(text.len())
 }

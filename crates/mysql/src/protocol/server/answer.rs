@@ -1,13 +1,13 @@
-//! Where a server's answer ends, and which of its packets have to be looked at. [pure]
+//! Finds the end of a server's response, and the packets in it that must be parsed. [pure]
 //!
-//! Rows and definitions of columns are never looked into: only their length and first byte count.
+//! Rows and column definitions are never parsed. Only their length and first byte matter.
 
 use super::command::QUERY;
 use super::ok::{OkPacket, Status};
 use crate::binlog::reader::Reader;
 use crate::protocol::Error;
 
-/// What a command is answered with.
+/// The kind of response that a command gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expected {
     /// One packet: OK, EOF, an error, or a text.
@@ -45,27 +45,27 @@ impl Expected {
     }
 }
 
-/// An answer that is under way.
+/// A response in progress.
 #[derive(Debug, Clone)]
 pub struct Answer {
     state: State,
-    /// `CLIENT_DEPRECATE_EOF`: no EOF behind definitions, and an OK in the place of one behind rows.
+    /// `CLIENT_DEPRECATE_EOF`: no EOF after definitions, and an OK instead of the EOF after rows.
     deprecates_eof: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Expected(Expected),
-    /// So many definitions of a result, then its rows.
+    /// This many column definitions remain before a result's rows.
     Defined(u64),
-    /// The EOF behind them.
+    /// The EOF after them.
     DefinitionsEnd,
-    /// So many definitions of a prepared statement's parameters, then of its columns, with their EOFs.
+    /// The remaining definitions of a prepared statement's parameters and of its columns, including their EOFs.
     Preparing(u32, u32),
     Over,
 }
 
-/// What a packet that was looked at means.
+/// The meaning of a parsed packet.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Seen<'a> {
     /// A part of the answer.
@@ -84,16 +84,15 @@ pub enum Seen<'a> {
 
 /// An EOF is shorter than any row that begins like one, and than an OK in its place.
 const EOF_LEN: usize = 5;
-/// As long as a frame may be, an OK in the place of an EOF is not.
+/// An OK in place of an EOF is shorter than a full frame.
 const OK_MAX: usize = 0xff_ffff;
 
 impl Answer {
-    /// To a command that was just given.
     pub fn new(expected: Expected, deprecates_eof: bool) -> Answer {
         Answer { state: State::Expected(expected), deprecates_eof }
     }
 
-    /// Nothing of it is missing.
+    /// Whether the response is complete.
     pub fn is_over(&self) -> bool {
         self.state == State::Over
     }
@@ -103,11 +102,11 @@ impl Answer {
         self.state == State::Expected(Expected::Rows)
     }
 
-    /// Whether a packet must be given to [`Answer::look`]; otherwise it was counted and may pass as it
-    /// comes. `len` is that of its first frame.
+    /// Whether a packet must be passed to [`Answer::look`]. If not, it has been counted and can be relayed as it
+    /// arrives. `len` is the length of its first frame.
     pub fn wants(&mut self, len: usize, first: u8) -> bool {
         match &mut self.state {
-            // An error may come at any place, and nothing else begins so.
+            // An error packet can come at any point, and no other packet begins with 0xff.
             _ if first == 0xff => true,
             State::Expected(Expected::Rows | Expected::Columns) => {
                 first == 0xfe && (len <= EOF_LEN || self.deprecates_eof && len < OK_MAX)
@@ -123,7 +122,7 @@ impl Answer {
                 false
             }
             State::Preparing(parameters, columns) => {
-                // An EOF behind each group passes as a definition does.
+                // The EOF after each group is counted like a definition.
                 match *parameters {
                     0 => *columns = columns.saturating_sub(1),
                     _ => *parameters -= 1,
@@ -137,10 +136,7 @@ impl Answer {
         }
     }
 
-    /// Looks at a whole packet.
-    ///
-    /// # Errors
-    /// It cannot be here.
+    /// Parses a whole packet. Fails if it is not valid at this point.
     pub fn look<'a>(&mut self, packet: &'a [u8]) -> Result<Seen<'a>, Error> {
         let first = *packet.first().ok_or(STRANGE)?;
         if first == 0xff {
@@ -240,7 +236,7 @@ const STRANGE: Error = Error::Malformed { what: "the server's answer" };
 mod tests {
     use super::*;
 
-    /// Runs an answer's packets through, and says at which one it was over.
+    /// Feeds a response's packets, and returns at which one it was complete.
     fn over_at(expected: Expected, deprecates_eof: bool, packets: &[&[u8]]) -> Option<usize> {
         let mut answer = Answer::new(expected, deprecates_eof);
         for (at, packet) in packets.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Query attributes: what stands before the SQL, or with the parameters, of clients that send them. [pure]
+//! Query attributes, which a client sends before the SQL or with a statement's parameters. [pure]
 
 use crate::binlog::Error;
 use crate::binlog::reader::Reader;
@@ -6,20 +6,20 @@ use crate::binlog::reader::Reader;
 /// Names and values of those that are text.
 pub type Attributes<'a> = Vec<(&'a [u8], &'a [u8])>;
 
-/// Takes a `COM_QUERY` behind its first byte apart: the attributes, and the SQL.
+/// Splits a `COM_QUERY`, without its first byte, into the attributes and the SQL.
 ///
 /// # Errors
-/// They are not whole, or of a type that no client sends.
+/// The attributes are truncated, or have a type that no client sends.
 pub fn split(payload: &[u8]) -> Result<(Attributes<'_>, &[u8]), Error> {
     let mut reader = Reader::new(payload, "query attributes");
     let count = reader.lenenc()?;
-    // How many sets of them there are: one.
+    // The number of parameter sets, which is always one.
     reader.lenenc()?;
     let mut attributes = Vec::new();
     if count > 0 {
         let count = usize::try_from(count).map_err(|_| reader.malformed())?;
         let nulls = reader.take(count.div_ceil(8))?;
-        // Their types follow: always, as there is nothing that they could be known from.
+        // The flag that says that types follow. It is always set, since there are no earlier types to reuse.
         reader.u8()?;
         let mut declared = Vec::new();
         for _ in 0..count {
@@ -30,11 +30,8 @@ pub fn split(payload: &[u8]) -> Result<(Attributes<'_>, &[u8]), Error> {
     Ok((attributes, reader.rest()))
 }
 
-/// Those of a `COM_STMT_EXECUTE`, among its parameters, which have no names. `types` are those of all of them,
-/// as declared; `payload` has its values from `at` on, and `before` that what is NULL.
-///
-/// # Errors
-/// As [`split`].
+/// The attributes of a `COM_STMT_EXECUTE`, among its unnamed parameters. `types` declares all of them. In `payload`,
+/// the NULL bitmap ends at `before`, and the values begin at `at`.
 pub fn of_execution<'a>(
     types: &'a [u8],
     payload: &'a [u8],
@@ -53,7 +50,7 @@ pub fn of_execution<'a>(
 
 /// A type and a name.
 fn declaration<'a>(reader: &mut Reader<'a>) -> Result<(u8, &'a [u8]), Error> {
-    // Whether it is unsigned stands in the second byte.
+    // The second byte says whether it is unsigned.
     let [kind, _] = reader.array()?;
     Ok((kind, reader.text()?))
 }
@@ -73,7 +70,7 @@ fn values<'a>(
     Ok(attributes)
 }
 
-/// Takes one value of the binary protocol; gives it if it is text.
+/// Consumes one value of the binary protocol, and returns it if it is text.
 fn value<'a>(reader: &mut Reader<'a>, kind: u8) -> Result<Option<&'a [u8]>, Error> {
     match kind {
         // NULL.

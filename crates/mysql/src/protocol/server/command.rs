@@ -1,4 +1,4 @@
-//! A client's command: held whole while it is small, else passed on as it comes.
+//! A client's command: buffered if it is small, and otherwise streamed to the server.
 
 use std::io;
 
@@ -32,7 +32,7 @@ pub const RESET_CONNECTION: u8 = 0x1f;
 /// MariaDB only.
 pub const STMT_BULK_EXECUTE: u8 = 0xfa;
 
-/// What exists, but is between one server and whoever talks to it alone.
+/// Commands that make sense only on a direct connection to one server.
 pub const NOT_RELAYED: [(u8, &str); 8] = [
     (0x05, "COM_CREATE_DB"),
     (0x06, "COM_DROP_DB"),
@@ -44,32 +44,28 @@ pub const NOT_RELAYED: [(u8, &str); 8] = [
     (0x20, "COM_CLONE"),
 ];
 
-/// A command up to so many bytes is held until it is answered: its SQL is read, and it can be repeated.
-/// Longer ones go to the source unread.
+/// A command up to this size is buffered until it is answered, so that its SQL can be parsed and it can be retried.
+/// Longer ones go to the source unparsed.
 pub const HELD_MAX: usize = 1 << 20;
 
-/// One command.
 #[derive(Debug)]
 pub struct Command {
-    /// As it was received, with its head: all of it, or its beginning.
+    /// The received bytes with their header: the whole command, or its beginning.
     pub bytes: BytesMut,
-    /// What is missing of the frame.
+    /// The bytes of the current frame that are not read yet.
     left: usize,
     /// Another frame follows.
     continues: bool,
-    /// Of its last frame; the answer's first packet has the next.
+    /// The sequence number of its last frame. The response starts with the next number.
     pub sequence: u8,
-    /// All of it is held, so that it can be given again.
+    /// The whole command is buffered, so it can be retried.
     pub held: bool,
     /// The router has added so much to its beginning that its first frame is full: the bytes that no longer fit.
     overflow: Option<usize>,
 }
 
 impl Command {
-    /// Takes the next one, whose head was received.
-    ///
-    /// # Errors
-    /// The client is gone.
+    /// Reads the next command, whose header has arrived.
     pub async fn take(client: &mut Pipe) -> io::Result<Command> {
         client.until(HEAD).await?;
         let head = client.head(0).ok_or(io::ErrorKind::UnexpectedEof)?;
@@ -82,28 +78,25 @@ impl Command {
         Ok(Command { bytes, left, continues, sequence: head.sequence, held, overflow: None })
     }
 
-    /// One of ours.
+    /// A command that Plimsoll generates.
     pub fn of(payload: &[u8]) -> Command {
         let bytes = framed(payload, payload.len());
         Command { bytes, left: 0, continues: false, sequence: 0, held: true, overflow: None }
     }
 
-    /// The same command with another beginning, which replaces all that is held and is no shorter.
+    /// The same command with `payload` in place of the buffered bytes. It must not be shorter than they are.
     pub fn with(&mut self, payload: &[u8]) -> Command {
         let len = payload.len() + self.left;
         let grown = payload.len().saturating_sub(self.payload().len());
         let overflow = (grown > 0 && len >= MAX_FRAME).then(|| len - MAX_FRAME);
         let Command { left, continues, sequence, held, .. } = *self;
-        // What is not held is passed on once, with the new beginning.
+        // The unbuffered rest is relayed only once, by the new command.
         (self.left, self.continues) = (0, false);
         let bytes = framed(payload, len.min(MAX_FRAME));
         Command { bytes, left, continues, sequence, held, overflow }
     }
 
     /// Sends the command to a server. Returns whether that took one frame more than the client sent.
-    ///
-    /// # Errors
-    /// Which side broke.
     pub async fn send(&mut self, client: &mut Pipe, server: &mut Pipe) -> Result<bool, Side> {
         server.put(&self.bytes);
         let mut extra_frame = false;
@@ -153,16 +146,12 @@ impl Command {
         }
     }
 
-    /// `own`, which was made by [`Command::with`], was passed on as far as it was: what is still missing of it
-    /// is missing here.
+    /// Takes over the read position of `own`, which [`Command::with`] has made and which may be partly relayed.
     pub fn go_on_behind(&mut self, own: &Command) {
         (self.left, self.continues, self.sequence) = (own.left, own.continues, own.sequence);
     }
 
     /// Receives the rest of a command that fits into one frame, so that all of it is held.
-    ///
-    /// # Errors
-    /// The client is gone.
     pub async fn hold_rest(&mut self, client: &mut Pipe) -> io::Result<()> {
         if self.continues {
             return Ok(());
@@ -187,20 +176,17 @@ impl Command {
         self.payload().len() >= 1024
     }
 
-    /// All of it is held.
+    /// Whether nothing of it remains to be read from the client.
     pub fn is_whole(&self) -> bool {
         self.left == 0 && !self.continues
     }
 
-    /// Without its head: all of it, or its beginning.
+    /// The buffered bytes without the header: the whole command, or its beginning.
     pub fn payload(&self) -> &[u8] {
         self.bytes.get(HEAD..).unwrap_or_default()
     }
 
-    /// Passes on what is not held; without a `server`, to nowhere.
-    ///
-    /// # Errors
-    /// Which side broke.
+    /// Relays the unbuffered rest. Without a `server`, discards it.
     pub async fn pass_rest(
         &mut self,
         client: &mut Pipe,
@@ -228,7 +214,7 @@ impl Command {
     }
 }
 
-/// The first frame of a packet, `len` bytes long in all, as far as it is there.
+/// The start of a packet's first frame: a header for `len` bytes, and `payload`.
 fn framed(payload: &[u8], len: usize) -> BytesMut {
     let mut bytes = BytesMut::with_capacity(HEAD + payload.len());
     bytes.extend_from_slice(&(len as u32).to_le_bytes()[..HEAD - 1]);
@@ -237,25 +223,23 @@ fn framed(payload: &[u8], len: usize) -> BytesMut {
     bytes
 }
 
-/// Which side of a session broke.
+/// Which side of a session has failed.
 #[derive(Debug)]
 pub enum Side {
-    /// The client's.
     Client,
-    /// The server's.
     Server(io::Error),
 }
 
-/// Passes a file on that the server has asked for: packets up to an empty one. `sequence` is that of the request.
+/// Relays a file that the server has requested: packets up to an empty one. `sequence` is that of the request.
 ///
 /// # Errors
-/// Which side broke. A server that speaks before the file has ended has given the session up.
+/// The side that has failed. A server that sends anything before the file has ended has aborted the session.
 pub async fn pass_file(client: &mut Pipe, server: &mut Pipe, mut sequence: u8) -> Result<(), Side> {
     let mut continues = false;
     loop {
         next_of_file(client, server, HEAD).await?;
         let Some(head) = client.head(0) else { continue };
-        // A client that compresses goes on from the number of the last compressed frame.
+        // A client that uses compression continues from the number of the last compressed frame.
         sequence = sequence.wrapping_add(1);
         client.received_mut()[HEAD - 1] = sequence;
         server.pass(client, HEAD).await.map_err(Side::Server)?;

@@ -28,11 +28,11 @@ const NEEDED: CapabilityFlags =
 pub const NONCE: usize = 20;
 /// What MySQL's clients expect of a server.
 pub const SHA2: &[u8] = b"caching_sha2_password";
-/// What MariaDB's do.
+/// What MariaDB's clients expect.
 pub const NATIVE: &[u8] = b"mysql_native_password";
 
-/// What a client may ask for: whatever changes only how packets look is the server's
-/// affair. Not expired passwords, more than one factor, results without their columns.
+/// The capabilities that a client may request. Those that only change the packet format are left to the server.
+/// Expired passwords, multi-factor authentication and results without metadata are not supported.
 const RELAYED: CapabilityFlags = CapabilityFlags::CLIENT_LONG_PASSWORD
     .union(CapabilityFlags::CLIENT_FOUND_ROWS)
     .union(CapabilityFlags::CLIENT_LONG_FLAG)
@@ -56,13 +56,13 @@ const RELAYED: CapabilityFlags = CapabilityFlags::CLIENT_LONG_PASSWORD
     .union(CapabilityFlags::CLIENT_DEPRECATE_EOF)
     .union(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
 
-/// Of MariaDB's own ones. Not metadata that is left out: what a client knows already may come from
-/// another server.
+/// The same for MariaDB's extended capabilities. Metadata caching is excluded, because a client's cached metadata may
+/// come from another server.
 const RELAYED_MARIADB: MariadbCapabilities =
     MariadbCapabilities::MARIADB_CLIENT_STMT_BULK_OPERATIONS
         .union(MariadbCapabilities::MARIADB_CLIENT_EXTENDED_METADATA);
 
-/// What a client has shown for an account on the servers.
+/// The credential that a client has presented for an account on the servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Credential {
     Password(Secret),
@@ -78,12 +78,12 @@ impl Credential {
     }
 }
 
-/// Why a login has ended before any account was judged.
+/// Why a login has ended before any account was checked.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     #[error(transparent)]
     Gone(#[from] std::io::Error),
-    /// The client is to be told, in a packet with this sequence number.
+    /// An error to send to the client, in a packet with this sequence number.
     #[error("{1}")]
     Invalid(u8, &'static str),
 }
@@ -92,7 +92,7 @@ fn invalid(after: u8, what: &'static str) -> Failure {
     Failure::Invalid(after.wrapping_add(1), what)
 }
 
-/// What a greeting says.
+/// The content of our greeting.
 pub struct Offer<'a> {
     /// The greeting of the server that will run the session's SQL.
     pub server: &'a Greeting,
@@ -206,10 +206,10 @@ pub fn usual_plugin(server: &Greeting) -> &'static [u8] {
     if server.is_mariadb() { NATIVE } else { SHA2 }
 }
 
-/// The exchange of proofs.
+/// The authentication exchange.
 pub struct Trial<'a> {
     pub pipe: &'a mut Pipe,
-    /// Of the last packet, whoever sent it.
+    /// The sequence number of the last packet in either direction.
     pub sequence: u8,
     pub plugin: Vec<u8>,
     pub nonce: [u8; NONCE],
@@ -252,8 +252,8 @@ impl Trial<'_> {
         Ok(packet.to_vec())
     }
 
-    /// The password's SHA-1, from a native proof. After a wrong proof it goes on to an account's next method, as MariaDB
-    /// does. Without one it gives a random SHA-1, so that the server counts the failed login. `None` is as for
+    /// The password's SHA-1, from a native proof. After a wrong proof it tries an account's next method, as MariaDB
+    /// does. Without one it returns a random SHA-1, so that the server counts the failed login. `None` is as for
     /// [`Trial::password`].
     pub async fn after_native(
         &mut self,

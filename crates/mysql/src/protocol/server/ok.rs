@@ -1,4 +1,4 @@
-//! OK packets: read, and written again with what the client has asked to be told. [pure]
+//! Parses OK packets, and rewrites them with only the session state that the client tracks. [pure]
 
 use bytes::{BufMut, BytesMut};
 
@@ -6,7 +6,7 @@ use crate::binlog::reader::Reader;
 use crate::protocol::Error;
 use crate::protocol::packets::{put_lenenc, put_text};
 
-/// How a session stands after a statement, as the server says with each answer.
+/// The session's status flags, which the server sends with each response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Status(pub u16);
 
@@ -23,7 +23,7 @@ impl Status {
     const STATE_CHANGED: u16 = 0x4000;
     /// MariaDB only.
     const ANSI_QUOTES: u16 = 0x8000;
-    /// What lasts beyond the answer that said it.
+    /// The flags that stay valid after the response that carried them.
     const LASTING: u16 = Status::IN_TRANSACTION
         | Status::AUTOCOMMIT
         | Status::NO_BACKSLASH_ESCAPES
@@ -35,7 +35,7 @@ impl Status {
         self.0 & Status::IN_TRANSACTION != 0
     }
 
-    /// It is one that cannot write. MariaDB does not say so.
+    /// A read-only transaction is open. MariaDB does not report that.
     pub fn in_read_only_transaction(self) -> bool {
         self.in_transaction() && self.0 & Status::READ_ONLY_TRANSACTION != 0
     }
@@ -55,7 +55,7 @@ impl Status {
         self.0 & Status::CURSOR != 0
     }
 
-    /// The transaction is gone.
+    /// The status after a rollback.
     pub fn rolled_back(self) -> Status {
         Status(self.0 & !(Status::IN_TRANSACTION | Status::READ_ONLY_TRANSACTION))
     }
@@ -70,13 +70,13 @@ impl Status {
         Status(self.0 & !Status::STATE_CHANGED)
     }
 
-    /// Without what was about one answer only.
+    /// Without the flags that apply to only one response.
     pub fn lasting(self) -> Status {
         Status(self.0 & Status::LASTING)
     }
 }
 
-/// An OK packet, also in the place of an EOF, of a session that is told of changes of its state.
+/// An OK packet, also in place of an EOF, of a session with state tracking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OkPacket<'a> {
     header: u8,
@@ -88,7 +88,7 @@ pub struct OkPacket<'a> {
     changes: &'a [u8],
 }
 
-/// What a session can be told about itself.
+/// A session state change that a server reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change<'a> {
     /// A system variable and its new value.
@@ -97,14 +97,14 @@ pub enum Change<'a> {
     Gtids(&'a [u8]),
     /// The default database; empty once it was dropped.
     Database(&'a [u8]),
-    /// Something stays in the session that cannot be seen from outside: user variables, temporary tables.
+    /// The session has other state, such as user variables or temporary tables.
     State,
     /// Anything else.
     Other,
 }
 
-/// What the client wants to be told of its session. The servers are always asked for GTIDs and for what
-/// the reading of SQL depends on; a client that did not ask for them does not see them.
+/// The session state that the client tracks. The servers are always asked to report GTIDs and the settings that affect
+/// SQL parsing. A client that has not asked for those does not see them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Wants {
     /// `CLIENT_SESSION_TRACK`: anything at all.
@@ -113,7 +113,7 @@ pub struct Wants {
     pub gtids: bool,
     /// `last_gtid` in `session_track_system_variables`, of MariaDB.
     pub last_gtid: bool,
-    /// `character_set_client` there, as the servers have it by themselves.
+    /// `character_set_client` there, which is the servers' default.
     pub charset: bool,
     /// `sql_mode` there.
     pub sql_mode: bool,
@@ -126,7 +126,7 @@ pub struct Wants {
 }
 
 impl Wants {
-    /// Whatever a server may tell.
+    /// Everything that a server can report.
     pub const ALL: Wants = Wants {
         changes: true,
         gtids: true,
@@ -155,16 +155,13 @@ const SYSTEM_VARIABLE: u8 = 0;
 const DATABASE: u8 = 1;
 const STATE: u8 = 2;
 const GTIDS: u8 = 3;
-/// MariaDB tells a transaction's GTID as a variable.
+/// MariaDB reports a transaction's GTID as a variable.
 pub const LAST_GTID: &[u8] = b"last_gtid";
 const SQL_MODE: &[u8] = b"sql_mode";
 const CHARSET: &[u8] = b"character_set_client";
 
 impl<'a> OkPacket<'a> {
     /// Reads a packet of a session with `CLIENT_SESSION_TRACK`.
-    ///
-    /// # Errors
-    /// It is none.
     pub fn read(packet: &'a [u8]) -> Result<OkPacket<'a>, Error> {
         OkPacket::parse(packet).map_err(|_| Error::Malformed { what: "an OK packet" })
     }
@@ -195,7 +192,7 @@ impl<'a> OkPacket<'a> {
         self.warnings > 0 || self.affected > 0
     }
 
-    /// What it says about the session.
+    /// The session state changes that it reports.
     pub fn changes(&self) -> impl Iterator<Item = Change<'a>> {
         entries(self.changes).map(|(_, change)| change)
     }
@@ -245,7 +242,7 @@ impl<'a> OkPacket<'a> {
     }
 }
 
-/// Each entry as it stands there, and what it says. Ends at the first that makes no sense.
+/// Each entry's raw bytes and its parsed form. Ends at the first malformed one.
 fn entries(changes: &[u8]) -> impl Iterator<Item = (&[u8], Change<'_>)> {
     let mut rest = changes;
     std::iter::from_fn(move || {
@@ -263,7 +260,7 @@ fn change(kind: u8, data: &[u8]) -> Option<Change<'_>> {
     match kind {
         SYSTEM_VARIABLE => Some(Change::Variable(reader.text().ok()?, reader.text().ok()?)),
         GTIDS => {
-            // How they are written; there is one way only.
+            // The encoding. Only one exists.
             reader.u8().ok()?;
             Some(Change::Gtids(reader.text().ok()?))
         }

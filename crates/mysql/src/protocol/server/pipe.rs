@@ -1,4 +1,4 @@
-//! One side of a session: its socket, what was received and is not used yet, what is to be sent.
+//! One side of a session: its socket, with a receive and a send buffer.
 
 use std::io;
 use std::pin::pin;
@@ -16,23 +16,23 @@ use crate::protocol::transport::Stream;
 
 /// The first read; most commands and answers are shorter.
 const FIRST_BYTES: usize = 8 << 10;
-/// The largest read: more at a time saves no more system calls that one would notice.
+/// The largest read. Larger ones save no noticeable number of system calls.
 const READ_BYTES: usize = 256 << 10;
-/// What is joined before it is sent: a small answer leaves in one piece.
+/// Writes are buffered up to this size, so that a small response is sent at once.
 const JOINED_BYTES: usize = 16 << 10;
-/// Within a packet, and while a side takes nothing, so much may pass: as the servers' own
-/// `net_read_timeout` and `net_write_timeout`, and some to spare.
+/// The timeout for a read within a packet, and for a write: the servers' own `net_read_timeout` and
+/// `net_write_timeout`, with a margin.
 const STALLED: Duration = Duration::from_secs(90);
 
-/// A frame's head.
+/// A frame's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
-    /// Of what follows.
+    /// The payload's length.
     pub len: usize,
     pub sequence: u8,
 }
 
-/// A side.
+/// A buffered connection to a client or a server.
 pub struct Pipe {
     stream: Box<dyn Stream>,
     received: BytesMut,
@@ -40,9 +40,9 @@ pub struct Pipe {
     waiting: BytesMut,
     secure: bool,
     half_closed: bool,
-    /// A read has failed, and not because the other side closed the connection in order.
+    /// A read has failed for another reason than a clean close.
     broken: bool,
-    /// For the next read: it grows with what comes.
+    /// The size of the next read. It doubles when a read fills the buffer.
     room: usize,
 }
 
@@ -60,12 +60,12 @@ impl Pipe {
         }
     }
 
-    /// [`Pipe::secure`] was done.
+    /// Whether the connection uses TLS.
     pub fn is_secure(&self) -> bool {
         self.secure
     }
 
-    /// What was received and is not used yet.
+    /// The received bytes that have not been consumed.
     pub fn received(&self) -> &[u8] {
         &self.received
     }
@@ -82,7 +82,7 @@ impl Pipe {
         &mut self.received
     }
 
-    /// The first `len` of what was received are used.
+    /// Consumes the first `len` received bytes.
     pub fn take(&mut self, len: usize) -> BytesMut {
         self.received.split_to(len)
     }
@@ -92,7 +92,7 @@ impl Pipe {
     /// # Errors
     /// The connection is gone; `UnexpectedEof` if it was closed.
     pub async fn more(&mut self) -> io::Result<()> {
-        // Takes the place of what was used, too.
+        // This also reclaims the space of consumed bytes.
         self.received.reserve(self.room);
         let free = self.received.capacity() - self.received.len();
         let read = self.stream.read_buf(&mut self.received).await;
@@ -110,17 +110,14 @@ impl Pipe {
     }
 
     /// Waits until something has been received, however long it takes.
-    ///
-    /// # Errors
-    /// As [`Pipe::more`].
     pub async fn wait(&mut self) -> io::Result<()> {
         if self.received.is_empty() { self.more().await } else { Ok(()) }
     }
 
-    /// Receives until there are `len` bytes: a packet that has begun.
+    /// Receives until `len` bytes are buffered, within a packet that has begun.
     ///
     /// # Errors
-    /// As [`Pipe::more`]; `TimedOut` if the rest does not come.
+    /// As [`Pipe::more`]; `TimedOut` if the rest does not arrive.
     pub async fn until(&mut self, len: usize) -> io::Result<()> {
         while self.received.len() < len {
             within(self.more()).await?;
@@ -135,15 +132,12 @@ impl Pipe {
 
     /// [`Pipe::put`] of a packet.
     pub fn put_packet(&mut self, sequence: u8, payload: &[u8]) {
-        // What we write ourselves is small, or came as one frame.
+        // Our own packets are small, or arrived as one frame.
         let framed = frame(&mut self.waiting, sequence, payload);
         debug_assert!(framed.is_ok());
     }
 
-    /// Sends what waits.
-    ///
-    /// # Errors
-    /// The connection is gone, or nothing is taken on the other side.
+    /// Sends the buffered bytes. Fails if the connection is lost, or the peer has stopped reading.
     pub async fn flush(&mut self) -> io::Result<()> {
         if !self.waiting.is_empty() {
             within(self.stream.write_all(&self.waiting)).await?;
@@ -152,11 +146,8 @@ impl Pipe {
         within(self.stream.flush()).await
     }
 
-    /// Sends the first `len` bytes that `from` has received, or has them wait if they are few. They are used
-    /// in any case: whoever goes on with `from` finds what stands behind them.
-    ///
-    /// # Errors
-    /// As [`Pipe::flush`].
+    /// Sends the first `len` bytes that `from` has received, or buffers them if they are few. They are consumed even
+    /// if this fails, so the next reader of `from` continues after them.
     pub async fn pass(&mut self, from: &mut Pipe, len: usize) -> io::Result<()> {
         let passed = self.send(&from.received[..len]).await;
         from.received.advance(len);
@@ -172,7 +163,7 @@ impl Pipe {
         within(self.stream.write_all(bytes)).await
     }
 
-    /// Gives back memory that one large exchange took.
+    /// Frees the memory that a large exchange has used.
     pub fn rest(&mut self) {
         if self.room > FIRST_BYTES && self.received.is_empty() {
             (self.received, self.room) = (BytesMut::new(), FIRST_BYTES);
@@ -182,11 +173,8 @@ impl Pipe {
         }
     }
 
-    /// Receives exactly one packet of up to `limit` bytes and nothing behind it: what follows may be TLS.
-    /// `None` if it is longer.
-    ///
-    /// # Errors
-    /// As [`Pipe::until`].
+    /// Receives exactly one packet of up to `limit` bytes, and nothing after it, because TLS may follow. `None` if the
+    /// packet is longer.
     pub async fn one(&mut self, limit: usize) -> io::Result<Option<(u8, BytesMut)>> {
         self.exactly(HEAD).await?;
         let Some(head) = self.head(0).filter(|head| head.len <= limit) else {
@@ -210,9 +198,6 @@ impl Pipe {
     }
 
     /// The same connection with TLS around it from here on.
-    ///
-    /// # Errors
-    /// What TLS says.
     pub async fn secure(&mut self, acceptor: &TlsAcceptor) -> io::Result<()> {
         let plain = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
         self.stream = Box::new(acceptor.accept(plain).await?);
@@ -243,9 +228,9 @@ impl Pipe {
         *self = Pipe::new(Box::new(tokio::io::empty()));
     }
 
-    /// Whether the other side has said something, or gone, while nothing was expected of it.
+    /// Whether the peer has sent data or disconnected, while nothing was expected from it.
     pub fn is_disturbed(&mut self) -> bool {
-        // The waker is of no use to anyone: the next read sets its own.
+        // No waker is needed: the next read sets its own.
         self.poll_disturbed(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
@@ -261,7 +246,7 @@ impl Pipe {
     /// Ends the sending direction. The other side's answers still arrive.
     pub async fn half_close(&mut self) {
         self.half_closed = true;
-        // A server would take TLS's close_notify for a further command, and the client for connected.
+        // A server would read TLS's close_notify as another command, and consider the client still connected.
         let closed = match self.stream.socket() {
             Some(socket) => socket.shutdown().await,
             None => self.stream.shutdown().await,
@@ -275,7 +260,7 @@ impl Pipe {
         self.broken
     }
 
-    /// [`Pipe::half_close`] was done.
+    /// Whether [`Pipe::half_close`] was called.
     pub fn is_half_closed(&self) -> bool {
         self.half_closed
     }

@@ -11,14 +11,14 @@ const PROVEN: u8 = 3;
 impl Trial<'_> {
     /// Whether `proof` is that of `password`. Under TLS, a wrong one is followed by a request for the password.
     pub async fn holds(&mut self, proof: &[u8], password: Option<&[u8]>) -> Result<bool, Failure> {
-        // Somebody must be compared with, or the time would tell which names there are.
+        // Compare with a dummy password, or the timing would reveal which users exist.
         let against = password.unwrap_or(b"nobody");
         if self.plugin == NATIVE {
             let expected = scramble_native(&self.nonce, against);
             let holds = self.same(proof, expected.as_ref().map(<[u8; 20]>::as_slice));
             return Ok(holds && password.is_some());
         }
-        // Nobody has the proof of a random password.
+        // For an unknown user, a random password makes the check fail.
         if self.holds_sha2(proof, password.unwrap_or(&nonce())) {
             return Ok(true);
         }
@@ -26,7 +26,7 @@ impl Trial<'_> {
             return Ok(false);
         }
         if !self.pipe.is_secure() {
-            // Its client takes an OK for the answer, and would not read one behind `PROVEN`.
+            // sqlx expects an OK next, and would not read one after `PROVEN`.
             let holds = self.same(proof, Some(&nonce_first(&self.nonce, against)));
             return Ok(holds && password.is_some());
         }
@@ -35,7 +35,7 @@ impl Trial<'_> {
         Ok(self.same(clear, Some(against)) && password.is_some())
     }
 
-    /// The fast path of `caching_sha2_password`, whose success the client is told of.
+    /// The fast path of `caching_sha2_password`. On success it notifies the client.
     pub fn holds_sha2(&mut self, proof: &[u8], password: &[u8]) -> bool {
         let expected = scramble_sha256(&self.nonce, password);
         let holds = self.same(proof, expected.as_ref().map(<[u8; 32]>::as_slice));
@@ -46,7 +46,7 @@ impl Trial<'_> {
         holds
     }
 
-    /// Compares HMACs, in constant time whatever the lengths are. Nothing proves the empty password.
+    /// Compares HMACs, in constant time whatever the lengths are. The proof of an empty password is empty.
     fn same(&self, proof: &[u8], expected: Option<&[u8]>) -> bool {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.nonce);
         let tag = hmac::sign(&key, expected.unwrap_or_default());
@@ -54,9 +54,9 @@ impl Trial<'_> {
     }
 }
 
-/// The proof of `caching_sha2_password` as sqlx makes it (0.8): it hashes the nonce before the password's
-/// hash, not behind it. A server does not know that, and asks for the password under its RSA key; but nobody
-/// can make this one either who does not know the password.
+/// The proof of `caching_sha2_password` as sqlx 0.8 computes it: it hashes the nonce before the password's hash, not
+/// after it. A server does not accept that, and asks for the password under its RSA key. Accepting it is safe, because
+/// this proof also requires the password.
 fn nonce_first(nonce: &[u8], password: &[u8]) -> Vec<u8> {
     let hash = |parts: &[&[u8]]| digest::digest(&digest::SHA256, &parts.concat());
     let once = hash(&[password]);

@@ -1,6 +1,6 @@
-//! A server's answer on its way to the client: rows pass as they come, nothing is held but one buffer.
+//! Relays a server's response to the client. Rows are streamed through one buffer.
 //!
-//! The client is written to before more is read from the server: a slow client slows its server down.
+//! The client is written to before more is read from the server, so a slow client applies backpressure.
 
 use std::future::{pending, poll_fn};
 use std::io;
@@ -13,7 +13,7 @@ use super::pipe::Pipe;
 use crate::protocol::Error;
 use crate::protocol::packets::{HEAD, MAX_FRAME};
 
-/// An OK packet with the largest state that a session can tell, or an error's text. Not a row.
+/// The limit for a parsed packet: an OK with the largest session state, or an error. Rows can be larger.
 const LOOKED_AT_MAX: usize = 1 << 20;
 
 /// Decides how long a [`Relay`] waits for the server.
@@ -33,27 +33,26 @@ impl Watch for () {}
 pub struct Relay<W = ()> {
     watch: W,
     answer: Answer,
-    /// Of the frame that is under way.
+    /// The bytes left in the current frame.
     left: usize,
-    /// Its packet goes on in another frame.
+    /// The current packet continues in another frame.
     continues: bool,
     /// Something was passed on.
     begun: bool,
-    /// Of the last frame.
+    /// The last frame's sequence number.
     sequence: u8,
-    /// What the last EOF said.
+    /// The status in the last EOF.
     status: Option<Status>,
     /// The server's sequence numbers are one ahead of those that the client expects.
     extra_frame: bool,
     stops_at_rows: bool,
 }
 
-/// A packet that is not passed on by itself.
+/// A packet that is returned to the caller instead of being relayed.
 #[derive(Debug)]
 pub struct Stop {
-    /// What it is.
     pub kind: Kind,
-    /// Under which it is to be passed on.
+    /// The sequence number to relay it with.
     pub sequence: u8,
     /// The packet without its head.
     pub packet: BytesMut,
@@ -65,7 +64,7 @@ impl Stop {
         self.packet.get(1..3).map_or(0, |bytes| u16::from_le_bytes([bytes[0], bytes[1]]))
     }
 
-    /// Whether the server takes no writes now. The same number also stands for other options.
+    /// Whether this error says that the server is read-only. Other options cause the same error number.
     pub fn is_closed(&self) -> bool {
         // Only the option's name is the same under every `lc_messages`.
         let option = b"-read-only";
@@ -90,12 +89,12 @@ pub enum Kind {
     Failed,
 }
 
-/// Which side broke.
+/// Which side has failed.
 #[derive(Debug)]
 pub enum Broken {
     /// The client is gone.
     Client(io::Error),
-    /// The server is gone, or speaks nonsense.
+    /// The server is gone, or has violated the protocol.
     Server(Error),
 }
 
@@ -108,7 +107,6 @@ fn lost(source: io::Error) -> Broken {
 }
 
 impl Relay {
-    /// Of the answer to a command that was sent.
     pub fn new(expected: Expected, deprecates_eof: bool) -> Relay {
         Relay::watched(expected, deprecates_eof, ())
     }
@@ -145,27 +143,25 @@ impl<W: Watch> Relay<W> {
         self.begun
     }
 
-    /// Where a packet of ours could follow, if the server is lost; `None` within one of its own.
+    /// The sequence number with which we could send a packet of our own if the server is lost. `None` in the middle of
+    /// a packet.
     pub fn boundary(&self) -> Option<u8> {
         (self.left == 0 && !self.continues).then_some(self.sequence.wrapping_add(1))
     }
 
-    /// What the last EOF said, if there was one since it was asked for.
+    /// The status in the last EOF since the previous call, if there was one.
     pub fn take_status(&mut self) -> Option<Status> {
         self.status.take()
     }
 
-    /// Passes on up to a packet that the caller must decide about; `None` at the end of the answer.
-    /// Without a `client` it goes nowhere.
-    ///
-    /// # Errors
-    /// Which side broke.
+    /// Relays up to a packet that the caller must handle. `None` at the end of the response. Without a `client`, the
+    /// bytes are discarded.
     pub async fn next(
         &mut self,
         server: &mut Pipe,
         client: &mut Option<&mut Pipe>,
     ) -> Result<Option<Stop>, Broken> {
-        // So much of what was received may pass.
+        // The number of received bytes that are ready to be relayed.
         let mut run = 0;
         loop {
             let available = server.received().len();
@@ -214,7 +210,7 @@ impl<W: Watch> Relay<W> {
         }
     }
 
-    /// Looks at the packet that comes first; it stays there if it may pass.
+    /// Parses the first buffered packet, and leaves it in the buffer if it can be relayed.
     async fn look(
         &mut self,
         server: &mut Pipe,

@@ -80,7 +80,7 @@ fn definitions(names: &[&str], status: Status, manner: &Manner) -> Vec<BytesMut>
             to.put_u16_le(UTF8MB4);
             to.put_u32_le(LENGTH);
             to.put_u8(VAR_STRING);
-            // Flags, decimals, and two bytes that mean nothing.
+            // Flags, decimals, and two filler bytes.
             to.put_bytes(0, 5);
         })
     };
@@ -121,7 +121,7 @@ pub fn logged_in(status: Status, message: &str, manner: &Manner) -> BytesMut {
     })
 }
 
-/// An OK packet that says nothing but how the session stands.
+/// An OK packet with only the status flags.
 pub fn ok(to: &mut BytesMut, header: u8, status: Status) {
     to.put_slice(&[header, 0, 0]);
     to.put_u16_le(status.0);

@@ -1,7 +1,7 @@
 //! TLS towards clients: the configured certificate, or a self-signed one made at startup.
 //!
 //! MariaDB's clients since 11.4 require TLS and a certificate that they can verify. They accept a self-signed one if
-//! the login's OK packet proves that whoever presented it knows the password.
+//! the login's OK packet proves that its presenter knows the password.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -24,8 +24,6 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// # Errors
-    /// A file cannot be used.
     pub fn new(files: Option<&RouterTls>) -> anyhow::Result<Tls> {
         let (chain, key) = match files {
             Some(files) => (certificate::chain(&files.cert)?, certificate::key(&files.key)?),

@@ -1,4 +1,4 @@
-//! Keeps a session at an external source from changing it (I31), and reads who that server is.
+//! Keeps a session at an external source from changing it (I31), and reads that server's identity.
 
 use crate::lexer::{Lexer, Token};
 use crate::server::{Error, Flavor, Session, Variables, native, text};
@@ -51,9 +51,6 @@ pub(in crate::server) fn mariadb_uuid(server_id: u32) -> String {
 }
 
 /// Fails if `session` is at an external source that is not the server `uuid`. Its address can move at any time.
-///
-/// # Errors
-/// That, and as [`Session::rows`].
 pub async fn expect_server(session: &mut Session, uuid: &str) -> Result<(), Error> {
     if !session.is_external() {
         return Ok(());
@@ -79,9 +76,6 @@ pub struct Writes {
 
 impl Writes {
     /// Needs only REPLICATION CLIENT.
-    ///
-    /// # Errors
-    /// As [`Session::rows`].
     pub async fn read(session: &mut Session) -> Result<Writes, Error> {
         let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN \
                    ('read_only','innodb_read_only','event_scheduler','log_slave_updates','log_replica_updates')";

@@ -9,9 +9,6 @@ pub struct RowStream<'a>(pub(super) QueryResult<'a, 'static, TextProtocol>);
 
 impl RowStream<'_> {
     /// The next row, without a deadline. Not cancel-safe.
-    ///
-    /// # Errors
-    /// A statement has failed, or the connection.
     pub async fn next(&mut self) -> Result<Option<Row>, Error> {
         let bytes = |value| if let Value::Bytes(bytes) = value { Some(bytes) } else { None };
         loop {

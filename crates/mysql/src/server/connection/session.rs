@@ -19,14 +19,14 @@ use crate::server::{Error, Flavor, Variables};
 /// A row as the server's text protocol gives it: bytes, or NULL.
 pub type Row = Vec<Option<Vec<u8>>>;
 
-/// The driver's futures are large. Behind this type they are compiled once, and not into every caller.
+/// The driver's futures are large. Boxed in this type, they are compiled once, and not into every caller.
 type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 /// Too many connections.
 const TOO_MANY_CONNECTIONS: u16 = 1040;
 /// Access denied; the account's plugin is unknown; the account is locked; the password expired.
 pub(crate) const LOGIN_REFUSED: [u16; 5] = [1045, 1524, 1698, 3118, 1862];
-/// A dead peer is noticed although nothing is sent.
+/// TCP keep-alive detects a dead peer on an idle connection.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 /// The protocol's limit. The server enforces its own `max_allowed_packet`.
 const PACKET_MAX: usize = 1 << 30;
@@ -34,10 +34,10 @@ const PACKET_MAX: usize = 1 << 30;
 const UNPOOLED_IDLE: usize = 28_800;
 const CATALOG_DEADLINE: Duration = Duration::from_secs(600);
 
-/// A logged-in session, whose state depends neither on global variables nor on `init_connect`.
-/// One statement (or one packet of statements) at a time.
+/// A logged-in session, whose state depends neither on global variables nor on `init_connect`. It runs one statement,
+/// or one packet of statements, at a time.
 ///
-/// After [`Error::Lost`] or [`Error::Deadline`] it is of no more use.
+/// It is unusable after [`Error::Lost`] or [`Error::Deadline`].
 #[derive(Debug)]
 pub struct Session {
     conn: Conn,
@@ -136,7 +136,6 @@ impl Session {
         self.deadline = deadline;
     }
 
-    /// The server's flavor.
     pub fn flavor(&self) -> Flavor {
         self.flavor
     }
@@ -146,15 +145,12 @@ impl Session {
         &self.version
     }
 
-    /// The server's number for this session.
+    /// The connection id.
     pub fn id(&self) -> u32 {
         self.id
     }
 
     /// Asks whether the server still answers.
-    ///
-    /// # Errors
-    /// [`Error::Lost`], [`Error::Deadline`].
     pub async fn ping(&mut self) -> Result<(), Error> {
         self.send_ping().await
     }
@@ -169,11 +165,8 @@ impl Session {
         !self.unanswered
     }
 
-    /// Runs one or more statements (`;` between them; any bytes, not only UTF-8) in one round trip.
-    /// Gives the affected rows of each. The statements after a failing one are not run.
-    ///
-    /// # Errors
-    /// [`Error::Server`] with the server's words; [`Error::Lost`]; [`Error::Deadline`].
+    /// Runs one or more statements, separated by `;`, in one round trip. The SQL need not be UTF-8. Returns the
+    /// affected rows of each. The statements after a failing one are not run.
     pub async fn execute(&mut self, sql: impl AsRef<[u8]>) -> Result<Vec<u64>, Error> {
         self.admit(sql.as_ref())?;
         self.run_bounded(sql.as_ref()).await
@@ -187,18 +180,12 @@ impl Session {
     }
 
     /// The same without a deadline, for what may rightly take hours (DDL, a large transaction).
-    ///
-    /// # Errors
-    /// As [`Session::execute`], without [`Error::Deadline`].
     pub async fn execute_unbounded(&mut self, sql: impl AsRef<[u8]>) -> Result<Vec<u64>, Error> {
         self.admit(sql.as_ref())?;
         tracked(&mut self.unanswered, run(&mut self.conn, sql.as_ref())).await
     }
 
     /// As [`Session::execute_unbounded`]. Calls `first_done` as soon as the first statement has succeeded.
-    ///
-    /// # Errors
-    /// As [`Session::execute_unbounded`].
     pub async fn execute_observed(
         &mut self,
         sql: &[u8],
@@ -212,9 +199,6 @@ impl Session {
 
     /// Runs a LOAD DATA LOCAL statement, without a deadline. `file` is called when the server asks for the data,
     /// whatever name it asks for, and is dropped by the time this returns.
-    ///
-    /// # Errors
-    /// As [`Session::execute_unbounded`].
     pub async fn load_local(
         &mut self,
         sql: &[u8],
@@ -229,17 +213,11 @@ impl Session {
     }
 
     /// Runs one query and gives its rows, all in memory: for small answers.
-    ///
-    /// # Errors
-    /// As [`Session::execute`].
     pub async fn rows(&mut self, sql: impl AsRef<[u8]>) -> Result<Vec<Row>, Error> {
         self.query(sql.as_ref(), self.deadline).await.map(values)
     }
 
-    /// As [`Session::rows`], each row by the names of its columns: their places differ between servers.
-    ///
-    /// # Errors
-    /// As [`Session::execute`].
+    /// As [`Session::rows`], with each row keyed by column name, because the column order differs between servers.
     pub async fn named_rows(&mut self, sql: impl AsRef<[u8]>) -> Result<Vec<Variables>, Error> {
         let named = |row: mysql_async::Row| {
             let names: Vec<String> =
@@ -252,9 +230,6 @@ impl Session {
     }
 
     /// Runs statements and gives their rows one at a time, without a deadline.
-    ///
-    /// # Errors
-    /// As [`Session::execute_unbounded`].
     pub async fn stream<'a>(&'a mut self, sql: &'a [u8]) -> Result<RowStream<'a>, Error> {
         self.admit(sql)?;
         self.conn.query_iter(sql).await.map(RowStream).map_err(Error::from_driver)
@@ -284,27 +259,18 @@ impl Session {
     }
 
     /// The first row; empty where there is none.
-    ///
-    /// # Errors
-    /// As [`Session::execute`].
     pub async fn row(&mut self, sql: impl AsRef<[u8]>) -> Result<Row, Error> {
         Ok(self.rows(sql).await?.into_iter().next().unwrap_or_default())
     }
 
     /// The first column of the first row as text; `None` where there is no row, or NULL.
-    ///
-    /// # Errors
-    /// As [`Session::execute`].
     pub async fn value(&mut self, sql: impl AsRef<[u8]>) -> Result<Option<String>, Error> {
         let first = self.row(sql).await?.into_iter().next().flatten();
         Ok(first.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
-    /// Switches this session's own binlog off: what the agent does itself is nobody's transaction. Does nothing at an
+    /// Turns off the binlog for this session, so that the agent's own writes are not logged. Does nothing at an
     /// external source, where the session cannot write.
-    ///
-    /// # Errors
-    /// [`Error::Privilege`] names what to grant.
     pub async fn without_binlog(&mut self) -> Result<(), Error> {
         if self.external {
             return Ok(());
@@ -314,9 +280,9 @@ impl Session {
             .map_err(|error| error.or_privilege("set sql_log_bin=0", "SUPER (or BINLOG ADMIN)"))
     }
 
-    /// Says goodbye. Dropping the session does the same in the background.
+    /// Sends `COM_QUIT`. Dropping the session does the same in the background.
     pub async fn close(self) {
-        // A server that is gone needs no goodbye.
+        // It does not matter if the server is already gone.
         let _ = self.disconnect().await;
     }
 
@@ -332,10 +298,7 @@ impl Session {
     }
 }
 
-/// How the driver connects: the account, TLS, and a dead peer noticed. The tunnel must live while the driver logs in.
-///
-/// # Errors
-/// The name has no address, or no socket can be opened.
+/// The driver's connection options: the account, TLS and keep-alive. The tunnel must live while the driver logs in.
 pub async fn driver_options(
     config: &ServerConfig,
     port: u16,
@@ -432,12 +395,11 @@ async fn affected_rows(
 ) -> Result<Vec<u64>, Error> {
     let mut affected = Vec::new();
     loop {
-        // The driver stands on a result whose rows, if any, are not read yet; "empty" means that it
-        // has none and is the last.
+        // The driver is at a result whose rows, if any, are not read yet. "Empty" means that it has none and is the
+        // last.
         affected.push(result.affected_rows());
         if result.is_empty() {
-            // Or that the next statement has failed: the driver keeps that for whoever asks, which would be the
-            // next command.
+            // It can also mean that the next statement has failed. The driver would report that to the next command.
             result.drop_result().await.map_err(Error::from_driver)?;
             return Ok(affected);
         }
@@ -449,7 +411,7 @@ fn bytes(value: Value) -> Option<Vec<u8>> {
     match value {
         Value::NULL => None,
         Value::Bytes(bytes) => Some(bytes),
-        // The text protocol gives nothing else; should it, its SQL text is what was meant.
+        // The text protocol has no other values. If one appears, use its SQL text.
         other => Some(other.as_sql(true).into_bytes()),
     }
 }

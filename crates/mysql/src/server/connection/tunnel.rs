@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// For the last bytes of a closed connection.
 const LINGER: Duration = Duration::from_millis(200);
 
-/// A way to one server. Dropping it ends the logins in progress, and leaves open connections alone.
+/// A tunnel to one server. Dropping it ends the logins in progress, and leaves open connections alone.
 #[derive(Debug)]
 pub struct Tunnel {
     /// In the abstract namespace, so there is no file.
@@ -46,10 +46,7 @@ struct Shared {
 }
 
 impl Tunnel {
-    /// Connects to nothing yet.
-    ///
-    /// # Errors
-    /// No socket can be opened.
+    /// Opens the local socket. It does not connect to the server yet.
     pub fn open(server: &ServerConfig, port: u16) -> io::Result<Tunnel> {
         let name = format!("\0plimsoll-{:032x}", rand::random::<u128>());
         let listener = UnixListener::bind(&name)?;
@@ -86,7 +83,7 @@ impl Tunnel {
         }
     }
 
-    /// Lets the goodbye of a closed connection reach the server, which otherwise logs an aborted connection.
+    /// Lets the `COM_QUIT` of a closed connection reach the server, which otherwise logs an aborted connection.
     pub(super) async fn drain(self) {
         self.shared.copies.close();
         let _ = tokio::time::timeout(LINGER, self.shared.copies.wait()).await;
