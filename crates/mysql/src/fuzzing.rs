@@ -150,11 +150,11 @@ fn made(kind: EventKind, body: &[u8]) -> Event {
 pub fn rows(bytes: &[u8]) {
     let events = cut(bytes);
     walk_rows(&events, Checksum::None);
-    tell_rows(&events);
+    encode_rows(&events);
 }
 
 /// Encodes the rows as the change feed does, and checks that every line is JSON.
-fn tell_rows(events: &[Event]) {
+fn encode_rows(events: &[Event]) {
     let expanded = events.iter().filter_map(|event| {
         let event = expand_compressed(event, Checksum::None, EXPANDED_MAX).ok()?;
         let kind = event.header.kind;
@@ -206,10 +206,10 @@ pub fn cut(bytes: &[u8]) -> Vec<Event> {
     let (mut events, mut rest) = (Vec::new(), bytes);
     while rest.len() >= EventHeader::LEN {
         let declared = EventHeader::decode(rest).map_or(0, |header| header.event_len as usize);
-        let (raw, behind) = rest.split_at(declared.clamp(EventHeader::LEN, rest.len()));
+        let (raw, remainder) = rest.split_at(declared.clamp(EventHeader::LEN, rest.len()));
         let raw = Bytes::from(signed(raw, Checksum::None));
         events.push(Event::new(raw).expect("its length was made right"));
-        rest = behind;
+        rest = remainder;
     }
     events
 }

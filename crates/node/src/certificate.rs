@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_is_read_and_told_in_time() {
+    fn the_expiry_is_read_and_warned_of_in_time() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/wire/testdata");
         let expiry = expiry("cluster.tls.cert", &folder.join("member.pem")).unwrap();
         let end = UNIX_EPOCH + Duration::from_secs(expiry.not_after);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_certificate_is_named() {
+    fn a_file_without_a_certificate_is_named_in_the_error() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/wire/testdata");
         for file in ["member.key", "nowhere.pem"] {
             let error = expiry("http.tls.cert", &folder.join(file)).unwrap_err().to_string();

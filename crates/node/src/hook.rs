@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::explain::Code;
 
 /// A command that takes longer is killed.
-const WITHIN: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs `command` with `sh -c` and `environment`, and returns whether it exited with 0. The command inherits this
 /// process's stdout and stderr. A failure is logged.
@@ -20,14 +20,14 @@ pub async fn run(
 ) -> bool {
     let mut shell = Command::new("sh");
     shell.arg("-c").arg(&command).envs(environment).stdin(Stdio::null()).kill_on_drop(true);
-    let why = match timeout(WITHIN, shell.status()).await {
+    let why = match timeout(TIMEOUT, shell.status()).await {
         Ok(Ok(status)) if status.success() => {
             tracing::info!(hook = name, "hook command finished");
             return true;
         }
         Ok(Ok(status)) => status.to_string(),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("timed out after {} s", WITHIN.as_secs()),
+        Err(_) => format!("timed out after {} s", TIMEOUT.as_secs()),
     };
     tracing::error!(code = %Code::HOOK, hook = name, command, why, "hook command failed");
     false

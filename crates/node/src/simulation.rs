@@ -6,7 +6,7 @@ use crate::wall_clock::Time;
 
 thread_local! {
     /// The error of the simulated wall clocks, in microseconds. A simulation runs on one thread.
-    static WRONG: Cell<i64> = const { Cell::new(0) };
+    static CLOCK_ERROR: Cell<i64> = const { Cell::new(0) };
 }
 
 /// Whether this thread runs a simulated host.
@@ -17,10 +17,10 @@ pub fn is_running() -> bool {
 /// The simulated wall-clock time. `None` outside a simulation.
 pub(crate) fn now() -> Option<Time> {
     let since = turmoil::in_simulation().then(turmoil::since_epoch)??;
-    Some(Time::from_micros(since.as_micros() as i64 + WRONG.get()))
+    Some(Time::from_micros(since.as_micros() as i64 + CLOCK_ERROR.get()))
 }
 
 /// Sets the error of the simulated wall clocks, in microseconds.
-pub fn jump(wrong: i64) {
-    WRONG.set(wrong);
+pub fn jump(micros: i64) {
+    CLOCK_ERROR.set(micros);
 }

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_has_its_name() {
+    fn each_kind_of_invalid_token_has_its_own_error() {
         let text = token().to_string();
         let other = ClusterId::from_bytes([8; 16]);
         assert_eq!(Token::parse(&text, CLUSTER), Ok(token()));

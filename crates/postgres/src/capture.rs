@@ -21,7 +21,7 @@ use super::timeline::Timeline;
 
 /// Each status message requests a reply.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
-const SILENCE: Duration = Duration::from_secs(5);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Messages that have arrived are joined into pieces of about this size.
 const PIECE_BYTES: usize = 96 << 10;
 
@@ -210,7 +210,7 @@ pub struct Capture {
     first: Option<(Bytes, i64)>,
     /// The error that ended the stream after the last piece.
     ended: Option<Error>,
-    heard: Instant,
+    last_received: Instant,
 }
 
 impl Capture {
@@ -248,7 +248,7 @@ impl Capture {
             from,
             position: end.position(),
             ended: None,
-            heard: Instant::now(),
+            last_received: Instant::now(),
         };
         // No acknowledgement may reach a server whose WAL is not the log's.
         while capture.scanner.position() < capture.from.lsn {
@@ -266,11 +266,13 @@ impl Capture {
         let silent = |_| {
             Error::new(
                 Kind::Timeout,
-                format!("the server has sent nothing for {} s", SILENCE.as_secs()),
+                format!("the server has sent nothing for {} s", SILENCE_TIMEOUT.as_secs()),
             )
         };
-        timeout_at(self.heard + SILENCE, self.reader.fill()).await.map_err(silent)??;
-        self.heard = Instant::now();
+        timeout_at(self.last_received + SILENCE_TIMEOUT, self.reader.fill())
+            .await
+            .map_err(silent)??;
+        self.last_received = Instant::now();
         Ok(())
     }
 
@@ -297,7 +299,7 @@ impl Capture {
             }
             let Some(filled) = self.reader.fill().now_or_never() else { return Ok(None) };
             filled?;
-            self.heard = Instant::now();
+            self.last_received = Instant::now();
         }
     }
 
@@ -352,7 +354,7 @@ impl Capture {
                     )));
                 }
                 Streamed::Wal { mut bytes, sent_micros, .. } => {
-                    self.pass_logged(&mut bytes)?;
+                    self.skip_logged(&mut bytes)?;
                     if !bytes.is_empty() {
                         self.scanner.feed(&bytes)?;
                         return Ok(Some((bytes, sent_micros)));
@@ -365,7 +367,7 @@ impl Capture {
     }
 
     /// Removes the WAL that is already logged from the front of `bytes`, and checks that it matches the log.
-    fn pass_logged(&mut self, bytes: &mut Bytes) -> Result<(), Error> {
+    fn skip_logged(&mut self, bytes: &mut Bytes) -> Result<(), Error> {
         let logged =
             self.from.lsn.saturating_sub(self.scanner.position()).min(bytes.len() as u64) as usize;
         if logged == 0 {

@@ -20,7 +20,7 @@ use super::protocol::{data_row, error_response, take_message};
 use super::timeline::{System, Timeline, parse_history};
 use super::{NAME, SLOT};
 
-const ANSWER: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Free space in the buffer before each read: two of the server's largest usual messages.
 const READ_BYTES: usize = 256 << 10;
 
@@ -120,7 +120,7 @@ impl Client {
         };
         let login = Box::pin(server.log_in(|error: &Error| error.kind == Kind::Login, attempt));
         let action = format!("open a replication connection to {}:{}", server.host, server.port);
-        within(ANSWER, login).await.map_err(|error| error.during(action))
+        within(REPLY_TIMEOUT, login).await.map_err(|error| error.during(action))
     }
 
     /// Whether the postmaster starts a process for a new connection in time. Unlike a login, that waits for no lock.
@@ -129,7 +129,7 @@ impl Client {
             let mut stream = plimsoll_node::dns::connect_to(&server.host, server.port).await?;
             Ok(request_tls(&mut stream).await?)
         };
-        within(ANSWER, ask).await.is_ok()
+        within(REPLY_TIMEOUT, ask).await.is_ok()
     }
 
     /// Also returns whether the connection uses TLS.
@@ -223,21 +223,21 @@ impl Client {
     /// Has `server` verify its page checksums, as it does for `pg_basebackup`, and send no data.
     pub async fn verify_checksums(server: &ServerConfig) -> Result<(), Error> {
         /// After its checkpoint, the server reports progress each second.
-        const SILENCE: Duration = Duration::from_secs(600);
+        const PROGRESS_TIMEOUT: Duration = Duration::from_secs(600);
         let command = "BASE_BACKUP (TARGET 'blackhole', CHECKPOINT 'fast', WAIT false)";
         // Under the agent's usual name, this connection would count as the agent's stream.
         let mode =
             [("replication", "true"), ("options", OPTIONS), ("application_name", "plimsoll_seed")];
         let mut client = Client::connect_with(server, &mode).await?;
         client.send(|out| frontend::query(command, out)).await?;
-        while within(SILENCE, client.reader.next()).await?.0 != b'Z' {}
+        while within(PROGRESS_TIMEOUT, client.reader.next()).await?.0 != b'Z' {}
         client.close().await;
         Ok(())
     }
 
     /// Runs a command that returns one row, and returns its first two columns.
     async fn row(&mut self, command: &str) -> Result<(Bytes, Bytes), Error> {
-        let mut row = within(ANSWER, self.run(command)).await?.into_iter();
+        let mut row = within(REPLY_TIMEOUT, self.run(command)).await?.into_iter();
         row.next()
             .zip(row.next())
             .ok_or_else(|| Error::protocol(format!("{command} returned no row")))
@@ -271,7 +271,7 @@ impl Client {
         let command =
             format!("START_REPLICATION {slot}PHYSICAL {} TIMELINE {timeline}", lsn_text(start));
         self.send(|out| frontend::query(&command, out)).await?;
-        match within(ANSWER, self.reader.next()).await? {
+        match within(REPLY_TIMEOUT, self.reader.next()).await? {
             (b'W', _) => Ok((self.reader, self.writer)),
             _ => Err(timeline_ended()),
         }

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_unused_rest_of_a_segment_is_passed() {
+    fn the_unused_rest_of_a_segment_is_skipped() {
         let (mut wal, ends) = wal(&[100, 24]);
         wal.resize(1 << 20, 0);
         for first in [0, 3 * PAGE] {

@@ -18,9 +18,9 @@ use super::{NAME, REWIND_SLOT, SLOT, TEMPLATE_SLOT};
 use crate::directory::programs::major_of;
 use crate::login::{Failure, OPTIONS, expect_major, log_in, log_in_over, superuser_options};
 
-const ANSWER: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for statements that wait for the disk.
-const SLOW: Duration = Duration::from_secs(600);
+const SLOW_QUERY_TIMEOUT: Duration = Duration::from_secs(600);
 const FILE_CHUNK: usize = 2 << 20;
 /// A promotion waits this long for queries that block replay, rather than `max_standby_streaming_delay`.
 pub const CONFLICT: Duration = Duration::from_millis(250);
@@ -94,7 +94,7 @@ impl Session {
             Ok(Session { client, _connection: connection })
         });
         let action = format!("connect to PostgreSQL at {}:{}", server.host, server.port);
-        within(ANSWER, login).await.map_err(|error| error.during(action))
+        within(QUERY_TIMEOUT, login).await.map_err(|error| error.during(action))
     }
 
     /// Logs in through the Unix socket that `open` connects to, in place of the host and port of `login`.
@@ -107,7 +107,7 @@ impl Session {
             let (client, connection) = log_in_over(open, login, database).await?;
             Ok(Session { client, _connection: connection })
         });
-        within(ANSWER, login).await
+        within(QUERY_TIMEOUT, login).await
     }
 
     pub(crate) async fn query(&self, limit: Duration, sql: &str) -> Result<Vec<Row>, Error> {
@@ -128,7 +128,7 @@ impl Session {
 
     /// The rows of all statements in `sql`.
     pub async fn rows(&self, sql: &str) -> Result<Vec<Row>, Error> {
-        self.query(ANSWER, sql).await
+        self.query(QUERY_TIMEOUT, sql).await
     }
 
     /// The last row; empty if there is none.
@@ -144,7 +144,8 @@ impl Session {
                 "SELECT pg_read_binary_file({path}, {}, {FILE_CHUNK}, true)",
                 content.len()
             );
-            let row = within(ANSWER, async { Ok(self.client.query_one(&sql, &[]).await?) }).await?;
+            let row = within(QUERY_TIMEOUT, async { Ok(self.client.query_one(&sql, &[]).await?) })
+                .await?;
             let Some(chunk) = row.try_get::<_, Option<&[u8]>>(0)? else { return Ok(None) };
             content.extend_from_slice(chunk);
             if chunk.len() < FILE_CHUNK {
@@ -168,7 +169,10 @@ impl Session {
         let read = async {
             Ok(self.client.query_typed(&sql, &[(&path, Type::TEXT), (&known, Type::BYTEA)]).await?)
         };
-        let row = within(SLOW, read).await?.pop().ok_or_else(|| Error::protocol("no row"))?;
+        let row = within(SLOW_QUERY_TIMEOUT, read)
+            .await?
+            .pop()
+            .ok_or_else(|| Error::protocol("no row"))?;
         let (length, bytes): (Option<i32>, _) = (row.try_get(0)?, row.try_get(1)?);
         Ok(length.map(|length| (length.unsigned_abs() as usize, bytes)))
     }
@@ -207,9 +211,12 @@ impl Session {
 
     /// Commits a transaction that waits for the synchronous standby, if the server makes any wait.
     pub async fn commit_synchronously(&self) -> Result<(), Error> {
-        self.query(SLOW, &format!("BEGIN; SET LOCAL synchronous_commit=on; {EMPTY_COMMIT}; COMMIT"))
-            .await
-            .map(drop)
+        self.query(
+            SLOW_QUERY_TIMEOUT,
+            &format!("BEGIN; SET LOCAL synchronous_commit=on; {EMPTY_COMMIT}; COMMIT"),
+        )
+        .await
+        .map(drop)
     }
 
     /// Writes settings with ALTER SYSTEM, and has the server reload them. `None` removes one.
@@ -275,7 +282,7 @@ impl Session {
         let sql = format!(
             "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name='{SLOT}' AND active"
         );
-        within(ANSWER, async {
+        within(QUERY_TIMEOUT, async {
             while !self.rows(&sql).await?.is_empty() {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
@@ -409,7 +416,7 @@ impl Session {
     pub async fn close_primary(&self) -> Result<(), Error> {
         let sql = "/* plimsoll closes this primary: PLM580 */ COPY (SELECT WHERE false) TO PROGRAM \
                    'pid=$PPID; test -e standby.signal || read pid < postmaster.pid; kill -s QUIT $pid'";
-        match within(ANSWER, async { Ok(self.client.batch_execute(sql).await) }).await? {
+        match within(QUERY_TIMEOUT, async { Ok(self.client.batch_execute(sql).await) }).await? {
             Err(error) if error.as_db_error().is_some() => Err(error.into()),
             _ => Ok(()),
         }
@@ -438,7 +445,7 @@ impl Session {
     }
 
     pub async fn checkpoint(&self) -> Result<(), Error> {
-        self.query(SLOW, "CHECKPOINT")
+        self.query(SLOW_QUERY_TIMEOUT, "CHECKPOINT")
             .await
             .map(drop)
             .map_err(|error| error.during("run a checkpoint"))

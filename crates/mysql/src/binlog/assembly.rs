@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use wal::{BinlogPosition, Transaction};
 
-use super::assembly_group::{Group, Place, Step, refuse_or_keep};
+use super::assembly_group::{EventStart, Group, Step, refuse_or_keep};
 use super::event::{body_of, check_len, verify_crc};
 use super::{
     Checksum, Error, EventFlags, EventHeader, EventKind, FormatDescription, GtidState, Heartbeat,
@@ -245,9 +245,10 @@ impl Assembler {
         }
         if heartbeat.file.is_none_or(|file| file == self.position.file) {
             let low = heartbeat.offset_low.filter(|&low| low != 0);
-            let told = heartbeat.offset.or(low.map(|low| lift(self.position.offset, low)));
+            let reported_offset =
+                heartbeat.offset.or(low.map(|low| lift(self.position.offset, low)));
             // After transactions that the server skipped, a heartbeat gives the new position.
-            if let Some(offset) = told.filter(|&offset| offset > self.position.offset)
+            if let Some(offset) = reported_offset.filter(|&offset| offset > self.position.offset)
                 && self.options.may_skip
             {
                 self.position.offset = offset;
@@ -295,7 +296,7 @@ impl Assembler {
     ) -> Result<Option<Assembled>, Error> {
         let start = self.advance(header)?;
         let body = body_of(raw, self.checksum)?;
-        let place = Place { file: &self.position.file, offset: start };
+        let place = EventStart { file: &self.position.file, offset: start };
         let incident = self.capturing && header.kind == EventKind::INCIDENT;
         let step = match &mut self.group {
             group if incident => group.get_or_insert_with(|| Group::bare(header, place)).incident(),
@@ -418,7 +419,7 @@ impl Assembler {
 
 /// Handles an event between transactions that does not start one. An unknown event that is flagged as ignorable is
 /// skipped. All others are refused.
-fn outside(header: &EventHeader, at: Place<'_>) -> Result<Option<Assembled>, Error> {
+fn outside(header: &EventHeader, at: EventStart<'_>) -> Result<Option<Assembled>, Error> {
     refuse_or_keep(header, at)?;
     let (position, place) = (at.position(), "is outside a transaction");
     match header.kind.name() {

@@ -12,12 +12,12 @@ use super::{
 
 /// An event's start position. It is borrowed, and copied only if it must be kept.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place<'a> {
+pub(super) struct EventStart<'a> {
     pub file: &'a str,
     pub offset: u64,
 }
 
-impl Place<'_> {
+impl EventStart<'_> {
     pub fn position(self) -> BinlogPosition {
         BinlogPosition::new(self.file, self.offset)
     }
@@ -66,7 +66,7 @@ impl Group {
     pub fn open(
         header: &EventHeader,
         body: &[u8],
-        start: Place<'_>,
+        start: EventStart<'_>,
     ) -> Result<Option<Group>, Error> {
         let seconds = i64::from(header.timestamp) * 1_000_000;
         let (mut announces, mut length) = (false, 0);
@@ -91,7 +91,7 @@ impl Group {
     }
 
     /// A group without a GTID event, as MariaDB writes an INCIDENT.
-    pub fn bare(header: &EventHeader, start: Place<'_>) -> Group {
+    pub fn bare(header: &EventHeader, start: EventStart<'_>) -> Group {
         Group {
             start: start.position(),
             gtid: None,
@@ -122,7 +122,7 @@ impl Group {
         header: &EventHeader,
         raw: &[u8],
         checksum: Checksum,
-        (at, limit): (Place<'_>, u64),
+        (at, limit): (EventStart<'_>, u64),
     ) -> Result<Step, Error> {
         let body = body_of(raw, checksum)?;
         match header.kind {
@@ -150,7 +150,12 @@ impl Group {
         }
     }
 
-    fn query(&mut self, kind: EventKind, role: QueryRole, at: Place<'_>) -> Result<Step, Error> {
+    fn query(
+        &mut self,
+        kind: EventKind,
+        role: QueryRole,
+        at: EventStart<'_>,
+    ) -> Result<Step, Error> {
         use TransactionClass as Class;
         match (self.ending, role) {
             (Ending::Undecided, QueryRole::Begin) => self.ending = Ending::Commit,
@@ -182,14 +187,14 @@ impl Group {
         Step::Done
     }
 
-    fn end_of_commit(&self, kind: EventKind, at: Place<'_>) -> Result<Step, Error> {
+    fn end_of_commit(&self, kind: EventKind, at: EventStart<'_>) -> Result<Step, Error> {
         match self.ending {
             Ending::Commit => Ok(Step::Done),
             _ => Err(out_of_place(kind, at, "ends a transaction that has not begun")),
         }
     }
 
-    fn rows(&self, kind: EventKind, body: &[u8], at: Place<'_>) -> Result<Step, Error> {
+    fn rows(&self, kind: EventKind, body: &[u8], at: EventStart<'_>) -> Result<Step, Error> {
         match self.ending {
             Ending::Commit => Ok(Step::More),
             // The flags have the same offset in every version, compressed or not.
@@ -203,7 +208,12 @@ impl Group {
 
     /// A payload holds the rest of the transaction, and its first event gives the class. Only an XA transaction is
     /// decompressed fully, because its last event shows whether it stays prepared.
-    fn payload(&mut self, raw: &[u8], checksum: Checksum, at: Place<'_>) -> Result<Step, Error> {
+    fn payload(
+        &mut self,
+        raw: &[u8],
+        checksum: Checksum,
+        at: EventStart<'_>,
+    ) -> Result<Step, Error> {
         let kind = EventKind::TRANSACTION_PAYLOAD;
         if self.ending != Ending::Undecided {
             return Err(out_of_place(kind, at, "is inside a transaction"));
@@ -227,7 +237,12 @@ impl Group {
         }
     }
 
-    fn xa_payload(&mut self, raw: &[u8], checksum: Checksum, at: Place<'_>) -> Result<Step, Error> {
+    fn xa_payload(
+        &mut self,
+        raw: &[u8],
+        checksum: Checksum,
+        at: EventStart<'_>,
+    ) -> Result<Step, Error> {
         let last = Payload::decode(body_of(raw, checksum)?)?.last_event()?;
         match last.filter(|last| last.header.kind == EventKind::XA_PREPARE) {
             Some(last) => self.xa_prepared(last.body(Checksum::None)?, at),
@@ -239,7 +254,7 @@ impl Group {
         }
     }
 
-    fn xa_prepared(&mut self, body: &[u8], at: Place<'_>) -> Result<Step, Error> {
+    fn xa_prepared(&mut self, body: &[u8], at: EventStart<'_>) -> Result<Step, Error> {
         // XA COMMIT … ONE PHASE leaves nothing prepared, so it is an ordinary transaction.
         self.class = match XaPrepare::decode(body)?.one_phase {
             true => TransactionClass::Rows,
@@ -259,7 +274,7 @@ fn mariadb_ending(event: &MariadbGtidEvent) -> (TransactionClass, Ending) {
 }
 
 /// Refuses events that cannot be replicated, and unknown ones (I9).
-pub(super) fn refuse_or_keep(header: &EventHeader, at: Place<'_>) -> Result<(), Error> {
+pub(super) fn refuse_or_keep(header: &EventHeader, at: EventStart<'_>) -> Result<(), Error> {
     let kind = header.kind;
     let reason = match kind {
         EventKind::TABLE_MAP
@@ -287,6 +302,6 @@ pub(super) fn refuse_or_keep(header: &EventHeader, at: Place<'_>) -> Result<(), 
     Err(Error::Unsupported { position: at.position(), kind, reason })
 }
 
-fn out_of_place(kind: EventKind, at: Place<'_>, place: &'static str) -> Error {
+fn out_of_place(kind: EventKind, at: EventStart<'_>, place: &'static str) -> Error {
     Error::OutOfPlace { position: at.position(), kind, place }
 }

@@ -33,6 +33,6 @@ pub fn inverse(event: &Event, table: &TableMap, on: Checksum) -> Result<Option<E
     let dropped = RowsEvent::STATEMENT_END | RowsEvent::RELAXED_UNIQUE_CHECKS;
     let flags = rows.flags & !dropped | RowsEvent::NO_FOREIGN_KEY_CHECKS;
     let (present, present_after) = (rows.present_after, rows.present);
-    let turned = RowsEvent { kind, flags, present, present_after, ..rows };
-    Event::new(rebuild(event, &rows, turned, &images, on)?).map(Some)
+    let inverted = RowsEvent { kind, flags, present, present_after, ..rows };
+    Event::new(rebuild(event, &rows, inverted, &images, on)?).map(Some)
 }

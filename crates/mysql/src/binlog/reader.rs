@@ -158,7 +158,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn varlen_comes_back(value: u64) {
+        fn varlen_round_trips(value: u64) {
             let mut bytes = Vec::new();
             write_varlen(&mut bytes, value);
             let mut reader = Reader::new(&bytes, "test");

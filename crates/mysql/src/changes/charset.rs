@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_and_what_is_none() {
+    fn valid_text_is_decoded_and_invalid_text_is_not() {
         let text = |id, bytes: &[u8]| Charset::of_collation(id).unwrap().text(bytes);
         assert_eq!(text(8, b"\xe9\x80\x81\xff").as_deref(), Some("\u{e9}\u{20ac}\u{81}\u{ff}"));
         assert_eq!(text(54, b"\xd8\x3d\xde\xa2").as_deref(), Some("\u{1f6a2}"));

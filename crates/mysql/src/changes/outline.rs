@@ -42,7 +42,7 @@ pub(super) struct Outline {
 
 /// A statement's position in its transaction.
 #[derive(Clone, Copy, Default)]
-struct Place {
+struct StatementPosition {
     /// Row events before it.
     rows: u64,
     /// It directly follows rows of an unfinished statement, so it runs in a trigger or stored function.
@@ -91,8 +91,8 @@ impl Outline {
         if whole {
             outline.undone.push(0..u64::MAX);
         } else if rollbacks > 0 {
-            statements(open()?, dialect, |place, _, query| {
-                outline.track(&mut targets, place, query)
+            statements(open()?, dialect, |position, _, query| {
+                outline.track(&mut targets, position, query)
             })?;
         }
         Ok(outline)
@@ -102,7 +102,7 @@ impl Outline {
     fn track(
         &mut self,
         targets: &mut HashMap<String, Option<Savepoint>>,
-        Place { rows, nested }: Place,
+        StatementPosition { rows, nested }: StatementPosition,
         query: &QueryEvent<'_>,
     ) -> Result<(), Error> {
         match query.role() {
@@ -145,9 +145,9 @@ impl Outline {
 fn statements(
     chunks: impl Iterator<Item = Result<Bytes, Error>>,
     dialect: Dialect,
-    mut visit: impl FnMut(Place, &Event, &QueryEvent<'_>) -> Result<(), Error>,
+    mut visit: impl FnMut(StatementPosition, &Event, &QueryEvent<'_>) -> Result<(), Error>,
 ) -> Result<CascadeSigns, Error> {
-    let (checksum, mut place) = (dialect.checksum, Place::default());
+    let (checksum, mut position) = (dialect.checksum, StatementPosition::default());
     let mut cascades = CascadeSigns::default();
     let mut take = |event: Event| {
         if event.header.kind == EventKind::TABLE_MAP {
@@ -159,13 +159,14 @@ fn statements(
             // The flags follow the table id, and are never compressed.
             let ends = |&flags: &u8| u16::from(flags) & RowsEvent::STATEMENT_END != 0;
             let nested = !event.body(checksum)?.get(6).is_none_or(ends);
-            place = Place { rows: place.rows + 1, nested };
+            position = StatementPosition { rows: position.rows + 1, nested };
             return Ok(());
         }
         let event = expand_compressed(&event, checksum, EXPANDED_MAX)?;
         match query_body(&event, checksum)? {
             Some(body) => {
-                let here = Place { nested: std::mem::take(&mut place.nested), ..place };
+                let here =
+                    StatementPosition { nested: std::mem::take(&mut position.nested), ..position };
                 visit(here, &event, &QueryEvent::decode(&body)?)
             }
             None => Ok(()),

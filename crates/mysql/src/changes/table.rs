@@ -92,8 +92,8 @@ const GEOMETRY: u8 = 255;
 /// Kinds of optional metadata that hold lists.
 const DEFAULT_CHARSET: u8 = 2;
 const COLUMN_CHARSET: u8 = 3;
-const SET_WORDS: u8 = 5;
-const ENUM_WORDS: u8 = 6;
+const SET_LABELS: u8 = 5;
+const ENUM_LABELS: u8 = 6;
 const ENUM_SET_DEFAULT_CHARSET: u8 = 10;
 const ENUM_SET_COLUMN_CHARSET: u8 = 11;
 
@@ -135,8 +135,8 @@ impl Table {
         charsets(&mut columns, &metadata, (DEFAULT_CHARSET, COLUMN_CHARSET), is_text)?;
         let kinds = (ENUM_SET_DEFAULT_CHARSET, ENUM_SET_COLUMN_CHARSET);
         charsets(&mut columns, &metadata, kinds, |code| matches!(code, ENUM | SET))?;
-        words_of(&mut columns, &metadata, SET, SET_WORDS)?;
-        words_of(&mut columns, &metadata, ENUM, ENUM_WORDS)?;
+        read_labels(&mut columns, &metadata, SET, SET_LABELS)?;
+        read_labels(&mut columns, &metadata, ENUM, ENUM_LABELS)?;
         let key = metadata.primary_key.iter().filter_map(|&(index, _)| usize::try_from(index).ok());
         let key = key.filter(|&index| index < columns.len()).collect();
         let detail = match (metadata.names.len() == columns.len(), map.optional.is_empty()) {
@@ -248,7 +248,7 @@ fn charsets(
     Ok(())
 }
 
-fn words_of(
+fn read_labels(
     columns: &mut [Column],
     metadata: &TableMetadata<'_>,
     code: u8,

@@ -45,7 +45,7 @@ fn each_line(of: &Transaction, mariadb: bool) -> Result<Vec<Result<String, Error
 }
 
 #[test]
-fn the_corpus_is_told() {
+fn the_corpus_is_decoded_into_lines() {
     for (file, mariadb) in CORPUS {
         let lines = each_line(&transaction(&rows_of(file)), mariadb).unwrap();
         assert!(lines.iter().flatten().count() > 10, "{lines:?}");
@@ -112,7 +112,7 @@ proptest! {
 
     /// Any byte of any event, its length aside, may be anything.
     #[test]
-    fn changed_bytes_are_survived(
+    fn changed_bytes_do_not_panic(
         corpus in 0usize..2,
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), any::<u8>()), 1..6),
     ) {
@@ -131,7 +131,7 @@ proptest! {
     }
 
     #[test]
-    fn any_json_bytes_are_survived(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0u8..16) {
+    fn arbitrary_json_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0u8..16) {
         let bytes = [&[kind], &bytes[..]].concat();
         if let Some(json) = json::document(&bytes) {
             let text = json.to_string();

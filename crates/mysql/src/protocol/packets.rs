@@ -193,7 +193,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn packets_come_back_however_they_are_cut(
+        fn packets_round_trip_however_they_are_split(
             packets in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..50), 0..9),
             cut in 1usize..70,
         ) {

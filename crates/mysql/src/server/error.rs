@@ -58,7 +58,7 @@ pub enum Error {
         "{variable} is {found:?} after it was set to {wanted:?}; check whether another tool \
          changes it"
     )]
-    NotTaken { variable: String, wanted: String, found: String },
+    SettingNotApplied { variable: String, wanted: String, found: String },
     /// COMMITs wait for an ACK at a server that is to be a replica.
     #[error(
         "{sessions} COMMITs on this replica wait for a semi-sync acknowledgement that will never \
@@ -76,7 +76,7 @@ pub enum Error {
         "a statement or COMMIT on the server did not finish within {seconds} s, so nothing was \
          changed: retry when it has finished (see SHOW PROCESSLIST)"
     )]
-    NotStill { seconds: u32 },
+    WritesNotBlocked { seconds: u32 },
     /// Native replication does not run as it was set up.
     #[error("native replication is not running: {why}")]
     Replication { why: String },
@@ -131,7 +131,7 @@ pub(super) fn address(host: &str, port: u16) -> String {
 }
 
 /// Transient errors: lock wait timeout, deadlock, and MySQL's "lock wait aborted" under group commit.
-const PASSING: [u16; 3] = [1205, 1213, 3572];
+const TRANSIENT: [u16; 3] = [1205, 1213, 3572];
 /// The server is going down, or ended this session: a new session may work.
 /// During its shutdown, MySQL fails logged COMMITs with 3100.
 const GOING_DOWN: [u16; 10] = [1053, 1152, 1153, 1158, 1159, 1160, 1161, 1927, 3100, 4031];
@@ -152,13 +152,13 @@ impl Error {
 
     pub fn class(&self) -> ErrorClass {
         match self {
-            Error::Waiting { .. } | Error::NotStill { .. } => ErrorClass::Retry,
+            Error::Waiting { .. } | Error::WritesNotBlocked { .. } => ErrorClass::Retry,
             Error::Connect { .. }
             | Error::Full { .. }
             | Error::Lost { .. }
             | Error::Deadline { .. }
             | Error::Answer { what: external::MOVED, .. } => ErrorClass::Reconnect,
-            Error::Server { code, .. } if PASSING.contains(code) => ErrorClass::Retry,
+            Error::Server { code, .. } if TRANSIENT.contains(code) => ErrorClass::Retry,
             // Killed (1317 query, 1927 connection) or shutting down. A new session resumes from the checkpoint.
             Error::Server { code, .. } if GOING_DOWN.contains(code) || *code == 1317 => {
                 ErrorClass::Reconnect
@@ -180,9 +180,9 @@ impl Error {
             Error::Server { .. } => Code::SERVER_REFUSES,
             Error::Privilege { .. } => Code::SERVER_PRIVILEGE,
             Error::SemiSyncUnavailable { .. } => Code::SEMI_SYNC_UNAVAILABLE,
-            Error::NotTaken { .. } => Code::SETTING_NOT_TAKEN,
+            Error::SettingNotApplied { .. } => Code::SETTING_NOT_TAKEN,
             Error::Waiting { .. } => Code::REPLICA_COMMITS_WAIT,
-            Error::Foreign { .. } | Error::Replication { .. } | Error::NotStill { .. } => {
+            Error::Foreign { .. } | Error::Replication { .. } | Error::WritesNotBlocked { .. } => {
                 Code::NATIVE_REFUSED
             }
             Error::NoBinlog => Code::NOT_A_SOURCE,
@@ -249,15 +249,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_connection_is_told_in_the_words_of_the_system() {
+    fn a_failed_connection_reports_the_system_error() {
         let reset = || std::io::Error::other("connection reset").into();
-        let told = |error: Error| plimsoll_node::cluster::causes(&error);
+        let reported = |error: Error| plimsoll_node::cluster::causes(&error);
         assert_eq!(
-            told(Error::from_driver(reset())),
+            reported(Error::from_driver(reset())),
             "the connection to the server was lost: connection reset"
         );
         assert_eq!(
-            told(Error::Connect { host: "db1".into(), port: 3306, source: Box::new(reset()) }),
+            reported(Error::Connect { host: "db1".into(), port: 3306, source: Box::new(reset()) }),
             "cannot connect to db1:3306: connection reset; check that the server is running at that address"
         );
     }
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_passes_is_tried_again_and_what_does_not_stops() {
+    fn transient_errors_are_retried_and_others_are_fatal() {
         for (code, class) in [
             (1205, ErrorClass::Retry),
             (1213, ErrorClass::Retry),

@@ -17,8 +17,12 @@ impl Flavor {
     /// From `@@version` and `@@version_comment`. MariaDB puts its name in both. `--version` can override the first, so
     /// the second is checked too.
     pub fn detect(version: &str, comment: &str) -> Flavor {
-        let says = |text: &str| text.to_ascii_lowercase().contains("mariadb");
-        if says(version) || says(comment) { Flavor::Mariadb } else { Flavor::Mysql }
+        let names_mariadb = |text: &str| text.to_ascii_lowercase().contains("mariadb");
+        if names_mariadb(version) || names_mariadb(comment) {
+            Flavor::Mariadb
+        } else {
+            Flavor::Mysql
+        }
     }
 }
 
@@ -36,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flavors_by_their_own_words() {
+    fn the_flavor_is_detected_from_version_and_comment() {
         for (version, comment, flavor) in [
             ("10.11.19-MariaDB-0+deb12u1-log", "Debian 12", Flavor::Mariadb),
             ("8.0.30", "MariaDB Server", Flavor::Mariadb),

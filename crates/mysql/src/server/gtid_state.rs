@@ -124,7 +124,7 @@ pub async fn stand_at(session: &mut Session, gtids: &str) -> Result<(), Error> {
 ///
 /// # Errors
 /// [`Error::Waiting`] while a COMMIT waits, because that would return OK (I3). [`Error::Privilege`];
-/// [`Error::NotTaken`].
+/// [`Error::SettingNotApplied`].
 pub async fn reset_binlog(session: &mut Session, gtids: &str) -> Result<(), Error> {
     let waiting = semi_sync(session).await?.map_or(0, |now| now.waiting);
     if waiting > 0 {
@@ -154,9 +154,11 @@ pub async fn reset_binlog(session: &mut Session, gtids: &str) -> Result<(), Erro
     };
     match sorted(&found) == sorted(gtids) {
         true => Ok(()),
-        false => {
-            Err(Error::NotTaken { variable: variable.to_owned(), wanted: gtids.to_owned(), found })
-        }
+        false => Err(Error::SettingNotApplied {
+            variable: variable.to_owned(),
+            wanted: gtids.to_owned(),
+            found,
+        }),
     }
 }
 
@@ -165,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mariadb_counts_on_where_the_committed_part_ended() {
+    fn the_mariadb_state_continues_from_the_last_committed_gtid() {
         let gtids =
             |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<_>>();
         // Server 2 was the source until 0-2-40.

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_made_uuid_looks_like_one() {
+    fn a_generated_uuid_is_well_formed() {
         let uuid = random_uuid();
         assert_eq!(uuid.len(), 36);
         assert_eq!(uuid.as_bytes()[14], b'4');

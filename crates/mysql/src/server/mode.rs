@@ -6,7 +6,7 @@ const ADMIN: &str = "SUPER (MySQL: SYSTEM_VARIABLES_ADMIN and CONNECTION_ADMIN; 
                      MariaDB: READ_ONLY ADMIN)";
 
 /// The lock timeout in seconds. Writers wait up to two or three times this long behind a statement that does not end.
-const HELD_UP: u32 = 2;
+const LOCK_TIMEOUT_SECONDS: u32 = 2;
 /// Lock wait timeout exceeded.
 const LOCK_WAIT: u16 = 1205;
 
@@ -35,12 +35,12 @@ pub async fn set_read_only(session: &mut Session, read_only: bool) -> Result<(),
 /// last milliseconds, and no client gets an error.
 ///
 /// # Errors
-/// [`Error::NotStill`] if a statement or a COMMIT does not finish; [`Error::Privilege`].
+/// [`Error::WritesNotBlocked`] if a statement or a COMMIT does not finish; [`Error::Privilege`].
 pub async fn hold_writes(session: &mut Session) -> Result<(), Error> {
-    session.execute(format!("SET SESSION lock_wait_timeout={HELD_UP}")).await?;
+    session.execute(format!("SET SESSION lock_wait_timeout={LOCK_TIMEOUT_SECONDS}")).await?;
     let held = session.execute("FLUSH TABLES WITH READ LOCK").await;
     held.map(drop).map_err(|error| match error.number() {
-        Some(LOCK_WAIT) => Error::NotStill { seconds: HELD_UP },
+        Some(LOCK_WAIT) => Error::WritesNotBlocked { seconds: LOCK_TIMEOUT_SECONDS },
         _ => error.or_privilege("block writes briefly", "RELOAD"),
     })
 }

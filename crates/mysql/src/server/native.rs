@@ -44,8 +44,8 @@ pub struct Upstream {
 }
 
 /// A source answers within milliseconds, but may need time to find the start position.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(50);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(50);
 const PRIVILEGES: &str = "REPLICATION_SLAVE_ADMIN and REPLICATION CLIENT (MariaDB: REPLICATION SLAVE ADMIN, SLAVE MONITOR)";
 
 /// The configured channels: usually none, or one.
@@ -173,7 +173,7 @@ pub async fn resume(session: &mut Session) -> Result<(), Error> {
 }
 
 async fn until(session: &mut Session, done: impl Fn(&Native) -> bool) -> Result<(), Error> {
-    let deadline = Instant::now() + ANSWERS_WITHIN;
+    let deadline = Instant::now() + START_TIMEOUT;
     loop {
         let found = native(session).await?;
         let trouble = match found.first() {
@@ -185,7 +185,7 @@ async fn until(session: &mut Session, done: impl Fn(&Native) -> bool) -> Result<
             let why = trouble.unwrap_or_else(|| "the source does not answer".to_owned());
             return Err(Error::Replication { why });
         }
-        sleep(LOOK).await;
+        sleep(POLL).await;
     }
 }
 
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_flavor_tells_its_replication_in_its_own_words() {
+    fn the_replication_status_of_each_flavor_is_parsed() {
         let mysql = [
             ("Source_Host", "s1"),
             ("Source_Port", "3306"),

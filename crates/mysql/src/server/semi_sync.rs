@@ -95,7 +95,7 @@ impl SemiSync {
 /// with a short timeout. The settings are verified by reading them back. Idempotent.
 ///
 /// # Errors
-/// [`Error::SemiSyncUnavailable`], [`Error::Privilege`], [`Error::NotTaken`].
+/// [`Error::SemiSyncUnavailable`], [`Error::Privilege`], [`Error::SettingNotApplied`].
 pub async fn enable_semi_sync(session: &mut Session) -> Result<(), Error> {
     let (spelling, before) = match known(session).await? {
         Some(known) => known,
@@ -117,7 +117,7 @@ pub async fn enable_semi_sync(session: &mut Session) -> Result<(), Error> {
     for (name, value) in wanted {
         let found = after.get(name);
         if !same(found, value) {
-            return Err(Error::NotTaken {
+            return Err(Error::SettingNotApplied {
                 variable: name.to_owned(),
                 wanted: value.to_owned(),
                 found: found.unwrap_or("unknown").to_owned(),

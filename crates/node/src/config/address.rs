@@ -22,7 +22,9 @@ pub fn check(address: &str) -> Result<(), Problem> {
 /// Refuses a wildcard address, for an address that is advertised to other processes.
 pub(super) fn check_reachable(address: &str) -> Result<(), Problem> {
     match address.parse::<std::net::SocketAddr>() {
-        Ok(bound) if bound.ip().is_unspecified() => Err(Problem::Nowhere(address.to_owned())),
+        Ok(bound) if bound.ip().is_unspecified() => {
+            Err(Problem::WildcardAddress(address.to_owned()))
+        }
         _ => Ok(()),
     }
 }

@@ -329,8 +329,8 @@ pub(super) fn port(port: u16) -> Result<(), Problem> {
     if port == 0 { Err(Problem::Range { value: port.to_string(), least, most }) } else { Ok(()) }
 }
 
-pub(super) fn non_empty(text: String, way_out: &'static str) -> Result<String, Problem> {
-    if text.is_empty() { Err(Problem::Empty(way_out)) } else { Ok(text) }
+pub(super) fn non_empty(text: String, fix: &'static str) -> Result<String, Problem> {
+    if text.is_empty() { Err(Problem::Empty(fix)) } else { Ok(text) }
 }
 
 /// The upper half of the range, where hand-numbered servers are not.

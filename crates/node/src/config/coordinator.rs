@@ -129,8 +129,8 @@ impl CoordinatorConfig {
         if least <= 1 {
             return QuorumPolicy::Any { k };
         }
-        let place = |member: &MemberConfig| Some((member.name.clone(), member.domain.clone()?));
-        QuorumPolicy::Domains { k, least, of: self.members.iter().filter_map(place).collect() }
+        let domain_of = |member: &MemberConfig| Some((member.name.clone(), member.domain.clone()?));
+        QuorumPolicy::Domains { k, least, of: self.members.iter().filter_map(domain_of).collect() }
     }
 }
 
@@ -340,8 +340,8 @@ fn check_domains(members: &[RawMember], least: usize) -> Result<(), Problem> {
     if least == 1 {
         return Ok(());
     }
-    if let Some(nowhere) = members.iter().find(|member| member.domain.is_none()) {
-        return Err(Problem::NoDomain(nowhere.name.to_string()));
+    if let Some(without_domain) = members.iter().find(|member| member.domain.is_none()) {
+        return Err(Problem::NoDomain(without_domain.name.to_string()));
     }
     let there = count_domains(members.iter());
     if least > there { Err(Problem::TooFewDomains { least, there }) } else { Ok(()) }

@@ -76,7 +76,7 @@ pub enum Problem {
         "{0:?} is a wildcard address; with several coordinators, write the address at which others \
          reach this coordinator"
     )]
-    Nowhere(String),
+    WildcardAddress(String),
     /// Not the URL of an etcd node.
     #[error("{0:?} is not a valid etcd URL; write http://HOST:PORT or https://HOST:PORT")]
     Endpoint(String),
@@ -126,7 +126,7 @@ pub enum Problem {
         "a token must be printable ASCII without spaces (`head -c 32 /dev/urandom | base64` makes \
          one)"
     )]
-    TokenLetters,
+    TokenCharacters,
     /// Anyone who reaches the port could use it.
     #[error(
         "no credential is configured; set token_file (or token_env), or client_ca in tls. On \
@@ -242,7 +242,7 @@ impl Problem {
     pub fn code(&self) -> Code {
         match self {
             Problem::Address(_)
-            | Problem::Nowhere(_)
+            | Problem::WildcardAddress(_)
             | Problem::Endpoint(_)
             | Problem::SameAddress { .. } => Code::CONFIG_ADDRESS,
             Problem::SecretChoice { .. }
@@ -251,7 +251,7 @@ impl Problem {
             | Problem::SecretShort { .. }
             | Problem::SecretLong(_)
             | Problem::SecretCount { .. }
-            | Problem::TokenLetters => Code::CONFIG_SECRET,
+            | Problem::TokenCharacters => Code::CONFIG_SECRET,
             Problem::ClusterName(_)
             | Problem::Empty(_)
             | Problem::Twice(_)

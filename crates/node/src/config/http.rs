@@ -112,7 +112,7 @@ fn load_tokens(
         files.secrets(file, env, names)?.iter().map(Secret::cleaned).collect();
     tokens.iter().try_for_each(check_length)?;
     let legal = |token: &Secret| token.reveal().bytes().all(|byte| byte.is_ascii_graphic());
-    if tokens.iter().all(legal) { Ok(tokens) } else { Err(Problem::TokenLetters) }
+    if tokens.iter().all(legal) { Ok(tokens) } else { Err(Problem::TokenCharacters) }
 }
 
 /// A role with an HTTP port needs `[http]`. A port without authentication needs a loopback address.

@@ -74,7 +74,7 @@ fn the_whole_file_fills_every_role_and_default() {
 }
 
 #[test]
-fn compressing_again_is_after_some_time_or_never() {
+fn recompression_is_after_a_delay_or_never() {
     let with = |text: &str| whole().replace("[agent.server]", &format!("{text}\n[agent.server]"));
     for (text, after) in [("2m", Some(Duration::from_secs(120))), ("off", None), ("never", None)] {
         let config = parse(&with(&format!("recompress_after = {text:?}"))).unwrap();
@@ -85,7 +85,7 @@ fn compressing_again_is_after_some_time_or_never() {
 }
 
 #[test]
-fn an_open_port_is_on_loopback_and_said_so() {
+fn an_open_port_must_be_explicit_and_on_loopback() {
     let open = whole().replace("token_env = \"TOKEN\"", "open = true");
     let access = parse(&open).unwrap().http.unwrap();
     assert_eq!(access.scheme(), "https");
@@ -102,7 +102,7 @@ fn an_open_port_is_on_loopback_and_said_so() {
 }
 
 #[test]
-fn a_secret_and_its_successor_stand_on_a_line_each() {
+fn a_secret_file_has_one_secret_per_line() {
     let config = parse(&whole().replace("\"SECRET\"", "\"TWO\"")).unwrap();
     let secrets = config.cluster.secrets;
     let texts: Vec<&str> = secrets.iter().map(Secret::reveal).collect();
@@ -176,7 +176,7 @@ fn an_unknown_key_is_named_with_its_line_and_no_value() {
 
 /// Each case has a text in the file, its replacement, and the key and a word of the expected error.
 #[test]
-fn what_cannot_be_is_refused_with_key_and_way_out() {
+fn an_invalid_value_is_refused_with_its_key_and_the_fix() {
     #[rustfmt::skip]
     let cases = [
         ("\"SECRET\"", "\"SHORT_LINE\"", "cluster.secret_env", "at least 16"),
@@ -235,7 +235,7 @@ fn what_cannot_be_is_refused_with_key_and_way_out() {
 }
 
 #[test]
-fn failure_domains_become_part_of_the_rule() {
+fn failure_domains_become_part_of_the_quorum_policy() {
     let with = |first: &str, second: &str, ack: &str| {
         let text = whole().replace("tolerate = 1", &format!("domains = 2\nack = \"{ack}\""));
         let text = text.replace("7001\" }", &format!("7001\", domain = \"{first}\" }}"));

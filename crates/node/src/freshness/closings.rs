@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_who_wait_share_one_answer_and_later_ones_wait_for_the_next() {
+    async fn waiting_requests_share_one_answer_and_later_ones_wait_for_the_next() {
         let closings = Closings::default();
         let idle = tokio::time::timeout(Duration::from_millis(10), closings.asked()).await;
         assert!(idle.is_err(), "nobody asked");
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_are_turned_away_at_once() {
+    fn requests_over_the_limit_fail_at_once() {
         let closings = Closings::default();
         let mut kept: Vec<_> = (0..WAITING_MAX).map(|_| closings.ask()).collect();
         assert!(

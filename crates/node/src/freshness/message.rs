@@ -248,7 +248,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_said_is_what_is_read(
+        fn messages_round_trip(
             names in proptest::collection::vec((any_timestamp(), any_gtid()), 0..20),
             numbers in any::<[u64; 4]>(),
             epoch in any::<u32>(),
@@ -257,7 +257,7 @@ mod tests {
             let bytes = encode_names(&names);
             prop_assert_eq!(decode_names(bytes.into()), Some(names.clone()));
             let [answers, life, up_to, ceiling] = numbers;
-            let standing = ServerFreshness {
+            let freshness = ServerFreshness {
                 answers,
                 source: flags[0],
                 serving: flags[1],
@@ -266,10 +266,10 @@ mod tests {
                 up_to: Timestamp::from_bits(up_to),
                 ceiling: Timestamp::from_bits(ceiling),
             };
-            let bytes = Bytes::copy_from_slice(&standing.encode());
-            prop_assert_eq!(ServerFreshness::decode(bytes), Some(standing));
-            let answer = encode_answer(answers, standing.up_to);
-            prop_assert_eq!(decode_answer(&answer), Some((answers, standing.up_to)));
+            let bytes = Bytes::copy_from_slice(&freshness.encode());
+            prop_assert_eq!(ServerFreshness::decode(bytes), Some(freshness));
+            let answer = encode_answer(answers, freshness.up_to);
+            prop_assert_eq!(decode_answer(&answer), Some((answers, freshness.up_to)));
             for (_, gtid) in names {
                 let find = encode_find(life, &gtid);
                 prop_assert_eq!(decode_find(&find), Some((life, gtid)));

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_and_the_last_before_a_record_is_found() {
+    fn the_oldest_are_dropped_and_the_last_before_a_record_is_found() {
         let names = Names::default();
         names.add((1..=KEPT as u64 + 10).map(named).collect());
         let (all, seen) = names.behind(0, usize::MAX);

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ceiling_and_a_wish_only_grow() {
+    fn the_ceiling_and_the_wanted_timestamp_only_grow() {
         let (shown, at) = (Shown::default(), |counter| Timestamp::new(counter, 0));
         assert_eq!(shown.ceiling(), None);
         for counter in [5, 9, 7] {

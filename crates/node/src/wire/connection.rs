@@ -14,10 +14,12 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::handshake::{self, Met};
+use super::handshake::{self, Negotiated};
 use super::identity::Keys;
 use super::tls;
-use super::{Error, HANDSHAKE_DEADLINE, Identity, Peer, PeerRole, Receiver, STRANGERS_MAX, Sender};
+use super::{
+    Error, HANDSHAKE_DEADLINE, Identity, Peer, PeerRole, Receiver, Sender, UNAUTHENTICATED_MAX,
+};
 use crate::config::Secret;
 
 /// Connections that the kernel holds until they are accepted.
@@ -108,8 +110,8 @@ impl Connection {
         Ok((self, runtime.clone()))
     }
 
-    fn new(met: Met, address: SocketAddr, stream: Stream) -> Connection {
-        let (hello, version) = met;
+    fn new(negotiated: Negotiated, address: SocketAddr, stream: Stream) -> Connection {
+        let (hello, version) = negotiated;
         let peer = Peer { role: hello.role, name: hello.name, version, address };
         Connection { peer, stream }
     }
@@ -155,17 +157,22 @@ async fn connect_with(
     if turmoil::in_simulation() {
         let mut stream = turmoil::net::TcpStream::connect(address).await.map_err(failed)?;
         let remote = stream.peer_addr().map_err(failed)?;
-        let met = handshake::connect(&mut stream, me, secret, wanted, address, Vec::new()).await?;
-        return Ok(Connection::new(finished(met, address)?, remote, Stream::Simulated(stream)));
+        let negotiated =
+            handshake::connect(&mut stream, me, secret, wanted, address, Vec::new()).await?;
+        return Ok(Connection::new(
+            finished(negotiated, address)?,
+            remote,
+            Stream::Simulated(stream),
+        ));
     }
     let mut stream = crate::dns::connect(address).await.map_err(failed)?;
     stream.set_nodelay(true).map_err(failed)?;
     let remote = stream.peer_addr().map_err(failed)?;
     if keys.tls.is_none()
-        && let Some(met) =
+        && let Some(negotiated) =
             handshake::connect(&mut stream, me, secret, wanted, address, Vec::new()).await?
     {
-        return Ok(Connection::new(met, remote, Stream::Plain(stream, me.encrypts.clone())));
+        return Ok(Connection::new(negotiated, remote, Stream::Plain(stream, me.encrypts.clone())));
     }
     let tls = keys.tls.as_ref().map_or_else(|| keys.own_tls(), Ok)?;
     let refused = |source| Error::TlsHandshake { peer: address.to_owned(), source };
@@ -174,13 +181,17 @@ async fn connect_with(
     let mut stream = connector.connect(name, stream).await.map_err(refused)?;
     let binding = stream.get_ref().1.export_keying_material(vec![0; 32], BINDING_LABEL, None);
     let binding = binding.map_err(Error::TlsSetup)?;
-    let met = handshake::connect(&mut stream, me, secret, wanted, address, binding).await?;
-    Ok(Connection::new(finished(met, address)?, remote, Stream::Tls(Box::new(stream.into()))))
+    let negotiated = handshake::connect(&mut stream, me, secret, wanted, address, binding).await?;
+    Ok(Connection::new(
+        finished(negotiated, address)?,
+        remote,
+        Stream::Tls(Box::new(stream.into())),
+    ))
 }
 
 /// For a handshake in which TLS cannot start.
-fn finished(met: Option<Met>, peer: &str) -> Result<Met, Error> {
-    met.ok_or_else(|| Error::Garbage { peer: peer.to_owned() })
+fn finished(negotiated: Option<Negotiated>, peer: &str) -> Result<Negotiated, Error> {
+    negotiated.ok_or_else(|| Error::Garbage { peer: peer.to_owned() })
 }
 
 /// A port that peers connect to.
@@ -189,7 +200,7 @@ pub struct Listener {
     socket: Socket,
     address: SocketAddr,
     me: Identity,
-    places: Arc<Semaphore>,
+    handshake_slots: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
@@ -249,7 +260,12 @@ impl Listener {
     pub async fn bind(address: &str, me: Identity) -> Result<Listener, Error> {
         let failed = |source| Error::Bind { address: address.to_owned(), source };
         let (socket, address) = Socket::listen(address).await.map_err(failed)?;
-        Ok(Listener { socket, address, me, places: Arc::new(Semaphore::new(STRANGERS_MAX)) })
+        Ok(Listener {
+            socket,
+            address,
+            me,
+            handshake_slots: Arc::new(Semaphore::new(UNAUTHENTICATED_MAX)),
+        })
     }
 
     pub fn local_addr(&self) -> SocketAddr {
@@ -257,15 +273,15 @@ impl Listener {
     }
 
     /// The next TCP connection. Await [`Incoming::handshake`] in a separate task, so that a slow peer does not block
-    /// others. Waits while [`STRANGERS_MAX`] handshakes are in progress. Cancel-safe. Errors of the system call are
+    /// others. Waits while [`UNAUTHENTICATED_MAX`] handshakes are in progress. Cancel-safe. Errors of the system call are
     /// retried, so this never fails.
     pub async fn accept(&self) -> Result<Incoming, Error> {
-        let place = self.places.clone().acquire_owned().await;
-        let place = place.expect("the semaphore is never closed");
+        let permit = self.handshake_slots.clone().acquire_owned().await;
+        let permit = permit.expect("the semaphore is never closed");
         loop {
             match self.socket.accept().await {
                 Ok((stream, address)) => {
-                    return Ok(Incoming { stream, address, me: self.me.clone(), place });
+                    return Ok(Incoming { stream, address, me: self.me.clone(), permit });
                 }
                 Err(error) => crate::descriptors::after_failed_accept(error).await,
             }
@@ -298,7 +314,7 @@ pub struct Incoming {
     stream: Accepted,
     address: SocketAddr,
     me: Identity,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
 impl Incoming {
@@ -314,11 +330,11 @@ impl Incoming {
     }
 
     pub(super) async fn handshake_within(self, deadline: Duration) -> Result<Connection, Error> {
-        let Incoming { stream, address, me, place } = self;
+        let Incoming { stream, address, me, permit } = self;
         let late = |_| Error::Deadline { peer: address.to_string(), deadline };
         let accepting = Box::pin(accept_now(stream, address, &me));
         let accepted = tokio::time::timeout(deadline, accepting).await.map_err(late)?;
-        drop(place);
+        drop(permit);
         accepted
     }
 }
@@ -339,22 +355,31 @@ async fn accept_now(
         Accepted::System(stream) => stream,
         #[cfg(feature = "sim")]
         Accepted::Simulated(mut stream) => {
-            let met = handshake::accept(&mut stream, me, &keys.secrets, &peer, Vec::new()).await?;
-            return Ok(Connection::new(finished(met, &peer)?, address, Stream::Simulated(stream)));
+            let negotiated =
+                handshake::accept(&mut stream, me, &keys.secrets, &peer, Vec::new()).await?;
+            return Ok(Connection::new(
+                finished(negotiated, &peer)?,
+                address,
+                Stream::Simulated(stream),
+            ));
         }
     };
     stream.set_nodelay(true).map_err(lost)?;
     if keys.tls.is_none()
-        && let Some(met) =
+        && let Some(negotiated) =
             handshake::accept(&mut stream, me, &keys.secrets, &peer, Vec::new()).await?
     {
-        return Ok(Connection::new(met, address, Stream::Plain(stream, me.encrypts.clone())));
+        return Ok(Connection::new(
+            negotiated,
+            address,
+            Stream::Plain(stream, me.encrypts.clone()),
+        ));
     }
     let tls = keys.tls.as_ref().map_or_else(|| keys.own_tls(), Ok)?;
     let refused = |source| Error::TlsHandshake { peer: peer.clone(), source };
     let mut stream = TlsAcceptor::from(tls.server.clone()).accept(stream).await.map_err(refused)?;
     let binding = stream.get_ref().1.export_keying_material(vec![0; 32], BINDING_LABEL, None);
     let binding = binding.map_err(Error::TlsSetup)?;
-    let met = handshake::accept(&mut stream, me, &keys.secrets, &peer, binding).await?;
-    Ok(Connection::new(finished(met, &peer)?, address, Stream::Tls(Box::new(stream.into()))))
+    let negotiated = handshake::accept(&mut stream, me, &keys.secrets, &peer, binding).await?;
+    Ok(Connection::new(finished(negotiated, &peer)?, address, Stream::Tls(Box::new(stream.into()))))
 }

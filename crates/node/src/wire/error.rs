@@ -19,7 +19,7 @@ pub enum Error {
     TlsFile(#[from] certificate::Error),
     /// The CA cannot be used.
     #[error("cluster TLS: cannot use the CA: {0}")]
-    TlsAuthority(String),
+    TlsCa(String),
     /// `[cluster] tls` was added to or removed from the configuration of a running process.
     #[error("[cluster] tls was added or removed: that needs a restart")]
     TlsSwitched,
@@ -129,7 +129,7 @@ impl Error {
         match self {
             Error::Name(_)
             | Error::TlsFile(_)
-            | Error::TlsAuthority(_)
+            | Error::TlsCa(_)
             | Error::TlsSwitched
             | Error::NoSecret
             | Error::TlsSetup(_)
@@ -143,10 +143,9 @@ impl Error {
     pub fn code(&self) -> Code {
         match self {
             Error::Name(_) => Code::CONFIG_VALUE,
-            Error::TlsFile(_)
-            | Error::TlsAuthority(_)
-            | Error::TlsSwitched
-            | Error::TlsSetup(_) => Code::TLS_FILES,
+            Error::TlsFile(_) | Error::TlsCa(_) | Error::TlsSwitched | Error::TlsSetup(_) => {
+                Code::TLS_FILES
+            }
             Error::NoSecret => Code::CONFIG_SECRET,
             Error::Bind { .. } => Code::CANNOT_LISTEN,
             Error::Connect { .. } => Code::PEER_UNREACHABLE,

@@ -19,7 +19,7 @@ use super::{Error, HANDSHAKE_BYTES_MAX, Identity, PeerRole};
 use crate::config::Secret;
 
 /// A peer's verified hello, and the negotiated version.
-pub(super) type Met = (Hello, u16);
+pub(super) type Negotiated = (Hello, u16);
 
 const START_TLS: &[u8; PROOF_LEN] = b"plimsoll wire 1: please use TLS.";
 
@@ -32,7 +32,7 @@ pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     wanted: PeerRole,
     peer: &str,
     binding: Vec<u8>,
-) -> Result<Option<Met>, Error> {
+) -> Result<Option<Negotiated>, Error> {
     let connector = own_hello(me, VERSIONS)?.encode();
     let mut transcript = Transcript { binding, connector, listener: Vec::new() };
     let knock = transcript.prove(secret, Step::Knock);
@@ -67,7 +67,7 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     secrets: &[Secret],
     peer: &str,
     binding: Vec<u8>,
-) -> Result<Option<Met>, Error> {
+) -> Result<Option<Negotiated>, Error> {
     let knock = read(stream, peer).await?;
     let (theirs, proof) = split(&knock, peer)?;
     let connector = theirs.to_owned();

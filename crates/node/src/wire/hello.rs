@@ -210,7 +210,7 @@ mod tests {
         }
 
         #[test]
-        fn no_damage_panics(at in 0usize..50, to in any::<u8>(), cut in 0usize..60) {
+        fn a_corrupt_hello_does_not_panic(at in 0usize..50, to in any::<u8>(), cut in 0usize..60) {
             let mut bytes = hello().encode();
             let at = at % bytes.len();
             bytes[at] = to;

@@ -5,7 +5,7 @@
 //! define the message kinds, reconnect and send heartbeats.
 //!
 //! An unauthenticated peer costs at most [`HANDSHAKE_BYTES_MAX`] bytes, [`HANDSHAKE_DEADLINE`] and one of
-//! [`STRANGERS_MAX`] slots, and is sent nothing. Both sides prove the secret over both hellos, under different labels,
+//! [`UNAUTHENTICATED_MAX`] slots, and is sent nothing. Both sides prove the secret over both hellos, under different labels,
 //! so neither an echo nor a replay authenticates. Every length from the wire is bounded before memory is allocated for
 //! it. Receiving is cancel-safe.
 //!
@@ -40,7 +40,7 @@ pub const HANDSHAKE_BYTES_MAX: usize = 4096;
 
 /// The limit on a listener's unauthenticated connections. More wait in the kernel's queue: a cluster has a few dozen
 /// processes, and each slot is freed after [`HANDSHAKE_DEADLINE`].
-pub const STRANGERS_MAX: usize = 64;
+pub const UNAUTHENTICATED_MAX: usize = 64;
 
 /// Largest message unless the receiver is given another limit: control messages are far smaller.
 pub const MESSAGE_BYTES_DEFAULT: usize = 1 << 20;

@@ -43,7 +43,7 @@ async fn listener(me: Identity) -> (Listener, String) {
 }
 
 /// What both sides get when `connector` calls a listener that is `accepter`.
-async fn meet(
+async fn connect_pair(
     connector: Identity,
     accepter: Identity,
     wanted: PeerRole,
@@ -55,12 +55,12 @@ async fn meet(
 }
 
 async fn pair() -> (Connection, Connection) {
-    let (connector, accepter) = meet(member(), coordinator(), PeerRole::Coordinator).await;
+    let (connector, accepter) = connect_pair(member(), coordinator(), PeerRole::Coordinator).await;
     (connector.unwrap(), accepter.unwrap())
 }
 
 /// Sends `bytes` to a new listener without authenticating. Returns the socket and the listener's result.
-async fn stranger(bytes: &[u8]) -> (TcpStream, Result<Connection, Error>) {
+async fn unauthenticated(bytes: &[u8]) -> (TcpStream, Result<Connection, Error>) {
     let (listener, address) = listener(coordinator()).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(bytes).await.unwrap();
@@ -69,7 +69,7 @@ async fn stranger(bytes: &[u8]) -> (TcpStream, Result<Connection, Error>) {
 }
 
 #[tokio::test]
-async fn peers_meet_and_talk_both_ways() {
+async fn peers_connect_and_send_both_ways() {
     let (connector, accepter) = pair().await;
     assert_eq!((connector.peer().role, &*connector.peer().name), (PeerRole::Coordinator, "c1"));
     assert_eq!((accepter.peer().role, &*accepter.peer().name), (PeerRole::Member, "s1"));
@@ -133,10 +133,10 @@ async fn receiving_may_be_cancelled_at_any_byte() {
 }
 
 #[tokio::test]
-async fn who_has_another_secret_gets_nothing() {
+async fn a_peer_with_another_secret_gets_nothing() {
     let other = cluster("orders", "another secret, long", None);
     let other = Identity::new(&other, PeerRole::Member, "s1").unwrap();
-    let (connector, accepter) = meet(other, coordinator(), PeerRole::Coordinator).await;
+    let (connector, accepter) = connect_pair(other, coordinator(), PeerRole::Coordinator).await;
     assert!(matches!(connector, Err(Error::Refused { .. })), "{connector:?}");
     assert!(matches!(accepter, Err(Error::BadProof { .. })), "{accepter:?}");
 }
@@ -145,24 +145,24 @@ async fn who_has_another_secret_gets_nothing() {
 async fn another_cluster_gets_nothing() {
     let other = cluster("invoices", "0123456789abcdef", None);
     let other = Identity::new(&other, PeerRole::Member, "s1").unwrap();
-    let (connector, accepter) = meet(other, coordinator(), PeerRole::Coordinator).await;
+    let (connector, accepter) = connect_pair(other, coordinator(), PeerRole::Coordinator).await;
     assert!(matches!(connector, Err(Error::Refused { .. })), "{connector:?}");
     assert!(matches!(accepter, Err(Error::ForeignCluster { .. })), "{accepter:?}");
 }
 
 #[tokio::test]
 async fn another_role_is_named() {
-    let (connector, _) = meet(member(), coordinator(), PeerRole::TimestampClient).await;
+    let (connector, _) = connect_pair(member(), coordinator(), PeerRole::TimestampClient).await;
     let error = connector.unwrap_err();
     assert!(matches!(error, Error::Role { found: PeerRole::Coordinator, .. }), "{error}");
 }
 
 #[tokio::test]
-async fn garbage_is_let_go_at_once_and_sent_nothing() {
+async fn garbage_is_rejected_at_once_without_a_reply() {
     let long = [&[255, 15][..], &[0; 5000]].concat();
     for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0; 64], &[255; 5000], &long] {
         let start = std::time::Instant::now();
-        let (mut stream, accepted) = stranger(bytes).await;
+        let (mut stream, accepted) = unauthenticated(bytes).await;
         assert!(matches!(accepted, Err(Error::Garbage { .. })), "{accepted:?}");
         assert!(start.elapsed() < HANDSHAKE_DEADLINE / 2);
         let mut answer = Vec::new();
@@ -192,11 +192,11 @@ async fn a_silent_listener_is_left_at_the_deadline() {
 }
 
 #[tokio::test]
-async fn strangers_have_a_bounded_number_of_places() {
+async fn unauthenticated_connections_are_limited() {
     let (listener, address) = listener(coordinator()).await;
     let mut streams = Vec::new();
     let mut incoming = Vec::new();
-    for _ in 0..STRANGERS_MAX {
+    for _ in 0..UNAUTHENTICATED_MAX {
         streams.push(TcpStream::connect(&address).await.unwrap());
         incoming.push(listener.accept().await.unwrap());
     }
@@ -314,10 +314,10 @@ fn with_tls(role: PeerRole, ca: &str, own: &str) -> Identity {
 }
 
 #[tokio::test]
-async fn tls_of_one_authority_meets_and_talks() {
+async fn peers_with_the_same_ca_connect_over_tls() {
     let connector = with_tls(PeerRole::Member, "ca", "member");
     let accepter = with_tls(PeerRole::Coordinator, "ca", "member");
-    let (connector, accepter) = meet(connector, accepter, PeerRole::Coordinator).await;
+    let (connector, accepter) = connect_pair(connector, accepter, PeerRole::Coordinator).await;
     let (mut to, _from) = connector.unwrap().split();
     let (_back, other) = accepter.unwrap().split();
     let body = vec![3; 3_000_000];
@@ -341,7 +341,7 @@ async fn a_connection_moves_to_another_thread() {
     let (there, _end) = other_thread();
     let tls = || with_tls(PeerRole::Coordinator, "ca", "member");
     for (connector, accepter) in [(member(), coordinator()), (tls(), tls())] {
-        let (connector, accepter) = meet(connector, accepter, PeerRole::Coordinator).await;
+        let (connector, accepter) = connect_pair(connector, accepter, PeerRole::Coordinator).await;
         let (accepter, runtime) = accepter.unwrap().hand_to(&there).unwrap();
         assert_eq!(runtime.id(), there.id());
         let (mut to, _from) = connector.unwrap().split();
@@ -353,22 +353,22 @@ async fn a_connection_moves_to_another_thread() {
 }
 
 #[tokio::test]
-async fn tls_of_another_authority_is_refused_by_either_side() {
+async fn a_certificate_from_another_ca_is_refused_by_either_side() {
     let good = || with_tls(PeerRole::Coordinator, "ca", "member");
     // A connector without the cluster's certificate that trusts anything would look like this.
     let thief = with_tls(PeerRole::Coordinator, "ca", "foreign");
-    let (_, accepted) = meet(thief.clone(), good(), PeerRole::Coordinator).await;
+    let (_, accepted) = connect_pair(thief.clone(), good(), PeerRole::Coordinator).await;
     assert!(matches!(accepted, Err(Error::TlsHandshake { .. })), "{accepted:?}");
-    let (connected, _) = meet(good(), thief, PeerRole::Coordinator).await;
+    let (connected, _) = connect_pair(good(), thief, PeerRole::Coordinator).await;
     assert!(matches!(connected, Err(Error::TlsHandshake { .. })), "{connected:?}");
 }
 
 #[tokio::test]
-async fn tls_and_plain_do_not_meet() {
+async fn tls_and_plain_peers_do_not_connect() {
     let secure = || with_tls(PeerRole::Coordinator, "ca", "member");
-    let (connected, accepted) = meet(member(), secure(), PeerRole::Coordinator).await;
+    let (connected, accepted) = connect_pair(member(), secure(), PeerRole::Coordinator).await;
     assert!(connected.is_err() && matches!(accepted, Err(Error::TlsHandshake { .. })));
-    let (connected, accepted) = meet(secure(), coordinator(), PeerRole::Coordinator).await;
+    let (connected, accepted) = connect_pair(secure(), coordinator(), PeerRole::Coordinator).await;
     assert!(matches!(connected, Err(Error::TlsHandshake { .. })), "{connected:?}");
     assert!(matches!(accepted, Err(Error::Garbage { .. })), "{accepted:?}");
 }
@@ -448,7 +448,7 @@ async fn calls(connector: &[&str], accepter: &[&str]) -> bool {
 
 /// While a secret is being changed, each step may reach the processes in any order.
 #[tokio::test]
-async fn neighbours_in_a_change_of_secrets_meet_both_ways() {
+async fn adjacent_steps_of_a_secret_rotation_connect_both_ways() {
     let (old, new) = ("0123456789abcdef", "fedcba9876543210");
     let steps: [&[&str]; 4] = [&[old], &[new, old], &[old, new], &[new]];
     for (index, one) in steps.iter().enumerate() {
@@ -460,7 +460,7 @@ async fn neighbours_in_a_change_of_secrets_meet_both_ways() {
 }
 
 #[tokio::test]
-async fn renewed_secrets_hold_for_the_next_handshake_and_spare_the_last() {
+async fn reloaded_secrets_apply_to_new_handshakes_only() {
     let (old, new) = ("0123456789abcdef", "fedcba9876543210");
     let me = Identity::new(&with_secrets(&[old]), PeerRole::Coordinator, "c1").unwrap();
     let (listener, address) = listener(me.clone()).await;

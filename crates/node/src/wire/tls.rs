@@ -44,7 +44,7 @@ impl TlsMaterial {
 
     /// With a new certificate from the cluster's own CA.
     pub(super) fn issue(seeds: &CaSeeds) -> Result<TlsMaterial, Error> {
-        let failed = |error: cluster_ca::Error| Error::TlsAuthority(error.to_string());
+        let failed = |error: cluster_ca::Error| Error::TlsCa(error.to_string());
         let ca = ClusterCa::derive(seeds).map_err(failed)?;
         let own = ca.issue([]).map_err(failed)?;
         let mut roots = RootCertStore::empty();
@@ -58,7 +58,7 @@ impl TlsMaterial {
         key: PrivateKeyDer<'static>,
     ) -> Result<TlsMaterial, Error> {
         let (provider, roots) = (crate::crypto::provider(), Arc::new(roots));
-        let authority = |error: VerifierBuilderError| Error::TlsAuthority(error.to_string());
+        let authority = |error: VerifierBuilderError| Error::TlsCa(error.to_string());
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
             .map_err(authority)?;

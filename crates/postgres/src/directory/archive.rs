@@ -17,9 +17,9 @@ use crate::error::{Error, Kind, within};
 use crate::timeline::{System, Timeline};
 
 /// The timeout for archiving or restoring one file.
-const ARCHIVE: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for restoring a history file. A failover waits for it.
-const RESTORE: Duration = Duration::from_secs(5);
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Where PostgreSQL restores history files to.
 const RESTORED: &str = "pg_wal/RECOVERYHISTORY";
 /// PostgreSQL's tools skip this prefix. Its own `RECOVERYXLOG` is not used, because the server removes that.
@@ -82,7 +82,7 @@ impl DataDirectory {
 
     /// Archives one of the [`DataDirectory::ready_files`] with the server's `command`.
     pub async fn archive(&self, command: &str, name: &str) -> Result<(), Error> {
-        self.run_shell(&expand(command, name, &format!("pg_wal/{name}")), ARCHIVE).await?;
+        self.run_shell(&expand(command, name, &format!("pg_wal/{name}")), COMMAND_TIMEOUT).await?;
         let status = |state| self.path().join(format!("pg_wal/archive_status/{name}.{state}"));
         ignore_missing(fs::rename(status("ready"), status("done")))
             .map_err(failed("rename", &status("ready")))
@@ -117,7 +117,9 @@ impl DataDirectory {
     ) -> Result<(), Error> {
         let (name, restored) = (timeline.segment_file(start), self.path().join(RESTORED_SEGMENT));
         ignore_missing(fs::remove_file(&restored)).map_err(failed("remove", &restored))?;
-        let ran = self.run_shell(&expand(restore_command, &name, RESTORED_SEGMENT), ARCHIVE).await;
+        let ran = self
+            .run_shell(&expand(restore_command, &name, RESTORED_SEGMENT), COMMAND_TIMEOUT)
+            .await;
         ran.map_err(|error| error.during(format!("restore {name}")))?;
         let path = self.path().join("pg_wal").join(&name);
         let install = || {
@@ -143,7 +145,8 @@ impl DataDirectory {
             if self.path().join("pg_wal").join(&name).exists() {
                 continue;
             }
-            let ran = self.run_shell(&expand(restore_command, &name, RESTORED), RESTORE).await;
+            let ran =
+                self.run_shell(&expand(restore_command, &name, RESTORED), HISTORY_TIMEOUT).await;
             if fs::remove_file(self.path().join(RESTORED)).is_err() || ran.is_err() {
                 break;
             }

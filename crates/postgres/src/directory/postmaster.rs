@@ -21,7 +21,7 @@ use super::{DataDirectory, failed, pid_file};
 use crate::error::{Error, Kind};
 
 /// The timeout for a shutdown, including its checkpoint.
-const STOP: Duration = Duration::from_secs(600);
+const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time that a service manager gets to pass the signal on.
 const STOP_BEGINS: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(10);
@@ -199,10 +199,10 @@ impl DataDirectory {
                 (signalled, by_command) = (self.signal_stop().await, false);
                 continue;
             }
-            if began.elapsed() > STOP {
+            if began.elapsed() > STOP_TIMEOUT {
                 return Err(Error::new(
                     Kind::Program,
-                    format!("the server has not stopped within {} s", STOP.as_secs()),
+                    format!("the server has not stopped within {} s", STOP_TIMEOUT.as_secs()),
                 ));
             }
             sleep(POLL).await;

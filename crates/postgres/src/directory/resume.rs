@@ -21,9 +21,9 @@ use crate::error::{Error, Kind, blocking};
 use crate::session::{Session, text};
 
 /// The unit of comparison: a page that has changed since the last attempt costs this many bytes.
-const PIECE: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// The timeout for a checkpoint, or for listing all files.
-const SLOW: Duration = Duration::from_secs(3600);
+const SLOW_QUERY_TIMEOUT: Duration = Duration::from_secs(3600);
 /// What `pg_basebackup` takes, each directory before its entries: the path, whether it is a directory, its size, and a
 /// tablespace's location. Of a tablespace, only this version's directory counts.
 const LIST: &str = r"WITH RECURSIVE found(path, name, isdir, size) AS (
@@ -139,11 +139,11 @@ impl DataDirectory {
         let mode = fs::metadata(self.path()).map_err(failed("read", self.path()))?.mode() & 0o750;
         let writer = Writer { root: staging.data.join(STAGING), owner, mode };
         let start = donor
-            .query(SLOW, "SELECT pg_backup_start('plimsoll_seed', true)")
+            .query(SLOW_QUERY_TIMEOUT, "SELECT pg_backup_start('plimsoll_seed', true)")
             .await?
             .pop()
             .unwrap_or_default();
-        let listed = std::sync::Arc::new(donor.query(SLOW, LIST).await?);
+        let listed = std::sync::Arc::new(donor.query(SLOW_QUERY_TIMEOUT, LIST).await?);
         let (arranging, all, target) = (writer.clone(), listed.clone(), staging.clone());
         blocking(move || {
             arranging.arrange(&all, &target).map_err(failed("write to", &arranging.root))
@@ -159,7 +159,7 @@ impl DataDirectory {
         }
 
         let stop = donor
-            .query(SLOW, "SELECT lsn, labelfile FROM pg_backup_stop(false)")
+            .query(SLOW_QUERY_TIMEOUT, "SELECT lsn, labelfile FROM pg_backup_stop(false)")
             .await?
             .pop()
             .unwrap_or_default();
@@ -186,12 +186,13 @@ async fn complete(
     let unwritable = |error| failed("write", &path)(error);
     let (mut file, mut offset) = (writer.open(&path).map_err(unwritable)?, 0);
     loop {
-        let mut own = Vec::with_capacity(PIECE);
+        let mut own = Vec::with_capacity(CHUNK_BYTES);
         file.seek(SeekFrom::Start(offset)).map_err(unwritable)?;
-        (&file).take(PIECE as u64).read_to_end(&mut own).map_err(unwritable)?;
+        (&file).take(CHUNK_BYTES as u64).read_to_end(&mut own).map_err(unwritable)?;
         let hash = digest(&SHA256, &own);
         let known = if own.is_empty() { &[] } else { hash.as_ref() };
-        let Some((length, bytes)) = donor.read_unless_known(name, (offset, PIECE), known).await?
+        let Some((length, bytes)) =
+            donor.read_unless_known(name, (offset, CHUNK_BYTES), known).await?
         else {
             // An empty file in `pg_twophase` would keep the server from starting.
             return fs::remove_file(&path).map_err(unwritable);
@@ -199,7 +200,7 @@ async fn complete(
         bytes.iter().try_for_each(|bytes| file.write_all_at(bytes, offset)).map_err(unwritable)?;
         offset += length as u64;
         meter.count(length, bytes.is_some()).await;
-        if length < PIECE {
+        if length < CHUNK_BYTES {
             return file.set_len(offset).map_err(unwritable);
         }
     }

@@ -79,20 +79,20 @@ proptest! {
     }
 
     #[test]
-    fn text_and_bytes_come_back(one in numbers()) {
+    fn text_and_bytes_round_trip(one in numbers()) {
         let set = build(&one);
         prop_assert_eq!(&set.to_string().parse::<MysqlGtidSet>().unwrap(), &set);
         prop_assert_eq!(&MysqlGtidSet::decode(&set.encode()).unwrap(), &set);
     }
 
     #[test]
-    fn any_bytes_and_texts_are_survived(bytes: Vec<u8>, text: String) {
+    fn arbitrary_bytes_and_texts_do_not_panic(bytes: Vec<u8>, text: String) {
         let _ = MysqlGtidSet::decode(&bytes);
         let _ = text.parse::<GtidSet>();
     }
 
     #[test]
-    fn damaged_sets_are_survived(one in numbers(), at: prop::sample::Index, with: u8) {
+    fn corrupt_sets_do_not_panic(one in numbers(), at: prop::sample::Index, with: u8) {
         let mut bytes = build(&one).encode();
         let at = at.index(bytes.len());
         bytes[at] = with;

@@ -32,7 +32,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1500))]
 
     #[test]
-    fn flipped_bytes_are_survived(
+    fn flipped_bytes_do_not_panic(
         mysql: bool,
         which in 0usize..1000,
         flips in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),

@@ -98,7 +98,7 @@ fn what_a_start_by_gtid_leaves_out_is_a_jump_between_transactions_only() {
 }
 
 #[test]
-fn heartbeats_of_both_versions_tell_the_place() {
+fn heartbeats_of_both_versions_give_the_position() {
     let at = MYSQL.transactions()[5].start.offset;
     let position = BinlogPosition::new("bin.000002", at);
     let v1 = made(EventKind::HEARTBEAT, at as u32, 0, b"bin.000002");
@@ -188,7 +188,7 @@ fn inserted(kind: EventKind, flags: u16, inside: bool) -> Result<Option<Assemble
 }
 
 #[test]
-fn what_is_not_understood_stops_the_stream_with_place_type_and_name() {
+fn an_unsupported_event_stops_the_stream_with_position_type_and_name() {
     let start = MYSQL.transactions()[0].start.offset;
     let cases =
         [EventKind::INCIDENT, EventKind::VIEW_CHANGE, EventKind(77), EventKind(0), EventKind(255)];
@@ -207,7 +207,7 @@ fn what_is_not_understood_stops_the_stream_with_place_type_and_name() {
 }
 
 #[test]
-fn an_unknown_event_that_may_be_ignored_is_passed_on_inside_and_passed_over_outside() {
+fn an_unknown_ignorable_event_is_kept_inside_a_transaction_and_skipped_outside() {
     let ignorable = EventFlags::IGNORABLE.0;
     assert_eq!(inserted(EventKind(77), ignorable, true).unwrap(), None);
     assert_eq!(inserted(EventKind(77), ignorable, false).unwrap(), None);
@@ -281,7 +281,7 @@ fn enlarged(captured: &Captured, times: usize, more: usize) -> (BinlogPosition, 
 }
 
 #[test]
-fn a_large_transaction_of_rows_comes_in_pieces_of_whole_events() {
+fn a_large_row_transaction_is_split_into_chunks_of_whole_events() {
     for captured in [MYSQL, MARIADB] {
         let (start, all) = enlarged(&captured, 9, PIECE_BYTES / 3);
         let whole: Vec<u8> = all.concat();

@@ -131,22 +131,22 @@ fn legs(path: &str) -> Option<Vec<Leg>> {
     let mut legs = Vec::new();
     while !rest.is_empty() {
         if let Some(inner) = rest.strip_prefix('[') {
-            let (index, behind) = inner.split_once(']')?;
+            let (index, remainder) = inner.split_once(']')?;
             legs.push(Leg::Index(index.parse().ok()?));
-            rest = behind;
+            rest = remainder;
         } else {
             let inner = rest.strip_prefix('.')?;
             let end = match inner.starts_with('"') {
                 true => quoted_len(inner)?,
                 false => inner.find(['.', '[']).unwrap_or(inner.len()),
             };
-            let (key, behind) = inner.split_at_checked(end)?;
+            let (key, remainder) = inner.split_at_checked(end)?;
             let key = match key.starts_with('"') {
                 true => serde_json::from_str(key).ok()?,
                 false => key.to_owned(),
             };
             legs.push(Leg::Key(key));
-            rest = behind;
+            rest = remainder;
         }
     }
     Some(legs)

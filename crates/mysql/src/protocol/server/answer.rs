@@ -262,7 +262,7 @@ mod tests {
     const ERROR: &[u8] = b"\xff\x10\x04#HY000no";
 
     #[test]
-    fn results_end_where_they_say() {
+    fn the_end_of_a_result_is_found() {
         use Expected::Results;
         let cases: [(bool, &[&[u8]]); 9] = [
             (true, &[OK]),
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn prepared_statements_end_behind_their_definitions() {
+    fn prepared_statements_end_after_their_definitions() {
         let packet =
             |columns: u8, parameters: u8| vec![0, 7, 0, 0, 0, columns, 0, parameters, 0, 0, 0, 0];
         for (deprecates_eof, columns, parameters, more) in [
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_of_a_great_first_value_is_no_end() {
+    fn a_row_with_a_huge_first_value_is_not_an_eof() {
         let mut answer = Answer::new(Expected::Rows, true);
         assert!(!answer.wants(0xff_ffff, 0xfe));
         let mut answer = Answer::new(Expected::Rows, false);

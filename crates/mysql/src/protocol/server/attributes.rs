@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sql_stands_behind_the_attributes() {
+    fn the_sql_follows_the_attributes() {
         assert_eq!(split(b"\x00\x01SELECT 1").unwrap(), (vec![], &b"SELECT 1"[..]));
         let mut payload = vec![3, 1, 0b010, 1];
         payload.extend_from_slice(b"\xfe\x00\x02id\x03\x00\x01n\x08\x00\x01m");

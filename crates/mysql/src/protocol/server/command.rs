@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_lost_server_has_not_taken_is_no_command() {
+    async fn bytes_not_sent_to_a_lost_server_are_not_read_as_a_command() {
         for prepared in [false, true] {
             let (mut client, mut application) = pair().await;
             let sent = tokio::spawn(async move {

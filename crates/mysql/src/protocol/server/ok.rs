@@ -249,8 +249,8 @@ fn entries(changes: &[u8]) -> impl Iterator<Item = (&[u8], Change<'_>)> {
         let mut reader = Reader::new(rest, "session state");
         let kind = reader.u8().ok()?;
         let data = reader.text().ok()?;
-        let (entry, behind) = rest.split_at(rest.len() - reader.rest().len());
-        rest = behind;
+        let (entry, remainder) = rest.split_at(rest.len() - reader.rest().len());
+        rest = remainder;
         Some((entry, change(kind, data).unwrap_or(Change::Other)))
     })
 }
@@ -316,27 +316,27 @@ mod tests {
             ok.write(&mut to, wants, more);
             to
         };
-        let told = Wants { changes: true, database: true, ..Wants::default() };
-        let all = Wants { gtids: true, last_gtid: true, ..told };
+        let reported = Wants { changes: true, database: true, ..Wants::default() };
+        let all = Wants { gtids: true, last_gtid: true, ..reported };
         assert_eq!(again(all, &[]), packet);
         let plain = again(Wants::default(), &[("plimsoll_timestamp", "a")]);
         assert_eq!(plain, b"\x00\x01\xfc\x10\x27\x02\x00\x00\x00\x0aRecords: 1"[..]);
-        let told = again(told, &[("plimsoll_timestamp", "a")]);
-        let told: Vec<Change<'_>> = OkPacket::read(&told).unwrap().changes().collect();
+        let reported = again(reported, &[("plimsoll_timestamp", "a")]);
+        let reported: Vec<Change<'_>> = OkPacket::read(&reported).unwrap().changes().collect();
         let expected: [Change<'_>; 2] =
             [Change::Variable(b"autocommit", b"ON"), Change::Variable(b"plimsoll_timestamp", b"a")];
-        assert_eq!(told, expected);
+        assert_eq!(reported, expected);
     }
 
     #[test]
-    fn that_something_stays_is_for_the_router() {
+    fn a_state_change_flag_is_for_the_router() {
         // MariaDB 10.11 and MySQL 9.7 after SET @a = 1.
         let packet = [0, 0, 0, 2, 0x40, 0, 0, 0, 3, STATE, 1, b'1'];
         let ok = OkPacket::read(&packet).unwrap();
         assert_eq!(ok.changes().collect::<Vec<_>>(), [Change::State]);
-        let mut told = BytesMut::new();
-        ok.write(&mut told, Wants { changes: true, ..Wants::default() }, &[]);
-        assert_eq!(told, [0, 0, 0, 2, 0, 0, 0][..], "the client has not asked for it");
+        let mut reported = BytesMut::new();
+        ok.write(&mut reported, Wants { changes: true, ..Wants::default() }, &[]);
+        assert_eq!(reported, [0, 0, 0, 2, 0, 0, 0][..], "the client has not asked for it");
     }
 
     #[test]

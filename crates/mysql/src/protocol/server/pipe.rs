@@ -19,10 +19,10 @@ const FIRST_BYTES: usize = 8 << 10;
 /// The largest read. Larger ones save no noticeable number of system calls.
 const READ_BYTES: usize = 256 << 10;
 /// Writes are buffered up to this size, so that a small response is sent at once.
-const JOINED_BYTES: usize = 16 << 10;
+const COALESCE_BYTES: usize = 16 << 10;
 /// The timeout for a read within a packet, and for a write: the servers' own `net_read_timeout` and
 /// `net_write_timeout`, with a margin.
-const STALLED: Duration = Duration::from_secs(90);
+const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A frame's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,7 +155,7 @@ impl Pipe {
     }
 
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.waiting.len() + bytes.len() <= JOINED_BYTES {
+        if self.waiting.len() + bytes.len() <= COALESCE_BYTES {
             self.put(bytes);
             return Ok(());
         }
@@ -168,7 +168,7 @@ impl Pipe {
         if self.room > FIRST_BYTES && self.received.is_empty() {
             (self.received, self.room) = (BytesMut::new(), FIRST_BYTES);
         }
-        if self.waiting.is_empty() && self.waiting.capacity() > 2 * JOINED_BYTES {
+        if self.waiting.is_empty() && self.waiting.capacity() > 2 * COALESCE_BYTES {
             self.waiting = BytesMut::new();
         }
     }
@@ -267,5 +267,5 @@ impl Pipe {
 }
 
 async fn within<T>(moving: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(STALLED, moving).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    timeout(STALL_TIMEOUT, moving).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

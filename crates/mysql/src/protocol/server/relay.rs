@@ -14,7 +14,7 @@ use crate::protocol::Error;
 use crate::protocol::packets::{HEAD, MAX_FRAME};
 
 /// The limit for a parsed packet: an OK with the largest session state, or an error. Rows can be larger.
-const LOOKED_AT_MAX: usize = 1 << 20;
+const PARSED_PACKET_MAX: usize = 1 << 20;
 
 /// Decides how long a [`Relay`] waits for the server.
 pub trait Watch {
@@ -189,7 +189,7 @@ impl<W: Watch> Relay<W> {
                 server.received_mut()[run + HEAD - 1] = head.sequence;
             }
             let at_row =
-                self.stops_at_rows && self.answer.is_at_rows() && head.len <= LOOKED_AT_MAX;
+                self.stops_at_rows && self.answer.is_at_rows() && head.len <= PARSED_PACKET_MAX;
             if !self.continues && self.answer.wants(head.len, first.unwrap_or_default()) {
                 self.pass(server, client, std::mem::take(&mut run)).await?;
                 if let Some(stop) = self.look(server, client, head.len).await? {
@@ -217,8 +217,8 @@ impl<W: Watch> Relay<W> {
         client: &mut Option<&mut Pipe>,
         len: usize,
     ) -> Result<Option<Stop>, Broken> {
-        if len > LOOKED_AT_MAX {
-            return Err(Broken::Server(Error::PacketTooLarge { limit: LOOKED_AT_MAX }));
+        if len > PARSED_PACKET_MAX {
+            return Err(Broken::Server(Error::PacketTooLarge { limit: PARSED_PACKET_MAX }));
         }
         if server.received().len() < HEAD + len {
             if let Some(client) = client {

@@ -121,12 +121,12 @@ async fn log_in(driver: &mut UnixStream, shared: &Shared) -> Result<Box<dyn Stre
     let (mut connection, greeting) = greeted;
     send(driver, 0, &greeting).await?;
     let packet = receive(driver).await.map_err(broken)?;
-    let wish = read_login(&packet).ok_or(Error::Malformed { what: "the driver's login" })?;
+    let login = read_login(&packet).ok_or(Error::Malformed { what: "the driver's login" })?;
     let manner = Manner {
-        capabilities: wish.capabilities(),
-        mariadb_capabilities: wish.mariadb_ext_capabilities(),
-        collation: wish.collation(),
-        database: wish.db_name().map(<[u8]>::to_vec),
+        capabilities: login.capabilities(),
+        mariadb_capabilities: login.mariadb_ext_capabilities(),
+        collation: login.collation(),
+        database: login.db_name().map(<[u8]>::to_vec),
         attributes: None,
     };
     let outcome = unless_gone(driver, connection.answer_greeting(server, *port, &manner)).await;

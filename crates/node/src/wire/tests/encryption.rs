@@ -67,7 +67,8 @@ async fn one_shared_secret_is_enough() {
 #[tokio::test]
 async fn nothing_is_sent_unencrypted_once_it_is_turned_on() {
     let me = member();
-    let (connected, _accepted) = meet(me.clone(), coordinator(), PeerRole::Coordinator).await;
+    let (connected, _accepted) =
+        connect_pair(me.clone(), coordinator(), PeerRole::Coordinator).await;
     let (mut to, _from) = connected.unwrap().split();
     to.send(40, &[ROW]).await.unwrap();
     me.set_encryption(Encryption::On);
