@@ -1,4 +1,5 @@
-//! Timers for periodic checks. They fire at multiples of their period, so that an idle process wakes once for all of them.
+//! Timers for periodic checks. They fire at multiples of their period, so that an idle process wakes once for all of
+//! them.
 
 use std::sync::OnceLock;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! `POST /v1/secrets`, with which `plimsoll rotate` and `plimsoll encrypt` have each process change its files and reload.
+//! `POST /v1/secrets`, with which `plimsoll rotate` and `plimsoll encrypt` have each process change its files and
+//! reload.
 
 use std::path::Path;
 
@@ -93,7 +94,8 @@ impl Request {
         Request { proofs: keys(cluster).map(sign).collect(), ..request.clone() }
     }
 
-    /// Whether the client has a cluster secret. Applications may have the HTTP token, which must not let them choose one.
+    /// Whether the client has a cluster secret. Applications may have the HTTP token, which must not let them choose
+    /// one.
     pub fn is_proven(&self, cluster: &ClusterConfig) -> bool {
         let proofs: Vec<_> = self.proofs.iter().flat_map(|proof| STANDARD.decode(proof)).collect();
         let signed = self.signed();

@@ -88,7 +88,8 @@ impl Session {
         self.column(&sql).await
     }
 
-    /// Whether `pg_hba.conf`, as it is on disk, has a rule that can let `role` replicate over TCP. Addresses are not compared.
+    /// Whether `pg_hba.conf`, as it is on disk, has a rule that can let `role` replicate over TCP. Addresses are not
+    /// compared.
     pub async fn may_have_replication_rule(&self, role: &str) -> Result<bool, Error> {
         let sql = format!(
             "SELECT EXISTS(SELECT FROM pg_hba_file_rules, unnest(user_name) name WHERE type LIKE 'host%' \

@@ -2,8 +2,8 @@
 //!
 //! `capture` reads WAL from the primary over a `client` connection, and `scanner` finds the ends of its records.
 //! `standby` serves the committed log to a hot standby. `timeline` describes the history that the log follows.
-//! `session`, `facts`, `slots`, `drift` and `checks` read and set the server's state, and `directory` runs PostgreSQL's programs on its
-//! data directory. `admin` serves set-up and `plimsoll doctor`.
+//! `session`, `facts`, `slots`, `drift` and `checks` read and set the server's state, and `directory` runs
+//! PostgreSQL's programs on its data directory. `admin` serves set-up and `plimsoll doctor`.
 #![doc(hidden)]
 
 pub mod activity;

@@ -1,4 +1,5 @@
-//! Opens every SQL session, with the settings that every session needs whatever the server, database and role have as defaults.
+//! Opens every SQL session, with the settings that every session needs whatever the server, database and role have as
+//! defaults.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -37,8 +38,8 @@ const SETTINGS: &str = "SET statement_timeout=0; SET transaction_isolation='read
 pub(crate) const OPTIONS: &str = "-c role=none -c default_transaction_isolation=read\\ committed \
     -c statement_timeout=0 -c idle_session_timeout=0";
 
-/// [`OPTIONS`], and those that only a superuser may set. A login trigger can fail, or write and so wait for the agent that
-/// is logging in. A missing library refuses every login.
+/// [`OPTIONS`], and those that only a superuser may set. A login trigger can fail, or write and so wait for the agent
+/// that is logging in. A missing library refuses every login.
 pub(crate) fn superuser_options() -> String {
     let triggers =
         if HAS_LOGIN_TRIGGERS.load(Ordering::Relaxed) { " -c event_triggers=off" } else { "" };

@@ -59,7 +59,8 @@ pub(crate) async fn admit<F: Future<Output = Result<Connection, Failure>>>(
     wait_for_reset(session, &other).await
 }
 
-/// `None` if the pool is full, and `session` overtakes `second` in the queue: then it keeps its backend while it is idle.
+/// `None` if the pool is full, and `session` overtakes `second` in the queue: then it keeps its backend while it is
+/// idle.
 async fn backend_unless_queued(
     second: &Client,
     session: &Client,

@@ -409,10 +409,12 @@ impl Session {
         self.holds(&format!("SELECT EXISTS({REPLAY} AND wait_event='RecoveryApplyDelay')")).await
     }
 
-    /// Ends all sessions of a primary at once, so that no waiting COMMIT reports success. It needs no agent on that host.
+    /// Ends all sessions of a primary at once, so that no waiting COMMIT reports success. It needs no agent on that
+    /// host.
     ///
-    /// With a `standby.signal`, this backend exits as if it had crashed, and the postmaster restarts the server as a standby.
-    /// Any other primary is shut down in immediate mode, because its agent may not know yet that it has been promoted.
+    /// With a `standby.signal`, this backend exits as if it had crashed, and the postmaster restarts the server as a
+    /// standby. Any other primary is shut down in immediate mode, because its agent may not know yet that it has been
+    /// promoted.
     pub async fn close_primary(&self) -> Result<(), Error> {
         let sql = "/* plimsoll closes this primary: PLM580 */ COPY (SELECT WHERE false) TO PROGRAM \
                    'pid=$PPID; test -e standby.signal || read pid < postmaster.pid; kill -s QUIT $pid'";

@@ -193,8 +193,8 @@ impl Timeline {
         earlier
     }
 
-    /// The content of the history file of `timeline`, byte for byte: an archive refuses a second file that differs. It is
-    /// empty for a number that was skipped.
+    /// The content of the history file of `timeline`, byte for byte: an archive refuses a second file that differs. It
+    /// is empty for a number that was skipped.
     pub fn history_file(&self, timeline: u32) -> String {
         let earlier =
             self.ancestors.iter().filter(|one| one.timeline < timeline && self.contains(timeline));
@@ -204,7 +204,8 @@ impl Timeline {
             .collect()
     }
 
-    /// The name of the WAL file that has all of the segment with `lsn`. A timeline's first file begins with its parent's WAL.
+    /// The name of the WAL file that has all of the segment with `lsn`. A timeline's first file begins with its
+    /// parent's WAL.
     pub fn segment_file(&self, lsn: u64) -> String {
         let start = self.system.segment_start(lsn);
         let ancestor = self.ancestors.iter().find(|one| self.system.segment_start(one.end) > start);

@@ -105,7 +105,7 @@ impl Event {
         Ok(Event { header, raw })
     }
 
-    /// What stands between header and checksum.
+    /// The bytes between header and checksum.
     pub fn body(&self, checksum: Checksum) -> Result<&[u8], Error> {
         body_of(&self.raw, checksum)
     }

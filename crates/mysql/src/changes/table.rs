@@ -31,7 +31,8 @@ pub enum Detail {
     Full,
     /// MINIMAL: signs and character sets; columns are called `@1`, `@2`, …
     Minimal,
-    /// NO_LOG, MariaDB's default: not even those. A negative or large integer is [`Value::Ambiguous`](super::Value::Ambiguous).
+    /// NO_LOG, MariaDB's default: not even those. A negative or large integer is
+    /// [`Value::Ambiguous`](super::Value::Ambiguous).
     Absent,
 }
 

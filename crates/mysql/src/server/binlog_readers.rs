@@ -77,7 +77,8 @@ pub async fn disconnect(session: &mut Session) -> Result<(), Error> {
     Ok(())
 }
 
-/// An account of a native replica or CDC tool, which may be disconnected just now. An administrator's is no sign of one.
+/// An account of a native replica or CDC tool, which may be disconnected just now. An administrator's is no sign of
+/// one.
 pub async fn account(session: &mut Session, agent: &ServerConfig) -> Result<Option<String>, Error> {
     let sql = format!(
         "SELECT User FROM mysql.user WHERE CAST(Repl_slave_priv AS BINARY)='Y' \

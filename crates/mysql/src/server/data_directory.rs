@@ -1,7 +1,8 @@
 //! Puts the files that a MariaDB DDL statement has written, renamed or deleted on disk (I25).
 //!
-//! MariaDB leaves renames and deletions to the binlog's fsync, which commits the file system's journal, and never syncs
-//! `.par` and `db.opt` files. A power loss can then leave a table unreadable, or bring back a file that no statement can find.
+//! MariaDB leaves renames and deletions to the binlog's fsync, which commits the file system's journal, and never
+//! syncs `.par` and `db.opt` files. A power loss can then leave a table unreadable, or bring back a file that no
+//! statement can find.
 
 use std::fs::File;
 use std::io;

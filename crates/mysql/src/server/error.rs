@@ -99,8 +99,8 @@ pub enum Error {
     },
 }
 
-/// The driver puts "Input/output error: " twice before any failure of a connection, which suggests a disk. Its errors are
-/// in fields spelled `r#source`, which thiserror leaves out of the chain of causes.
+/// The driver puts "Input/output error: " twice before any failure of a connection, which suggests a disk. Its errors
+/// are in fields spelled `r#source`, which thiserror leaves out of the chain of causes.
 fn driver_text(error: &mysql_async::Error) -> String {
     match error {
         mysql_async::Error::Io(mysql_async::IoError::Io(error)) => error.to_string(),

@@ -4,8 +4,8 @@ use std::thread;
 
 use tokio::sync::oneshot;
 
-/// Unlike `DataDirectory::sync`, this reaches every file system, also if the agent may not read the server's directories:
-/// the binlog that a crash has left, MariaDB's `db.opt`, and MyISAM tables.
+/// Unlike `DataDirectory::sync`, this reaches every file system, also if the agent may not read the server's
+/// directories: the binlog that a crash has left, MariaDB's `db.opt`, and MyISAM tables.
 pub async fn flush_page_cache() {
     in_own_thread(rustix::fs::sync).await;
 }

@@ -5,7 +5,8 @@ use super::{Error, Session, Variables};
 /// No such database; no such table.
 pub(super) const MISSING: [u16; 2] = [1049, 1146];
 
-/// The semi-sync timeout of a released server, 1 ms above the default. Unlike the mark, the routers' accounts can read it.
+/// The semi-sync timeout of a released server, 1 ms above the default. Unlike the mark, the routers' accounts can read
+/// it.
 const RELEASED_TIMEOUT: &str = "10001";
 
 /// Lets routers see the release while no agent can tell them. After semi-sync was switched off.

@@ -20,8 +20,8 @@ const ENABLED: &str = "STATUS = 'ENABLED'";
 const SUSPENDED: &str = "STATUS LIKE '%SIDE_DISABLED' AND (EXECUTE_AT IS NULL OR ON_COMPLETION <> 'PRESERVE' \
     OR EXECUTE_AT > CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', TIME_ZONE))";
 
-/// Clients of a writable server may alter events meanwhile, so a list is used for this long, or for ten times as long as
-/// it took to read.
+/// Clients of a writable server may alter events meanwhile, so a list is used for this long, or for ten times as long
+/// as it took to read.
 const LIST_LIFETIME: Duration = Duration::from_millis(50);
 
 /// Starts or stops the scheduler. `event_scheduler=DISABLED` stays.

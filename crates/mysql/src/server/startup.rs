@@ -1,8 +1,8 @@
 //! Whether a server starts read-only, stored in the server itself, so that its agent can change it without root.
 //!
-//! A replica and a protected source must start read-only, or they would take writes that the quorum never sees. A source
-//! in observe mode must start as its owner has configured it, or it would depend on its agent.
-//! MySQL persists the settings. MariaDB cannot, so set-up gives it an `init_file` that reads `plimsoll.startup`.
+//! A replica and a protected source must start read-only, or they would take writes that the quorum never sees. A
+//! source in observe mode must start as its owner has configured it, or it would depend on its agent. MySQL persists
+//! the settings. MariaDB cannot, so set-up gives it an `init_file` that reads `plimsoll.startup`.
 
 use std::path::{Path, PathBuf};
 
@@ -75,7 +75,8 @@ pub fn init_file_option(option_file: &Path) -> String {
     format!("init_file=\"{}\"", init_file(option_file).display())
 }
 
-/// Its content. `read_only` applies while nothing is stored, as after a restore. MariaDB runs it before it accepts clients.
+/// Its content. `read_only` applies while nothing is stored, as after a restore. MariaDB runs it before it accepts
+/// clients.
 pub fn init_file_text(read_only: bool) -> String {
     format!(
         "/* Written by plimsoll init or join. The agent stores whether this server starts read-only. */\n\

@@ -18,7 +18,7 @@ pub struct HttpAccess {
     pub read_tokens: Vec<Secret>,
     /// Sites whose pages may use the API without a bearer token.
     pub trusted_origins: Vec<Origin>,
-    /// HTTPS. Default: none, plain HTTP.
+    /// HTTPS with the operator's own certificate.
     pub tls: Option<HttpTls>,
     /// `tls` overrides it.
     pub own_https: Option<OwnHttps>,

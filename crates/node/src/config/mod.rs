@@ -99,7 +99,7 @@ pub struct ClusterConfig {
     /// Shared secrets, at least one, each of at least 16 bytes. Handshakes prove the first, and accept any. There are
     /// several only during a rotation.
     pub secrets: Vec<Secret>,
-    /// Mutual TLS between the processes of the cluster. Default: none, plain TCP.
+    /// Mutual TLS with the operator's own certificates. Without it, `cluster.encryption` decides.
     pub tls: Option<TlsFiles>,
 }
 

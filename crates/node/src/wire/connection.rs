@@ -273,8 +273,8 @@ impl Listener {
     }
 
     /// The next TCP connection. Await [`Incoming::handshake`] in a separate task, so that a slow peer does not block
-    /// others. Waits while [`UNAUTHENTICATED_MAX`] handshakes are in progress. Cancel-safe. Errors of the system call are
-    /// retried, so this never fails.
+    /// others. Waits while [`UNAUTHENTICATED_MAX`] handshakes are in progress. Cancel-safe. Errors of the system call
+    /// are retried, so this never fails.
     pub async fn accept(&self) -> Result<Incoming, Error> {
         let permit = self.handshake_slots.clone().acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");

@@ -5,9 +5,9 @@
 //! define the message kinds, reconnect and send heartbeats.
 //!
 //! An unauthenticated peer costs at most [`HANDSHAKE_BYTES_MAX`] bytes, [`HANDSHAKE_DEADLINE`] and one of
-//! [`UNAUTHENTICATED_MAX`] slots, and is sent nothing. Both sides prove the secret over both hellos, under different labels,
-//! so neither an echo nor a replay authenticates. Every length from the wire is bounded before memory is allocated for
-//! it. Receiving is cancel-safe.
+//! [`UNAUTHENTICATED_MAX`] slots, and is sent nothing. Both sides prove the secret over both hellos, under different
+//! labels, so neither an echo nor a replay authenticates. Every length from the wire is bounded before memory is
+//! allocated for it. Receiving is cancel-safe.
 //!
 //! Without TLS the bytes after the handshake are neither encrypted nor authenticated. The secret protects against
 //! unauthorized clients and misconfiguration. Only TLS protects against an attacker on the network path.

@@ -108,7 +108,8 @@ impl DataDirectory {
         Some(self.work.join(UNARCHIVED)).filter(|saved| saved.exists())
     }
 
-    /// Puts the segment of `timeline` that begins at `start` into `pg_wal`, where a standby looks whenever it cannot stream.
+    /// Puts the segment of `timeline` that begins at `start` into `pg_wal`, where a standby looks whenever it cannot
+    /// stream.
     pub async fn restore_segment(
         &self,
         restore_command: &str,
@@ -134,7 +135,8 @@ impl DataDirectory {
     }
 
     /// Makes the next promotion skip the timelines after `current` that `restore_command` finds, by an empty history
-    /// file for each. The server cannot start while such a file is its newest: see [`DataDirectory::unreserve_timelines`].
+    /// file for each. The server cannot start while such a file is its newest: see
+    /// [`DataDirectory::unreserve_timelines`].
     pub async fn reserve_archived_timelines(
         &self,
         restore_command: &str,

@@ -90,8 +90,8 @@ impl DataDirectory {
         save().map_err(failed("save the server's configuration in", &saved))
     }
 
-    /// Removes those saved files from the directory that `pg_rewind` would fail at: a symbolic link where the source has
-    /// a file, and a file that the server's user cannot write, such as a TLS key.
+    /// Removes those saved files from the directory that `pg_rewind` would fail at: a symbolic link where the source
+    /// has a file, and a file that the server's user cannot write, such as a TLS key.
     pub fn remove_unwritable_config(&self) -> Result<(), Error> {
         let user = self.owner()?.0;
         let is_unwritable = |path: &PathBuf| {

@@ -179,7 +179,8 @@ impl DataDirectory {
         Ok(judge_rewind(this_boot.unwrap_or(&output), this_boot.is_none()))
     }
 
-    /// Whether libpq, as a standby uses it, can log in at `source` for replication. It tries TLS even where the agent does not.
+    /// Whether libpq, as a standby uses it, can log in at `source` for replication. It tries TLS even where the agent
+    /// does not.
     pub async fn libpq_can_replicate(&self, source: &ServerConfig) -> bool {
         let Ok(mut psql) = self.command("psql", self.major()) else { return false };
         psql.args(["-Xwc", "IDENTIFY_SYSTEM"])

@@ -1,10 +1,11 @@
 //! The server's data directory, and PostgreSQL's programs that work on it.
 //!
-//! `files` writes into the directory, `programs` finds and runs the programs, `postmaster` starts and stops the server, and
-//! `control` reads its control file. `copy` runs `pg_rewind` and `pg_basebackup`, `config` keeps the server's
-//! configuration across those, and `archive` looks after its WAL archive. `diverged_wal` saves what a rewind removes, and
-//! `server_log` finds why the server has exited. `requirements` checks this host before a copy. `slots` adds logical slots
-//! to a stopped standby. `staging` replaces the data with a complete copy, and `resume` completes an interrupted one.
+//! `files` writes into the directory, `programs` finds and runs the programs, `postmaster` starts and stops the
+//! server, and `control` reads its control file. `copy` runs `pg_rewind` and `pg_basebackup`, `config` keeps the
+//! server's configuration across those, and `archive` looks after its WAL archive. `diverged_wal` saves what a rewind
+//! removes, and `server_log` finds why the server has exited. `requirements` checks this host before a copy. `slots`
+//! adds logical slots to a stopped standby. `staging` replaces the data with a complete copy, and `resume` completes
+//! an interrupted one.
 //!
 //! An agent that runs as root does all of it as the directory's owner.
 

@@ -50,8 +50,8 @@ impl DataDirectory {
             .filter(|all| !all.is_empty())
     }
 
-    /// As [`DataDirectory::command`], with the server's own environment, which its `archive_command` may need. Not for an
-    /// agent that is root: `setpriv` would get that environment too.
+    /// As [`DataDirectory::command`], with the server's own environment, which its `archive_command` may need. Not for
+    /// an agent that is root: `setpriv` would get that environment too.
     pub(super) fn server_command(&self, name: &str) -> Result<Command, Error> {
         let mut command = self.command(name, self.major())?;
         let environment = self.environment().or_else(|| fs::read(self.work.join(ENVIRONMENT)).ok());
@@ -155,7 +155,8 @@ impl DataDirectory {
         }
     }
 
-    /// Ends WAL senders: with `own` those of the agents' role, and with `logical` all whose process title shows no physical streaming.
+    /// Ends WAL senders: with `own` those of the agents' role, and with `logical` all whose process title shows no
+    /// physical streaming.
     pub fn terminate_senders(&self, own: bool, logical: bool) {
         let agents = format!(" walsender {} ", self.config.connection.user);
         for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -295,7 +296,8 @@ impl DataDirectory {
         }
         self.disown_pid_file()?;
         let started = self.launch().await;
-        // A postmaster reads its configuration first. A `start_command` that returns earlier leaves this to the next login.
+        // A postmaster reads its configuration first. A `start_command` that returns earlier leaves this to the next
+        // login.
         if started.is_err() || self.is_running() {
             self.set_temporarily(&[])?;
         }
@@ -309,7 +311,8 @@ impl DataDirectory {
         Err(Error::new(Kind::Program, format!("the server does not start: {why}")))
     }
 
-    /// The limits that are configured lower than the WAL needs, with the needed values. A standby would exit with those.
+    /// The limits that are configured lower than the WAL needs, with the needed values. A standby would exit with
+    /// those.
     async fn lowered_limits(&self) -> Result<Vec<(&'static str, i64)>, Error> {
         let mut lowered = Vec::new();
         for ((name, _), needed) in LIMITS.into_iter().zip(self.control().await?.limits) {

@@ -1,7 +1,7 @@
 //! Completes an interrupted copy, which `pg_basebackup` cannot.
 //!
-//! It is a base backup by PostgreSQL's low-level API. A piece that equals what the primary reads during that backup is as
-//! good as one that was copied then, so only the others cross the network.
+//! It is a base backup by PostgreSQL's low-level API. A chunk that equals what the primary reads during that backup is
+//! as good as one that was copied then, so only the others cross the network.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};

@@ -25,8 +25,8 @@ pub struct SlotFiles {
     pub name: String,
     restart: u64,
     state: Vec<u8>,
-    /// By path. Decoding from `restart` skips transactions without the snapshot, and misreads rewritten catalogs without
-    /// the mappings.
+    /// By path. Decoding from `restart` skips transactions without the snapshot, and misreads rewritten catalogs
+    /// without the mappings.
     others: Vec<(String, Vec<u8>)>,
 }
 

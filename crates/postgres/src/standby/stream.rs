@@ -13,8 +13,8 @@ use crate::timeline::Timeline;
 /// A standby may receive far ahead of its replay. Beyond this many marks, every second one is dropped (I14).
 const MARKS_MAX: usize = 1 << 16;
 
-/// The start of a WAL record is held back until the log has its end, unless it is larger than this (I14). A standby that
-/// has it may need a restart if a failover cuts the record off (`directory/torn_record.rs`).
+/// The start of a WAL record is held back until the log has its end, unless it is larger than this (I14). A standby
+/// that has it may need a restart if a failover cuts the record off (`directory/torn_record.rs`).
 const HOLD_MAX: usize = 4 << 20;
 
 /// Once a standby has replayed up to `replay`, everything up to `record` is visible there.

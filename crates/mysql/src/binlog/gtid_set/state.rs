@@ -19,8 +19,8 @@ pub struct GtidState {
 }
 
 impl GtidState {
-    /// The `server_id` under which a MariaDB replica logs the table of a CREATE TABLE ... SELECT, before its rows get the
-    /// statement's GTID. That half is no transaction of the cluster, so no state includes it.
+    /// The `server_id` under which a MariaDB replica logs the table of a CREATE TABLE ... SELECT, before its rows get
+    /// the statement's GTID. That half is no transaction of the cluster, so no state includes it.
     pub const TABLE_HALF: u32 = u32::from_be_bytes(*b"PLMC");
 
     /// Adds the GTIDs from `first` to `last`, which differ in their number only.

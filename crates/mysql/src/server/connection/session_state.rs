@@ -1,11 +1,11 @@
 //! The session state that Plimsoll's own SQL relies on, set after every login.
 //!
-//! A new session inherits the server's global variables and whatever `init_connect` sets. Both belong to the
-//! operator and may change at any time. Each statement here serves both flavors: MariaDB skips `/*!507xx` and
-//! `/*!8xxxx` comments, MySQL skips `/*M!`. An unsupported old server accepts them too, so that it can be refused by name.
+//! A new session inherits the server's global variables and whatever `init_connect` sets. Both belong to the operator
+//! and may change at any time. Each statement here serves both flavors: MariaDB skips `/*!507xx` and `/*!8xxxx`
+//! comments, MySQL skips `/*M!`. An unsupported old server accepts them too, so that it can be refused by name.
 //!
-//! `default_storage_engine` stays as it is: our tables name their engine, and replicated DDL must get the
-//! operator's default, as with native replication.
+//! `default_storage_engine` stays as it is: our tables name their engine, and replicated DDL must get the operator's
+//! default, as with native replication.
 
 use std::time::Duration;
 
