@@ -16,8 +16,6 @@ const CONDA_CLIENTS: [&str; 3] = ["micromamba", "mamba", "conda"];
 const NEXTEST: (u32, u32, u32) = (0, 9, 132);
 const CARGO_DENY: &str = "0.19.0";
 const ACTIONLINT: &str = "actionlint=1.7.12";
-const WAGTAIL: [&str; 4] =
-    ["Django==5.2.*", "wagtail==7.0.*", "mysqlclient==2.*", "psycopg[binary]==3.*"];
 const RUFF: &str = "ruff==0.14.*";
 /// It imports `pkg_resources`, which later versions of setuptools lack.
 const PG_CHAMELEON: [&str; 2] = ["pg_chameleon==2.0.21", "setuptools<80"];
@@ -151,16 +149,6 @@ pub fn pg_chameleon() -> Result<PathBuf> {
         python_from(SYSTEM_PYTHON, place, log, &PG_CHAMELEON)
     })?;
     Ok(cache.join("pg-chameleon"))
-}
-
-/// A virtual environment with Wagtail, for `bench django`.
-///
-/// # Errors
-/// The installation failed.
-pub fn wagtail() -> Result<PathBuf> {
-    let cache = cache_dir()?;
-    once(&cache, "wagtail", &WAGTAIL.join("\n"), |place, log| python(place, log, &WAGTAIL))?;
-    Ok(cache.join("wagtail"))
 }
 
 /// The program of Patroni, for the test of a move from it, and as a peer in `bench postgres-source`.

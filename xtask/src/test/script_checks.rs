@@ -33,16 +33,7 @@ pub fn run() -> Result<()> {
     let lint =
         ["--config=.config/eslint.config.js", ".config", "clients", "crates", "examples", "tests"];
     in_parallel(
-        || {
-            check(python_bin.join("mypy"), &python)?;
-            // Wagtail is installed only for its benchmark.
-            let project = [
-                "--strict",
-                "--ignore-missing-imports",
-                "xtask/workloads/src/bench/postgres/django",
-            ];
-            check(python_bin.join("mypy"), &project)
-        },
+        || check(python_bin.join("mypy"), &python),
         || {
             check(node_modules.join(".bin/eslint"), &lint)?;
             let tsc = || node_modules.join(".bin/tsc");

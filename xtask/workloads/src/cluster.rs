@@ -183,12 +183,6 @@ impl Cluster {
         send(self.pid_of(name)?, Signal::Kill)
     }
 
-    /// Kills the coordinator.
-    pub fn kill_coordinator(&self) -> Result<()> {
-        let ready = self.ready()?;
-        send(ready.coordinators.first().context("there is no coordinator")?.pid, Signal::Kill)
-    }
-
     /// Runs a verb of `plimsoll` that asks the coordinator; what it says.
     pub async fn verb(&self, arguments: &[&str]) -> Result<String> {
         let mut command = tokio::process::Command::new(program());
@@ -197,15 +191,6 @@ impl Cluster {
         let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
         anyhow::ensure!(done.status.success(), "{arguments:?}: {}: {}", done.status, said.trim());
         Ok(said)
-    }
-
-    /// Kills the agent of the witness with this index.
-    pub fn kill_witness(&self, index: usize) -> Result<()> {
-        let ready = self.ready()?;
-        send(
-            ready.witnesses.get(index).context("there is no such witness")?.agent.pid,
-            Signal::Kill,
-        )
     }
 
     /// Kills every process but the servers and removes what they kept: none was ever started then.

@@ -14,16 +14,13 @@ mod binlog;
 mod capture;
 mod clusters;
 mod commit;
-mod coordinator_down;
 mod delays;
 mod external;
 mod failover;
-mod floor;
 mod header;
 mod host;
 mod lag;
 mod log;
-mod login;
 mod machine;
 mod ours;
 mod postgres;
@@ -39,7 +36,6 @@ mod slow_member;
 mod slowed;
 mod statistics;
 mod switchover;
-mod timestamps;
 
 use std::path::PathBuf;
 
@@ -66,12 +62,8 @@ enum What {
     Binlog,
     /// The log alone: appends, reading, finding, opening, bytes; beside the `raft-engine` crate.
     Log,
-    /// Timestamps from 1, 3 and 5 servers, and with one of them killed.
-    Timestamps,
     /// Reads through the router; beside MySQL Router, and without any.
     Router,
-    /// A login through the router, with few and with 5,000 accounts; beside release c0fcdae, and without a router.
-    Login,
     /// Reads of one's own writes at a replica, beside waiting for a GTID there; and what each level costs.
     Reads,
     /// From the death of the source's server until a write is acknowledged; beside Group Replication.
@@ -80,16 +72,12 @@ enum What {
     Switchover,
     /// Commits of five members, one of them 20 times slower: weighted logs beside equal ones.
     SlowMember,
-    /// Commits while the coordinator is dead, beside those while it lives.
-    CoordinatorDown,
     /// Whom the ranking names where one replica is slow; beside chance and the most advanced.
     Ranking,
     /// Seeding a replica under write load; beside mariadb-dump, and mydumper with myloader.
     Seed,
     /// A PostgreSQL replica's catch-up, lag, initial copy and memory; beside pg_chameleon and pgloader.
     Postgres,
-    /// Django's and Wagtail's migrations with a PostgreSQL replica: how long tokens are refused. Then the project moves there.
-    Django,
     /// An external source: `mirror` beside a cluster's PostgreSQL replica, and `tail --source` beside Debezium.
     External,
     /// A PostgreSQL source: pgbench, failover, log size and memory; beside native quorum commit and Patroni.
@@ -257,19 +245,15 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Lag => "lag",
         What::Binlog => "binlog",
         What::Log => "log",
-        What::Timestamps => "timestamps",
         What::Router => "router",
-        What::Login => "login",
         What::Reads => "reads",
         What::Failover if bench.host => "failover, host lost",
         What::Failover => "failover",
         What::Switchover => "switchover",
         What::SlowMember => "slow-member",
-        What::CoordinatorDown => "coordinator-down",
         What::Ranking => "ranking",
         What::Seed => "seed",
         What::Postgres => "postgres",
-        What::Django => "django",
         What::External => "external",
         What::PostgresSource => "postgres-source",
         What::Scale => "scale",
@@ -284,9 +268,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Lag => Box::pin(lag::run(bench, &mut report)).await?,
         What::Binlog => Box::pin(binlog::run(bench, &mut report)).await?,
         What::Log => Box::pin(log::run(bench, &mut report)).await?,
-        What::Timestamps => Box::pin(timestamps::run(bench, &mut report)).await?,
         What::Router => Box::pin(router::run(bench, args.targets, &mut report)).await?,
-        What::Login => Box::pin(login::run(bench, &mut report)).await?,
         What::Reads if args.targets => Box::pin(reads::targets(bench, &mut report)).await?,
         What::Reads => Box::pin(reads::run(bench, &mut report)).await?,
         What::Failover => Box::pin(failover::run(bench, &mut report)).await?,
@@ -294,7 +276,6 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Ranking => Box::pin(ranking::run(bench, &mut report)).await?,
         What::Seed => Box::pin(seed::run(bench, megabytes(2000, 20), &mut report)).await?,
         What::Postgres => Box::pin(postgres::run(bench, megabytes(400, 4), &mut report)).await?,
-        What::Django => Box::pin(postgres::django::run(bench, &mut report)).await?,
         What::External => Box::pin(external::run(bench, megabytes(200, 2), &mut report)).await?,
         What::PostgresSource => {
             let kills = args.kills.unwrap_or(bench.size(30, 2));
@@ -305,7 +286,6 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Scale => Box::pin(scale::run(bench, &args.scale_options, &mut report)).await?,
         What::Clusters => Box::pin(clusters::run(bench, &mut report)).await?,
         What::SlowMember => Box::pin(slow_member::run(bench, &mut report)).await?,
-        What::CoordinatorDown => Box::pin(coordinator_down::run(bench, &mut report)).await?,
     }
     Ok(report)
 }

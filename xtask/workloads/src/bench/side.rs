@@ -36,8 +36,6 @@ pub enum Side {
     Asynchronous,
     /// No replica at all.
     Alone,
-    /// A source alone, to which `bench commit` attaches its minimal shipper.
-    Floor,
 }
 
 impl Side {
@@ -51,7 +49,6 @@ impl Side {
             Side::SemiSyncFlushed => "native semi-sync, relay log flushed",
             Side::Asynchronous => "native asynchronous",
             Side::Alone => "no replica",
-            Side::Floor => "floor",
         }
     }
 
@@ -61,10 +58,7 @@ impl Side {
             | Side::Unencrypted
             | Side::Released
             | Side::QuorumDurability
-            | Side::Alone
-            | Side::Floor => {
-                return None;
-            }
+            | Side::Alone => return None,
             Side::SemiSync => (true, false),
             Side::SemiSyncFlushed => (true, true),
             Side::Asynchronous => (false, false),
@@ -93,7 +87,7 @@ impl Side {
             Side::Unencrypted => arguments.push("--encrypt=false"),
             Side::Released => arguments.push("--encrypt"),
             Side::QuorumDurability => arguments.extend(["--durability", "quorum"]),
-            Side::Alone | Side::Floor => arguments.extend(["--bare", "--replicas", "0"]),
+            Side::Alone => arguments.extend(["--bare", "--replicas", "0"]),
             _ => arguments.push("--bare"),
         }
         let program = match self {

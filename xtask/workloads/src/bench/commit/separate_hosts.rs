@@ -11,7 +11,7 @@ use mysql_async::prelude::Queryable;
 use super::super::delays::{Delays, Disk};
 use super::super::report::{Aim, Report};
 use super::super::side::{self, Running, Side};
-use super::super::{Bench, floor, ours};
+use super::super::{Bench, ours};
 use super::{Phase, THREADS, figure, load};
 use crate::bench::load::sysbench::SCHEMA;
 use crate::bench::peers::native;
@@ -37,7 +37,7 @@ impl Hosts {
     pub async fn compare(&self, bench: Bench, report: &mut Report) -> Result<()> {
         // With slow flushes, the aims are for quorum durability.
         let aimed = if self.flush.is_zero() { OURS } else { Side::QuorumDurability };
-        let mut sides = vec![aimed, OURS, NATIVE, Side::Floor];
+        let mut sides = vec![aimed, OURS, NATIVE];
         sides.dedup();
         sides.extend(self.measures_cost().then_some(Side::Released));
         for run in 1..=bench.runs {
@@ -51,12 +51,6 @@ impl Hosts {
                 let aim = if side == aimed { Aim::AtLeast(aim) } else { Aim::None };
                 report.compare(&self.figure(threads), side.name(), NATIVE.name(), aim)?;
             }
-            report.compare(
-                &self.figure(threads),
-                aimed.name(),
-                Side::Floor.name(),
-                Aim::AtLeast(0.9),
-            )?;
             if self.measures_cost() {
                 let aim = if threads <= 16 { Aim::AtMost(0.65) } else { Aim::None };
                 report.compare(
@@ -91,12 +85,11 @@ impl Hosts {
         running.create_schema().await?;
         load(bench, &source, 1).prepare().await?;
         running.caught_up().await?;
-        if self.measures_cost() && !matches!(side, NATIVE | Side::Floor) {
+        if self.measures_cost() && side != NATIVE {
             report.add(side.name(), WAKE_UPS, "", idle_wake_ups(cluster, bench.size(5, 1)).await?);
         }
 
         match side {
-            Side::Floor => {}
             _ if self.round_trip.is_zero() => {}
             NATIVE => delays.add_link(source.port, self.round_trip).map(drop)?,
             _ => delays.add_member_links(cluster, self.round_trip)?,
@@ -104,17 +97,6 @@ impl Hosts {
         let mut locks = Vec::new();
         match side {
             NATIVE => native::receive_only(bench.flavor, &source, &replicas).await?,
-            Side::Floor => {
-                // The source flushes as on the side that has the aims.
-                native::flush_commits(&source, self.flush.is_zero()).await?;
-                floor::mysql::attach(
-                    bench.flavor,
-                    &source,
-                    &mut delays,
-                    (self.round_trip, self.flush),
-                )
-                .await?;
-            }
             _ => locks = restart_agents_and_block_appliers(&running).await?,
         }
         delays.set_disk(Disk::Flush, self.flush)?;
@@ -145,7 +127,7 @@ impl Hosts {
     ) -> Result<()> {
         let source = running.source()?;
         let (load, name, what) = (load(bench, &source, threads), side.name(), self.figure(threads));
-        let has_agents = !matches!(side, NATIVE | Side::Floor);
+        let has_agents = side != NATIVE;
         let agents_cpu = || -> Result<Duration> {
             let servers = running.cluster().servers()?.into_iter().filter(|_| has_agents);
             servers.map(|server| processor_of(server.agent.pid)).sum()

@@ -230,7 +230,7 @@ fn status_prefix(flavor: Flavor) -> &'static str {
 }
 
 /// Every acknowledging replica is there: from now on COMMIT waits for one of them.
-pub async fn attached(flavor: Flavor, source: &Server, replicas: usize) -> Result<()> {
+async fn attached(flavor: Flavor, source: &Server, replicas: usize) -> Result<()> {
     let clients = format!("SHOW GLOBAL STATUS LIKE '{}_clients'", status_prefix(flavor));
     let until = Instant::now() + ATTACH_MAX;
     loop {
@@ -244,7 +244,7 @@ pub async fn attached(flavor: Flavor, source: &Server, replicas: usize) -> Resul
 }
 
 /// The same demands as ours: AFTER_SYNC, and never a fall-back to asynchronous.
-pub async fn wait_for_acknowledgements(flavor: Flavor, source: &Server) -> Result<()> {
+async fn wait_for_acknowledgements(flavor: Flavor, source: &Server) -> Result<()> {
     let (name, alone) = match flavor {
         Flavor::Mariadb => ("rpl_semi_sync_master", "no_slave"),
         Flavor::Mysql => ("rpl_semi_sync_source", "no_replica"),

@@ -2,7 +2,6 @@
 
 mod chameleon;
 pub mod copy;
-pub mod django;
 pub mod stream;
 
 use std::time::{Duration, Instant};

@@ -10,8 +10,6 @@ use plimsoll_driver::{Signal, send, wait};
 
 use super::SETTINGS;
 use super::unprivileged::{HBA, Home, LOOPBACK, free_ports};
-use crate::bench::delays::Delays;
-use crate::bench::floor;
 use crate::postgres::Login;
 use crate::session::Address;
 
@@ -29,7 +27,11 @@ pub struct Native {
 impl Native {
     /// `link` turns the primary's port into the one that its standbys connect to.
     pub async fn start(bin: PathBuf, link: impl FnOnce(u16) -> Result<u16>) -> Result<Native> {
-        let mut native = Native::primary::<3>(bin, "ANY 1 (standby1, standby2)", "").await?;
+        let home = Home::new()?;
+        let servers = free_ports::<3>()?.map(|port| home.login(port)).to_vec();
+        let mut native = Native { home, bin, processes: Vec::new(), servers };
+        native.initialize().await?;
+        native.serve("primary", 0).await?;
         let port = link(native.servers[0].port)?;
         for (index, name) in [(1, "standby1"), (2, "standby2")] {
             let Login { host, user, password, .. } = &native.servers[0];
@@ -44,33 +46,7 @@ impl Native {
         Ok(native)
     }
 
-    /// A primary without standbys that waits for the minimal shipper.
-    pub async fn start_floor(
-        bin: PathBuf,
-        delays: &mut Delays,
-        round_trip: Duration,
-    ) -> Result<Native> {
-        let trust = format!("host replication {} {LOOPBACK}/32 trust", floor::postgres::NAME);
-        let native = Native::primary::<1>(bin, floor::postgres::NAME, &trust).await?;
-        floor::postgres::attach(&native.servers[0], delays, round_trip).await?;
-        Ok(native)
-    }
-
-    /// Starts the first of `SERVERS`. `hba` is the first line of its pg_hba.conf.
-    async fn primary<const SERVERS: usize>(
-        bin: PathBuf,
-        standbys: &str,
-        hba: &str,
-    ) -> Result<Native> {
-        let home = Home::new()?;
-        let servers = free_ports::<SERVERS>()?.map(|port| home.login(port)).to_vec();
-        let mut native = Native { home, bin, processes: Vec::new(), servers };
-        native.initialize(standbys, hba).await?;
-        native.serve("primary", 0).await?;
-        Ok(native)
-    }
-
-    async fn initialize(&self, standbys: &str, hba: &str) -> Result<()> {
+    async fn initialize(&self) -> Result<()> {
         fs::write(self.home.join("password"), &self.home.password)?;
         let mut initdb = self.home.command("primary", &self.bin.join("initdb"))?;
         initdb.args(["--pgdata=primary", "--username=postgres", "--pwfile=password"]);
@@ -80,11 +56,11 @@ impl Native {
         let own = [
             ("listen_addresses", LOOPBACK),
             ("unix_socket_directories", ""),
-            ("synchronous_standby_names", standbys),
+            ("synchronous_standby_names", "ANY 1 (standby1, standby2)"),
         ];
         let lines = SETTINGS.iter().chain(&own).map(|(name, value)| format!("{name} = '{value}'"));
         fs::write(self.home.join("primary/postgresql.conf"), lines.collect::<Vec<_>>().join("\n"))?;
-        Ok(fs::write(self.home.join("primary/pg_hba.conf"), [hba, &HBA.join("\n")].join("\n"))?)
+        Ok(fs::write(self.home.join("primary/pg_hba.conf"), HBA.join("\n"))?)
     }
 
     async fn serve(&mut self, name: &str, index: usize) -> Result<()> {

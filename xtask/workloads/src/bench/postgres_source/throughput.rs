@@ -17,7 +17,6 @@ use crate::session::Address;
 const THREE: &str = "ours, three servers";
 const WITNESS: &str = "ours, two servers and a witness";
 const NATIVE: &str = "native ANY 1";
-const FLOOR: &str = "floor: a minimal shipper";
 pub const LOOPBACK: Network =
     Network { name: "pgbench", round_trip: None, clients: [(1, 0.75), (16, 0.9), (64, 0.9)] };
 pub const ZONES: Network = Network {
@@ -56,18 +55,12 @@ pub async fn run(setup: &Setup, scale: u32, network: &Network, report: &mut Repo
     let witness = network.start(setup, &WITH_WITNESS, &mut delays, report).await?;
     let link = |port| network.round_trip.map_or(Ok(port), |time| delays.add_link(port, time));
     let native = Native::start(setup.bin.clone(), link).await?;
-    // It has no standbys, so it compares only with sides whose standbys do not replay.
-    let floor = match network.round_trip {
-        Some(time) => Some(Native::start_floor(setup.bin.clone(), &mut delays, time).await?),
-        None => None,
-    };
     let side = |name, servers, synchronous| Side { name, servers, synchronous, transactions: 0 };
-    let mut sides = vec![
+    let mut sides = [
         side(THREE, logins(&three)?, 1),
         side(NATIVE, native.servers.clone(), 2),
         side(WITNESS, logins(&witness)?, 1),
     ];
-    sides.extend(floor.as_ref().map(|floor| side(FLOOR, floor.servers.clone(), 1)));
     let expected = Address::postgres(&native.servers[0]).open().await?.text(COMPARED).await?;
     println!("every server: {expected}");
     for side in &sides {
@@ -88,10 +81,6 @@ pub async fn run(setup: &Setup, scale: u32, network: &Network, report: &mut Repo
     for (number, aim) in network.clients {
         for ours in [THREE, WITNESS] {
             report.compare(&network.figure(number), ours, NATIVE, Aim::AtLeast(aim))?;
-        }
-        if floor.is_some() {
-            report.compare(&network.figure(number), FLOOR, NATIVE, Aim::None)?;
-            report.compare(&network.figure(number), THREE, FLOOR, Aim::AtLeast(0.9))?;
         }
     }
     three.end().await?;
