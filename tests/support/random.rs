@@ -34,4 +34,39 @@ impl Choices {
     pub fn pick(&mut self, range: std::ops::Range<u64>) -> u64 {
         self.0.random_range(range)
     }
+
+    /// An index into a slice of this length.
+    pub fn index(&mut self, len: usize) -> usize {
+        self.pick(0..len as u64) as usize
+    }
+
+    pub fn one_of<T: Clone>(&mut self, all: &[T]) -> T {
+        all[self.index(all.len())].clone()
+    }
+
+    pub fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in (1..items.len()).rev() {
+            items.swap(last, self.index(last + 1));
+        }
+    }
+}
+
+/// Kinds of faults or actions in a random order. No kind repeats before all have been drawn.
+pub struct Deck<'a, T> {
+    all: &'a [T],
+    left: Vec<T>,
+}
+
+impl<'a, T: Clone> Deck<'a, T> {
+    pub fn new(all: &'a [T]) -> Deck<'a, T> {
+        Deck { all, left: Vec::new() }
+    }
+
+    pub fn draw(&mut self, random: &mut Choices) -> T {
+        if self.left.is_empty() {
+            self.left = self.all.to_vec();
+        }
+        let index = random.index(self.left.len());
+        self.left.swap_remove(index)
+    }
 }

@@ -120,7 +120,7 @@ async fn random_changes(play: &Playground, flavor: Flavor) -> Result<()> {
 }
 
 fn change(choices: &mut Choices) -> Vec<String> {
-    let table = TABLES[choices.pick(0..TABLES.len() as u64) as usize].0;
+    let table = TABLES[choices.index(TABLES.len())].0;
     change_of(table, 6, choices)
 }
 

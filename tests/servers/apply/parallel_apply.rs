@@ -88,7 +88,7 @@ async fn write_at_random(
     for _ in 0..200 {
         source.query_drop("BEGIN").await?;
         for _ in 0..3 {
-            let table = TABLES[choices.pick(0..TABLES.len() as u64) as usize].0;
+            let table = TABLES[choices.index(TABLES.len())].0;
             for statement in change_of(table, keys, choices) {
                 match source.query_drop(&statement).await {
                     Err(mysql_async::Error::Server(error)) if error.state == "23000" => {}

@@ -56,11 +56,6 @@ pub fn kinds(flavor: Flavor, version: (u32, u32)) -> Vec<Kind> {
     all
 }
 
-/// One of `all`.
-pub fn one_of<T: Clone>(choices: &mut Choices, all: &[T]) -> T {
-    all[choices.pick(0..all.len() as u64) as usize].clone()
-}
-
 /// A column of a random table.
 pub struct Column {
     pub kind: Kind,
@@ -82,9 +77,9 @@ impl Column {
             _ => (0, 6),
         };
         let any = choices.pick(least..most + 1);
-        let size = one_of(choices, &[least, most, any, any]);
+        let size = choices.one_of(&[least, most, any, any]);
         let scale = choices.pick(0..size.min(30) + 1);
-        let sign = one_of(choices, &["", "", " UNSIGNED", " ZEROFILL"]);
+        let sign = choices.one_of(&["", "", " UNSIGNED", " ZEROFILL"]);
         let set = format!("CHARACTER SET {}", charset.name);
         let definition = match kind {
             Kind::Integer(name, _) | Kind::Float(name) => format!("{name}{sign}"),
@@ -118,7 +113,7 @@ impl Column {
         if !matches!(self.kind, Kind::Generated(_)) && choices.pick(0..8) == 0 {
             return "NULL".to_owned();
         }
-        let sign = one_of(choices, &["", "-"]);
+        let sign = choices.one_of(&["", "-"]);
         match self.kind {
             Kind::Integer(_, bits) => format!("{sign}{}", bits_of(choices, bits.into())),
             Kind::Decimal => {
@@ -136,19 +131,19 @@ impl Column {
                 format!("'{} {}'", date(choices, first, last), clock(choices, 23))
             }
             Kind::Text(..) | Kind::Compressed(_) => {
-                let letters = (0..edge(choices, 12)).map(|_| one_of(choices, &self.letters));
+                let letters = (0..edge(choices, 12)).map(|_| choices.one_of(&self.letters));
                 let text = hex::encode(letters.collect::<String>());
-                let count = one_of(choices, &[1, 1, 40]);
+                let count = choices.one_of(&[1, 1, 40]);
                 format!("REPEAT(_utf8mb4 X'{text}', {count})")
             }
             Kind::Bytes(..) => {
                 let len = edge(choices, 9);
-                format!("REPEAT(X'{}', {})", bytes(choices, len), one_of(choices, &[1, 1, 40]))
+                format!("REPEAT(X'{}', {})", bytes(choices, len), choices.one_of(&[1, 1, 40]))
             }
             Kind::Json => format!("JSON_ARRAY({})", json(choices, 2)),
             Kind::Geometry => {
                 let point = format!("POINT({}, {})", float(choices, 30), float(choices, 30));
-                one_of(choices, &[format!("LINESTRING({point}, POINT(0, 1))"), point])
+                choices.one_of(&[format!("LINESTRING({point}, POINT(0, 1))"), point])
             }
             Kind::Vector => {
                 let number = |_| (choices.pick(0..2000) as f32 / 7.0 - 99.0).to_le_bytes();
@@ -166,17 +161,17 @@ impl Column {
 /// Up to `most`, and often at an end.
 fn edge(choices: &mut Choices, most: u64) -> u64 {
     let any = choices.pick(0..most + 1);
-    one_of(choices, &[0, most, any, any, any])
+    choices.one_of(&[0, most, any, any, any])
 }
 
 fn bits_of(choices: &mut Choices, bits: u64) -> u64 {
     let all = u64::MAX >> (64 - bits);
     let any = choices.pick(0..u64::MAX) & all;
-    one_of(choices, &[0, 1, all, all / 2, all / 2 + 1, any, any])
+    choices.one_of(&[0, 1, all, all / 2, all / 2 + 1, any, any])
 }
 
 fn digits(choices: &mut Choices, most: u64) -> String {
-    let range = one_of(choices, &[0..10, 0..10, 9..10, 0..2]);
+    let range = choices.one_of(&[0..10, 0..10, 9..10, 0..2]);
     (0..edge(choices, most)).map(|_| choices.pick(range.clone()).to_string()).collect()
 }
 
@@ -185,8 +180,8 @@ fn bytes(choices: &mut Choices, len: u64) -> String {
 }
 
 fn float(choices: &mut Choices, exponent_max: u64) -> String {
-    let (sign, exponent_sign) = (one_of(choices, &["", "-"]), one_of(choices, &["", "-"]));
-    let most = one_of(choices, &[17, exponent_max]);
+    let (sign, exponent_sign) = (choices.one_of(&["", "-"]), choices.one_of(&["", "-"]));
+    let most = choices.one_of(&[17, exponent_max]);
     let (first, rest) = (choices.pick(0..10), digits(choices, 17));
     format!("{sign}{first}.{rest}0e{exponent_sign}{}", choices.pick(0..most + 1))
 }
@@ -207,12 +202,12 @@ fn json(choices: &mut Choices, depth: u32) -> String {
         1 => format!("JSON_OBJECT('é\"', {}, '', JSON_OBJECT())", json(choices, depth - 1)),
         2 | 3 => float(choices, 300),
         4 => {
-            let bits = one_of(choices, &[16, 32, 64]);
-            format!("{}{}", one_of(choices, &["", "-"]), bits_of(choices, bits))
+            let bits = choices.one_of(&[16, 32, 64]);
+            format!("{}{}", choices.one_of(&["", "-"]), bits_of(choices, bits))
         }
         5 => format!("-0{}.{}0", digits(choices, 20), digits(choices, 20)),
         6 => format!("CAST('-{}' AS TIME(6))", clock(choices, 837)),
         7 => format!("CAST('2024-02-29 {}' AS DATETIME(6))", clock(choices, 23)),
-        _ => one_of(choices, &["NULL", "TRUE", "'\\0\\n\\\\/\u{7f}🚢'", "DATE'2024-01-02'"]).into(),
+        _ => choices.one_of(&["NULL", "TRUE", "'\\0\\n\\\\/\u{7f}🚢'", "DATE'2024-01-02'"]).into(),
     }
 }

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 
 use super::feed::Feed;
 use super::model::Model;
-use super::random_columns::{Charset, Column, Kind, kinds, one_of};
+use super::random_columns::{Charset, Column, Kind, kinds};
 use super::snapshot;
 use crate::support::playground::Server;
 use crate::support::random::Choices;
@@ -85,9 +85,9 @@ impl Table {
         if number % 2 == 1 {
             kinds.truncate(choices.pick(1..12) as usize);
         }
-        let (usual, variety) = (one_of(choices, charsets), one_of(choices, &[1, 6]));
+        let (usual, variety) = (choices.one_of(charsets), choices.one_of(&[1, 6]));
         let column = |kind| {
-            let other = (choices.pick(0..variety) == 0).then(|| one_of(choices, charsets));
+            let other = (choices.pick(0..variety) == 0).then(|| choices.one_of(charsets));
             Column::new(choices, kind, other.as_ref().unwrap_or(&usual))
         };
         Table { name: format!("t{number}"), columns: kinds.into_iter().map(column).collect() }
@@ -96,7 +96,7 @@ impl Table {
     fn create(&self, choices: &mut Choices, flavor: Flavor) -> String {
         let mut parts = Vec::new();
         for (index, column) in self.columns.iter().enumerate() {
-            let visibility = one_of(choices, &["", "", "", " INVISIBLE"]);
+            let visibility = choices.one_of(&["", "", "", " INVISIBLE"]);
             parts.push(format!("c{index} {}{visibility}", column.definition));
         }
         let place = choices.pick(0..parts.len() as u64 + 1) as usize;
@@ -105,7 +105,7 @@ impl Table {
         if self.name.ends_with(['0', '3', '6']) {
             parts.push("DB_ROW_HASH_1 BIGINT UNSIGNED DEFAULT 7".to_owned());
         }
-        let engine = one_of(choices, &["InnoDB", "InnoDB", "MyISAM"]);
+        let engine = choices.one_of(&["InnoDB", "InnoDB", "MyISAM"]);
         // Either index adds a column that SELECT cannot see.
         if engine == "InnoDB" && choices.pick(0..3) > 0 {
             parts.push(match flavor {

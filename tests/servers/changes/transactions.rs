@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use super::feed::Feed;
 use super::model::Model;
-use super::random_columns::one_of;
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{
@@ -134,7 +133,7 @@ async fn binlog_events(source: &Server, flavor: Flavor) -> Result<String> {
 fn random_savepoints(choices: &mut Choices) -> String {
     let (mut script, mut open) = ("BEGIN; !; +".to_owned(), Vec::new());
     for _ in 0..12 {
-        let name = one_of(choices, &["a", "b", "c"]);
+        let name = choices.one_of(&["a", "b", "c"]);
         let place = open.iter().position(|&other| other == name);
         let verb = match (place, choices.pick(0..5)) {
             (Some(place), 0..3) => {
@@ -151,7 +150,7 @@ fn random_savepoints(choices: &mut Choices) -> String {
                 "SAVEPOINT"
             }
         };
-        let _ = write!(script, "; {verb} {name}{}", one_of(choices, &["; +", "; +", ""]));
+        let _ = write!(script, "; {verb} {name}{}", choices.one_of(&["; +", "; +", ""]));
     }
     script + "; COMMIT"
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::support::random::Choices;
+use crate::support::random::{Choices, Deck};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
@@ -80,14 +80,10 @@ impl fmt::Display for Fault {
 
 /// So many faults; no kind comes again before each has come.
 pub fn plan(random: &mut Choices, count: usize) -> Vec<Fault> {
-    let (mut left, mut faults) = (Vec::new(), Vec::new());
+    let (mut kinds, mut faults) = (Deck::new(&Kind::ALL), Vec::new());
     while faults.len() < count {
-        if left.is_empty() {
-            left = Kind::ALL.to_vec();
-        }
-        let kind = left.swap_remove(random.pick(0..left.len() as u64) as usize);
         faults.push(Fault {
-            kind,
+            kind: kinds.draw(random),
             at_source: random.pick(0..2) == 0,
             replica: random.pick(0..u64::from(u32::MAX)),
             long: Duration::from_millis(random.pick(100..2500)),

@@ -161,10 +161,6 @@ async fn relay(mut client: TcpStream, port: u16, sent: Arc<Mutex<Vec<u8>>>) -> s
     }
 }
 
-fn one_of<'a>(choices: &mut Choices, all: &[&'a str]) -> &'a str {
-    all[choices.pick(0..all.len() as u64) as usize]
-}
-
 /// The CA that should accept `certificate`.
 fn root_of(certificate: &str) -> &'static str {
     if certificate == "self_signed" { "self_signed.crt" } else { "root.crt" }
@@ -206,9 +202,8 @@ async fn postgres_urls() -> Result<()> {
     for certificate in CERTIFICATES {
         configure((&server, &admin), &bench, (Some(certificate), "host all all all scram-sha-256"))
             .await?;
-        for mode in ["verify-ca", "verify-full", one_of(&mut choices, &["require", "verify-full"])]
-        {
-            let host = one_of(&mut choices, &["localhost", "localhost", "127.0.0.1"]);
+        for mode in ["verify-ca", "verify-full", choices.one_of(&["require", "verify-full"])] {
+            let host = choices.one_of(&["localhost", "localhost", "127.0.0.1"]);
             let (mut url, mut variables) = (login(host) + "?connect_timeout=20", Vec::new());
             for (name, variable, value) in [
                 ("sslmode", "PGSSLMODE", mode),
@@ -363,14 +358,11 @@ async fn mysql_urls() -> Result<()> {
     for certificate in &CERTIFICATES[..6] {
         present(&server, &directory, certificate).await.context(*certificate)?;
         let ca = ("ssl-ca", root_of(certificate));
-        let host = one_of(&mut choices, &["localhost", "localhost", "127.0.0.1"]);
+        let host = choices.one_of(&["localhost", "localhost", "127.0.0.1"]);
         for options in [
             &[ca][..],
             &[ca, ("ssl-mode", "VERIFY_IDENTITY")],
-            &[
-                ("ssl-ca", "namesake.crt"),
-                ("ssl-mode", one_of(&mut choices, &["VERIFY_CA", "REQUIRED"])),
-            ],
+            &[("ssl-ca", "namesake.crt"), ("ssl-mode", choices.one_of(&["VERIFY_CA", "REQUIRED"]))],
         ] {
             compare_mysql(&mut bench, &server, host, options).await.context(*certificate)?;
         }

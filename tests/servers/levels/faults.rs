@@ -16,7 +16,7 @@ const FOLLOWS: Duration = Duration::from_secs(60);
 /// it was.
 pub async fn disturb(play: &Playground, random: &mut Choices) -> Result<&'static str> {
     let mut replicas = play.replicas()?;
-    let victim = replicas.remove(random.pick(0..replicas.len() as u64) as usize);
+    let victim = replicas.remove(random.index(replicas.len()));
     let long = Duration::from_millis(random.pick(100..1500));
     let (fault, by_rows) = (random.pick(0..8), random.pick(0..2) == 0);
     let other = replicas.first().filter(|_| random.pick(0..3) == 0);

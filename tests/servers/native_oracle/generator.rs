@@ -2,7 +2,7 @@
 
 use encoding_rs::{BIG5, EUC_JP, GBK, SHIFT_JIS, UTF_8, WINDOWS_1251, WINDOWS_1252};
 
-use super::grammar::{Expansion, Flags, Grammar, shuffle};
+use super::grammar::{Expansion, Flags, Grammar};
 use crate::support::random::Choices;
 use crate::support::{Context, Flavor, Result, bail, ensure};
 
@@ -66,7 +66,7 @@ impl<'a> Generator<'a> {
     pub fn next(&mut self, kinds: &[&'a str]) -> Result<(&'a str, Vec<Step>)> {
         if self.deck.is_empty() {
             self.deck = kinds.to_vec();
-            shuffle(&mut self.deck, &mut self.random);
+            self.random.shuffle(&mut self.deck);
         }
         let kind = self.deck.pop().context("no statement kinds")?;
         self.session = self.random.pick(0..SESSIONS as u64) as usize;

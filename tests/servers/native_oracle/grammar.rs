@@ -83,13 +83,6 @@ fn outside_braces(text: &str, wanted: char) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Puts items into a random order.
-pub fn shuffle<T>(items: &mut [T], random: &mut Choices) {
-    for last in (1..items.len()).rev() {
-        items.swap(last, random.pick(0..last as u64 + 1) as usize);
-    }
-}
-
 /// The expansion of one scenario, with its variables.
 pub struct Expansion<'a> {
     grammar: &'a Grammar,
@@ -131,7 +124,7 @@ impl<'a> Expansion<'a> {
         if let Some(rules) = body.strip_prefix("shuffle ") {
             let items = rules.split_whitespace().map(|rule| self.placeholder(rule));
             let mut items = items.collect::<Result<Vec<_>>>()?;
-            shuffle(&mut items, self.random);
+            self.random.shuffle(&mut items);
             return Ok(items.join(", "));
         }
         let mut options = Vec::new();

@@ -73,7 +73,7 @@ async fn copies_equal_the_source(flavor: Flavor) -> Result<()> {
         // The other test judges the replicas that followed.
         round.random(&mut cluster, &options.kinds, &mut Tally::default()).await?;
         removed += age(&cluster, &mut choices).await?;
-        let mode = MODES[choices.pick(0..MODES.len() as u64) as usize];
+        let mode = MODES[choices.index(MODES.len())];
         cluster.everywhere(&format!("SET GLOBAL sql_mode = '{mode}'")).await?;
         if seed == options.seed {
             sql::run(&cluster.source, &LARGE).await?;

@@ -62,10 +62,8 @@ const OTHER_CHANGES: [&str; 7] = [
 ];
 
 fn generate(choices: &mut Choices, kinds: &[&str]) -> String {
-    let one = |_| {
-        kinds[choices.pick(0..kinds.len() as u64) as usize]
-            .replace('$', &choices.pick(1..2001).to_string())
-    };
+    let one =
+        |_| kinds[choices.index(kinds.len())].replace('$', &choices.pick(1..2001).to_string());
     (0..24).map(one).collect::<Vec<_>>().join(";")
 }
 

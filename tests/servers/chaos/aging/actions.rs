@@ -52,13 +52,9 @@ pub fn plan(count: Option<usize>, random: &mut Choices) -> Vec<Action> {
     let all = WEIGHTS.map(|(action, weight)| vec![action; weight]).concat();
     let action = |number| match number % TOGGLE_EVERY {
         0 => Action::ToggleReplicaBinlog,
-        _ => one_of(&all, random),
+        _ => random.one_of(&all),
     };
     (1..=count).map(action).collect()
-}
-
-fn one_of<T: Clone>(all: &[T], random: &mut Choices) -> T {
-    all[random.pick(0..all.len() as u64) as usize].clone()
 }
 
 fn agent(server: &Server) -> String {
@@ -68,7 +64,7 @@ fn agent(server: &Server) -> String {
 impl Run {
     pub async fn act(&mut self, action: Action) -> Result<()> {
         let (source, servers) = (self.play.source()?, self.play.ready()?.servers);
-        let replica = one_of(&self.play.replicas()?, &mut self.random).name;
+        let replica = self.random.one_of(&self.play.replicas()?).name;
         if matches!(action, Action::CrashWithTail | Action::CrashAndRebuild) {
             self.write_tail(&source).await?;
         } else {
@@ -84,9 +80,7 @@ impl Run {
                 self.rebuild(&source.name).await
             }
             Action::RestartReplica => self.play.restart(&replica).await,
-            Action::RestartAgent => {
-                self.play.restart(&agent(&one_of(&servers, &mut self.random))).await
-            }
+            Action::RestartAgent => self.play.restart(&agent(&self.random.one_of(&servers))).await,
             Action::RestartCoordinator => self.play.restart("coordinator-1").await,
             Action::ToggleReplicaBinlog => {
                 self.replica_binlog = !self.replica_binlog;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
+use super::as_dba;
 use super::watch::Watch;
-use super::{as_dba, shuffled};
 use crate::support::operator::{self, order, start, stop};
 use crate::support::playground::Server;
 use crate::support::random::Choices;
@@ -53,9 +53,10 @@ pub async fn run(
     random: &mut Choices,
 ) -> Result<()> {
     let source = as_dba(play.source()?);
-    let replica = as_dba(shuffled(play.replicas()?, random).pop().context("no replica")?);
+    let replica = as_dba(random.one_of(&play.replicas()?));
     let either = if random.pick(0..2) == 0 { &source } else { &replica };
-    let processes = shuffled(PROCESSES.to_vec(), random);
+    let mut processes = PROCESSES;
+    random.shuffle(&mut processes);
     match action {
         Action::RebootSource => reboot(play, &source, random).await,
         Action::RebootReplica => reboot(play, &replica, random).await,
@@ -100,10 +101,12 @@ async fn protect(play: &Playground, source: &Server) -> Result<()> {
 
 async fn reboot(play: &Playground, server: &Server, random: &mut Choices) -> Result<()> {
     let agent = format!("{}-agent", server.name);
-    let both = shuffled(vec![agent.as_str(), &server.name], random);
+    let mut both = [agent.as_str(), server.name.as_str()];
+    random.shuffle(&mut both);
     stop(play, &both, Signal::Terminate).await?;
     operator::protected(play, &server.name).await?;
-    start(play, &shuffled(both, random)).await
+    random.shuffle(&mut both);
+    start(play, &both).await
 }
 
 async fn purge(play: &Playground, source: &Server) -> Result<()> {
@@ -154,7 +157,7 @@ async fn cancel(source: &Server) -> Result<()> {
 
 /// The agent is restarted, so that its sessions begin with the new value.
 async fn change_global(play: &Playground, server: &Server, random: &mut Choices) -> Result<()> {
-    let globals = vec![
+    let globals = [
         ("sql_mode", "'ANSI_QUOTES,NO_BACKSLASH_ESCAPES,PAD_CHAR_TO_FULL_LENGTH'", "DEFAULT"),
         ("sync_binlog", "0", "1"),
         ("time_zone", "'+05:45'", "DEFAULT"),
@@ -162,7 +165,7 @@ async fn change_global(play: &Playground, server: &Server, random: &mut Choices)
         ("wait_timeout", "2", "DEFAULT"),
         ("default_storage_engine", "MyISAM", "InnoDB"),
     ];
-    let (name, value, back) = shuffled(globals, random)[0];
+    let (name, value, back) = random.one_of(&globals);
     sql::run(server, &[&format!("SET GLOBAL {name} = {value}")]).await?;
     play.restart(&format!("{}-agent", server.name)).await?;
     super::whole(play).await.with_context(|| format!("with {name} = {value}"))?;

@@ -13,7 +13,7 @@ use self::watch::Watch;
 use super::{Clients, RACE, SOON, WITHIN, whole};
 use crate::servers::router::changes::as_an_application;
 use crate::support::playground::Server;
-use crate::support::random::Choices;
+use crate::support::random::{Choices, Deck};
 use crate::support::{Context, Flavor, Playground, Result, ensure, operator, run_within, sql};
 
 const WANTED: &str = "PLIMSOLL_TEST_ACTIONS";
@@ -44,12 +44,9 @@ async fn no_action_harms(flavor: Flavor) -> Result<()> {
     let clients = Clients::start(&play, &mut random).await?;
     let _long_run = wanted.map(|_| clients.ledger.full_speed());
     let watch = Watch::start(&play).await?;
-    let (mut round, mut longest) = (Vec::new(), Duration::ZERO);
+    let (mut deck, mut longest) = (Deck::new(&ACTIONS), Duration::ZERO);
     for number in 1..=count {
-        if round.is_empty() {
-            round = shuffled(ACTIONS.to_vec(), &mut random);
-        }
-        let action = round.pop().context("no action")?;
+        let action = deck.draw(&mut random);
         let step = async {
             watch.reset_stall();
             // There must be queries to cancel.
@@ -77,11 +74,6 @@ async fn no_action_harms(flavor: Flavor) -> Result<()> {
     println!("{flavor}: {count} actions, longest stall {longest:.1?}");
     ensure!(longest <= allowed, "writes stalled for {longest:?}");
     play.end().await
-}
-
-fn shuffled<T>(mut items: Vec<T>, random: &mut Choices) -> Vec<T> {
-    items.sort_by_cached_key(|_| random.pick(0..u64::MAX));
-    items
 }
 
 /// The operator's own account at this server.

@@ -180,7 +180,7 @@ impl Injection<'_> {
     /// In a random order.
     async fn start_killed(&mut self) -> Result<()> {
         while !self.killed.is_empty() {
-            let name = self.killed.remove(self.random.pick(0..self.killed.len() as u64) as usize);
+            let name = self.killed.remove(self.random.index(self.killed.len()));
             self.cluster.restart(&name).await?;
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! The kinds of faults, and their seeded order.
 
-use crate::support::random::Choices;
+use crate::support::random::{Choices, Deck};
 use crate::support::{Result, ensure};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,12 +96,6 @@ pub fn plan(random: &mut Choices, count: Option<usize>, only: Option<&str>) -> R
         kinds.retain(|kind| only.split(',').any(|name| format!("{kind:?}").starts_with(name)));
         ensure!(!kinds.is_empty(), "no kind of fault is named {only}");
     }
-    let (mut plan, mut round) = (Vec::new(), Vec::new());
-    while plan.len() < count.unwrap_or(kinds.len()) {
-        if round.is_empty() {
-            round.clone_from(&kinds);
-        }
-        plan.push(round.swap_remove(random.pick(0..round.len() as u64) as usize));
-    }
-    Ok(plan)
+    let mut deck = Deck::new(&kinds);
+    Ok((0..count.unwrap_or(kinds.len())).map(|_| deck.draw(random)).collect())
 }

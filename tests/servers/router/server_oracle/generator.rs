@@ -130,16 +130,13 @@ impl Draft<'_> {
         self.choices.pick(0..100) < percent
     }
 
-    fn one_of<T: Clone>(&mut self, all: &[T]) -> T {
-        all[self.choices.pick(0..all.len() as u64) as usize].clone()
-    }
-
     fn login(&mut self) -> Login {
         let flags = CAPABILITIES.into_iter().filter(|(_, percent)| self.chance(*percent));
         let flags = flags.map(|(flag, _)| flag).collect();
         let mariadb = MARIADB_CAPABILITIES.into_iter().filter(|(_, percent)| self.chance(*percent));
         let mariadb = mariadb.map(|(flag, _)| flag).collect();
-        let (collation, database) = (self.one_of(&COLLATIONS), self.one_of(&DATABASES));
+        let (collation, database) =
+            (self.choices.one_of(&COLLATIONS), self.choices.one_of(&DATABASES));
         Login { flags, mariadb, collation, database }
     }
 
@@ -152,16 +149,20 @@ impl Draft<'_> {
             68..82 if self.prepared > 0 => return self.use_statement(),
             68..82 => Step::Query(self.text()),
             82..86 => Step::Pipeline(self.choices.pick(2..6) as usize),
-            86..89 => Step::InitDb(self.one_of(&["a", "b", "b", "nowhere", ""])),
-            89..92 => Step::SetOption(self.one_of(&[0, 0, 0, 1, 1, 5])),
+            86..89 => Step::InitDb(self.choices.one_of(&["a", "b", "b", "nowhere", ""])),
+            89..92 => Step::SetOption(self.choices.one_of(&[0, 0, 0, 1, 1, 5])),
             92..94 => Step::Reset,
             94 => {
-                let (database, collation) = (self.one_of(&DATABASES), self.one_of(&COLLATIONS));
+                let (database, collation) =
+                    (self.choices.one_of(&DATABASES), self.choices.one_of(&COLLATIONS));
                 Step::ChangeUser { database, collation }
             }
-            95..98 => {
-                self.one_of(&[Step::Ping, Step::Ping, Step::FieldList, Step::UnknownCommand(0x63)])
-            }
+            95..98 => self.choices.one_of(&[
+                Step::Ping,
+                Step::Ping,
+                Step::FieldList,
+                Step::UnknownCommand(0x63),
+            ]),
             _ => return self.steps.extend(sizes::random(&mut self.choices)),
         };
         self.steps.push(step);
@@ -169,8 +170,8 @@ impl Draft<'_> {
 
     fn statement(&mut self, prepared: bool) -> Sql {
         loop {
-            let topic = self.one_of(&self.topics.clone());
-            let sql = self.one_of(topic);
+            let topic = self.choices.one_of(&self.topics);
+            let sql = self.choices.one_of(topic);
             // A prepared statement may be executed after the switchover.
             if !(sql.is("generates") && (self.switched || prepared)) {
                 return sql;
@@ -199,7 +200,7 @@ impl Draft<'_> {
     }
 
     fn with_diagnostics(&mut self) {
-        let (tag, text) = self.one_of(&[
+        let (tag, text) = self.choices.one_of(&[
             ("warnings", "SHOW WARNINGS"),
             ("found", "SELECT FOUND_ROWS()"),
             ("count", "SELECT ROW_COUNT()"),

@@ -49,7 +49,7 @@ pub fn random(choices: &mut Choices) -> Vec<Step> {
         other => SMALL[other as usize % SMALL.len()],
     };
     let len = boundary + choices.pick(0..12) as usize - 6;
-    KINDS[choices.pick(0..KINDS.len() as u64) as usize](len)
+    KINDS[choices.index(KINDS.len())](len)
 }
 
 /// Each large boundary once. A short run has only the cheap ones, and one that needs a second frame.
