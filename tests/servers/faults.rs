@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::router::clients::cache;
+use crate::support::environment::cache;
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Result, ensure, privileges};
 

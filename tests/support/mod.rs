@@ -3,6 +3,7 @@
 
 pub mod compare;
 pub mod dump_relay;
+pub mod environment;
 pub mod footprint;
 pub mod http;
 pub mod interrupt;

@@ -3,10 +3,11 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use super::environment;
+
 /// `PLIMSOLL_TEST_SEED`, or a new one; prints it.
 pub fn seed(test: &str) -> u64 {
-    let given = std::env::var("PLIMSOLL_TEST_SEED").ok();
-    let seed = given.map_or_else(rand::random, |text| text.parse().expect("a number"));
+    let seed = environment::number::<u64>("PLIMSOLL_TEST_SEED").unwrap_or_else(rand::random);
     println!("{test}: PLIMSOLL_TEST_SEED={seed}");
     seed
 }

@@ -13,6 +13,7 @@ use wal::{
 };
 
 use super::{http, wait};
+use crate::support::environment::cache;
 use crate::support::ports::free_port;
 
 /// A Python program on a busy machine.
@@ -184,13 +185,7 @@ pub fn small_log(folder: &Path) -> Result<Log> {
 
 /// The Python of `cargo xtask servers` that has the servers.
 fn python() -> Result<PathBuf> {
-    let cache = match std::env::var_os("PLIMSOLL_SERVERS") {
-        Some(cache) => PathBuf::from(cache),
-        None => {
-            PathBuf::from(std::env::var_os("HOME").context("HOME")?).join(".cache/plimsoll/servers")
-        }
-    };
-    let python = cache.join("storage/bin/python");
+    let python = cache()?.join("storage/bin/python");
     ensure!(python.exists(), "{} is not there: cargo xtask servers brings it", python.display());
     Ok(python)
 }

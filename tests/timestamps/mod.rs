@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use crate::support::random::Choices;
-use crate::support::{Signal, in_turn, wait};
+use crate::support::{Signal, environment, in_turn, wait};
 use cluster::Cluster;
 use order::{Taken, violations};
 
@@ -33,7 +33,7 @@ fn time_never_turns_back_with_five_servers() {
 }
 
 async fn never_turns_back(servers: usize) -> Result<()> {
-    let wanted = std::env::var(WANTED).ok().map(|text| text.parse::<u64>()).transpose()?;
+    let wanted = environment::number::<u64>(WANTED);
     let seconds = if wanted.is_some() { 30 } else { 6 };
     let mut random = Choices::new(&format!("N = {servers}"));
     let mut cluster = Cluster::start(servers).await?;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use super::router::clients::{cache, run_within};
+use super::router::clients::run_within;
+use crate::support::environment::cache;
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres_source::Cluster;
 use crate::support::{Flavor, Playground, Result, ensure, in_turn};

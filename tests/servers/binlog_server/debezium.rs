@@ -7,7 +7,8 @@ use tokio::process::Command;
 
 use super::readers::{Process, script};
 use super::workload::Workload;
-use super::{ORDERS, cache, create_shop, from_manual, insert, router, stop_applying};
+use super::{ORDERS, create_shop, from_manual, insert, router, stop_applying};
+use crate::support::environment::cache;
 use crate::support::playground::Server;
 use crate::support::{Context, Flavor, Playground, Result, compare, ensure, run_within, sql};
 

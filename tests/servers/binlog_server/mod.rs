@@ -18,7 +18,6 @@ mod writes;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
 
-use super::router::clients::cache;
 use crate::support::playground::Server;
 use crate::support::{Context, Playground, Result, ensure, sql};
 

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use tokio::process::{Child, Command};
 use wal::Gtid;
 
-use super::{FIRST_FILE, cache};
+use super::FIRST_FILE;
+use crate::support::environment::cache;
 use crate::support::operator::SOON;
 use crate::support::playground::{PLIMSOLL, Server, end_with_this_thread};
 use crate::support::{Context, Flavor, Playground, Result, ensure, programs, wait};

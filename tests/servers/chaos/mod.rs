@@ -30,6 +30,7 @@ use self::faults::Site;
 use self::plan::Fault;
 use self::session::Session;
 use crate::servers::router::changes::as_an_application;
+use crate::support::environment::{self, FAULTS};
 use crate::support::ledger::Ledger;
 use crate::support::network::Network;
 use crate::support::playground::Server;
@@ -38,8 +39,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, bail, compare, ensure, http, run_within, sql, verify, wait,
 };
 
-/// How many faults on both flavors.
-const WANTED: &str = "PLIMSOLL_TEST_FAULTS";
+/// How many faults on both flavors, by default.
 const FEW: usize = 12;
 /// From here on each flavor has a cluster of each size.
 const MANY: usize = 40;
@@ -64,7 +64,7 @@ fn nothing_is_lost_on_mysql() {
 }
 
 async fn nothing_is_lost(flavor: Flavor) -> Result<()> {
-    let wanted = std::env::var(WANTED).ok().map(|text| text.parse::<usize>()).transpose()?;
+    let wanted = environment::number::<usize>(FAULTS);
     let wanted = wanted.unwrap_or(FEW).div_ceil(2);
     let seed = random::seed(&format!("chaos on {flavor}"));
     let sizes: &[usize] = match flavor {
@@ -84,13 +84,13 @@ async fn nothing_is_lost(flavor: Flavor) -> Result<()> {
 async fn survive(flavor: Flavor, members: usize, count: usize, seed: u64) -> Result<()> {
     let mut random = Choices::from_seed(seed.wrapping_add(members as u64));
     let mut plan = plan::plan(&mut random, count);
-    if std::env::var_os(WANTED).is_none() {
+    if std::env::var_os(FAULTS).is_none() {
         // Beside other tests, one thing at a time: several at once may need longer than anybody waits here.
         plan.iter_mut().for_each(|fault| fault.rested = true);
     }
     let mut site = start(flavor, members).await?;
     let clients = Clients::start(&site.play, &mut random).await?;
-    let _long_run = std::env::var_os(WANTED).map(|_| clients.ledger.full_speed());
+    let _long_run = std::env::var_os(FAULTS).map(|_| clients.ledger.full_speed());
     clients.ledger.grows(50, SOON).await.context("before the first fault")?;
     let began = Instant::now();
     for (number, fault) in (1..).zip(&plan) {

@@ -11,8 +11,9 @@ use tokio_postgres::error::SqlState;
 
 use super::{refused, router};
 use crate::servers::commits::placeholder;
-use crate::servers::router::clients::{cache, run};
+use crate::servers::router::clients::run;
 use crate::servers::router::header::forged;
+use crate::support::environment::cache;
 use crate::support::operator::{order, plimsoll};
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres::{Role, expect};

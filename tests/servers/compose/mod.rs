@@ -8,8 +8,8 @@ use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 
 use self::services::{Services, text};
-use super::router::clients::cache;
 use crate::packaging::{ROOT, capture};
+use crate::support::environment::cache;
 use crate::support::operator::SOON;
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Flavor, Result, ensure, http, postgres, sql, wait};

@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use super::binlog_server::dump::Dump;
-use super::router::clients::cache;
+use crate::support::environment::cache;
 use crate::support::ledger::Ledger;
 use crate::support::operator::{self, SOON};
 use crate::support::playground::{NO_REPAIR, end_with_this_thread};

@@ -17,7 +17,8 @@ use crate::support::operator::{self, order, protected, start, stop};
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Flavor, Playground, Result, Signal, compare, ensure, run_within, sql, verify, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, environment, run_within, sql,
+    verify, wait,
 };
 
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
@@ -140,7 +141,7 @@ async fn lose_power_just_after_ddl(play: &Playground, repairs: &mut Repairs) -> 
 }
 
 async fn nothing_is_lost(flavor: Flavor) -> Result<()> {
-    let losses = std::env::var("PLIMSOLL_TEST_POWER_LOSSES").map_or(Ok(4), |text| text.parse())?;
+    let losses = environment::number("PLIMSOLL_TEST_POWER_LOSSES").unwrap_or(4);
     let mut choices = Choices::new("power loss");
     let play = Playground::start_in_own_mounts(flavor, &["--promote", "auto"]).await?;
     sql::run(&play.source()?, &["CREATE DATABASE czech CHARACTER SET latin2"]).await?;

@@ -8,7 +8,8 @@ use plimsoll_driver::end_with_this_thread;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::server::{PASSWORD, directory};
+use super::server::PASSWORD;
+use crate::support::environment::server_directory;
 use crate::support::operator::SOON;
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres::Standalone;
@@ -34,7 +35,7 @@ impl Job {
     }
 
     pub fn new(line: &str) -> Result<Job> {
-        Job::in_home(line, directory()?)
+        Job::in_home(line, server_directory()?)
     }
 
     pub fn in_home(line: &str, home: TempDir) -> Result<Job> {

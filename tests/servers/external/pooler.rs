@@ -9,7 +9,8 @@ use plimsoll_driver::end_with_this_thread;
 use tempfile::TempDir;
 
 use super::job::Job;
-use super::server::{Kind, Server, directory};
+use super::server::{Kind, Server};
+use crate::support::environment::server_directory;
 use crate::support::operator::SOON;
 use crate::support::postgres::{self, Role, Standalone};
 use crate::support::{Context, Result, Signal, TEST_MAX, ensure, in_turn, wait};
@@ -29,7 +30,7 @@ struct Pooler {
 
 impl Pooler {
     async fn start(server: &Standalone, settings: &str) -> Result<Pooler> {
-        let (home, mut ports) = (directory()?, ReservedPorts::default());
+        let (home, mut ports) = (server_directory()?, ReservedPorts::default());
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o755))?;
         let (port, to) = (ports.take()?, server.address.port());
         ports.release(&[port]);

@@ -13,6 +13,7 @@ use plimsoll_driver::end_with_this_thread;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::support::environment::server_directory;
 use crate::support::operator::SOON;
 use crate::support::{Context, Flavor, Result, Signal, ensure, footprint, sql, wait};
 
@@ -45,11 +46,6 @@ impl Kind {
     }
 }
 
-pub fn directory() -> Result<TempDir> {
-    let parent = std::env::var_os("PLIMSOLL_TEST_DIR");
-    Ok(tempfile::tempdir_in(parent.map_or_else(std::env::temp_dir, PathBuf::from))?)
-}
-
 /// Its binlog has rows, and no column names.
 pub struct Server {
     pub kind: Kind,
@@ -69,7 +65,7 @@ impl Server {
         };
         let version = std::env::var("PLIMSOLL_TEST_VERSION").ok();
         let version = if kind == Kind::Mysql57 { Some("5.7") } else { version.as_deref() };
-        let (installation, home) = (Installation::find(installed, version)?, directory()?);
+        let (installation, home) = (Installation::find(installed, version)?, server_directory()?);
         copy_template(&installation, &home.path().join("data"))?;
         let mut ports = ReservedPorts::default();
         let port = ports.take()?;

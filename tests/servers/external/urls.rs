@@ -12,7 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 
 use super::job::Job;
-use super::server::{Kind, PASSWORD, Server, directory};
+use super::server::{Kind, PASSWORD, Server};
+use crate::support::environment::server_directory;
 use crate::support::operator::SOON;
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres::{self, Role, Standalone};
@@ -73,7 +74,7 @@ enum Outcome {
 
 impl Bench {
     async fn before(server: u16) -> Result<Bench> {
-        let (home, listener) = (directory()?, TcpListener::bind("127.0.0.1:0").await?);
+        let (home, listener) = (server_directory()?, TcpListener::bind("127.0.0.1:0").await?);
         programs::run(Command::new("sh").args(["-c", MAKE_CERTIFICATES]).current_dir(&home))
             .await?;
         let (port, sent) = (listener.local_addr()?.port(), Arc::<Mutex<Vec<u8>>>::default());

@@ -29,7 +29,9 @@ use self::service::Service;
 use self::speaker::Speaker;
 use crate::servers::router::changes::as_an_application;
 use crate::support::random::Choices;
-use crate::support::{Context, Flavor, Playground, Result, compare, ensure, run_within, sql};
+use crate::support::{
+    Context, Flavor, Playground, Result, compare, ensure, environment, run_within, sql,
+};
 
 /// How many registers are to be read at each level.
 const WANTED: &str = "PLIMSOLL_TEST_READS";
@@ -66,7 +68,7 @@ const CHECKS: [(&str, Check); 7] = [
 ];
 
 async fn every_level_keeps_its_promise(flavor: Flavor) -> Result<()> {
-    let wanted = std::env::var(WANTED).ok().map(|text| text.parse::<u64>()).transpose()?;
+    let wanted = environment::number::<u64>(WANTED);
     let wanted = wanted.unwrap_or(FEW);
     let play = start(flavor, &["--promote", "auto"]).await?;
     as_an_application(&play.source()?, flavor).await?;

@@ -9,7 +9,7 @@ use tokio::process::Command;
 use crate::roles::authority::Authority;
 use crate::roles::process::Roles;
 use crate::servers::binlog_server::dump::Dump;
-use crate::servers::router::clients::cache;
+use crate::support::environment::cache;
 use crate::support::ledger::Ledger;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, http, operator, programs, run, wait,

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::openapi::operations;
 use crate::packaging::capture;
-use crate::servers::router::clients::cache;
+use crate::support::environment::cache;
 use crate::support::{Context, Flavor, Playground, Result, ensure, http, operator, sql, wait};
 
 /// Sends requests to one role, and collects the responses with their schemas.

@@ -13,7 +13,8 @@ use crate::support::playground::Server;
 use crate::support::postgres::{Role, rows};
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Flavor, Playground, Result, Signal, ensure, http, run_within, sql, verify, wait,
+    Context, Flavor, Playground, Result, Signal, ensure, environment, http, run_within, sql,
+    verify, wait,
 };
 
 /// The number of kills on each flavor.
@@ -80,7 +81,7 @@ fn mysql_ends_equal() {
 }
 
 fn run(flavor: Flavor) {
-    let kills = std::env::var(KILLS).map_or(FEW, |text| text.parse().expect("a number"));
+    let kills = environment::number::<u64>(KILLS).unwrap_or(FEW);
     let within = Duration::from_secs(300 + 60 * kills);
     run_within(within, flavor, |flavor| Box::pin(ends_equal(flavor, kills)));
 }

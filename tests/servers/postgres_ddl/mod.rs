@@ -5,7 +5,7 @@ mod partitions;
 mod random;
 mod script;
 
-use crate::support::{Flavor, Playground, Result, on_both_flavors, sql};
+use crate::support::{Flavor, Playground, Result, environment, on_both_flavors, sql};
 use oracle::Oracle;
 
 on_both_flavors!(followed_schema_equals_the_servers);
@@ -20,7 +20,7 @@ async fn followed_schema_equals_the_servers(flavor: Flavor) -> Result<()> {
         script::run(&mut oracle, script).await?;
     }
     // One in thousands of random statements meets a quirk of MariaDB in defaults or plain indexes, so the seed is fixed.
-    let seed = std::env::var("PLIMSOLL_TEST_SEED").map_or(Ok(1), |seed| seed.parse())?;
+    let seed = environment::number("PLIMSOLL_TEST_SEED").unwrap_or(1);
     random::run(&mut oracle, seed, 600).await?;
     oracle.reset().await?;
     partitions::run(&mut oracle, seed).await?;

@@ -2,7 +2,8 @@
 
 use tokio::process::Command;
 
-use crate::servers::router::clients::{cache, run};
+use crate::servers::router::clients::run;
+use crate::support::environment::cache;
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Result, ensure};
 

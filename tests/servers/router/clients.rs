@@ -8,6 +8,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::{start, start_reference};
+use crate::support::environment::cache;
 use crate::support::playground::Server;
 use crate::support::{Context, Flavor, Playground, Result, compare, ensure, on_both_flavors};
 
@@ -102,17 +103,6 @@ pub fn python() -> Result<Command> {
 /// A file or folder in `scripts/`.
 pub fn script(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/servers/router/scripts").join(name)
-}
-
-/// Where `cargo xtask servers` puts what is no package of this machine.
-pub fn cache() -> Result<PathBuf> {
-    match std::env::var_os("PLIMSOLL_SERVERS") {
-        Some(dir) => Ok(dir.into()),
-        None => {
-            Ok(Path::new(&std::env::var_os("HOME").context("HOME")?)
-                .join(".cache/plimsoll/servers"))
-        }
-    }
 }
 
 /// Runs a client to its end; all that it says, and how it ended.

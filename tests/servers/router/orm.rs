@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use super::clients::{At, cache, run_within, same_lines};
+use super::clients::{At, run_within, same_lines};
 use super::{start, start_reference};
+use crate::support::environment::cache;
 use crate::support::playground::Server;
 use crate::support::{Context, Flavor, Result, compare, ensure, on_both_flavors, sql};
 

@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::clients::cache;
+use crate::support::environment::cache;
 use crate::support::operator::SOON;
 use crate::support::playground::Router;
 use crate::support::{

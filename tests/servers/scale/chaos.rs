@@ -7,13 +7,13 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 
 use super::failover::given_up;
+use crate::support::environment::{self, FAULTS};
 use crate::support::operator::{self, SOON};
 use crate::support::random::Choices;
 use crate::support::{Flavor, Result, Signal, compare, ensure, run_within, sql, wait};
 
 fn run(flavor: Flavor) {
-    let kills: u32 =
-        std::env::var("PLIMSOLL_TEST_FAULTS").map_or(1, |count| count.parse().expect("a number"));
+    let kills: u32 = environment::number(FAULTS).unwrap_or(1);
     run_within(Duration::from_secs(300) * kills, flavor, async |flavor| {
         let mut choices = Choices::new("scale");
         for _ in 0..kills {

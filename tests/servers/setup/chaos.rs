@@ -16,6 +16,7 @@ use super::host::{Host, PATIENCE, READY, Site, with_logs};
 use super::host_loss::until_whole;
 use super::until_status;
 use crate::servers::postgres_source::stock::{self, Programs, Stock};
+use crate::support::environment::{self, FAULTS};
 use crate::support::random::Choices;
 use crate::support::{Context, Flavor, Result, Signal, ensure, run_within, sql, wait};
 
@@ -25,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 const PROMOTE_PAUSE: Duration = Duration::from_secs(5);
 
 fn faults() -> u32 {
-    std::env::var("PLIMSOLL_TEST_FAULTS").map_or(2, |count| count.parse().expect("a number"))
+    environment::number(FAULTS).unwrap_or(2)
 }
 
 fn time_limit() -> Duration {

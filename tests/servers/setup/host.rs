@@ -10,6 +10,7 @@ use mysql_async::{Conn, OptsBuilder};
 use plimsoll::playground::{Installation, ServerFlavor, copy_template};
 use plimsoll_driver::{Signal, send};
 
+use crate::support::environment::server_directory;
 use crate::support::network::{Cable, Network, Way};
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Flavor, Result, ensure, footprint, sql, wait};
@@ -33,9 +34,7 @@ impl Site {
         let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
         let network = Network::start(&names).await?;
         network.add_private_addresses().await?;
-        let place =
-            std::env::var_os("PLIMSOLL_TEST_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
-        Ok(Site { network, root: tempfile::tempdir_in(place)? })
+        Ok(Site { network, root: server_directory()? })
     }
 }
 

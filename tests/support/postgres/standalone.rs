@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
-use std::path::PathBuf;
 use std::process::{Child, Command};
 
 use plimsoll::playground::ReservedPorts;
@@ -13,6 +12,7 @@ use tempfile::TempDir;
 use tokio_postgres::{Client, Config};
 
 use super::{Role, VERSION};
+use crate::support::environment::server_directory;
 use crate::support::operator::SOON;
 use crate::support::{Result, bail, ensure, footprint, wait};
 
@@ -48,8 +48,7 @@ impl Standalone {
         settings: &[&str],
     ) -> Result<Standalone> {
         let installation = Installation::find(version)?;
-        let parent = std::env::var_os("PLIMSOLL_TEST_DIR");
-        let home = tempfile::tempdir_in(parent.map_or_else(std::env::temp_dir, PathBuf::from))?;
+        let home = server_directory()?;
         let mut ports = ReservedPorts::default();
         let address = SocketAddrV4::new(address, ports.take()?);
         ports.release(&[address.port()]);

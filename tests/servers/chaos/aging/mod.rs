@@ -17,7 +17,9 @@ use self::neighbor::{Neighbor, Outcome};
 use self::writers::Writers;
 use super::WITHIN;
 use crate::support::random::Choices;
-use crate::support::{Context, Flavor, Playground, Result, compare, ensure, run_within};
+use crate::support::{
+    Context, Flavor, Playground, Result, compare, ensure, environment, run_within,
+};
 
 const WANTED: &str = "PLIMSOLL_TEST_AGING";
 
@@ -41,7 +43,7 @@ struct Run {
 }
 
 async fn gtids_stay_exact(flavor: Flavor) -> Result<()> {
-    let wanted = std::env::var(WANTED).ok().map(|text| text.parse::<usize>()).transpose()?;
+    let wanted = environment::number::<usize>(WANTED);
     let mut random = Choices::new(&format!("aging on {flavor}"));
     let plan = actions::plan(wanted, &mut random);
     let (play, mut neighbor) =

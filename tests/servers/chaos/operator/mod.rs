@@ -14,7 +14,9 @@ use super::{Clients, RACE, SOON, WITHIN, whole};
 use crate::servers::router::changes::as_an_application;
 use crate::support::playground::Server;
 use crate::support::random::{Choices, Deck};
-use crate::support::{Context, Flavor, Playground, Result, ensure, operator, run_within, sql};
+use crate::support::{
+    Context, Flavor, Playground, Result, ensure, environment, operator, run_within, sql,
+};
 
 const WANTED: &str = "PLIMSOLL_TEST_ACTIONS";
 /// The longest write stall that the full run allows.
@@ -31,7 +33,7 @@ fn no_action_harms_mysql() {
 }
 
 async fn no_action_harms(flavor: Flavor) -> Result<()> {
-    let wanted = std::env::var(WANTED).ok().map(|text| text.parse::<usize>()).transpose()?;
+    let wanted = environment::number::<usize>(WANTED);
     let count = wanted.map_or(ACTIONS.len(), |wanted| wanted.div_ceil(2));
     // Beside other tests, a stall of seconds says nothing; one that does not end still fails.
     let allowed = if wanted.is_some() { STALL } else { SOON };

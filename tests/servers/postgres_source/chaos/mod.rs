@@ -20,12 +20,12 @@ use self::logical::Logical;
 use self::plan::Fault;
 use self::repair::Repairs;
 use super::wal_log;
+use crate::support::environment::{self, FAULTS};
 use crate::support::operator;
 use crate::support::postgres_source::{Cluster, START_AFTER_CRASH};
 use crate::support::random::{self, Choices};
 use crate::support::{Context, Result, ensure, in_turn};
 
-const FAULTS: &str = "PLIMSOLL_TEST_FAULTS";
 const KINDS: &str = "PLIMSOLL_TEST_KINDS";
 /// The longest run on a slow machine.
 const WITHIN: Duration = Duration::from_secs(4 * 60 * 60);
@@ -37,7 +37,7 @@ fn nothing_is_lost() {
 }
 
 async fn survive(seed: u64) -> Result<()> {
-    let count = std::env::var(FAULTS).ok().map(|text| text.parse()).transpose()?;
+    let count = environment::number::<usize>(FAULTS);
     let mut random = Choices::from_seed(seed);
     let plan = plan::plan(&mut random, count, std::env::var(KINDS).ok().as_deref())?;
     let archive = tempfile::tempdir()?;

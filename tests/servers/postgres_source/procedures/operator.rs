@@ -9,8 +9,8 @@ use serde_json::Value;
 use tokio::process::Child;
 
 use crate::servers::postgres_source::stock::{Programs, Stock, URL, with_logs};
-use crate::servers::router::clients::cache;
 use crate::servers::setup::host::{Site, outcome};
+use crate::support::environment::cache;
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Result, TEST_MAX, ensure, in_turn};
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::process::Command;
 
-use crate::servers::router::clients::cache;
+use crate::support::environment::cache;
 use crate::support::{Context, Flavor, Result, ensure};
 
 /// Names the jar of MySQL's Connector/J, which no distribution packages.

@@ -22,7 +22,8 @@ use tokio::process::{Child, Command};
 use self::cases::Service;
 pub use self::cases::forged;
 use self::recorder::Recorder;
-use super::clients::{cache, run};
+use super::clients::run;
+use crate::support::environment::cache;
 use crate::support::playground::Router;
 use crate::support::{Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{start, with_libraries};
-use crate::servers::router::clients::cache;
+use crate::support::environment::cache;
 use crate::support::postgres::Role;
 use crate::support::{Playground, Result, ensure, http, sql};
 

@@ -2,7 +2,8 @@
 
 use tokio::process::Command;
 
-use crate::servers::router::clients::{cache, mysql, run};
+use crate::servers::router::clients::{mysql, run};
+use crate::support::environment::cache;
 use crate::support::{Context, Flavor, Playground, Result, Signal, ensure};
 
 /// The cluster has a router without `tls`. On MariaDB, version 11.8 is installed.

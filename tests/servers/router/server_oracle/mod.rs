@@ -22,7 +22,7 @@ use self::cluster::Cluster;
 use self::generator::Generator;
 use self::shrink::{Failure, shrink};
 use self::step::Sequence;
-use crate::support::{Context, Flavor, Result, ensure, run_within};
+use crate::support::{Flavor, Result, ensure, environment, run_within};
 
 const SHORT_RUN: u64 = 200;
 /// Sequences between two progress lines. About 200 of them wait for one switchover.
@@ -45,13 +45,10 @@ fn replies_agree_on_mysql() {
     run_within(WITHIN, Flavor::Mysql, replies_agree);
 }
 
-fn variable(name: &str) -> Result<Option<u64>> {
-    std::env::var(name).ok().map(|text| text.parse().context(name.to_owned())).transpose()
-}
-
 async fn replies_agree(flavor: Flavor) -> Result<()> {
-    let seed = variable("PLIMSOLL_TEST_SEED")?;
-    let count = variable("PLIMSOLL_TEST_SEQUENCES")?.unwrap_or(seed.map_or(SHORT_RUN, |_| 1));
+    let seed = environment::number::<u64>("PLIMSOLL_TEST_SEED");
+    let count = environment::number::<u64>("PLIMSOLL_TEST_SEQUENCES")
+        .unwrap_or(seed.map_or(SHORT_RUN, |_| 1));
     let (first, generator) = (seed.unwrap_or(0), Generator::new(flavor));
     let sessions = if count > BATCH { 240 } else { 32 };
     let mut cluster = Cluster::start(flavor, sessions).await?;
