@@ -17,6 +17,7 @@ pub mod ports;
 pub mod postgres;
 pub mod postgres_source;
 pub mod privileges;
+pub mod process;
 pub mod programs;
 pub mod random;
 pub mod schema;

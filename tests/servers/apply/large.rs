@@ -6,8 +6,8 @@ use mysql_async::prelude::Queryable;
 
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
-    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
-    verify, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, process,
+    sql, verify, wait,
 };
 
 on_both_flavors!(
@@ -162,11 +162,5 @@ pub async fn dumped(server: &Server, how: &[&str], what: &str) -> Result<usize> 
 
 /// The most memory that a process has held, without the pages of its program, which grows with each build.
 fn peak_memory_mib(pid: u32) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let kib = |name: &str| -> Result<u64> {
-        let line =
-            status.lines().find_map(|line| line.strip_prefix(name)).context("no such line")?;
-        Ok(line.split_whitespace().next().context("no figure")?.parse()?)
-    };
-    Ok(kib("VmHWM:")?.saturating_sub(kib("RssFile:")?) / 1024)
+    Ok(process::memory(pid, "VmHWM")?.saturating_sub(process::memory(pid, "RssFile")?) >> 20)
 }

@@ -9,9 +9,10 @@ use mysql_async::prelude::Queryable;
 
 use crate::coverage::statement_format::CASES;
 use crate::servers::coverage::run::written;
-use crate::support::playground::{NO_REPAIR, Server, exists};
+use crate::support::playground::{NO_REPAIR, Server};
 use crate::support::{
-    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, process,
+    sql, wait,
 };
 
 on_both_flavors!(statements_apply_as_they_do_natively);
@@ -298,7 +299,7 @@ async fn interrupted_myisam_changes(play: &Playground) -> Result<()> {
     let agent = play.pid_of("s3-agent")?;
     play.signal("s3-agent", Signal::Terminate).await?;
     holder.disconnect().await?;
-    ended(agent).await?;
+    process::exits("the agent ends", SOON, agent).await?;
     ensure!(sql::number(&replica, "SELECT COUNT(*) FROM plimsoll.intent").await? == 0);
     play.restart("s3-agent").await?;
 
@@ -404,14 +405,6 @@ async fn stops_with(replica: &Server, words: &str) -> Result<()> {
     wait::until("the replica stops", SOON, async || {
         let alarm = alarm(replica).await?;
         ensure!(alarm.contains(words), "{alarm}");
-        Ok(())
-    })
-    .await
-}
-
-async fn ended(pid: u32) -> Result<()> {
-    wait::until("the agent ends", SOON, async || {
-        ensure!(!exists(pid), "it still runs");
         Ok(())
     })
     .await

@@ -8,7 +8,8 @@ use super::readers::Process;
 use super::{FIRST_FILE, create_shop, insert, router, stop_applying};
 use crate::support::operator::{self, SOON};
 use crate::support::{
-    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, process,
+    sql, wait,
 };
 
 on_both_flavors!(
@@ -24,13 +25,6 @@ fn reader(status: &Value, server_id: u32) -> Option<(&str, &Value)> {
         let readers = member["binlog"]["readers"].as_array()?;
         Some((member["name"].as_str()?, readers.iter().find(|one| one["server_id"] == server_id)?))
     })
-}
-
-/// The process's own memory, without mapped files.
-fn memory(pid: u32) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
-    Ok(kib.context("no RssAnon")?.trim().parse::<u64>()? << 10)
 }
 
 async fn a_stalled_reader_is_shown_and_delays_no_commit(flavor: Flavor) -> Result<()> {
@@ -49,7 +43,8 @@ async fn a_stalled_reader_is_shown_and_delays_no_commit(flavor: Flavor) -> Resul
         let inserts: Vec<String> = ids.map(insert).collect();
         sql::run(&source, &inserts.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         compare::caught_up(&play).await?;
-        memory(play.pid_of("s2-agent")?)
+        // Its own memory, without mapped files.
+        process::memory(play.pid_of("s2-agent")?, "RssAnon")
     };
     // Every COMMIT needs s2.
     let (before, after) = (write(0..60).await?, write(60..ROWS).await?);

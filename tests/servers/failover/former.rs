@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 
 use super::{follows, succeeded, verb};
 use crate::support::operator::promotable;
-use crate::support::playground::{NO_REPAIR, exists};
+use crate::support::playground::NO_REPAIR;
 use crate::support::{
-    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, process,
+    sql, wait,
 };
 
 on_both_flavors!(
@@ -76,11 +77,7 @@ async fn shut_down_under(
     }
     ensure!(waiting.iter().all(|one| !one.is_finished()), "nobody has acknowledged them");
     play.signal("s1", Signal::Terminate).await?;
-    wait::until("the server has ended", SOON, async || {
-        ensure!(!exists(source.pid), "it runs");
-        Ok(())
-    })
-    .await?;
+    process::exits("the server has ended", SOON, source.pid).await?;
     for one in waiting {
         // MySQL tells the client OK, MariaDB ends its connection; both have its rows.
         println!("acknowledged: {}", one.await?.is_ok());

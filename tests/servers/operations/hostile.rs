@@ -12,7 +12,7 @@ use crate::support::ledger::Ledger;
 use crate::support::ports::free_address;
 use crate::support::random::Choices;
 use crate::support::{
-    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, process, wait,
 };
 
 on_both_flavors!(strangers_on_every_port);
@@ -197,12 +197,6 @@ async fn wrong_secret(play: &Playground) -> Result<()> {
 
 /// Resident bytes of processes.
 fn sizes(play: &Playground, names: &[&'static str]) -> Result<Vec<(&'static str, u64)>> {
-    let mut sizes = Vec::new();
-    for name in names {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", play.pid_of(name)?))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("VmRSS")?;
-        let kib: u64 = line.trim().trim_end_matches("kB").trim().parse()?;
-        sizes.push((*name, kib << 10));
-    }
-    Ok(sizes)
+    let size = |name| process::memory(play.pid_of(name)?, "VmRSS");
+    names.iter().map(|&name| Ok((name, size(name)?))).collect()
 }

@@ -7,10 +7,9 @@ use wal::postgres::parse_lsn;
 
 use super::wal_log;
 use crate::support::operator::{self, SOON, order};
-use crate::support::playground::exists;
 use crate::support::postgres::{connect, expect, rows};
 use crate::support::postgres_source::{Cluster, config, on_postgres};
-use crate::support::{Context, Result, Signal, ensure, wait};
+use crate::support::{Context, Result, Signal, ensure, process, wait};
 
 on_postgres!(a_commit_depends_on_the_quorum_alone);
 
@@ -171,11 +170,7 @@ async fn a_fast_shutdown_ends_without_a_quorum(cluster: &Cluster) -> Result<()> 
     cluster.signal("s1", Signal::Terminate).await?;
     ensure!(commit.await?.is_err(), "the shutdown let a COMMIT succeed");
     // Sooner than wal_sender_timeout would end it.
-    wait::until("the primary has shut down", SOON / 2, async || {
-        ensure!(!exists(postmaster), "it still runs");
-        Ok(())
-    })
-    .await?;
+    process::exits("the primary has shut down", SOON / 2, postmaster).await?;
     operator::start(cluster, &["witness-1", "s1"]).await?;
     cluster.primary().await?.batch_execute("INSERT INTO orders VALUES (4)").await?;
     cluster.caught_up("s2").await?;

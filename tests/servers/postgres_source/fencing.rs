@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::commit::waiting_commit;
 use crate::support::operator::{self, SOON, order};
-use crate::support::playground::{exists, send};
+use crate::support::playground::send;
 use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, START_AFTER_CRASH, on_postgres};
-use crate::support::{Result, Signal, ensure, http, wait};
+use crate::support::{Result, Signal, ensure, http, process, wait};
 
 on_postgres!(
     a_former_primary_whose_shutdown_hangs_returns,
@@ -166,7 +166,7 @@ async fn it_boots_as_a_standby_after_a_pause(cluster: &Cluster) -> Result<()> {
     cluster.caught_up("s1").await?;
     let postmaster = cluster.pid_of("s2")?;
     cluster.signal("s2", Signal::Terminate).await?;
-    exits(postmaster).await?;
+    process::exits("the postmaster exits", SOON, postmaster).await?;
     operator::stop(cluster, &["s2-agent"], Signal::Terminate).await?;
     order(cluster, &["resume"]).await?;
     cluster.protected("s2").await?;
@@ -179,14 +179,6 @@ async fn it_boots_as_a_standby_after_a_pause(cluster: &Cluster) -> Result<()> {
         "an alarm, although nothing was discarded"
     );
     Ok(())
-}
-
-async fn exits(pid: u32) -> Result<()> {
-    wait::until("the postmaster exits", SOON, async || {
-        ensure!(!exists(pid), "it still runs");
-        Ok(())
-    })
-    .await
 }
 
 async fn a_standby_that_was_promoted_by_hand_returns() -> Result<()> {
@@ -229,7 +221,8 @@ async fn a_standby_that_was_promoted_by_hand_returns() -> Result<()> {
 async fn is_promoted_and_closed(cluster: &Cluster) -> Result<()> {
     let promote =
         "SELECT split_part(pg_read_file('postmaster.pid'), chr(10), 1) WHERE pg_promote(false)";
-    exits(cluster.rows("s2", promote).await?.concat().parse()?).await
+    let postmaster = cluster.rows("s2", promote).await?.concat().parse()?;
+    process::exits("the postmaster exits", SOON, postmaster).await
 }
 
 async fn restart_as_standby(cluster: &Cluster) -> Result<()> {

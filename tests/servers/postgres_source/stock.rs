@@ -13,9 +13,9 @@ use serde_json::Value;
 use crate::servers::setup::host::{Host, Outcome, PATIENCE, Site, kill_roles, outcome};
 use crate::servers::setup::until_status;
 use crate::support::network::Cable;
-use crate::support::playground::{PLIMSOLL, exists};
+use crate::support::playground::PLIMSOLL;
 use crate::support::postgres::VERSION;
-use crate::support::{Context, Result, ensure, footprint, wait};
+use crate::support::{Context, Result, ensure, footprint, process, wait};
 
 /// The server's system user, and so also its superuser role.
 pub const NOBODY: u32 = 65534;
@@ -254,11 +254,7 @@ impl<'a> Stock<'a> {
     pub async fn quit_server(&self) -> Result<()> {
         let Some(pid) = self.postmaster() else { return Ok(()) };
         send(pid, Signal::Quit)?;
-        wait::until("the server ends", PATIENCE, async || {
-            ensure!(!exists(pid), "it runs");
-            Ok(())
-        })
-        .await
+        process::exits("the server ends", PATIENCE, pid).await
     }
 
     /// As its unit would. A standby's start can wait for its agent.

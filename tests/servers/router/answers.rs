@@ -4,7 +4,9 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row, Value};
 
 use super::{connect, limits, options, start};
-use crate::support::{Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, sql};
+use crate::support::{
+    Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, process, sql,
+};
 
 on_both_flavors!(every_command_is_answered_as_by_a_server);
 
@@ -200,9 +202,7 @@ async fn what_is_large_passes(play: &Playground) -> Result<()> {
         conn.exec_drop(statement, (text.as_bytes(), id)).await?;
         ensure!(conn.affected_rows() == 0, "the same bytes, prepared, are others");
     }
-    let size = std::fs::read_to_string(format!("/proc/{}/status", router.pid))?;
-    let peak = size.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("VmHWM")?;
-    let peak: u64 = peak.trim().trim_end_matches("kB").trim().parse()?;
+    let peak = process::memory(router.pid, "VmHWM")? >> 10;
     ensure!(peak < 60 << 10, "the router has taken {peak} KiB");
     conn.query_drop("DROP DATABASE l").await?;
     conn.disconnect().await?;

@@ -11,7 +11,7 @@ use mysql_async::Error;
 use mysql_async::prelude::Queryable;
 
 use super::{connect, options, start};
-use crate::support::{Context, Flavor, Result, ensure, on_both_flavors, sql};
+use crate::support::{Context, Flavor, Result, ensure, on_both_flavors, process, sql};
 
 on_both_flavors!(strangers_are_not_noticed);
 
@@ -28,7 +28,7 @@ async fn strangers_are_not_noticed(flavor: Flavor) -> Result<()> {
     let mut there = connect(&router).await?;
     there.query_drop("CREATE DATABASE h").await?;
     there.query_drop("CREATE TABLE h.t (id INT PRIMARY KEY)").await?;
-    let before = size(router.pid)?;
+    let before = process::memory(router.pid, "VmRSS")?;
 
     let stop = Arc::new(AtomicBool::new(false));
     let knocked = Arc::new(AtomicUsize::new(0));
@@ -69,7 +69,7 @@ async fn strangers_are_not_noticed(flavor: Flavor) -> Result<()> {
     drop(held);
     let knocked = knocked.load(Ordering::Relaxed);
     ensure!(knocked > 100, "only {knocked} strangers knocked");
-    let after = size(router.pid)?;
+    let after = process::memory(router.pid, "VmRSS")?;
     ensure!(after < before + GROWTH_MAX, "the router grew from {before} to {after} bytes");
     ensure!(!play.words("router-1").contains("panicked"), "{}", play.words("router-1"));
     println!("{knocked} strangers");
@@ -105,12 +105,4 @@ fn pester(address: &str, seed: u64, stop: &AtomicBool, knocked: &AtomicUsize) {
         knocked.fetch_add(1, Ordering::Relaxed);
         std::thread::sleep(Duration::from_millis(10));
     }
-}
-
-/// Resident bytes.
-fn size(pid: u32) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("VmRSS")?;
-    let kib: u64 = line.trim().trim_end_matches("kB").trim().parse()?;
-    Ok(kib << 10)
 }
