@@ -1,18 +1,15 @@
 //! One short pass on each supported server version, and the refusal of an unsupported one.
 
-use std::time::Duration;
-
 use super::coverage::run::written;
 use super::failover::{follows, succeeded, verb};
 use super::operations::doctor::ran;
 use super::router::login::tls::clients_connect_with_their_defaults;
 use crate::coverage::types;
 use crate::support::ledger::Ledger;
+use crate::support::operator::SOON;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, run, sql, verify, wait,
 };
-
-const SOON: Duration = Duration::from_secs(60);
 
 #[test]
 fn mariadb_10_11() {

@@ -94,6 +94,17 @@ pub async fn not_promotable(play: &Playground, name: &str, words: &str) -> Resul
     status(play, &format!("{name} cannot be promoted"), any).await.map(drop)
 }
 
+/// Waits until the replica is live, has exactly these findings, and is promotable only if there are none.
+pub async fn has_findings(play: &Playground, name: &str, codes: &[&str]) -> Result<Value> {
+    let fits = |one: &Value| {
+        let found = one["findings"].as_array().into_iter().flatten().map(|each| &each["code"]);
+        let is_live = one["name"] == name && one["live"] == true;
+        is_live && found.eq(codes) && one["promotable"] == codes.is_empty()
+    };
+    let any = |now: &Value| now["members"].as_array().is_some_and(|all| all.iter().any(fits));
+    status(play, &format!("{name} has the findings {codes:?}"), any).await
+}
+
 /// Whether every agent has registered and reported. After a coordinator's start, each comes back in its own time.
 pub fn all_registered(status: &Value) -> bool {
     let is_back = |one: &Value| one["live"] == true && one["http"].is_string();

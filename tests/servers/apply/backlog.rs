@@ -6,14 +6,13 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
+use crate::support::operator::SOON;
 use crate::support::playground::Server;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
 on_both_flavors!(a_backlog_is_prefetched_and_pipelined);
-
-const SOON: Duration = Duration::from_secs(60);
 
 const SCHEMA: &[&str] = &[
     "CREATE DATABASE b",

@@ -1,13 +1,13 @@
 //! A replica applies a backlog on several sessions, and its readers see only states that the source had (I8, I12).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::backlog::backlog;
 use super::compaction::{TABLES, USE, VALUES, change_of};
+use crate::support::operator::SOON;
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{
@@ -18,7 +18,6 @@ use crate::support::{
 on_both_flavors!(every_snapshot_is_a_state_of_the_source, failed_runs_are_repeated);
 on_one_flavor!(load, Mariadb, status_warns_while_a_replica_can_barely_keep_up);
 
-const SOON: Duration = Duration::from_secs(60);
 const ORDERS: [&str; 6] = [
     "CREATE DATABASE shop",
     "CREATE TABLE shop.total (id INT PRIMARY KEY, n INT)",

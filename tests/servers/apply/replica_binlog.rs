@@ -7,6 +7,7 @@ use mysql_async::prelude::Queryable;
 use super::path;
 use crate::servers::failover;
 use crate::support::ledger::Ledger;
+use crate::support::operator::SOON;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
@@ -16,8 +17,6 @@ on_both_flavors!(
     all_kinds_pass_its_own_binlog,
     it_becomes_the_source_while_it_applies,
 );
-
-const SOON: Duration = Duration::from_secs(60);
 
 /// Its first start is done when nothing has been written yet, so that it names everything.
 async fn start(flavor: Flavor) -> Result<Playground> {

@@ -1,9 +1,7 @@
 //! An operator shows, retries and skips what stops a replica. `s2` writes its own binlog, `s3` does not.
 
-use serde_json::Value;
-
 use crate::servers::failover::succeeded;
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, has_findings, order};
 use crate::support::playground::NO_REPAIR;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
@@ -113,15 +111,6 @@ async fn counts(play: &Playground, from: &str, expected: u64) -> Result<()> {
         ensure!(found == expected, "{name}: {found} rows in {from}, not {expected}");
     }
     Ok(())
-}
-
-async fn has_findings(play: &Playground, name: &str, codes: &[&str]) -> Result<()> {
-    let fits = |member: &Value| {
-        let found = member["findings"].as_array().into_iter().flatten().map(|one| &one["code"]);
-        member["name"] == name && found.eq(codes) && member["promotable"] == codes.is_empty()
-    };
-    let any = |status: &Value| status["members"].as_array().is_some_and(|all| all.iter().any(fits));
-    operator::status(play, &format!("{name} has the findings {codes:?}"), any).await.map(drop)
 }
 
 async fn retries(play: &Playground, flavor: Flavor) -> Result<()> {
@@ -305,5 +294,5 @@ async fn is_promoted_only_when_accepted(play: &Playground) -> Result<()> {
     ensure!(succeeded(play, "s1").await? == "s3", "only s3 was accepted");
     let accepted = "SELECT COUNT(*) FROM plimsoll.skipped WHERE cleared_by = 'accept'";
     ensure!(sql::number(&play.server("s3")?, accepted).await? == 1, "the override is on record");
-    has_findings(play, "s2", &["PLM537"]).await
+    has_findings(play, "s2", &["PLM537"]).await.map(drop)
 }

@@ -9,6 +9,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::coverage::statement_format::CASES;
 use crate::servers::coverage::run::written;
+use crate::support::operator::SOON;
 use crate::support::playground::{NO_REPAIR, Server};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, process,
@@ -17,7 +18,6 @@ use crate::support::{
 
 on_both_flavors!(statements_apply_as_they_do_natively);
 
-const SOON: Duration = Duration::from_secs(60);
 const STATEMENT: &str = "SET SESSION binlog_format = 'STATEMENT'";
 
 /// s2 writes its own binlog, and s3 does not.

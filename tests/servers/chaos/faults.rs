@@ -9,11 +9,10 @@ use mysql_async::prelude::Queryable;
 use super::plan::{Fault, Kind};
 use crate::servers::storage::full;
 use crate::support::network::{Cable, Network, Way};
+use crate::support::operator::SOON;
 use crate::support::playground::exists;
 use crate::support::{Context, Playground, Result, Signal, ensure, http, sql, wait};
 
-/// Far more than it takes.
-const SOON: Duration = Duration::from_secs(60);
 /// A member's disk, while it is not full. In memory.
 const DISK: &str = "2g";
 /// More than a segment, which takes its room when it is begun.

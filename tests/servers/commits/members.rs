@@ -2,14 +2,13 @@
 
 use std::fs::{self, File};
 use std::process::Stdio;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
 use crate::servers::failover::{finish, verb};
 use crate::support::ledger::Ledger;
-use crate::support::operator::{self, stop};
+use crate::support::operator::{self, SOON, stop};
 use crate::support::playground::{PLIMSOLL, send};
 use crate::support::ports::free_address;
 use crate::support::{
@@ -24,7 +23,6 @@ on_both_flavors!(
 );
 
 const CLIENTS: u32 = 8;
-const SOON: Duration = Duration::from_secs(60);
 
 /// An agent without a server that the playground knows nothing of.
 struct Witness {

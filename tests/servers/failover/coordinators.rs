@@ -1,17 +1,17 @@
 //! Several coordinators on a real etcd: whichever process dies or stops, one goes on, and only one. And a
 //! store that is lost is made again from what the members know.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
 use crate::servers::failover::{finish, succeeded, verb};
 use crate::support::ledger::Ledger;
+use crate::support::operator::SOON;
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, http, run, wait};
+use crate::support::{
+    Context, Flavor, Playground, Result, Signal, ensure, http, operator, run, wait,
+};
 
 const CLIENTS: u32 = 4;
-const SOON: Duration = Duration::from_secs(60);
 
 #[test]
 fn another_one_finishes_a_promotion() {
@@ -103,7 +103,7 @@ async fn stopped(flavor: Flavor) -> Result<()> {
     play.signal(&first, Signal::Stop).await?;
     let second = leads(&play, &first).await?;
     wait::until("the agents have found it", SOON, all_is_well(&play)).await?;
-    crate::support::operator::promotable(&play, "s2").await?;
+    operator::promotable(&play, "s2").await?;
     verb(&play, &["switchover", "--to", "s2"]).await?;
     ledger.grows(100, SOON).await?;
     let granted = play.words(&first).matches("epoch granted").count();
@@ -166,12 +166,8 @@ async fn rebuilt_without_one(flavor: Flavor) -> Result<()> {
     }
     std::fs::remove_dir_all(play.dir().join("coordinator-1"))?;
     recover(&play, &["--lost", "s3"]).await?;
-    wait::until("the new store's epoch is complete", SOON, async || {
-        let status = http::json(&play.coordinator()?, "/v1/status").await?;
-        ensure!(status["epoch"].as_u64() > Some(1000) && status["complete"] == true, "{status}");
-        Ok(())
-    })
-    .await?;
+    let is_complete = |now: &Value| now["epoch"].as_u64() > Some(1000) && now["complete"] == true;
+    operator::status(&play, "the new store's epoch is complete", is_complete).await?;
     ledger.grows(100, SOON).await?;
     ledger.stop().await?.check(&play.source()?).await?;
     play.end().await

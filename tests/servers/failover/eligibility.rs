@@ -8,9 +8,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{follows, succeeded, verb};
 use crate::support::operator;
+use crate::support::operator::has_findings;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
-    verify, wait,
+    verify,
 };
 
 on_both_flavors!(
@@ -19,7 +20,6 @@ on_both_flavors!(
     locks_refuse_a_switchover,
 );
 
-const SOON: Duration = Duration::from_secs(60);
 const UNLOGGED: &str = "SET sql_log_bin = 0";
 const DATA: [&str; 3] = [
     "CREATE DATABASE d",
@@ -27,32 +27,9 @@ const DATA: [&str; 3] = [
     "INSERT INTO d.t VALUES (1, 0), (2, 0), (3, 0), (4, 0)",
 ];
 
-async fn status_until(
-    play: &Playground,
-    what: &str,
-    holds: impl Fn(&Value) -> bool,
-) -> Result<Value> {
-    wait::until(what, SOON, async || {
-        let status = http::json(&play.coordinator()?, "/v1/status").await?;
-        ensure!(holds(&status), "{status}");
-        Ok(status)
-    })
-    .await
-}
-
 fn member<'a>(status: &'a Value, name: &str) -> &'a Value {
     let mut members = status["members"].as_array().into_iter().flatten();
     members.find(|member| member["name"] == name).unwrap_or(&Value::Null)
-}
-
-/// Waits until the replica has exactly these findings, and is promotable only if there are none.
-async fn has_findings(play: &Playground, name: &str, codes: &[&str]) -> Result<Value> {
-    status_until(play, &format!("{name} has the findings {codes:?}"), |status| {
-        let member = member(status, name);
-        let found = member["findings"].as_array().into_iter().flatten().map(|one| &one["code"]);
-        found.eq(codes) && member["live"] == true && member["promotable"] == codes.is_empty()
-    })
-    .await
 }
 
 async fn refused(play: &Playground, arguments: &[&str], reason: &str) -> Result<()> {
@@ -87,7 +64,7 @@ async fn unseeded_replicas_are_not_promoted(flavor: Flavor) -> Result<()> {
     for name in ["s2", "s3"] {
         has_findings(&play, name, &["PLM530", "PLM534"]).await?;
     }
-    status_until(&play, "protected", |status| status["protection"] == "protected").await?;
+    operator::status(&play, "protected", |status| status["protection"] == "protected").await?;
     serves_no_reads(&play, "s2", "s1").await?;
 
     // A dump without the accounts is loaded into s2, with its binlog on.
@@ -107,7 +84,7 @@ async fn unseeded_replicas_are_not_promoted(flavor: Flavor) -> Result<()> {
     }
     has_findings(&play, "s2", &["PLM534"]).await?;
     has_findings(&play, "s3", &["PLM530", "PLM534"]).await?;
-    status_until(&play, "nobody is promoted", |status| {
+    operator::status(&play, "nobody is promoted", |status| {
         status["source"] == "s1"
             && status["alarms"].to_string().contains("no replica can be promoted")
     })
@@ -171,7 +148,7 @@ async fn diverged_replicas_are_excluded_until_verified(flavor: Flavor) -> Result
         );
     }
 
-    status_until(&play, "s1 applies", |status| member(status, "s1")["applied_lsn"].is_u64())
+    operator::status(&play, "s1 applies", |status| member(status, "s1")["applied_lsn"].is_u64())
         .await?;
     refused(&play, &["verify", "--chunk", "2"], "the list is cut short").await?;
     for replica in [&s1, &s3] {
@@ -193,7 +170,7 @@ async fn shows_positions(play: &Playground, flavor: Flavor) -> Result<()> {
     let source = play.source()?;
     let position = sql::binlog_end(&source, flavor).await?;
     let gtid = sql::gtids(&source, flavor).await?.replace(":1-", ":");
-    status_until(play, "all are at the source's position", |status| {
+    operator::status(play, "all are at the source's position", |status| {
         let mut members = ["s1", "s2", "s3"].into_iter().map(|name| member(status, name));
         members.all(|member| member["position"] == position && member["gtid"] == gtid)
     })
@@ -205,7 +182,7 @@ async fn shows_positions(play: &Playground, flavor: Flavor) -> Result<()> {
 
 async fn verifies_under_load_in_observe_mode(play: &Playground) -> Result<()> {
     verb(play, &["protect", "off"]).await?;
-    status_until(play, "observe mode", |status| {
+    operator::status(play, "observe mode", |status| {
         status["mode"] == "observe" && status["healthy"] == true
     })
     .await?;
@@ -260,7 +237,7 @@ async fn locks_refuse_a_switchover(flavor: Flavor) -> Result<()> {
         let certainty = if flavor == Flavor::Mysql { ", " } else { "" };
         let session = format!("{certainty}held by session {} ", holder.id());
         refused(&play, &["switchover", "--to", "s2"], &session).await.context(lock)?;
-        status_until(&play, lock, |status| {
+        operator::status(&play, lock, |status| {
             member(status, "s2")["blocked"].to_string().contains(&session)
         })
         .await?;
@@ -279,7 +256,7 @@ async fn locks_refuse_a_switchover(flavor: Flavor) -> Result<()> {
     let mut holder = sql::connect(&source).await?;
     holder.query_drop("FLUSH TABLES WITH READ LOCK").await?;
     let write = tokio::spawn(async move { sql::run(&source, &["UPDATE d.t SET v = 2"]).await });
-    status_until(&play, "waiting writes are unhealthy", |status| {
+    operator::status(&play, "waiting writes are unhealthy", |status| {
         status["healthy"] == false && status["alarms"][0].to_string().contains("backup lock")
     })
     .await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{follows, succeeded, verb};
-use crate::support::operator::promotable;
+use crate::support::operator::{SOON, promotable};
 use crate::support::playground::NO_REPAIR;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, process,
@@ -19,8 +19,6 @@ on_both_flavors!(
     it_takes_over_from_its_successor,
 );
 
-/// Far more than it takes: machines are slow at times.
-const SOON: Duration = Duration::from_secs(60);
 const TABLE: [&str; 2] =
     ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY) ENGINE=InnoDB"];
 

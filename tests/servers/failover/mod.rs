@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use anyhow::Error;
 
 use crate::support::ledger::Ledger;
-use crate::support::operator::{self, promotable};
+use crate::support::operator::{self, SOON, promotable};
 use crate::support::playground::{PLIMSOLL, Server, send};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
@@ -35,8 +35,6 @@ on_both_flavors!(
 );
 
 const CLIENTS: u32 = 8;
-/// Far more than it takes: machines are slow at times.
-const SOON: Duration = Duration::from_secs(60);
 
 async fn started(flavor: Flavor) -> Result<(Playground, Ledger)> {
     let play = Playground::start_with(flavor, &["--promote", "auto"]).await?;
@@ -81,12 +79,7 @@ pub async fn follows(play: &Playground, old: &str) -> Result<()> {
 pub async fn finish(play: Playground, ledger: Ledger) -> Result<()> {
     ledger.grows(100, SOON).await.context("at the end")?;
     let book = ledger.stop().await?;
-    wait::until("the ready file names the source", SOON, async || {
-        let said = http::json(&play.coordinator()?, "/v1/status").await?;
-        ensure!(said["source"] == play.source()?.name, "not yet");
-        Ok(())
-    })
-    .await?;
+    former::ready_names_the_source(&play).await?;
     compare::all_equal(&play).await?;
     for server in play.ready()?.servers {
         book.check(&server).await?;

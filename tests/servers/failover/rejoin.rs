@@ -7,6 +7,7 @@ use tokio::task::JoinSet;
 
 use super::former::{is_held, is_source, ready_names_the_source};
 use super::{follows, succeeded, verb};
+use crate::support::operator::SOON;
 use crate::support::playground::{NO_REPAIR, Server};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, operator, sql,
@@ -19,7 +20,6 @@ on_both_flavors!(
     rewind_cuts_what_no_quorum_has,
 );
 
-const SOON: Duration = Duration::from_secs(60);
 const WAITER: &str =
     "SELECT id FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
 

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use super::{finish, follows, succeeded};
 use crate::support::ledger::Ledger;
 use crate::support::operator;
+use crate::support::operator::SOON;
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{
@@ -27,7 +28,6 @@ on_postgres!(
     a_switchover_leaves_a_primary_that_refuses_all_logins
 );
 
-const SOON: Duration = Duration::from_secs(60);
 /// Longer than it takes to find a disk that hangs.
 const LOCKED_FOR: Duration = Duration::from_secs(24);
 

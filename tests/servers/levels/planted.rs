@@ -9,12 +9,11 @@ use super::client::Bug;
 use super::history::sample::{at, read, wrote};
 use super::history::{History, NEVER};
 use super::{CHECKS, Clients, faults, sessions, start, times};
+use crate::support::operator::SOON;
 use crate::support::random::Choices;
 use crate::support::{Context, Flavor, Result, Signal, ensure, on_both_flavors, sql, wait};
 
 on_both_flavors!(what_is_read_too_early_is_found, a_replica_past_the_commit_point_is_found);
-
-const SOON: Duration = Duration::from_secs(60);
 
 /// How long each replica's applier is held, one after the other.
 const HELD: Duration = Duration::from_millis(700);

@@ -1,13 +1,13 @@
 //! What is wrong with a server is named and repaired, and what lets COMMITs go is told at once.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
-    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
+    Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, operator,
+    sql, wait,
 };
 
 on_both_flavors!(
@@ -27,10 +27,6 @@ on_both_flavors!(
 /// An alarm is to be there by then.
 const AT_ONCE: Duration = Duration::from_secs(3);
 const SOON: Duration = Duration::from_secs(30);
-
-fn config(play: &Playground, server: &str) -> PathBuf {
-    play.dir().join("conf").join(format!("{server}-agent.toml"))
-}
 
 /// What doctor says is to be done about the privileges of the source's agent.
 async fn missing_privileges(play: &Playground) -> Result<String> {
@@ -58,7 +54,7 @@ pub async fn ran(
     let mut command = tokio::process::Command::new(PLIMSOLL);
     command.arg("doctor").args(arguments);
     for server in servers {
-        command.arg("--config").arg(config(play, server));
+        command.arg("--config").arg(operator::config(play, &format!("{server}-agent")));
     }
     let done = command.output().await.context("start plimsoll doctor")?;
     let said = String::from_utf8_lossy(&done.stderr);

@@ -1,16 +1,13 @@
 //! `doctor` beside a server in use, and filters, which lose rows without an error.
 
-use std::time::Duration;
-
 use super::doctor::ran;
 use crate::servers::failover::verb;
+use crate::support::operator::SOON;
 use crate::support::{
     Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql, wait,
 };
 
 on_both_flavors!(a_server_in_use_is_fixed_and_diagnosed, filters_rule_out_protection_and_promotion);
-
-const SOON: Duration = Duration::from_secs(60);
 
 /// Exit code and all output.
 async fn doctor(play: &Playground, arguments: &[&str]) -> Result<(i32, String)> {

@@ -1,19 +1,17 @@
 //! Servers go to native replication and come back, while clients write; and a native replica of the source goes on by
 //! GTID when that changes.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::servers::failover::{finish, verb};
 use crate::support::ledger::Ledger;
-use crate::support::operator::{self, promotable};
+use crate::support::operator::{self, SOON, promotable};
 use crate::support::playground::Server;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
 };
 
 on_both_flavors!(there_and_back, attach_leaves_no_commit_without_an_ack);
-
-const SOON: Duration = Duration::from_secs(60);
 
 async fn there_and_back(flavor: Flavor) -> Result<()> {
     let play = Playground::start(flavor).await?;

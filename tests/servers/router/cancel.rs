@@ -1,7 +1,5 @@
 //! KILL ends the statement or session that is meant and no other, by any id and through any router.
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 use tokio::task::JoinHandle;
@@ -9,15 +7,13 @@ use tokio::task::JoinHandle;
 use super::clients::{python, run, script};
 use super::reads::tokens::status;
 use super::{connect, options};
-use crate::support::operator::order;
+use crate::support::operator::{SOON, order};
 use crate::support::playground::{Router, Server};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
 on_both_flavors!(kill_ends_what_is_meant);
-
-const SOON: Duration = Duration::from_secs(60);
 
 struct Cluster {
     play: Playground,

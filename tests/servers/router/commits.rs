@@ -12,6 +12,7 @@ use super::clients::{python, run, script};
 use super::connect;
 use super::reads::pools;
 use crate::servers::failover::verb;
+use crate::support::operator::SOON;
 use crate::support::playground::{PLIMSOLL, Router};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
@@ -22,8 +23,6 @@ on_both_flavors!(
     a_reused_gtid_confirms_nothing,
     observe_mode_needs_no_agent
 );
-
-const SOON: Duration = Duration::from_secs(60);
 
 async fn start(flavor: Flavor, level: &str) -> Result<Playground> {
     let play =

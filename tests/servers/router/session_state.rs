@@ -1,15 +1,13 @@
 //! Plimsoll's sessions work whatever the servers' global variables are, and a change of source moves semi-sync,
 //! scheduled events, metrics and the router's sessions with it.
 
-use std::time::Duration;
-
 use mysql_async::prelude::{FromRow, Queryable};
 use serde_json::json;
 
 use super::changes::as_an_application;
 use super::held_state;
 use crate::servers::failover::{follows, succeeded, verb};
-use crate::support::operator::promotable;
+use crate::support::operator::{SOON, promotable};
 use crate::support::playground::Server;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
@@ -17,8 +15,6 @@ use crate::support::{
 };
 
 on_both_flavors!(unusual_globals_change_nothing, a_change_of_source_resets_the_old_role);
-
-const SOON: Duration = Duration::from_secs(60);
 
 /// The rows of the last statement, in a session with the usual settings.
 async fn query<T: FromRow + Send + 'static>(

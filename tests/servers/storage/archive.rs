@@ -13,13 +13,12 @@ use wal::{LogReader, Lsn};
 
 use super::retention::{begins_behind, first, log, replaced, write};
 use crate::support::ledger::Ledger;
+use crate::support::operator::SOON;
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::storage::{Kind, Storage};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, run, sql, wait,
 };
-
-const SOON: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_cluster_lives_on_its_archive_in_a_folder() {

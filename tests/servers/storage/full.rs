@@ -2,16 +2,14 @@
 //! so does it once there is room. Its log lies on a small file system, in a mount namespace of the playground's own.
 
 use std::path::Path;
-use std::time::Duration;
 
 use tokio::process::Command;
 
+use crate::support::operator::SOON;
 use crate::support::playground::PLIMSOLL;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, run, sql, wait,
 };
-
-const SOON: Duration = Duration::from_secs(60);
 
 /// With small segments, so that little is enough to fill a disk.
 const CLUSTER: [&str; 6] =

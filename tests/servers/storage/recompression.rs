@@ -1,8 +1,7 @@
 //! Old segments become smaller at a source and a replica, under load and through a kill.
 
-use std::time::Duration;
-
 use crate::support::ledger::Ledger;
+use crate::support::operator::SOON;
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
@@ -10,7 +9,6 @@ use crate::support::{
 
 on_both_flavors!(old_segments_become_smaller);
 
-const SOON: Duration = Duration::from_secs(60);
 /// Hexadecimal digits: LZ4 stores them, Zstandard halves them.
 const ROW: &str = "INSERT INTO r.digits (d) VALUES \
      (CONCAT(SHA2(RAND(), 512), SHA2(RAND(), 512), SHA2(RAND(), 512), SHA2(RAND(), 512)))";
