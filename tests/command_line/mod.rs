@@ -111,7 +111,7 @@ fn a_reader_that_goes_away_is_no_failure() {
 
 /// 0: there, and sound; 1: not; 2: no question. As scripts rely on it.
 #[test]
-fn the_log_verbs_end_with_0_1_or_2() {
+fn the_log_subcommands_end_with_0_1_or_2() {
     let folder = tempfile::tempdir().expect("a folder");
     let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("wal/tests/golden/v2");
     for file in std::fs::read_dir(golden).expect("golden files") {
@@ -154,12 +154,12 @@ fn the_log_verbs_end_with_0_1_or_2() {
     let last = bytes.len() - 1;
     bytes[last] ^= 1;
     std::fs::write(path, bytes).expect("a damaged segment");
-    for verb in ["verify", "stat", "ls"] {
-        let damaged = plimsoll(&["log", verb, dir]);
-        assert_eq!(damaged.status.code(), Some(1), "{verb}");
+    for subcommand in ["verify", "stat", "ls"] {
+        let damaged = plimsoll(&["log", subcommand, dir]);
+        assert_eq!(damaged.status.code(), Some(1), "{subcommand}");
         let words = said(&damaged);
         let name = path.rsplit('/').next().expect("a name");
-        assert!(words.contains(name) && words.contains("at offset"), "{verb}: {words}");
+        assert!(words.contains(name) && words.contains("at offset"), "{subcommand}: {words}");
     }
 }
 

@@ -98,7 +98,7 @@ impl Roles {
         Ok(())
     }
 
-    /// A verb, as an operator runs it.
+    /// A subcommand, as an operator runs it.
     pub fn plimsoll(&self, arguments: &[&str], files: &[(&str, &Path)]) -> Result<Output> {
         let mut command = Command::new(PLIMSOLL);
         command.args(arguments).env_remove("PLIMSOLL_HTTP_TOKEN");

@@ -3,13 +3,11 @@
 
 use serde_json::Value;
 
-use crate::servers::failover::{finish, succeeded, verb};
+use crate::servers::failover::{finish, succeeded};
 use crate::support::ledger::Ledger;
-use crate::support::operator::SOON;
+use crate::support::operator::{self, SOON, order};
 use crate::support::playground::PLIMSOLL;
-use crate::support::{
-    Context, Flavor, Playground, Result, Signal, ensure, http, operator, run, wait,
-};
+use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, http, run, wait};
 
 const CLIENTS: u32 = 4;
 
@@ -73,7 +71,7 @@ async fn finishes(flavor: Flavor) -> Result<()> {
     println!("{first} named the successor, {second} went on");
     succeeded(&play, "s1").await?;
     wait::until("the history continues under the next leader", SOON, async || {
-        let history = verb(&play, &["events"]).await?;
+        let history = order(&play, &["events"]).await?;
         ensure!(history.contains(&format!("{first_at} is the leader")), "{history}");
         ensure!(history.matches("failover from s1").count() == 1, "{history}");
         Ok(())
@@ -104,7 +102,7 @@ async fn stopped(flavor: Flavor) -> Result<()> {
     let second = leads(&play, &first).await?;
     wait::until("the agents have found it", SOON, all_is_well(&play)).await?;
     operator::promotable(&play, "s2").await?;
-    verb(&play, &["switchover", "--to", "s2"]).await?;
+    order(&play, &["switchover", "--to", "s2"]).await?;
     ledger.grows(100, SOON).await?;
     let granted = play.words(&first).matches("epoch granted").count();
     play.signal(&first, Signal::Continue).await?;
@@ -117,7 +115,7 @@ async fn stopped(flavor: Flavor) -> Result<()> {
     .await?;
     let mut command = tokio::process::Command::new(PLIMSOLL);
     let asked = command.args(["status", "--coordinator", &at]).output().await?;
-    ensure!(asked.stdout.starts_with(b"cluster playground"), "the verbs go there: {asked:?}");
+    ensure!(asked.stdout.starts_with(b"cluster playground"), "the subcommands go there: {asked:?}");
     let words = play.words(&first);
     ensure!(words.matches("epoch granted").count() == granted, "{first} granted an epoch: {words}");
     ensure!(play.words(&second).contains("epoch granted"), "{second} did");

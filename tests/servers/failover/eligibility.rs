@@ -6,9 +6,8 @@ use mysql_async::prelude::Queryable;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-use super::{follows, succeeded, verb};
-use crate::support::operator;
-use crate::support::operator::has_findings;
+use super::{follows, succeeded};
+use crate::support::operator::{self, has_findings, order};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
     verify,
@@ -34,7 +33,7 @@ fn member<'a>(status: &'a Value, name: &str) -> &'a Value {
 
 async fn refused(play: &Playground, arguments: &[&str], reason: &str) -> Result<()> {
     let said =
-        verb(play, arguments).await.err().with_context(|| format!("{arguments:?} succeeded"))?;
+        order(play, arguments).await.err().with_context(|| format!("{arguments:?} succeeded"))?;
     ensure!(said.to_string().contains(reason), "{reason:?} is not in: {said}");
     Ok(())
 }
@@ -70,10 +69,10 @@ async fn unseeded_replicas_are_not_promoted(flavor: Flavor) -> Result<()> {
     // A dump without the accounts is loaded into s2, with its binlog on.
     sql::run(&s2, &DATA).await?;
     let position = sql::binlog_end(&source, flavor).await?;
-    verb(&play, &["adopt", "--replica", "s2", "--at", &position, "--no-verify"]).await?;
+    order(&play, &["adopt", "--replica", "s2", "--at", &position, "--no-verify"]).await?;
     has_findings(&play, "s2", &["PLM534", "PLM550"]).await?;
     serves_no_reads(&play, "s2", "s1").await?;
-    verb(&play, &["verify", "--replica", "s2"]).await?;
+    order(&play, &["verify", "--replica", "s2"]).await?;
     has_findings(&play, "s2", &["PLM534"]).await?;
     follows(&play, "s2").await?;
 
@@ -95,7 +94,7 @@ async fn unseeded_replicas_are_not_promoted(flavor: Flavor) -> Result<()> {
     sql::run(&s2, &[UNLOGGED, account]).await?;
     ensure!(succeeded(&play, "s1").await? == "s2", "only s2 has the data");
     refused(&play, &["accept", "--replica", "s2"], "not a replica").await?;
-    ensure!(verb(&play, &["accept", "--replica", "s3"]).await?.contains("PLM530"));
+    ensure!(order(&play, &["accept", "--replica", "s3"]).await?.contains("PLM530"));
     has_findings(&play, "s3", &[]).await?;
     play.end().await
 }
@@ -155,9 +154,9 @@ async fn diverged_replicas_are_excluded_until_verified(flavor: Flavor) -> Result
         has_findings(&play, &replica.name, &["PLM531", "PLM532"]).await?;
         sql::run(replica, &[UNLOGGED, "UPDATE d.t SET v = 0"]).await?;
     }
-    verb(&play, &["verify", "--table", "d.t"]).await?;
+    order(&play, &["verify", "--table", "d.t"]).await?;
     has_findings(&play, "s1", &["PLM531"]).await?;
-    verb(&play, &["verify", "--replica", "s3"]).await?;
+    order(&play, &["verify", "--replica", "s3"]).await?;
     has_findings(&play, "s3", &[]).await?;
     verifies_under_load_in_observe_mode(&play).await?;
     has_findings(&play, "s1", &[]).await?;
@@ -175,13 +174,13 @@ async fn shows_positions(play: &Playground, flavor: Flavor) -> Result<()> {
         members.all(|member| member["position"] == position && member["gtid"] == gtid)
     })
     .await?;
-    let text = verb(play, &["status"]).await?;
+    let text = order(play, &["status"]).await?;
     ensure!(text.contains(&format!("{gtid}  {position}")), "{text}");
     Ok(())
 }
 
 async fn verifies_under_load_in_observe_mode(play: &Playground) -> Result<()> {
-    verb(play, &["protect", "off"]).await?;
+    order(play, &["protect", "off"]).await?;
     operator::status(play, "observe mode", |status| {
         status["mode"] == "observe" && status["healthy"] == true
     })
@@ -200,7 +199,7 @@ async fn verifies_under_load_in_observe_mode(play: &Playground) -> Result<()> {
     }
     for _ in 0..3 {
         // s3 syncs its own binlog at each commit, and may not keep up.
-        verb(play, &["verify", "--replica", "s1"]).await?;
+        order(play, &["verify", "--replica", "s1"]).await?;
     }
     stop.cancel();
     Ok(writers.join_all().await.into_iter().collect::<Result<(), _>>()?)

@@ -8,8 +8,7 @@ use tokio::task::JoinSet;
 
 use super::{finish, follows, succeeded};
 use crate::support::ledger::Ledger;
-use crate::support::operator;
-use crate::support::operator::SOON;
+use crate::support::operator::{self, SOON};
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{

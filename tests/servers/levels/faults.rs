@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 
-use crate::servers::failover::{follows, succeeded, verb};
+use crate::servers::failover::{follows, succeeded};
+use crate::support::operator::order;
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{Context, Playground, Result, Signal, ensure, sql, wait};
@@ -49,7 +50,7 @@ pub async fn replace_source(play: &Playground, killed: bool) -> Result<&'static 
         let to = play.replicas()?.remove(0).name;
         // It may still be coming back from what was done to it.
         wait::until("another server can be the source", FOLLOWS, async || {
-            verb(play, &["switchover", "--to", &to]).await
+            order(play, &["switchover", "--to", &to]).await
         })
         .await?;
     }

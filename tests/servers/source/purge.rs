@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::servers::failover::{follows, succeeded, verb};
+use crate::servers::failover::{follows, succeeded};
+use crate::support::operator::order;
 use crate::support::playground::Server;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
@@ -87,7 +88,7 @@ async fn only_unshipped_files_are_missed(flavor: Flavor) -> Result<()> {
     play.signal("s1-agent", Signal::Kill).await?;
     play.signal("s1", Signal::Kill).await?;
     status_says(&play, "PLM742").await?;
-    wait::until("s2 is promoted", SOON, async || verb(&play, &["switchover", "--to", "s2"]).await)
+    wait::until("s2 is promoted", SOON, async || order(&play, &["switchover", "--to", "s2"]).await)
         .await?;
     succeeded(&play, "s1").await?;
     commit(&s2, &[INSERT]).await?;
@@ -151,8 +152,8 @@ async fn a_rollover_is_reported_and_can_be_fixed(flavor: Flavor) -> Result<()> {
     commit(&s1, &["FLUSH BINARY LOGS", INSERT]).await?;
     status_says(&play, "PLM255").await?;
     status_says(&play, r#""protection":"unprotected""#).await?;
-    verb(&play, &["protect", "off"]).await?;
-    verb(&play, &["protect", "on"]).await?;
+    order(&play, &["protect", "off"]).await?;
+    order(&play, &["protect", "on"]).await?;
     play.signal("s1-agent", Signal::Stop).await?;
     let writer = tokio::spawn({
         let s1 = s1.clone();

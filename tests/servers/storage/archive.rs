@@ -288,9 +288,9 @@ async fn a_new_member_begins_with_the_archive(
 async fn by_hand(play: &Playground, storage: &Storage, source: &Server) -> Result<()> {
     let config = play.dir().join("conf/s1-agent.toml");
     let made = play.dir().join("fetched");
-    let plimsoll = async |verb: &str, more: &[&str]| -> Result<Output> {
+    let plimsoll = async |subcommand: &str, more: &[&str]| -> Result<Output> {
         let mut command = Command::new(PLIMSOLL);
-        command.args(["log", verb]).args(more).arg("--config").arg(&config);
+        command.args(["log", subcommand]).args(more).arg("--config").arg(&config);
         Ok(command.output().await?)
     };
     let said = |output: &Output| {

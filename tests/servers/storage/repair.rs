@@ -50,7 +50,7 @@ async fn mended(flavor: Flavor) -> Result<()> {
 
     one_that_nobody_has_holds_no_other_up(&play, &ledger).await?;
 
-    // A damaged header keeps the agent from starting: the verb repairs it.
+    // A damaged header keeps the agent from starting: the subcommand repairs it.
     play.signal("s2-agent", Signal::Kill).await?;
     flip(&ours, 50)?;
     let said = repair(&play, "s2", "s3").await?;

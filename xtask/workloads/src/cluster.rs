@@ -183,8 +183,8 @@ impl Cluster {
         send(self.pid_of(name)?, Signal::Kill)
     }
 
-    /// Runs a verb of `plimsoll` that asks the coordinator; what it says.
-    pub async fn verb(&self, arguments: &[&str]) -> Result<String> {
+    /// Runs a subcommand that takes `--coordinator`, and returns its output.
+    pub async fn subcommand(&self, arguments: &[&str]) -> Result<String> {
         let mut command = tokio::process::Command::new(program());
         command.args(arguments).args(["--coordinator", &self.coordinator()?]).kill_on_drop(true);
         let done = command.output().await.context("start plimsoll")?;

@@ -52,7 +52,7 @@ pub fn edit(cluster: &Cluster, name: &str, change: impl Fn(String) -> String) ->
 pub async fn restart_agents(cluster: &Cluster) -> Result<()> {
     let agents: Vec<_> =
         cluster.servers()?.iter().map(|one| format!("{}-agent", one.name)).collect();
-    cluster.verb(&["pause"]).await?;
+    cluster.subcommand(&["pause"]).await?;
     for agent in &agents {
         cluster.signal(agent, plimsoll_driver::Signal::Kill).await?;
     }

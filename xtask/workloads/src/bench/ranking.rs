@@ -91,7 +91,7 @@ async fn trial(
         ensure!(died.elapsed() < SOON, "the coordinator does not see that {} is dead", old.name);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    cluster.verb(&["switchover", "--to", &replicas[to].name]).await?;
+    cluster.subcommand(&["switchover", "--to", &replicas[to].name]).await?;
     let first = writers.first_after(dead, SOON).await?;
     tokio::time::sleep(load).await;
     let mut commits = Series::default();
@@ -113,7 +113,7 @@ async fn choices(
     replicas: &[Server],
     slow: &str,
 ) -> Result<Vec<(&'static str, bool)>> {
-    let ranking = cluster.verb(&["status", "--if-source-died"]).await?;
+    let ranking = cluster.subcommand(&["status", "--if-source-died"]).await?;
     println!("  {slow} is slow: {}", ranking.trim().replace('\n', "; "));
     ensure!(ranking.starts_with("1. "), "nobody could follow");
     let mut choices = vec![(OURS, ranking.starts_with(&format!("1. {slow}:")))];

@@ -144,9 +144,11 @@ async fn measure(
     match side {
         DUMP => dump_and_load(&source, &target).await?,
         MYDUMPER => mydumper(cluster, &source, &target).await?,
-        _ => {
-            drop(cluster.verb(&["member", "rebuild", "s2", "--yes", "--parallel", THREADS]).await?)
-        }
+        _ => drop(
+            cluster
+                .subcommand(&["member", "rebuild", "s2", "--yes", "--parallel", THREADS])
+                .await?,
+        ),
     }
     let seconds = began.elapsed().as_secs_f64();
     stop.send_replace(true);

@@ -44,7 +44,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     for run in 1..=bench.runs {
         println!("run {run} of {}", bench.runs);
         for (name, rule) in RULES {
-            let said = cluster.verb(&["quorum", "set", rule[0], rule[1]]).await?;
+            let said = cluster.subcommand(&["quorum", "set", rule[0], rule[1]]).await?;
             println!("  {}", said.trim().lines().next().unwrap_or_default());
             tokio::time::sleep(Duration::from_secs(1)).await;
             let began = Instant::now();

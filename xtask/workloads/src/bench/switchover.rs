@@ -31,7 +31,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
         writers.first_after(Instant::now(), SOON).await?;
         tokio::time::sleep(Duration::from_millis(bench.size(3000, 500))).await;
         let asked = Instant::now();
-        println!("{run} of {}: {}", bench.runs, cluster.verb(&["switchover"]).await?.trim());
+        println!("{run} of {}: {}", bench.runs, cluster.subcommand(&["switchover"]).await?.trim());
         let done = writers.first_after(Instant::now(), SOON).await?;
         let paused = writers.longest_pause(asked, done);
         report.add(OURS, PAUSED, "ms", paused.as_secs_f64() * 1e3);

@@ -79,7 +79,7 @@ async fn switchover(story: &mut Story<'_>, primary: &Address) -> Result<()> {
     let load = tokio::spawn(async move { load::insist(&at, work, counter).await });
     reaches(&done, work.commits() / 10).await?;
     let began = Instant::now();
-    story.cluster.verb(&["switchover"]).await?;
+    story.cluster.subcommand(&["switchover"]).await?;
     let took = time(began.elapsed());
     story.source = story.cluster.successor(&old, SOON).await?;
     story

@@ -104,8 +104,8 @@ impl Backlog {
         wait::until("the source's log has the backlog", CATCH_UP_MAX, token).await?;
         if relaxed {
             side::ours_caught_up(&source, &cluster.server("s3")?).await?;
-            cluster.verb(&["protect", "on"]).await?;
-            cluster.verb(&["durability", "quorum"]).await?;
+            cluster.subcommand(&["protect", "on"]).await?;
+            cluster.subcommand(&["durability", "quorum"]).await?;
         }
         let checksums = side::checksums(&source, SCHEMA).await?;
         Ok(Backlog { cluster, flavor, relaxed, slow_reads, transactions, start, checksums })

@@ -102,7 +102,7 @@ async fn commit_wait(
     figure: &str,
     report: &mut Report,
 ) -> Result<()> {
-    cluster.verb(&["timestamp", "max-clock-skew", "off"]).await?;
+    cluster.subcommand(&["timestamp", "max-clock-skew", "off"]).await?;
     let mut conn = Cluster::connect(&cluster.source()?).await?;
     conn.query_drop(INSERT).await?;
     let (turn, latency) = (bench.size(200, 10), quorum_latency(cluster, bench.size(100, 5)).await?);
@@ -112,7 +112,9 @@ async fn commit_wait(
         let mut times = skews.map(|_| Vec::new());
         for _ in 0..bench.size(6, 1) {
             for ((_, skew), times) in skews.iter().zip(&mut times) {
-                cluster.verb(&["timestamp", "max-clock-skew", &format!("{skew:.0}us")]).await?;
+                cluster
+                    .subcommand(&["timestamp", "max-clock-skew", &format!("{skew:.0}us")])
+                    .await?;
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 for _ in 0..turn {
                     let began = Instant::now();

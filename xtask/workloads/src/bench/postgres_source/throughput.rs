@@ -104,7 +104,7 @@ impl Network {
         delays.add_member_links(&cluster, round_trip)?;
         // Only new connections are delayed.
         let agent = format!("{}-agent", cluster.source()?.name);
-        cluster.verb(&["pause"]).await?;
+        cluster.subcommand(&["pause"]).await?;
         cluster.signal(&agent, Signal::Kill).await?;
         cluster.restart(&agent).await?;
         Ok(cluster)
