@@ -71,7 +71,8 @@ async fn a_saved_tail_is_shown(play: &Playground) -> Result<()> {
     }
     play.restart("s3-agent").await?;
     operator::alarm(play, "PLM755", "s3").await?;
-    let shown = operator::order(play, &["rejoin", "--replica", "s3", "--drop", "--yes"]).await?;
+    let shown =
+        operator::subcommand(play, &["rejoin", "--replica", "s3", "--drop", "--yes"]).await?;
     ensure!(shown.contains("'saved'") && shown.contains("`shop`.`absent`"), "{shown}");
     operator::status(play, "PLM755 ends", |now| !now.to_string().contains("PLM755")).await.map(drop)
 }
@@ -123,7 +124,7 @@ async fn resume(flavor: Flavor, fixture: Fixture) -> Result<Playground> {
     // Before any write: only the timestamp servers' files say how far they had come.
     timestamps_are_above(&play, &expected["highest_timestamp"]).await?;
     wait::until("s2 takes over", SOON, async || {
-        operator::order(&play, &["switchover", "--to", "s2"]).await
+        operator::subcommand(&play, &["switchover", "--to", "s2"]).await
     })
     .await?;
     operator::start(&play, &["router-1"]).await?;
@@ -193,7 +194,7 @@ async fn restore(play: &Playground, fixture: &Fixture) -> Result<()> {
 async fn timestamps_are_above(play: &Playground, highest: &Value) -> Result<()> {
     let (config, record) = (operator::config(play, "coordinator-1"), play.dir().join("timestamps"));
     let files = ["--config", &config.to_string_lossy(), "--record", &record.to_string_lossy()];
-    operator::order(play, &[&["timestamp", "measure", "--seconds", "1"], &files[..]].concat())
+    operator::subcommand(play, &[&["timestamp", "measure", "--seconds", "1"], &files[..]].concat())
         .await?;
     let text = std::fs::read_to_string(&record)?;
     let issued = text.lines().filter_map(|line| line.split(' ').nth(2)?.parse::<u64>().ok());

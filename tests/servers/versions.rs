@@ -6,7 +6,7 @@ use super::operations::doctor::ran;
 use super::router::login::tls::clients_connect_with_their_defaults;
 use crate::coverage::types;
 use crate::support::ledger::Ledger;
-use crate::support::operator::{SOON, order};
+use crate::support::operator::{SOON, subcommand};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, run, sql, verify, wait,
 };
@@ -116,7 +116,7 @@ fn an_unsupported_version_is_refused_by_name_and_left_unchanged() {
             })
             .await?;
         }
-        let refused = order(&play, &["attach"]).await.err().context("attach took it")?;
+        let refused = subcommand(&play, &["attach"]).await.err().context("attach took it")?;
         ensure!(refused.to_string().contains(refusal), "{refused}");
         let changes = "SELECT COUNT(*) + @@sync_binlog + @@read_only + @@rpl_semi_sync_master_enabled \
                        FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = 'plimsoll'";

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::operator::order;
+use super::operator::subcommand;
 use super::{Playground, Result, Signal, ensure, http};
 
 const WITHIN: Duration = Duration::from_secs(180);
@@ -21,7 +21,7 @@ pub async fn each_phase(play: &Playground, member: &str, phases: &[&str]) -> Res
                 Some(now) if now == format!("seeding: {phase}") => break,
                 // A short phase can pass between two looks.
                 Some(now) if now == "following" || !is_requested => {
-                    order(play, &["member", "rebuild", member, "--yes", "--no-wait"]).await?;
+                    subcommand(play, &["member", "rebuild", member, "--yes", "--no-wait"]).await?;
                     is_requested = true;
                 }
                 _ => tokio::time::sleep(Duration::from_millis(1)).await,

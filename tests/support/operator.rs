@@ -21,14 +21,14 @@ pub async fn plimsoll(arguments: &[&str]) -> Result<String> {
 }
 
 /// Runs a subcommand that takes `--coordinator`.
-pub async fn order(play: &Playground, arguments: &[&str]) -> Result<String> {
+pub async fn subcommand(play: &Playground, arguments: &[&str]) -> Result<String> {
     plimsoll(&[arguments, &["--coordinator", &play.coordinator()?]].concat()).await
 }
 
 /// Runs a switchover that must succeed. The coordinator's reports lag behind the replica, so it may refuse at first.
 pub async fn switchover(play: &Playground, to: &str) -> Result<String> {
     wait::until(&format!("{to} can be promoted"), SOON, async || {
-        match order(play, &["switchover", "--to", to]).await {
+        match subcommand(play, &["switchover", "--to", to]).await {
             Err(error) if error.to_string().contains("cannot be promoted now") => Err(error),
             outcome => Ok(outcome),
         }

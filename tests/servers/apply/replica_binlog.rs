@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use super::path;
 use crate::servers::failover;
 use crate::support::ledger::Ledger;
-use crate::support::operator::{SOON, order};
+use crate::support::operator::{SOON, subcommand};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
@@ -132,7 +132,7 @@ async fn it_becomes_the_source_while_it_applies(flavor: Flavor) -> Result<()> {
     // A live source refuses to hand over to a blocked replica.
     play.signal("s1", Signal::Kill).await?;
     wait::until("its agent is the source's", SOON, async || {
-        order(&play, &["switchover", "--to", "s2", "--wait", "1"]).await.ok();
+        subcommand(&play, &["switchover", "--to", "s2", "--wait", "1"]).await.ok();
         let status = http::json(&s2.agent.http, "/v1/status").await?;
         ensure!(status["role"] == "source", "{status}");
         Ok(())

@@ -1,7 +1,7 @@
 //! An operator shows, retries and skips what stops a replica. `s2` writes its own binlog, `s3` does not.
 
 use crate::servers::failover::succeeded;
-use crate::support::operator::{self, SOON, has_findings, order};
+use crate::support::operator::{self, SOON, has_findings, subcommand};
 use crate::support::playground::NO_REPAIR;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
@@ -73,7 +73,8 @@ async fn diverge(play: &Playground, statement: &str) -> Result<()> {
 
 /// The output of a command that must fail, and must print all of `words`.
 async fn fails(play: &Playground, arguments: &[&str], words: &[&str]) -> Result<String> {
-    let output = order(play, arguments).await.err().with_context(|| format!("{arguments:?}"))?;
+    let output =
+        subcommand(play, arguments).await.err().with_context(|| format!("{arguments:?}"))?;
     let output = output.to_string();
     ensure!(words.iter().all(|word| output.contains(word)), "not all of {words:?} in {output}");
     Ok(output)
@@ -99,7 +100,7 @@ fn skip<'a>(name: &'a str, lsn: &'a str) -> [&'a str; 9] {
 /// Skips the transaction that `words` describe, at both replicas.
 async fn skip_at_both(play: &Playground, words: &[&str]) -> Result<()> {
     for name in REPLICAS {
-        order(play, &skip(name, &stopped(play, name, words).await?)).await?;
+        subcommand(play, &skip(name, &stopped(play, name, words).await?)).await?;
     }
     Ok(())
 }
@@ -125,7 +126,7 @@ async fn retries(play: &Playground, flavor: Flavor) -> Result<()> {
     stopped(play, "s3", &shown).await?;
     at_replicas(play, "INSERT INTO d.t VALUES (1, 'one')").await?;
     for name in REPLICAS {
-        ensure!(order(play, &["replica", "retry", name]).await?.contains("running"));
+        ensure!(subcommand(play, &["replica", "retry", name]).await?.contains("running"));
     }
     fails(play, &skip("s2", &lsn), &["PLM521", "not stopped"]).await?;
 
@@ -136,7 +137,7 @@ async fn retries(play: &Playground, flavor: Flavor) -> Result<()> {
         stopped(play, name, &["1146", "ALTER TABLE d.altered ADD added INT"]).await?;
     }
     at_replicas(play, "CREATE TABLE d.altered (id INT PRIMARY KEY)").await?;
-    order(play, &["replica", "retry", "s2"]).await?;
+    subcommand(play, &["replica", "retry", "s2"]).await?;
     play.restart("s3-agent").await?;
     compare::all_equal(play).await?;
     counts(play, "d.altered WHERE added IS NULL", 0).await?;
@@ -166,7 +167,7 @@ async fn shows_user_data_as_plain_text(play: &Playground) -> Result<()> {
     operator::alarm(play, "PLM501", "forged").await?;
     let log = play.server("s2")?.agent.log.display().to_string();
     outputs.extend([
-        order(play, &["status"]).await?,
+        subcommand(play, &["status"]).await?,
         fails(play, &["replica", "show", "s2"], &[]).await?,
         operator::plimsoll(&["log", "dump", &log, "--from", &lsn, "--limit", "1"]).await?,
         operator::plimsoll(&["log", "find", &log, "--statement", "forged"]).await?,
@@ -180,8 +181,8 @@ async fn shows_user_data_as_plain_text(play: &Playground) -> Result<()> {
     at_replicas(play, &format!("DELETE FROM {table}")).await?;
     at_source(play, &[&format!("DROP TABLE {table}")]).await?;
     for replica in REPLICAS {
-        order(play, &["replica", "retry", replica]).await?;
-        order(play, &["accept", "--replica", replica]).await?;
+        subcommand(play, &["replica", "retry", replica]).await?;
+        subcommand(play, &["accept", "--replica", replica]).await?;
     }
     Ok(())
 }
@@ -198,10 +199,10 @@ async fn skips_only_the_named_transaction(play: &Playground) -> Result<()> {
     for name in REPLICAS {
         let first = stopped(play, name, &["uno", "first"]).await?;
         fails(play, &skip(name, "1"), &["PLM521", &format!("stopped at LSN {first}")]).await?;
-        order(play, &skip(name, &first)).await?;
+        subcommand(play, &skip(name, &first)).await?;
         let second = stopped(play, name, &["second", "by ann: it's ticket 42"]).await?;
         fails(play, &skip(name, &first), &["PLM521", &format!("stopped at LSN {second}")]).await?;
-        order(play, &skip(name, &second)).await?;
+        subcommand(play, &skip(name, &second)).await?;
     }
     caught_up(play).await?;
     counts(play, "d.t WHERE id IN (3, 4)", 2).await?;
@@ -266,11 +267,11 @@ async fn is_excluded_until_verified(play: &Playground) -> Result<()> {
     operator::alarm(play, "PLM537", "it's ticket 42").await?;
     operator::not_promotable(play, "s2", "skipped the transaction at LSN").await?;
     fails(play, &["switchover", "--to", "s2"], &["skipped the transaction at LSN"]).await?;
-    order(play, &["verify", "--table", "d.altered"]).await?;
+    subcommand(play, &["verify", "--table", "d.altered"]).await?;
     fails(play, &["verify"], &["DIFFERENT"]).await?;
     has_findings(play, "s2", &["PLM532", "PLM537"]).await?;
     at_source(play, &["TRUNCATE d.t", "INSERT INTO d.t VALUES (1, 'one')"]).await?;
-    order(play, &["verify"]).await?;
+    subcommand(play, &["verify"]).await?;
     for name in REPLICAS {
         has_findings(play, name, &[]).await?;
     }
@@ -290,7 +291,7 @@ async fn is_promoted_only_when_accepted(play: &Playground) -> Result<()> {
     }
     let status = operator::alarm(play, "PLM742", "skipped the transaction at LSN").await?;
     ensure!(status["source"] == "s1", "{status}");
-    ensure!(order(play, &["accept", "--replica", "s3"]).await?.contains("accepted PLM537"));
+    ensure!(subcommand(play, &["accept", "--replica", "s3"]).await?.contains("accepted PLM537"));
     ensure!(succeeded(play, "s1").await? == "s3", "only s3 was accepted");
     let accepted = "SELECT COUNT(*) FROM plimsoll.skipped WHERE cleared_by = 'accept'";
     ensure!(sql::number(&play.server("s3")?, accepted).await? == 1, "the override is on record");

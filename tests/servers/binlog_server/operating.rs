@@ -59,7 +59,7 @@ async fn a_stalled_reader_is_shown_and_delays_no_commit(flavor: Flavor) -> Resul
             })
     };
     operator::status(&play, "the reader lags", lags).await?;
-    let printed = operator::order(&play, &["status"]).await?;
+    let printed = operator::subcommand(&play, &["status"]).await?;
     ensure!(printed.contains("server_id 77 (player@127.0.0.1) on s2 at plimsoll."), "{printed}");
     ensure!(printed.contains(&format!("127.0.0.1:{}", at.port)), "{printed}");
     let metrics = http::get(&play.coordinator()?, "/metrics").await?.1;

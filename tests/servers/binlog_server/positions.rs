@@ -120,7 +120,7 @@ const BULK: &str = "SELECT COUNT(*) FROM test.bulk";
 async fn retention_waits_for_a_kept_reader_and_refuses_others(flavor: Flavor) -> Result<()> {
     let (play, source) = with_bulk_table(flavor, &[]).await?;
     let (s2, native) = (play.server("s2")?, NativeReplica::start(flavor).await?);
-    operator::order(&play, &["reader", "keep", "900"]).await?;
+    operator::subcommand(&play, &["reader", "keep", "900"]).await?;
     for _ in 0..3 {
         retention::write_and_await_rotation(&source).await?;
     }
@@ -150,8 +150,8 @@ async fn retention_waits_for_a_kept_reader_and_refuses_others(flavor: Flavor) ->
     ensure!(first != FIRST_FILE);
 
     native.stop().await?;
-    operator::order(&play, &["reader", "forget", "900"]).await?;
-    refused(operator::order(&play, &["reader", "forget", "900"]).await, &["nothing is kept"])?;
+    operator::subcommand(&play, &["reader", "forget", "900"]).await?;
+    refused(operator::subcommand(&play, &["reader", "forget", "900"]).await, &["nothing is kept"])?;
     let end = operator::status(&play, "any", |_| true).await?["commit_lsn"].as_u64();
     for _ in 0..3 {
         retention::write_and_await_rotation(&source).await?;
@@ -234,7 +234,7 @@ async fn a_position_that_a_forced_promotion_gave_up_is_refused(flavor: Flavor) -
     compare::caught_up(&play).await?;
     operator::stop(&play, &["s2-agent", "s3-agent"], Signal::Kill).await?;
     replicas_are_gone(&play).await?;
-    operator::order(&play, &["quorum", "degrade", "--i-accept-data-loss"]).await?;
+    operator::subcommand(&play, &["quorum", "degrade", "--i-accept-data-loss"]).await?;
     insert(&s1, 2).await?;
     let events = dump::events(&s1.binlog_port(), FIRST_FILE).await?;
     let [kept, lost] = commits(&events)[..] else { anyhow::bail!("{events:?}") };
@@ -246,7 +246,7 @@ async fn a_position_that_a_forced_promotion_gave_up_is_refused(flavor: Flavor) -
     operator::stop(&play, &["s1-agent", "s1"], Signal::Kill).await?;
     operator::start(&play, &["s2-agent", "s3-agent"]).await?;
     let force = ["promote", "--force", "--to", "s2", "--yes"];
-    wait::until("s2 takes over", SOON, async || operator::order(&play, &force).await).await?;
+    wait::until("s2 takes over", SOON, async || operator::subcommand(&play, &force).await).await?;
     // On MariaDB, these reuse the lost transaction's sequence number.
     insert(&s2, 3).await?;
     insert(&s2, 4).await?;

@@ -33,7 +33,7 @@ use crate::servers::router::changes::as_an_application;
 use crate::support::environment::{self, FAULTS};
 use crate::support::ledger::Ledger;
 use crate::support::network::Network;
-use crate::support::operator::order;
+use crate::support::operator::subcommand;
 use crate::support::playground::Server;
 use crate::support::random::{self, Choices};
 use crate::support::{
@@ -152,7 +152,7 @@ async fn whole(play: &Playground) -> Result<()> {
         for held in members.iter().filter(|one| one["alarms"].to_string().contains("PLM744")) {
             println!("  dropping a held tail: {}", held["alarms"]);
             let name = held["name"].as_str().context("a name")?;
-            order(play, &["rejoin", "--replica", name, "--drop", "--yes"]).await?;
+            subcommand(play, &["rejoin", "--replica", name, "--drop", "--yes"]).await?;
         }
         let live = members.iter().all(|member| member["live"] == true);
         ensure!(status["healthy"] == true && live, "{status}");

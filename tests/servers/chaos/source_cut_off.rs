@@ -42,7 +42,7 @@ fn it_is_replaced_only_by_a_member_with_a_quorum_on_mariadb() {
         ledger.stop().await?.check(&play.server("s2")?).await?;
         network.mend();
         operator::promotable(&play, "s1").await?;
-        let events = operator::order(&play, &["events"]).await?;
+        let events = operator::subcommand(&play, &["events"]).await?;
         ensure!(events.matches("failover from").count() == 1, "{events}");
         play.end().await
     });

@@ -1,7 +1,7 @@
 //! Two clusters replicate into one PostgreSQL database.
 
 use super::{Hold, MANUAL, list};
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::postgres::Role;
 use crate::support::{Context, Flavor, Playground, Result, ensure, http, on_one_flavor, sql, wait};
 
@@ -41,8 +41,8 @@ async fn each_cluster_has_its_own_schemas(flavor: Flavor) -> Result<()> {
 
     // Both copy at once, and neither ends the other's session or drops its tables.
     tokio::try_join!(
-        order(&eu, &["member", "rebuild", "pg1", "--yes"]),
-        order(&us, &["member", "rebuild", "pg1", "--yes"])
+        subcommand(&eu, &["member", "rebuild", "pg1", "--yes"]),
+        subcommand(&us, &["member", "rebuild", "pg1", "--yes"])
     )?;
     tokio::try_join!(eu.pg1().caught_up(), us.pg1().caught_up())?;
     let hold = wait::until("a hold", SOON, async || {
@@ -57,9 +57,9 @@ async fn each_cluster_has_its_own_schemas(flavor: Flavor) -> Result<()> {
     hold.end().await?;
     for play in both {
         play.pg1().caught_up().await?;
-        order(play, &["verify"]).await?;
+        subcommand(play, &["verify"]).await?;
     }
-    order(&us, &["detach", "pg1", "--yes"]).await?;
+    subcommand(&us, &["detach", "pg1", "--yes"]).await?;
     sql::run(&eu.source()?, &["DELETE FROM shop.orders"]).await?;
     eu.pg1().caught_up().await?;
     ensure!(all().await? == ["us2"], "{:?}", all().await);

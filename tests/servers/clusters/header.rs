@@ -14,7 +14,7 @@ use crate::servers::commits::placeholder;
 use crate::servers::router::clients::run;
 use crate::servers::router::header::forged;
 use crate::support::environment::cache;
-use crate::support::operator::{order, plimsoll};
+use crate::support::operator::{plimsoll, subcommand};
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres::{Role, expect};
 use crate::support::{
@@ -141,7 +141,7 @@ async fn wait_for_sees_every_commit(play: &Playground, headers: &[&str]) -> Resu
 async fn nothing_is_served_without_the_source(play: &Playground) -> Result<()> {
     let (agent, coordinator) = (play.server("s2")?.agent.http, play.coordinator()?);
     let mut session = sql::connect(&router(play)?).await?;
-    order(play, &["pause"]).await?;
+    subcommand(play, &["pause"]).await?;
     placeholder::is_served(&agent, &coordinator, placeholder::HEADER).await?;
     play.signal("s1-agent", Signal::Kill).await?;
     tokio::try_join!(

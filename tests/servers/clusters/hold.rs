@@ -5,7 +5,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 
 use super::{Hold, list, refused, skewed};
-use crate::support::operator::{self, SOON, order, plimsoll};
+use crate::support::operator::{self, SOON, plimsoll, subcommand};
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::postgres::rows;
 use crate::support::postgres_source::Cluster;
@@ -238,7 +238,9 @@ async fn clocks_that_differ_raise_alarms(flavor: Flavor) -> Result<()> {
     .await?;
 
     ensure!(
-        order(&x, &["timestamp", "max-clock-skew", "20ms"]).await?.contains("max_clock_skew: 20ms")
+        subcommand(&x, &["timestamp", "max-clock-skew", "20ms"])
+            .await?
+            .contains("max_clock_skew: 20ms")
     );
     operator::alarm(&x, "PLM614", "by more than max_clock_skew").await?;
     wait::until("status compares the clocks", SOON, async || {
@@ -247,7 +249,7 @@ async fn clocks_that_differ_raise_alarms(flavor: Flavor) -> Result<()> {
     .await?;
 
     // The setting outlives its coordinator, and a COMMIT waits for it.
-    order(&x, &["timestamp", "max-clock-skew", "250ms"]).await?;
+    subcommand(&x, &["timestamp", "max-clock-skew", "250ms"]).await?;
     x.restart("coordinator-1").await?;
     operator::status(&x, "the alarm ends", |now| {
         now["max_clock_skew"] == "250ms"

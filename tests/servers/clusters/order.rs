@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use super::workload::{ACCOUNTS, SCHEMA, Workload};
 use super::{Hold, json_lines, list, skewed, tail};
-use crate::support::operator::{self, SOON, order, plimsoll, protected};
+use crate::support::operator::{self, SOON, plimsoll, protected, subcommand};
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, TEST_MAX, compare, ensure, http, on_one_flavor,
@@ -84,7 +84,7 @@ async fn prove(
     let y = skewed(flavors[1], 0, &["--promote", "auto"]).await?;
     let (both, mut dumps) = ([&x, &y], Vec::new());
     for (play, flavor) in both.into_iter().zip(flavors) {
-        order(play, &["timestamp", "max-clock-skew", max_skew]).await?;
+        subcommand(play, &["timestamp", "max-clock-skew", max_skew]).await?;
         sql::run(&play.source()?, &SCHEMA).await?;
         dumps.push(programs::dump(play, flavor, &play.source()?, &["bank"]).await?);
     }
@@ -150,7 +150,7 @@ async fn fail_over(play: &Playground) -> Result<()> {
     wait::until("another source", SOON, async || {
         let now = http::json(&play.coordinator()?, "/v1/status").await?;
         if now["source"] == old && now["alarms"].to_string().contains("PLM742") {
-            drop(order(play, &["switchover"]).await);
+            drop(subcommand(play, &["switchover"]).await);
         }
         ensure!(now["source"] != old && play.source()?.name != old, "{now}");
         Ok(())
@@ -168,7 +168,7 @@ async fn fail_over(play: &Playground) -> Result<()> {
     if !is_back(
         &operator::status(play, "it rejoins", |now| is_back(now) || needs_rebuild(now)).await?,
     ) {
-        order(play, &["member", "rebuild", &old, "--yes"]).await?;
+        subcommand(play, &["member", "rebuild", &old, "--yes"]).await?;
         operator::status(play, "it is rebuilt", is_back).await?;
     }
     protected(play, &old).await.map(drop)

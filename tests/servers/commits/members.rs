@@ -8,7 +8,7 @@ use tokio::process::{Child, Command};
 
 use crate::servers::failover::finish;
 use crate::support::ledger::Ledger;
-use crate::support::operator::{self, SOON, order, stop};
+use crate::support::operator::{self, SOON, stop, subcommand};
 use crate::support::playground::{PLIMSOLL, send};
 use crate::support::ports::free_address;
 use crate::support::{
@@ -66,7 +66,7 @@ impl Witness {
 
     async fn add(&self, play: &Playground, more: &[&str]) -> Result<String> {
         let add = ["member", "add", self.name, "--listen", &self.listen, "--witness"];
-        order(play, &[&add[..], more].concat()).await
+        subcommand(play, &[&add[..], more].concat()).await
     }
 
     async fn end(mut self) -> Result<()> {
@@ -79,14 +79,14 @@ async fn status(play: &Playground) -> Result<Value> {
 }
 
 async fn refused(play: &Playground, arguments: &[&str], why: &str) -> Result<()> {
-    let said = order(play, arguments).await;
+    let said = subcommand(play, arguments).await;
     ensure!(said.as_ref().is_err_and(|error| error.to_string().contains(why)), "{said:?}");
     Ok(())
 }
 
 /// Changes the members or the quorum rule with COMMITs in flight.
 async fn change(play: &Playground, ledger: &Ledger, arguments: &[&str]) -> Result<()> {
-    println!("{}", ledger.during(order(play, arguments)).await?);
+    println!("{}", ledger.during(subcommand(play, arguments)).await?);
     Ok(())
 }
 
@@ -103,7 +103,7 @@ pub async fn replicas_are_gone(play: &Playground) -> Result<()> {
 /// `plimsoll quorum explain` and `plimsoll status` say that this is the rule.
 async fn explained(play: &Playground, rule: &str) -> Result<()> {
     for arguments in [&["quorum", "explain"][..], &["status"]] {
-        let said = order(play, arguments).await?;
+        let said = subcommand(play, arguments).await?;
         ensure!(said.contains(rule), "no {rule:?} in {said}");
     }
     Ok(())
@@ -195,13 +195,13 @@ async fn listen(play: &Playground, name: &str) -> Result<String> {
 async fn logs_weigh_for_a_while(play: &Playground, ledger: &Ledger) -> Result<()> {
     // Refused until everybody has registered with the new coordinator.
     let said = wait::until("logs weigh", SOON, async || {
-        ledger.during(order(play, &["quorum", "set", "--weighted"])).await
+        ledger.during(subcommand(play, &["quorum", "set", "--weighted"])).await
     });
     let said = said.await?;
     ensure!(said.contains("WARNING: with these weights, writes block at s1 while"), "{said}");
     explained(play, "2 of s1 (12), s2 (").await?;
     ledger.grows(100, SOON).await.context("with logs that weigh")?;
-    println!("{}", order(play, &["status", "--if-source-died"]).await?);
+    println!("{}", subcommand(play, &["status", "--if-source-died"]).await?);
     change(play, ledger, &["quorum", "set", "--weighted=false"]).await?;
     explained(play, "2 of s1, s2, s3, w1, w2 flushed").await
 }
@@ -246,7 +246,7 @@ async fn a_person_goes_on_with_fewer(flavor: Flavor) -> Result<()> {
     refused(&play, &degrade, "no need to degrade it").await?;
     ledger.during(stop(&play, &["s2-agent", "s3-agent"], Signal::Kill)).await?;
     replicas_are_gone(&play).await?;
-    println!("{}", order(&play, &degrade).await?);
+    println!("{}", subcommand(&play, &degrade).await?);
     ledger.grows(100, SOON).await.context("alone")?;
     let degraded = async || {
         let alarms = status(&play).await?["alarms"].clone();
@@ -281,7 +281,7 @@ async fn those_left_out_take_over_by_force(flavor: Flavor) -> Result<()> {
     sql::run(&s1, &["INSERT INTO k.t VALUES (1)"]).await?;
     play.signal("s3-agent", Signal::Kill).await?;
     replicas_are_gone(&play).await?;
-    order(&play, &["quorum", "degrade", "--i-accept-data-loss"]).await?;
+    subcommand(&play, &["quorum", "degrade", "--i-accept-data-loss"]).await?;
     sql::run(&s1, &["INSERT INTO k.t VALUES (2)"]).await?;
     coordinator_knows_the_last_commit(&play).await?;
     for name in ["s1-agent", "s1"] {
@@ -297,7 +297,8 @@ async fn those_left_out_take_over_by_force(flavor: Flavor) -> Result<()> {
     })
     .await?;
     let force = ["promote", "--force", "--to", "s2", "--yes"];
-    let said = wait::until("s2 can take over", SOON, async || order(&play, &force).await).await?;
+    let said =
+        wait::until("s2 can take over", SOON, async || subcommand(&play, &force).await).await?;
     ensure!(said.contains("not in the logs of s2, s3"), "{said}");
     sql::run(&s2, &["INSERT INTO k.t VALUES (4)"]).await?;
     wait::until("both have rows 1 and 4", SOON, async || {
@@ -334,7 +335,8 @@ async fn a_person_gives_up_what_is_lost(flavor: Flavor) -> Result<()> {
     }
     play.restart("s2-agent").await?;
     let force = ["promote", "--force", "--to", "s2", "--yes"];
-    let said = wait::until("s2 can take over", SOON, async || order(&play, &force).await).await?;
+    let said =
+        wait::until("s2 can take over", SOON, async || subcommand(&play, &force).await).await?;
     println!("{said}");
     ensure!(said.contains("are lost") && said.contains("If s1 is still running"), "{said}");
     sql::run(&s2, &["INSERT INTO k.t VALUES (3)"]).await?;
@@ -349,7 +351,7 @@ async fn a_person_gives_up_what_is_lost(flavor: Flavor) -> Result<()> {
     }
     play.restart("s3-agent").await?;
     let listen = listen(&play, "s3").await?;
-    println!("{}", order(&play, &["member", "add", "s3", "--listen", &listen]).await?);
+    println!("{}", subcommand(&play, &["member", "add", "s3", "--listen", &listen]).await?);
     wait::until("s3's applier sees that its server went another way", SOON, async || {
         let members = status(&play).await?["members"].clone();
         let s3 = members.as_array().into_iter().flatten().find(|member| member["name"] == "s3");

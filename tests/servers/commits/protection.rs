@@ -6,7 +6,9 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 
 use crate::support::ledger::{Book, Ledger};
-use crate::support::operator::{self, SOON, alarm, edit, order, protected, start, status, stop};
+use crate::support::operator::{
+    self, SOON, alarm, edit, protected, start, status, stop, subcommand,
+};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, verify, wait,
 };
@@ -76,7 +78,7 @@ async fn a_source_that_was_freed_stays_the_source(flavor: Flavor) -> Result<()> 
     start(&play, &["coordinator-1", "s2-agent", "s3-agent"]).await?;
     let now = alarm(&play, "PLM760", "commits without waiting").await?;
     ensure!(now["source"] == "s1" && now["protection"] == "unprotected", "{now}");
-    let refused = order(&play, &["switchover"]).await.err().context("it was switched over")?;
+    let refused = subcommand(&play, &["switchover"]).await.err().context("it was switched over")?;
     ensure!(refused.to_string().contains("PLM760"), "{refused}");
     let refused = operator::release(&play, "s2").await.err().context("a replica was released")?;
     ensure!(refused.to_string().contains("source is s1"), "{refused}");
@@ -98,7 +100,7 @@ async fn an_agent_that_cannot_start_an_epoch_is_failed_over_unless_paused(
     let ledger = Ledger::start_following(&source, &play.ready()?.servers, 2).await?;
     // A wrong setting is an alarm, and no reason to leave COMMITs waiting.
     sql::run(&source, &["SET GLOBAL sync_binlog = 0"]).await?;
-    order(&play, &["pause"]).await?;
+    subcommand(&play, &["pause"]).await?;
     start(&play, &["coordinator-1", "s1-agent"]).await?;
     ledger.grows(20, SOON).await?;
     ledger.during(play.signal("s1-agent", Signal::Kill)).await?;
@@ -107,7 +109,7 @@ async fn an_agent_that_cannot_start_an_epoch_is_failed_over_unless_paused(
     let now =
         alarm(&play, "PLM742", "cannot start an epoch), but automatic failover is paused").await?;
     ensure!(now["source"] == "s1" && now["healthy"] == false, "{now}");
-    order(&play, &["resume"]).await?;
+    subcommand(&play, &["resume"]).await?;
     let new = protected(&play, "s1").await?;
     ledger.grows(20, SOON).await?;
     has_all(&play, &new, &ledger.stop().await?).await?;
@@ -133,13 +135,13 @@ async fn observe_mode_undoes_only_its_own_read_only(flavor: Flavor) -> Result<()
     for fenced in [0, 1] {
         sql::run(&source, &[&format!("SET GLOBAL read_only = {fenced}")]).await?;
         operator::promotable(&play, "s2").await?;
-        let refused = order(&play, &["switchover"]).await.err().context("it switched over")?;
+        let refused = subcommand(&play, &["switchover"]).await.err().context("it switched over")?;
         ensure!(refused.to_string().contains("prepared XA"), "{refused}");
         ensure!(read_only("s1").await? == fenced, "a canceled switchover has changed read_only");
     }
     if flavor == Flavor::Mysql {
         sql::run(&source, &["SET GLOBAL super_read_only = 1"]).await?;
-        ensure!(order(&play, &["switchover"]).await.is_err(), "it switched over");
+        ensure!(subcommand(&play, &["switchover"]).await.is_err(), "it switched over");
         let kept = sql::number(&source, "SELECT @@super_read_only").await?;
         ensure!(kept == 1, "a canceled switchover has cleared super_read_only");
         sql::run(&source, &["SET GLOBAL super_read_only = 0"]).await?;
@@ -168,7 +170,7 @@ async fn observe_protect_fail_over_and_release(flavor: Flavor) -> Result<()> {
     start(&play, &["s1-agent", "s2-agent", "coordinator-1", "s3-agent"]).await?;
     observes(&play, &ledger).await?;
     for switch in ["on", "off", "on"] {
-        ledger.during(order(&play, &["protect", switch])).await?;
+        ledger.during(subcommand(&play, &["protect", switch])).await?;
         ledger.grows(20, SOON).await?;
     }
     let book = ledger.stop().await?;
@@ -178,7 +180,7 @@ async fn observe_protect_fail_over_and_release(flavor: Flavor) -> Result<()> {
     let new = protected(&play, "s1").await?;
     has_all(&play, &new, &book).await?;
     let other = if new == "s2" { "s3" } else { "s2" };
-    order(&play, &["verify", "--replica", other]).await?;
+    subcommand(&play, &["verify", "--replica", other]).await?;
 
     stop(&play, &ALL, Signal::Kill).await?;
     let server = play.server(&new)?;
@@ -192,7 +194,7 @@ async fn observe_protect_fail_over_and_release(flavor: Flavor) -> Result<()> {
     let back = status(&play, "it is back", |now| now["healthy"] == true).await?;
     ensure!(back["source"] == new && back["reasons"][0]["code"] == "PLM240", "{back}");
     reads_own_write(&play, &new, other, -1).await?;
-    order(&play, &["protect", "on"]).await?;
+    subcommand(&play, &["protect", "on"]).await?;
     play.end().await
 }
 
@@ -213,7 +215,7 @@ async fn observes(play: &Playground, ledger: &Ledger) -> Result<()> {
     ledger.during(stop(play, &["s2-agent", "s3-agent"], Signal::Kill)).await?;
     ledger.grows(50, SOON).await.context("without a quorum")?;
     status(play, "the quorum is missed", |now| now["healthy"] == false).await?;
-    ensure!(order(play, &["protect", "on"]).await.is_err(), "protection without a quorum");
+    ensure!(subcommand(play, &["protect", "on"]).await.is_err(), "protection without a quorum");
     start(play, &["s2-agent", "s3-agent"]).await?;
     let whole = |now: &serde_json::Value| now["healthy"] == true && now["waiting_for"][0].is_null();
     status(play, "the quorum is back", whole).await.map(drop)

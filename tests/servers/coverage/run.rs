@@ -103,7 +103,7 @@ async fn adopt(play: &Playground, replica: &Server, at: &str) -> Result<()> {
     let done = command.args(["--coordinator", &play.coordinator()?]).output().await?;
     ensure!(done.status.success(), "adopt: {}", String::from_utf8_lossy(&done.stderr));
     wait::until("it is accepted without a comparison", SOON, async || {
-        operator::order(play, &["accept", "--replica", &replica.name]).await.map(drop)
+        operator::subcommand(play, &["accept", "--replica", &replica.name]).await.map(drop)
     })
     .await
 }

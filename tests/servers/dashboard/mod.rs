@@ -137,9 +137,9 @@ async fn risks_are_shown(play: &Playground, browser: &mut Browser) -> Result<()>
     browser.step("editedStatus", &[MARKUP]).await?;
     browser.step("healthy", &["s1"]).await?;
     browser.step("openSwitchover", &[]).await?;
-    operator::order(play, &["protect", "off"]).await?;
+    operator::subcommand(play, &["protect", "off"]).await?;
     browser.step("protectionWentOff", &[]).await?;
-    operator::order(play, &["protect", "on"]).await?;
+    operator::subcommand(play, &["protect", "on"]).await?;
     browser.step("healthy", &["s1"]).await
 }
 
@@ -192,14 +192,14 @@ async fn coordinator_fails(play: &Playground, browser: &mut Browser) -> Result<(
         Ok(())
     })
     .await?;
-    let before = operator::order(play, &["events"]).await?;
+    let before = operator::subcommand(play, &["events"]).await?;
     play.signal(COORDINATOR, Signal::Stop).await?;
     browser.step("unreachable", &["no answer within"]).await?;
     play.signal(COORDINATOR, Signal::Kill).await?;
     browser.step("unreachable", &["the connection failed"]).await?;
     play.restart(COORDINATOR).await?;
     browser.step("shows", &["#verdict", "Your data is protected"]).await?;
-    let after = operator::order(play, &["events"]).await?;
+    let after = operator::subcommand(play, &["events"]).await?;
     let added = after.strip_prefix(&before).with_context(|| format!("{before}\n{after}"))?;
     ensure!(added.lines().count() == 1 && added.contains("is the leader"), "{added}");
     Ok(())

@@ -98,7 +98,7 @@ pub async fn switch_over(play: &Playground) -> Result<()> {
     sql::run(&source, &["INSERT INTO g.t VALUES (3)"]).await?;
     run(&mut sql::connect(&source).await?, &script).await?;
     operator::promotable(play, "s2").await?;
-    operator::order(play, &["switchover", "--to", "s2"]).await?;
+    operator::subcommand(play, &["switchover", "--to", "s2"]).await?;
     wait::until("s2 takes writes", SOON, async || {
         ensure!(play.source()?.name == "s2", "not yet");
         sql::run(&play.source()?, &["INSERT INTO g.t VALUES (4)"]).await

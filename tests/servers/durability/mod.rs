@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::support::ledger::Ledger;
 use crate::support::operator::{
-    self, SOON, alarm, config, edit, order, protected, start, status, stop,
+    self, SOON, alarm, config, edit, protected, start, status, stop, subcommand,
 };
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
@@ -55,7 +55,7 @@ async fn write_binlog(play: &Playground, replica: &str) -> Result<()> {
 
 async fn shows(play: &Playground, reasons: &[&str]) -> Result<()> {
     wait::until("the reasons are shown", SOON, async || {
-        let said = order(play, &["durability"]).await?;
+        let said = subcommand(play, &["durability"]).await?;
         ensure!(reasons.iter().all(|reason| said.contains(reason)), "{said}");
         Ok(())
     })
@@ -83,7 +83,7 @@ async fn flushes_are_relaxed_only_while_that_is_safe(flavor: Flavor) -> Result<(
     ensure!(is_marked(&play, "s1").await? && !is_marked(&play, "s2").await?);
     let ledger = Ledger::start(&source, 2).await?;
     protected(&play, "").await?;
-    let said = order(&play, &["status"]).await?;
+    let said = subcommand(&play, &["status"]).await?;
     ensure!(said.contains("quorum; flushes are relaxed at s1, s2"), "{said}");
     let file = config(&play, "s1-agent");
     let said = operator::plimsoll(&["doctor", "--config", &file.to_string_lossy()]).await?;
@@ -104,7 +104,7 @@ async fn flushes_are_relaxed_only_while_that_is_safe(flavor: Flavor) -> Result<(
     play.restart("coordinator-1").await?;
     reach(&play, &both, RELAXED).await?;
 
-    ledger.during(order(&play, &["protect", "off"])).await?;
+    ledger.during(subcommand(&play, &["protect", "off"])).await?;
     wait::until("semi-sync is off", SOON, async || {
         let status =
             sql::rows::<(String, String)>(&source, "SHOW STATUS LIKE 'Rpl_semi_sync_%_status'");
@@ -114,7 +114,7 @@ async fn flushes_are_relaxed_only_while_that_is_safe(flavor: Flavor) -> Result<(
     .await?;
     ensure!(flushes(&play, "s1").await? == FULL);
     reach(&play, &both, FULL).await?;
-    order(&play, &["protect", "on"]).await?;
+    subcommand(&play, &["protect", "on"]).await?;
     reach(&play, &both, RELAXED).await?;
 
     // The only replica must then survive a power loss as it is.
@@ -122,17 +122,17 @@ async fn flushes_are_relaxed_only_while_that_is_safe(flavor: Flavor) -> Result<(
     reach(&play, &["s2"], FULL).await?;
     reach(&play, &["s1"], RELAXED).await?;
     sql::run(&source, &["SET GLOBAL sync_binlog=1"]).await?;
-    order(&play, &["durability", "local"]).await?;
+    subcommand(&play, &["durability", "local"]).await?;
     reach(&play, &both, FULL).await?;
     protected(&play, "").await?;
-    order(&play, &["durability", "quorum"]).await?;
+    subcommand(&play, &["durability", "quorum"]).await?;
     reach(&play, &["s1"], RELAXED).await?;
 
     ledger
         .during(stop(&play, &["coordinator-1", "s1-agent", "s2-agent", "witness-1"], Signal::Kill))
         .await?;
     play.restart("coordinator-1").await?;
-    let refused = order(&play, &["durability", "local", "--wait", "1"]).await.err();
+    let refused = subcommand(&play, &["durability", "local", "--wait", "1"]).await.err();
     let refused = refused.context("it was confirmed without the agents")?.to_string();
     ensure!(refused.contains("s1 is unknown"), "{refused}");
     play.signal("coordinator-1", Signal::Kill).await?;
@@ -279,7 +279,7 @@ async fn only_the_loss_of_a_host_makes_a_server_be_seeded(flavor: Flavor) -> Res
     // Only the cluster's databases are replaced without asking.
     alarm(&play, "PLM541", "own").await?;
     ensure!(http::get(&agent, "/v1/role?is=replica").await?.0 == 503);
-    order(&play, &["member", "rebuild", "s2", "--yes"]).await?;
+    subcommand(&play, &["member", "rebuild", "s2", "--yes"]).await?;
     protected(&play, "s1").await?;
     for server in all {
         wait::until(server, Duration::from_secs(120), async || {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::{RELAXED, SEEDING, reach, write_binlog};
 use crate::servers::storage::full::shell;
 use crate::support::ledger::Ledger;
-use crate::support::operator::{self, order, protected, start, stop};
+use crate::support::operator::{self, protected, start, stop, subcommand};
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{
@@ -70,7 +70,7 @@ async fn relax_and_check_redo_buffering(play: &Playground) -> Result<()> {
     };
     sql::run(&play.server("s3")?, &["SET GLOBAL innodb_log_file_buffering=OFF"]).await?;
     ensure!(buffered().await? == [0, 0, 0], "the redo log is buffered from the start");
-    order(play, &["durability", "quorum"]).await?;
+    subcommand(play, &["durability", "quorum"]).await?;
     reach(play, &SERVERS, RELAXED).await?;
     let found = buffered().await?;
     ensure!(found == [1, 1, 0], "innodb_log_file_buffering is {found:?}");
@@ -146,7 +146,7 @@ async fn nothing_is_lost(flavor: Flavor) -> Result<()> {
     let play = Playground::start_in_own_mounts(flavor, &["--promote", "auto"]).await?;
     sql::run(&play.source()?, &["CREATE DATABASE czech CHARACTER SET latin2"]).await?;
     compare::caught_up(&play).await?;
-    order(&play, &["pause"]).await?;
+    subcommand(&play, &["pause"]).await?;
     for host in SERVERS {
         stop(&play, &[host, &format!("{host}-agent")], Signal::Kill).await?;
         create_disks(&play, host).await?;
@@ -154,7 +154,7 @@ async fn nothing_is_lost(flavor: Flavor) -> Result<()> {
     }
     write_binlog(&play, "s2").await?;
     protected(&play, "").await?;
-    order(&play, &["resume"]).await?;
+    subcommand(&play, &["resume"]).await?;
     let mut repairs = Repairs::default();
     if flavor == Flavor::Mariadb {
         lose_power_just_after_drop(&play).await?;
@@ -166,7 +166,7 @@ async fn nothing_is_lost(flavor: Flavor) -> Result<()> {
         }
         lose_power_just_after_ddl(&play, &mut repairs).await?;
     }
-    order(&play, &["durability", "quorum"]).await?;
+    subcommand(&play, &["durability", "quorum"]).await?;
     let servers = play.ready()?.servers;
     let ledger = Ledger::start_following(&play.source()?, &servers, 4).await?;
     sql::run(
@@ -297,7 +297,7 @@ async fn recover(play: &Playground, repairs: &mut Repairs) -> Result<String> {
 async fn remove_stray_files(play: &Playground, host: &str) -> Result<()> {
     let remove = format!("cd {}/{host} && ls ledger && rm -r ledger", play.dir().display());
     println!("stray files at {host}: {}", shell(play, &remove).await?);
-    order(play, &["member", "rebuild", host, "--yes"]).await.map(drop)
+    subcommand(play, &["member", "rebuild", host, "--yes"]).await.map(drop)
 }
 
 /// What an operator does with a server that does not start: a new data directory, then a rebuild.
@@ -316,7 +316,7 @@ async fn reinitialize(play: &Playground, host: &str) -> Result<()> {
         ),
     )
     .await?;
-    order(play, &["member", "rebuild", host, "--yes", "--no-wait"]).await?;
+    subcommand(play, &["member", "rebuild", host, "--yes", "--no-wait"]).await?;
     play.restart(host).await
 }
 

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::servers::failover::{finish, succeeded};
 use crate::support::ledger::Ledger;
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, http, run, wait};
 
@@ -71,7 +71,7 @@ async fn finishes(flavor: Flavor) -> Result<()> {
     println!("{first} named the successor, {second} went on");
     succeeded(&play, "s1").await?;
     wait::until("the history continues under the next leader", SOON, async || {
-        let history = order(&play, &["events"]).await?;
+        let history = subcommand(&play, &["events"]).await?;
         ensure!(history.contains(&format!("{first_at} is the leader")), "{history}");
         ensure!(history.matches("failover from s1").count() == 1, "{history}");
         Ok(())
@@ -102,7 +102,7 @@ async fn stopped(flavor: Flavor) -> Result<()> {
     let second = leads(&play, &first).await?;
     wait::until("the agents have found it", SOON, all_is_well(&play)).await?;
     operator::promotable(&play, "s2").await?;
-    order(&play, &["switchover", "--to", "s2"]).await?;
+    subcommand(&play, &["switchover", "--to", "s2"]).await?;
     ledger.grows(100, SOON).await?;
     let granted = play.words(&first).matches("epoch granted").count();
     play.signal(&first, Signal::Continue).await?;

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use super::{follows, succeeded};
-use crate::support::operator::{self, has_findings, order};
+use crate::support::operator::{self, has_findings, subcommand};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
     verify,
@@ -32,8 +32,10 @@ fn member<'a>(status: &'a Value, name: &str) -> &'a Value {
 }
 
 async fn refused(play: &Playground, arguments: &[&str], reason: &str) -> Result<()> {
-    let said =
-        order(play, arguments).await.err().with_context(|| format!("{arguments:?} succeeded"))?;
+    let said = subcommand(play, arguments)
+        .await
+        .err()
+        .with_context(|| format!("{arguments:?} succeeded"))?;
     ensure!(said.to_string().contains(reason), "{reason:?} is not in: {said}");
     Ok(())
 }
@@ -69,10 +71,10 @@ async fn unseeded_replicas_are_not_promoted(flavor: Flavor) -> Result<()> {
     // A dump without the accounts is loaded into s2, with its binlog on.
     sql::run(&s2, &DATA).await?;
     let position = sql::binlog_end(&source, flavor).await?;
-    order(&play, &["adopt", "--replica", "s2", "--at", &position, "--no-verify"]).await?;
+    subcommand(&play, &["adopt", "--replica", "s2", "--at", &position, "--no-verify"]).await?;
     has_findings(&play, "s2", &["PLM534", "PLM550"]).await?;
     serves_no_reads(&play, "s2", "s1").await?;
-    order(&play, &["verify", "--replica", "s2"]).await?;
+    subcommand(&play, &["verify", "--replica", "s2"]).await?;
     has_findings(&play, "s2", &["PLM534"]).await?;
     follows(&play, "s2").await?;
 
@@ -94,7 +96,7 @@ async fn unseeded_replicas_are_not_promoted(flavor: Flavor) -> Result<()> {
     sql::run(&s2, &[UNLOGGED, account]).await?;
     ensure!(succeeded(&play, "s1").await? == "s2", "only s2 has the data");
     refused(&play, &["accept", "--replica", "s2"], "not a replica").await?;
-    ensure!(order(&play, &["accept", "--replica", "s3"]).await?.contains("PLM530"));
+    ensure!(subcommand(&play, &["accept", "--replica", "s3"]).await?.contains("PLM530"));
     has_findings(&play, "s3", &[]).await?;
     play.end().await
 }
@@ -154,9 +156,9 @@ async fn diverged_replicas_are_excluded_until_verified(flavor: Flavor) -> Result
         has_findings(&play, &replica.name, &["PLM531", "PLM532"]).await?;
         sql::run(replica, &[UNLOGGED, "UPDATE d.t SET v = 0"]).await?;
     }
-    order(&play, &["verify", "--table", "d.t"]).await?;
+    subcommand(&play, &["verify", "--table", "d.t"]).await?;
     has_findings(&play, "s1", &["PLM531"]).await?;
-    order(&play, &["verify", "--replica", "s3"]).await?;
+    subcommand(&play, &["verify", "--replica", "s3"]).await?;
     has_findings(&play, "s3", &[]).await?;
     verifies_under_load_in_observe_mode(&play).await?;
     has_findings(&play, "s1", &[]).await?;
@@ -174,13 +176,13 @@ async fn shows_positions(play: &Playground, flavor: Flavor) -> Result<()> {
         members.all(|member| member["position"] == position && member["gtid"] == gtid)
     })
     .await?;
-    let text = order(play, &["status"]).await?;
+    let text = subcommand(play, &["status"]).await?;
     ensure!(text.contains(&format!("{gtid}  {position}")), "{text}");
     Ok(())
 }
 
 async fn verifies_under_load_in_observe_mode(play: &Playground) -> Result<()> {
-    order(play, &["protect", "off"]).await?;
+    subcommand(play, &["protect", "off"]).await?;
     operator::status(play, "observe mode", |status| {
         status["mode"] == "observe" && status["healthy"] == true
     })
@@ -199,7 +201,7 @@ async fn verifies_under_load_in_observe_mode(play: &Playground) -> Result<()> {
     }
     for _ in 0..3 {
         // s3 syncs its own binlog at each commit, and may not keep up.
-        order(play, &["verify", "--replica", "s1"]).await?;
+        subcommand(play, &["verify", "--replica", "s1"]).await?;
     }
     stop.cancel();
     Ok(writers.join_all().await.into_iter().collect::<Result<(), _>>()?)

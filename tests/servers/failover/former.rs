@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{follows, succeeded};
-use crate::support::operator::{SOON, order, promotable};
+use crate::support::operator::{SOON, promotable, subcommand};
 use crate::support::playground::NO_REPAIR;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, process,
@@ -158,7 +158,7 @@ async fn what_a_shutdown_let_through_is_held_until_dropped(flavor: Flavor) -> Re
     sql::run(&play.source()?, &["INSERT INTO d.keyed VALUES (20, 'later', NULL)"]).await?;
     compare::all_equal(&play).await?;
     promotable(&play, "s1").await?;
-    order(&play, &["switchover", "--to", "s1"]).await?;
+    subcommand(&play, &["switchover", "--to", "s1"]).await?;
     is_source(&play, "s1").await?;
     sql::run(&play.server("s1")?, &["INSERT INTO d.keyless VALUES (4, 'again')"]).await?;
     ready_names_the_source(&play).await?;
@@ -173,7 +173,7 @@ async fn a_ddl_that_a_shutdown_let_through_is_named(flavor: Flavor) -> Result<()
     compare::all_equal(&play).await?;
     shut_down_under(&play, &[&["CREATE TABLE d.unknown (id INT PRIMARY KEY)"]]).await?;
     is_held(&play, "s1", "CREATE TABLE d.unknown").await?;
-    let dropped = order(&play, &["rejoin", "--replica", "s1", "--drop", "--yes"]).await;
+    let dropped = subcommand(&play, &["rejoin", "--replica", "s1", "--drop", "--yes"]).await;
     let refused = dropped.err().context("DDL cannot be dropped")?.to_string();
     ensure!(refused.contains("cannot be undone") && refused.contains("PLM780"), "{refused}");
     ensure!(

@@ -1,6 +1,6 @@
 //! A switchover whose source dies before it has handed over, without automatic failover.
 
-use crate::support::operator::{self, order};
+use crate::support::operator::{self, subcommand};
 use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, on_one_flavor, sql};
 
 on_one_flavor!(mariadb, Mariadb, a_switchover_ends_when_its_source_dies);
@@ -19,11 +19,11 @@ async fn a_switchover_ends_when_its_source_dies(flavor: Flavor) -> Result<()> {
     );
     operator::start(&play, &["s1", "s1-agent"]).await?;
     operator::status(&play, "s1 is back", |now| now["healthy"] == true).await?;
-    order(&play, &["protect", "on"]).await?;
+    subcommand(&play, &["protect", "on"]).await?;
     ensure!(operator::protected(&play, "").await? == "s1", "the switchover was still pending");
 
     sql::run(&play.server("s1")?, &["INSERT INTO d.t VALUES (1)"]).await?;
-    order(&play, &["pause"]).await?;
+    subcommand(&play, &["pause"]).await?;
     switch_over_and_kill(&play).await??;
     let s2 = play.server("s2")?;
     sql::run(&s2, &["INSERT INTO d.t VALUES (2)"]).await?;
@@ -39,6 +39,6 @@ async fn switch_over_and_kill(play: &Playground) -> Result<Result<String>> {
         operator::status(play, "the switchover begins", |now| now["handing_over"] == true).await?;
         operator::stop(play, &["s1", "s1-agent"], Signal::Kill).await
     };
-    let (outcome, killed) = tokio::join!(order(play, &["switchover", "--to", "s2"]), kill);
+    let (outcome, killed) = tokio::join!(subcommand(play, &["switchover", "--to", "s2"]), kill);
     killed.map(|()| outcome)
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::support::ledger::Ledger;
-use crate::support::operator::order;
+use crate::support::operator::subcommand;
 use crate::support::playground::NO_REPAIR;
 use crate::support::random::Choices;
 use crate::support::{
@@ -122,7 +122,7 @@ async fn a_lost_timestamp_server_is_replaced(flavor: Flavor) -> Result<()> {
         Ok(())
     })
     .await?;
-    ledger.during(order(&play, &["timestamp", "replace", "s2"])).await?;
+    ledger.during(subcommand(&play, &["timestamp", "replace", "s2"])).await?;
     ledger.grows(50, RECOVERY_MAX).await?;
     ledger.during(play.signal("witness-1", Signal::Kill)).await?;
     ledger.grows(50, RECOVERY_MAX).await.context("the replaced server counts")?;
@@ -165,7 +165,7 @@ async fn a_wiped_log_does_not_count_until_it_is_replaced(flavor: Flavor) -> Resu
     play.signal("witness-1", Signal::Continue).await?;
     ledger.grows(50, RECOVERY_MAX).await?;
 
-    ledger.during(order(&play, &["member", "replace", "s2"])).await?;
+    ledger.during(subcommand(&play, &["member", "replace", "s2"])).await?;
     ledger.grows(50, RECOVERY_MAX).await?;
     wait::until("the replaced member counts", RECOVERY_MAX, async || {
         play.signal("witness-1", Signal::Stop).await?;

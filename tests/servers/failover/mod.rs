@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use anyhow::Error;
 
 use crate::support::ledger::Ledger;
-use crate::support::operator::{self, SOON, order, promotable};
+use crate::support::operator::{self, SOON, promotable, subcommand};
 use crate::support::playground::{Server, send};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
@@ -102,12 +102,12 @@ async fn is_known(play: &Playground, flavor: Flavor, old: &str, new: &str) -> Re
 async fn there_and_back(flavor: Flavor) -> Result<()> {
     let (play, ledger) = started(flavor).await?;
     promotable(&play, "s2").await?;
-    let best = order(&play, &["status", "--if-source-died"]).await?;
+    let best = subcommand(&play, &["status", "--if-source-died"]).await?;
     ensure!(best.starts_with("1. s"), "{best}");
     let mut from = "s1";
     for to in ["s2", "s3", "s1"] {
         promotable(&play, to).await?;
-        println!("{}", ledger.during(order(&play, &["switchover", "--to", to])).await?);
+        println!("{}", ledger.during(subcommand(&play, &["switchover", "--to", to])).await?);
         ledger.grows(100, SOON).await.with_context(|| format!("at {to}"))?;
         is_known(&play, flavor, from, to).await?;
         from = to;
@@ -183,7 +183,7 @@ async fn a_prepared_transaction_keeps_its_source(flavor: Flavor) -> Result<()> {
     sql::run(&s1, &["CREATE DATABASE k", table]).await?;
     sql::run(&s1, &xa).await?;
     promotable(&play, "s2").await?;
-    let refused = order(&play, &["switchover", "--to", "s2"]).await;
+    let refused = subcommand(&play, &["switchover", "--to", "s2"]).await;
     ensure!(refused.is_err(), "{refused:?}");
     ensure!(play.words("s1-agent").contains("a prepared XA transaction"), "the reason is told");
     sql::run(&s1, &["INSERT INTO k.t VALUES (2)", "XA COMMIT 'x'"]).await?;

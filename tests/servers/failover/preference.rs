@@ -1,6 +1,6 @@
 //! `agent.promotion` decides which replica becomes the source, on every engine.
 
-use crate::support::operator::{self, order};
+use crate::support::operator::{self, subcommand};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, on_both_flavors};
 
@@ -24,7 +24,7 @@ async fn check(play: &Playground) -> Result<()> {
     play.restart("s2-agent").await?;
     operator::not_promotable(play, "s2", "never").await?;
     let refused =
-        order(play, &["switchover", "--to", "s2"]).await.err().context("s2 is promoted")?;
+        subcommand(play, &["switchover", "--to", "s2"]).await.err().context("s2 is promoted")?;
     ensure!(refused.to_string().contains("agent.promotion"), "{refused}");
 
     // Other things being equal, the name would decide.

@@ -2,7 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 
-use crate::support::operator::{SOON, order};
+use crate::support::operator::{SOON, subcommand};
 use crate::support::{Flavor, Playground, Result, compare, ensure, on_both_flavors, sql, wait};
 
 on_both_flavors!(no_session_commits_at_a_former_source);
@@ -28,7 +28,7 @@ async fn no_session_commits_at_a_former_source(flavor: Flavor) -> Result<()> {
     ];
     sql::run(&play.source()?, &accounts).await?;
     for (mode, from, to) in [("on", "s1", "s2"), ("off", "s2", "s1")] {
-        order(&play, &["protect", mode]).await?;
+        subcommand(&play, &["protect", mode]).await?;
         let old = play.server(from)?;
         let login = |user| sql::open(sql::options(&old.host, old.port, user, "pw"));
         let mut open = Vec::new();
@@ -43,7 +43,7 @@ async fn no_session_commits_at_a_former_source(flavor: Flavor) -> Result<()> {
         }
         let mut reader = login("ordinary").await?;
         wait::until("the switchover", SOON, async || {
-            order(&play, &["switchover", "--to", to]).await
+            subcommand(&play, &["switchover", "--to", to]).await
         })
         .await?;
         // The former source applies again, so its COMMITs wait for nobody.

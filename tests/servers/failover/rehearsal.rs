@@ -36,7 +36,7 @@ async fn a_refused_login_and_different_settings_are_named(flavor: Flavor) -> Res
     });
     let status = status.await?;
     ensure!(status["members"][1]["differences"].as_array().map(Vec::len) == Some(3), "{status}");
-    let shown = operator::order(&play, &["status"]).await?;
+    let shown = operator::subcommand(&play, &["status"]).await?;
     ensure!(shown.contains("s2 in time_zone"), "{shown}");
     operator::not_promotable(&play, "s2", "other results: the offset from UTC").await?;
     sql::run(&s2, &["SET GLOBAL time_zone='SYSTEM'"]).await?;

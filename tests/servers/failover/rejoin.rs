@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use super::former::{is_held, is_source, ready_names_the_source};
 use super::{follows, succeeded};
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::playground::{NO_REPAIR, Server};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, wait,
@@ -70,7 +70,7 @@ async fn committed_writes_are_held_until_they_are_replayed(flavor: Flavor) -> Re
     is_held(&play, "s1", "may have heard OK").await?;
     let heard = "SELECT COUNT(*) FROM d.t WHERE word IN ('heard', 'after')";
     ensure!(sql::number(&s1, heard).await? == 2, "the rejoin has removed them");
-    let shown = order(&play, &["rejoin", "--replica", "s1"]).await?;
+    let shown = subcommand(&play, &["rejoin", "--replica", "s1"]).await?;
     ensure!(shown.contains("INSERT INTO `d`.`t`") && shown.contains("'heard'"), "{shown}");
     println!("{shown}");
 
@@ -79,11 +79,12 @@ async fn committed_writes_are_held_until_they_are_replayed(flavor: Flavor) -> Re
     let login = ["--user", &s2.user, "--password-file", password.to_str().context("a path")?];
     let replay = [&["rejoin", "--replica", "s1", "--replay", "--yes"][..], &login].concat();
     sql::run(&s2, &["UPDATE d.t SET word='newer' WHERE id=2"]).await?;
-    let refused = order(&play, &replay).await.err().context("a newer write was overwritten")?;
+    let refused =
+        subcommand(&play, &replay).await.err().context("a newer write was overwritten")?;
     ensure!(refused.to_string().contains("has been changed or deleted"), "{refused}");
     ensure!(sql::number(&s2, heard).await? == 0, "all or none");
     sql::run(&s2, &["UPDATE d.t SET word='before' WHERE id=2"]).await?;
-    order(&play, &replay).await?;
+    subcommand(&play, &replay).await?;
     ensure!(sql::number(&s2, heard).await? == 2, "the source has them");
     follows(&play, "s1").await?;
     ready_names_the_source(&play).await?;

@@ -288,7 +288,7 @@ async fn a_source_that_has_switched_its_binlog_off_keeps_its_commits(flavor: Fla
     operator::status(&play, "s1 is back", |now| now["healthy"] == true && now["source"] == "s1")
         .await?;
     operator::not_promotable(&play, "s2", "PLM538").await?;
-    operator::order(&play, &["member", "rebuild", "s2", "--yes"]).await?;
+    operator::subcommand(&play, &["member", "rebuild", "s2", "--yes"]).await?;
     operator::promotable(&play, "s2").await?;
     ensure!(sql::number(&play.server("s2")?, "SELECT COUNT(*) FROM d.t").await? == 1);
     play.end().await

@@ -5,7 +5,7 @@ use wal::LogReader;
 
 use super::{IDS, cluster, insert, no_alarm, promote};
 use crate::support::native_replica::NativeReplica;
-use crate::support::operator::{self, SOON, alarm, order, plimsoll};
+use crate::support::operator::{self, SOON, alarm, plimsoll, subcommand};
 use crate::support::playground::Server;
 use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, programs, sql, wait,
@@ -67,7 +67,7 @@ async fn the_set_outlives_the_log_and_gives_a_backup_its_position(flavor: Flavor
     let s2 = promote(&play, "s2").await?;
     has_gtids(&s2, flavor, &before).await?;
     age(&play).await?;
-    order(&play, &["member", "rebuild", "s1", "--yes"]).await?;
+    subcommand(&play, &["member", "rebuild", "s1", "--yes"]).await?;
     insert(&s2, [4]).await?;
     let before = sql::gtids(&s2, flavor).await?;
     has_gtids(&promote(&play, "s1").await?, flavor, &before).await?;

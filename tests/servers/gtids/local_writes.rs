@@ -4,7 +4,7 @@ use mysql_async::prelude::Queryable;
 
 use super::{IDS, cluster, insert, promote};
 use crate::servers::failover::former::is_source;
-use crate::support::operator::{SOON, alarm, order};
+use crate::support::operator::{SOON, alarm, subcommand};
 use crate::support::playground::Server;
 use crate::support::{Flavor, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait};
 
@@ -28,7 +28,7 @@ async fn a_write_during_the_promotion_is_not_hidden(flavor: Flavor) -> Result<()
     runs(&s2, "STATE = 'Waiting for table metadata lock'").await?;
     play.signal("s1", Signal::Kill).await?;
     wait::until("s2 is being promoted", SOON, async || {
-        let said = order(&play, &["switchover", "--to", "s2", "--wait", "1"]).await;
+        let said = subcommand(&play, &["switchover", "--to", "s2", "--wait", "1"]).await;
         ensure!(http::json(&s2.agent.http, "/v1/status").await?["role"] == "source", "{said:?}");
         Ok(())
     })
@@ -38,7 +38,7 @@ async fn a_write_during_the_promotion_is_not_hidden(flavor: Flavor) -> Result<()
     lock.query_drop("ROLLBACK").await?;
     alarm(&play, "PLM531", "d.t").await?;
     ensure!(sql::number(&s2, "SELECT @@read_only").await? == 1, "it was opened");
-    order(&play, &["accept", "--replica", "s2"]).await?;
+    subcommand(&play, &["accept", "--replica", "s2"]).await?;
     is_source(&play, "s2").await?;
     // No attempt at the promotion has logged the open transaction under a new GTID.
     let events: Vec<mysql_async::Row> = sql::rows(&s2, "SHOW BINLOG EVENTS").await?;

@@ -6,7 +6,7 @@ mod readers;
 
 use super::failover::former::is_source;
 use crate::support::native_replica::NativeReplica;
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::playground::Server;
 use crate::support::{Flavor, Playground, Result, compare, ensure, sql, wait};
 
@@ -40,7 +40,7 @@ async fn insert(server: &Server, ids: impl IntoIterator<Item = u64>) -> Result<(
 /// Makes `name` the source, also if the source is dead.
 async fn promote(play: &Playground, name: &str) -> Result<Server> {
     wait::until("the switchover", SOON, async || {
-        let said = order(play, &["switchover", "--to", name]).await;
+        let said = subcommand(play, &["switchover", "--to", name]).await;
         ensure!(play.source()?.name == name, "{said:?}");
         Ok(())
     })

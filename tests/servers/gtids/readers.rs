@@ -5,7 +5,7 @@ use mysql_async::prelude::Queryable;
 use super::{IDS, cluster, insert, no_alarm, promote, with_native_replica};
 use crate::servers::failover::follows;
 use crate::support::native_replica::{NativeReplica, change_source};
-use crate::support::operator::{self, SOON, alarm, order, start, stop};
+use crate::support::operator::{self, SOON, alarm, start, stop, subcommand};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, bail, compare, ensure, on_both_flavors, programs,
     sql, wait,
@@ -24,7 +24,7 @@ async fn without_a_replica_binlog_nothing_is_missed_silently(flavor: Flavor) -> 
     let s1 = play.source()?;
     sql::run(&s1, &[&change_source(&native.server, flavor)]).await?;
     operator::promotable(&play, "s2").await?;
-    let refused = order(&play, &["switchover", "--to", "s2"])
+    let refused = subcommand(&play, &["switchover", "--to", "s2"])
         .await
         .err()
         .context("the inbound channel stayed behind")?;
@@ -330,7 +330,7 @@ async fn discarded_gtids_are_reported_and_not_used_again(flavor: Flavor) -> Resu
     alarm(&play, "PLM270", "server_id 900").await?;
 
     // The record outlives the server's data and the agent.
-    order(&play, &["member", "rebuild", "s1", "--yes"]).await?;
+    subcommand(&play, &["member", "rebuild", "s1", "--yes"]).await?;
     play.restart("s1-agent").await?;
     follows(&play, "s1").await?;
     insert(&promote(&play, "s1").await?, [2]).await?;
@@ -338,7 +338,7 @@ async fn discarded_gtids_are_reported_and_not_used_again(flavor: Flavor) -> Resu
     native.follow(&s1).await?;
     native.shows(IDS, &[1, 2]).await?;
     alarm(&play, "PLM270", "--readers-checked").await?;
-    let said = order(&play, &["rejoin", "--replica", "s1", "--readers-checked"]).await?;
+    let said = subcommand(&play, &["rejoin", "--replica", "s1", "--readers-checked"]).await?;
     ensure!(said.contains("server_id 900"), "{said}");
     no_alarm(&play, "PLM270").await?;
     compare::all_equal(&play).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 
 use crate::servers::failover::{follows, succeeded};
-use crate::support::operator::order;
+use crate::support::operator::subcommand;
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{Context, Playground, Result, Signal, ensure, sql, wait};
@@ -50,7 +50,7 @@ pub async fn replace_source(play: &Playground, killed: bool) -> Result<&'static 
         let to = play.replicas()?.remove(0).name;
         // It may still be coming back from what was done to it.
         wait::until("another server can be the source", FOLLOWS, async || {
-            order(play, &["switchover", "--to", &to]).await
+            subcommand(play, &["switchover", "--to", &to]).await
         })
         .await?;
     }

@@ -44,7 +44,8 @@ impl Cluster {
         let file = play.home().join("password");
         std::fs::write(&file, &source.password)?;
         let account = ["--user", &source.user, "--password-file", &file.to_string_lossy()];
-        operator::order(&play, &[&["detach", "--replica", "s3"], &account[..]].concat()).await?;
+        operator::subcommand(&play, &[&["detach", "--replica", "s3"], &account[..]].concat())
+            .await?;
         // The last table of the file is [agent.server].
         let config = operator::config(&play, OUR_AGENT);
         std::fs::write(&config, std::fs::read_to_string(&config)? + "replica_binlog = false\n")?;

@@ -5,7 +5,7 @@ use super::grammar::Grammar;
 use super::round::Round;
 use super::tally::Tally;
 use super::{Options, WITHIN, emptied, generator, round};
-use crate::support::operator::{self, order};
+use crate::support::operator::{self, subcommand};
 use crate::support::random::Choices;
 use crate::support::{Flavor, Result, bail, ensure, interrupt, run_within, sql};
 
@@ -88,7 +88,7 @@ async fn copies_equal_the_source(flavor: Flavor) -> Result<()> {
             ];
             interrupt::each_phase(&cluster.play, "s2", &phases).await?;
         } else {
-            order(&cluster.play, &["member", "rebuild", "s2", "--yes"]).await?;
+            subcommand(&cluster.play, &["member", "rebuild", "s2", "--yes"]).await?;
         }
         operator::promotable(&cluster.play, "s2").await?;
         if let Some(text) = cluster.difference_from_source().await? {

@@ -72,7 +72,7 @@ async fn alerts(flavor: Flavor) -> Result<()> {
     })
     .await?;
     for (command, paused) in [("pause", 1), ("resume", 0)] {
-        operator::order(&play, &[command]).await?;
+        operator::subcommand(&play, &[command]).await?;
         let (_, text) = http::get(&play.coordinator()?, "/metrics").await?;
         ensure!(text.contains(&format!("\nplimsoll_cluster_failover_paused {paused}\n")), "{text}");
     }

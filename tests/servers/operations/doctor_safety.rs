@@ -1,7 +1,7 @@
 //! `doctor` beside a server in use, and filters, which lose rows without an error.
 
 use super::doctor::ran;
-use crate::support::operator::{SOON, order};
+use crate::support::operator::{SOON, subcommand};
 use crate::support::{
     Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql, wait,
 };
@@ -122,7 +122,7 @@ async fn filters_rule_out_protection_and_promotion(flavor: Flavor) -> Result<()>
     })
     .await?;
     let refused =
-        order(&play, &["switchover", "--to", "s2"]).await.err().context("s2 was promoted")?;
+        subcommand(&play, &["switchover", "--to", "s2"]).await.err().context("s2 was promoted")?;
     ensure!(named(&refused.to_string()), "{refused}");
     play.end().await
 }

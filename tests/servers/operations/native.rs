@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::servers::failover::finish;
 use crate::support::ledger::Ledger;
-use crate::support::operator::{self, SOON, order, promotable};
+use crate::support::operator::{self, SOON, promotable, subcommand};
 use crate::support::playground::Server;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
@@ -26,7 +26,7 @@ async fn there_and_back(flavor: Flavor) -> Result<()> {
     let detach = ["detach", "--user", &source.user, "--password-file", &password];
     let under_load = async |arguments: &[&str]| {
         let _load = ledger.full_speed();
-        order(&play, arguments).await.map(|said| println!("{:?}: {said}", began.elapsed()))
+        subcommand(&play, arguments).await.map(|said| println!("{:?}: {said}", began.elapsed()))
     };
 
     under_load(&[&detach[..], &["--replica", "s3"]].concat()).await?;
@@ -41,10 +41,10 @@ async fn there_and_back(flavor: Flavor) -> Result<()> {
     if let Err(error) = under_load(&detach).await {
         // s2 writes its binlog for the reader that it had, and may not keep up with clients that wait for nobody.
         ensure!(error.to_string().contains("s2 has not applied record"), "{error:#}");
-        order(&play, &detach).await?;
+        subcommand(&play, &detach).await?;
     }
     // What was done is done.
-    order(&play, &detach).await?;
+    subcommand(&play, &detach).await?;
     for name in ["s1-agent", "s2-agent", "s3-agent", "coordinator-1"] {
         play.signal(name, Signal::Kill).await?;
     }
@@ -75,7 +75,7 @@ async fn attach_leaves_no_commit_without_an_ack(flavor: Flavor) -> Result<()> {
     std::fs::write(&password, &source.password)?;
     let detach =
         ["detach", "--replica", "s2", "--user", &source.user, "--password-file", &password];
-    order(&play, &detach).await?;
+    subcommand(&play, &detach).await?;
     let (up, down) =
         if flavor == Flavor::Mysql { ("source", "replica") } else { ("master", "slave") };
     for (server, side) in [(&source, up), (&replica, down)] {
@@ -99,14 +99,14 @@ async fn attach_leaves_no_commit_without_an_ack(flavor: Flavor) -> Result<()> {
     if flavor == Flavor::Mysql {
         sql::run(&source, &[&set("wait_for_replica_count = 2")]).await?;
         let refused =
-            order(&play, &["attach"]).await.err().context("attached with a count of 2")?;
+            subcommand(&play, &["attach"]).await.err().context("attached with a count of 2")?;
         ensure!(refused.to_string().contains("wait_for_replica_count=1"), "{refused}");
         sql::run(&source, &[&set("wait_for_replica_count = 1")]).await?;
     }
-    let said = order(&play, &["attach"]).await?;
+    let said = subcommand(&play, &["attach"]).await?;
     ledger.grows(20, SOON).await.context("after attach")?;
     ensure!(said.contains("s2 stays a native replica"), "{said}");
-    order(&play, &["protect", "on"]).await?;
+    subcommand(&play, &["protect", "on"]).await?;
     promotable(&play, "s2").await?;
     ensure!(unacknowledged().await? == before, "a COMMIT returned without any ACK");
     finish(play, ledger).await
@@ -123,7 +123,7 @@ async fn bad_accounts_change_nothing(play: &Playground) -> Result<()> {
         ("wordy", &long, "passwords of at most"),
     ] {
         std::fs::write(&file, password)?;
-        let refused = order(play, &["detach", "--user", user, "--password-file", &file]).await;
+        let refused = subcommand(play, &["detach", "--user", user, "--password-file", &file]).await;
         let said = refused.err().context("detach took a bad account")?.to_string();
         ensure!(said.contains(reason) && said.contains("nothing was changed"), "{said}");
         let switches: Vec<(String, String)> =

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, http, run, sql, wait};
 
 const SCHEMA: [&str; 2] = ["CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)"];
@@ -36,7 +36,7 @@ fn tokens_are_routed_by_engine_through_a_failover() {
         let token = write_and_read(&play, &replica.name, 2).await?;
         refused(&play, &token, "", 503, "no replica is up").await?;
 
-        let rebuilt = order(&play, &["member", "rebuild", "pg1", "--yes"]).await?;
+        let rebuilt = subcommand(&play, &["member", "rebuild", "pg1", "--yes"]).await?;
         ensure!(rebuilt.contains("pg1 is replicating"), "{rebuilt}");
         ensure!(play.pg1().rows("SELECT id FROM shop.orders ORDER BY id").await? == ["1", "2"]);
         its_outage_holds_nobody_up(&play, &replica.name).await?;
@@ -93,10 +93,10 @@ async fn is_shown(play: &Playground) -> Result<()> {
         "{member}"
     );
     ensure!(member["standing"] == "counts" && member["promotable"] == false, "{member}");
-    let table = order(play, &["status"]).await?;
+    let table = subcommand(play, &["status"]).await?;
     ensure!(table.contains(&format!("postgres://127.0.0.1:{port}/app")), "{table}");
     ensure!(table.contains("never: PostgreSQL replica") && !table.contains("witness"), "{table}");
-    let shown = order(play, &["replica", "show", "pg1"]).await?;
+    let shown = subcommand(play, &["replica", "show", "pg1"]).await?;
     ensure!(shown.contains("pg1 (PostgreSQL)") && shown.contains("applied LSN"), "{shown}");
     let (_, metrics) = http::get(&play.coordinator()?, "/metrics").await?;
     ensure!(metrics.contains("plimsoll_member_postgres{member=\"pg1\"} 1"), "{metrics}");
@@ -115,7 +115,7 @@ async fn commands_are_refused_by_name(play: &Playground) -> Result<()> {
         "adopt --replica pg1 --at binlog.000001:4",
         other.as_str(),
     ] {
-        let outcome = order(play, &command.split(' ').collect::<Vec<_>>()).await;
+        let outcome = subcommand(play, &command.split(' ').collect::<Vec<_>>()).await;
         let error = outcome.err().context(command.to_owned())?.to_string();
         ensure!(error.contains("a PostgreSQL replica"), "{error}");
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 
 use super::{pause, script};
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::postgres::{Role, expect, rows};
 use crate::support::{
     Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql, verify, wait,
@@ -56,16 +56,16 @@ async fn a_difference_stops_tokens_for_its_table(play: &Playground) -> Result<()
     let (owner, compare) = (pg.connect(Role::Owner).await?, ["verify", "--replica", "pg1"]);
     for is_repaired_by_hand in [true, false] {
         rows(&owner, "UPDATE d.edited SET n = 2").await?;
-        ensure!(order(play, &compare).await.is_err(), "no difference was found");
+        ensure!(subcommand(play, &compare).await.is_err(), "no difference was found");
         pause::no_token_is_honored(play).await?;
         play.restart("pg1-agent").await?;
         pg.alarm("--table d.edited").await?;
         pause::honored_only_for(play, "d.other", "d.edited").await?;
         if is_repaired_by_hand {
             rows(&owner, "UPDATE d.edited SET n = 1").await?;
-            order(play, &compare).await?;
+            subcommand(play, &compare).await?;
         } else {
-            order(play, &["member", "rebuild", "pg1", "--table", "d.edited", "--yes"]).await?;
+            subcommand(play, &["member", "rebuild", "pg1", "--table", "d.edited", "--yes"]).await?;
         }
         has(play, "TABLE d.edited", &["1|1"]).await?;
     }
@@ -77,7 +77,8 @@ async fn a_difference_stops_tokens_for_its_table(play: &Playground) -> Result<()
     let get =
         http::json(&pg.agent()?, &format!("/v1/wait?after={token}&tables=d.Edited&timeout=10s"))
             .await;
-    let rebuild = order(play, &["member", "rebuild", "pg1", "--table", "d.Edited", "--yes"]).await;
+    let rebuild =
+        subcommand(play, &["member", "rebuild", "pg1", "--table", "d.Edited", "--yes"]).await;
     for outcome in [call.map(drop), get.map(drop), rebuild.map(drop)] {
         let error = format!("{:#}", outcome.err().context("an unknown table was accepted")?);
         ensure!(error.contains("d.Edited") && error.contains("replicate"), "{error}");
@@ -165,7 +166,7 @@ async fn a_rebuild_ends_beside_busy_tables(play: &Playground) -> Result<()> {
     };
     let rebuild = async {
         let rebuilt =
-            order(play, &["member", "rebuild", "pg1", "--yes", "--max-rate", "200K"]).await;
+            subcommand(play, &["member", "rebuild", "pg1", "--yes", "--max-rate", "200K"]).await;
         is_done.set(true);
         rebuilt
     };
@@ -182,7 +183,7 @@ async fn a_rebuild_ends_beside_busy_tables(play: &Playground) -> Result<()> {
 async fn a_rebuild_follows_a_new_name(play: &Playground) -> Result<()> {
     let pg = play.pg1();
     let rebuild = async {
-        order(
+        subcommand(
             play,
             &["member", "rebuild", "pg1", "--yes", "--table", "d.a_log", "--max-rate", "200K"],
         )
@@ -239,7 +240,7 @@ async fn virtual_columns_have_the_default_time_zone(play: &Playground) -> Result
     // The former source may still be rejoining.
     wait::until("the replicas are equal", SOON, async || verify::equal(play).await.map(drop))
         .await?;
-    order(play, &["member", "rebuild", "pg1", "--table", "d.visits", "--yes"]).await?;
+    subcommand(play, &["member", "rebuild", "pg1", "--table", "d.visits", "--yes"]).await?;
     has(play, query, &expected).await
 }
 

@@ -2,7 +2,7 @@
 
 use tokio_postgres::Client;
 
-use crate::support::operator::{SOON, order};
+use crate::support::operator::{SOON, subcommand};
 use crate::support::postgres::{Role, expect, rows};
 use crate::support::{
     Flavor, Playground, Result, Signal, ensure, on_both_flavors, operator, sql, wait,
@@ -51,11 +51,13 @@ async fn takes_writes(owner: &Client) -> Result<()> {
 
 async fn follow_next_steps(play: &Playground, said: &str) -> Result<()> {
     if said.contains("`plimsoll timestamp replace pg1 --with MEMBER`") {
-        order(play, &["timestamp", "replace", "pg1", "--with", "witness-1"]).await?;
+        subcommand(play, &["timestamp", "replace", "pg1", "--with", "witness-1"]).await?;
     }
-    wait::until("pg1 is removed", SOON, async || order(play, &["member", "remove", "pg1"]).await)
-        .await
-        .map(drop)
+    wait::until("pg1 is removed", SOON, async || {
+        subcommand(play, &["member", "remove", "pg1"]).await
+    })
+    .await
+    .map(drop)
 }
 
 async fn a_detached_database_is_standalone(flavor: Flavor) -> Result<()> {
@@ -71,7 +73,8 @@ async fn a_detached_database_is_standalone(flavor: Flavor) -> Result<()> {
     let (source, pg) = (play.source()?, play.pg1());
     sql::run(&source, DATA).await?;
     pg.caught_up().await?;
-    let refusal = async |arguments: &[&str]| format!("{:?}", order(&play, arguments).await.err());
+    let refusal =
+        async |arguments: &[&str]| format!("{:?}", subcommand(&play, arguments).await.err());
     has_all(&refusal(&["detach", "s1", "--yes"]).await, &["s1 is not a PostgreSQL replica"])?;
     has_all(
         &refusal(&["detach", "witness-1", "--yes"]).await,
@@ -88,7 +91,7 @@ async fn a_detached_database_is_standalone(flavor: Flavor) -> Result<()> {
     expect(&owner, "DROP VIEW d.progress; SELECT count(*) FROM pg_sequences", &["0"]).await?;
 
     sql::run(&source, &["INSERT INTO d.orders (id, buyer) VALUES (50, 2)"]).await?;
-    let said = order(&play, &["detach", "pg1", "--yes"]).await?;
+    let said = subcommand(&play, &["detach", "pg1", "--yes"]).await?;
     let lines = [
         "it has every transaction that the source had committed",
         "AUTO_INCREMENT columns: d.full_up.id (",
@@ -117,7 +120,7 @@ async fn a_detached_database_is_standalone(flavor: Flavor) -> Result<()> {
     play.restart("pg1-agent").await?;
     pg.alarm("PLM566").await?;
     has_all(
-        &order(&play, &["detach", "pg1", "--yes"]).await?,
+        &subcommand(&play, &["detach", "pg1", "--yes"]).await?,
         &["pg1 was already detached", "views: d.buyers"],
     )?;
     expect(
@@ -136,13 +139,13 @@ async fn force_detaches_without_the_source(flavor: Flavor) -> Result<()> {
     sql::run(&play.source()?, &data).await?;
     play.pg1().caught_up().await?;
     operator::stop(&play, &["s1-agent"], Signal::Kill).await?;
-    let refused = order(&play, &["detach", "pg1", "--yes"]).await.err();
+    let refused = subcommand(&play, &["detach", "pg1", "--yes"]).await.err();
     has_all(
         &format!("{refused:?}"),
         &["cannot tell whether the replica has caught up", "--force"],
     )?;
     has_all(
-        &order(&play, &["detach", "pg1", "--yes", "--force"]).await?,
+        &subcommand(&play, &["detach", "pg1", "--yes", "--force"]).await?,
         &["warning: the source did not answer"],
     )?;
     let owner = play.pg1().connect(Role::Owner).await?;
@@ -165,14 +168,14 @@ async fn force_detaches_a_replica_that_is_behind(flavor: Flavor) -> Result<()> {
     rows(&admin, "BEGIN; LOCK d.held").await?;
     sql::run(&play.source()?, &["INSERT INTO d.held VALUES (1)"]).await?;
     let detach = ["detach", "pg1", "--yes", "--wait", "1", "--force"];
-    let refused = order(&play, &detach[..5]).await.err();
+    let refused = subcommand(&play, &detach[..5]).await.err();
     has_all(&format!("{refused:?}"), &["PLM567", "the replica is at LSN"])?;
     rows(&admin, "COMMIT").await?;
     sql::run(&play.source()?, &["INSERT INTO d.t VALUES (0x00)"]).await?;
     play.pg1().alarm("PLM561").await?;
-    let refused = order(&play, &detach[..5]).await.err();
+    let refused = subcommand(&play, &detach[..5]).await.err();
     has_all(&format!("{refused:?}"), &["PLM567", "tables have stopped (d.t)"])?;
-    let said = order(&play, &detach).await?;
+    let said = subcommand(&play, &detach).await?;
     has_all(
         &said,
         &[

@@ -1,7 +1,7 @@
 //! Types by the source's type, replaced values, and case-insensitive search.
 
 use super::script;
-use crate::support::operator::order;
+use crate::support::operator::subcommand;
 use crate::support::postgres::{Role, expect};
 use crate::support::{Flavor, Playground, Result, on_both_flavors, verify};
 
@@ -45,7 +45,7 @@ async fn options_apply_to_the_log_and_to_copies(flavor: Flavor) -> Result<()> {
     let recorded = "SELECT source_column, count FROM plimsoll.replacements ORDER BY 1";
     expect(&owner, recorded, &["body|2", "born|1", "data|1"]).await?;
     verify::equal(&play).await?;
-    order(&play, &["member", "rebuild", "pg1", "--yes"]).await?;
+    subcommand(&play, &["member", "rebuild", "pg1", "--yes"]).await?;
     for case in &cases {
         case.read(play.pg1(), &mut failures).await?;
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
-use crate::support::operator::order;
+use crate::support::operator::subcommand;
 use crate::support::postgres::Role;
 use crate::support::{Context, Flavor, Playground, Result, ensure, on_both_flavors, sql};
 
@@ -112,7 +112,7 @@ async fn rebuild(
     };
     let copy = async {
         let rebuild = ["member", "rebuild", "pg1", "--yes", "--max-rate", "1M"];
-        order(play, &[&rebuild, arguments].concat()).await?;
+        subcommand(play, &[&rebuild, arguments].concat()).await?;
         is_done.set(true);
         Ok(())
     };

@@ -232,7 +232,7 @@ async fn local_write(play: &Playground) -> Result<()> {
     alarm(pg, "PLM562", &["edited", "member rebuild pg1 --table s.edited"]).await?;
     others_follow(play, "s.edited").await?;
     pause::no_token_is_honored(play).await?;
-    operator::order(play, &["member", "rebuild", "pg1", "--yes"]).await?;
+    operator::subcommand(play, &["member", "rebuild", "pg1", "--yes"]).await?;
     ends_with(pg, "SELECT * FROM s.edited ORDER BY id", &["1|11", "2|12"]).await
 }
 

@@ -240,7 +240,7 @@ async fn copy_is_reported(play: &Playground) -> Result<()> {
         Ok(())
     })
     .await?;
-    let refused = operator::order(play, &["detach", "pg1", "--yes", "--force"]).await.err();
+    let refused = operator::subcommand(play, &["detach", "pg1", "--yes", "--force"]).await.err();
     ensure!(format!("{refused:?}").contains("still being copied (d.large)"), "{refused:?}");
     drop(reader);
     let found = verify(play, &arguments[..4]).await?;

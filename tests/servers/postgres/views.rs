@@ -77,6 +77,6 @@ async fn a_union_follows_once_all_have_changed(play: &Playground, change: &str) 
     pg.caught_up().await?;
     let found = rows(&owner, "SELECT x FROM d.every ORDER BY x").await?;
     ensure!(found == ["1", "1", "two", "two"], "{found:?}");
-    crate::support::operator::order(play, &["verify"]).await?;
+    crate::support::operator::subcommand(play, &["verify"]).await?;
     Ok(owner.batch_execute("DROP VIEW d.every").await?)
 }

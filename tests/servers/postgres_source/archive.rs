@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Result, Signal, ensure, wait};
 
@@ -57,7 +57,7 @@ async fn fail_over(cluster: &Cluster, broken: &Path, (from, to): (&str, &str)) -
     cluster.rows(from, "INSERT INTO orders DEFAULT VALUES").await?;
     operator::promotable(cluster, to).await?;
     cluster.signal(from, Signal::Kill).await?;
-    order(cluster, &["switchover", "--to", to]).await?;
+    subcommand(cluster, &["switchover", "--to", to]).await?;
     cluster.protected(from).await?;
     Ok(waiting)
 }

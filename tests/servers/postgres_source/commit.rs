@@ -6,7 +6,7 @@ use tokio::task::JoinHandle;
 use wal::postgres::parse_lsn;
 
 use super::wal_log;
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::postgres::{connect, expect, rows};
 use crate::support::postgres_source::{Cluster, config, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, process, wait};
@@ -28,7 +28,7 @@ async fn a_commit_depends_on_the_quorum_alone() -> Result<()> {
     a_reset_standby_name_is_set_again(&cluster).await?;
     a_subscription_is_made_to_wait(&cluster).await?;
     // Without the witness, the standby's agent then gets WAL that is not committed.
-    order(&cluster, &["quorum", "set", "--tolerate", "2"]).await?;
+    subcommand(&cluster, &["quorum", "set", "--tolerate", "2"]).await?;
     it_waits_and_is_invisible(&cluster).await?;
     a_fast_shutdown_ends_without_a_quorum(&cluster).await?;
     cluster.end().await

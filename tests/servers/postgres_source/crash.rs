@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 
 use tokio_postgres::Client;
 
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::playground::{PLIMSOLL, send};
 use crate::support::postgres::{connect, rows};
 use crate::support::postgres_source::{Cluster, config, on_postgres};
@@ -42,7 +42,7 @@ async fn a_primary_that_stays_closed_goes_on_or_rejoins() -> Result<()> {
     writes_reach(&cluster, "s1", "5").await?;
 
     // It is released while its agent is away.
-    order(&cluster, &["pause"]).await?;
+    subcommand(&cluster, &["pause"]).await?;
     crash(&cluster, "s2", &["s2-agent", "s2"]).await?;
     let release = wait::until("s2 is released", SOON, async || release(&cluster, "s2").await);
     let ((), said) = tokio::try_join!(cluster.restart("s2"), release)?;

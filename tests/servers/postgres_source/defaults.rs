@@ -1,7 +1,7 @@
 //! Settings of the server, a database, a role or a session that Plimsoll must neither break nor depend on.
 
 use crate::servers::commits::placeholder;
-use crate::support::operator::{self, order};
+use crate::support::operator::{self, subcommand};
 use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Result, Signal, ensure};
@@ -55,7 +55,7 @@ async fn a_wildcard_does_not_match_the_agent(cluster: &Cluster) -> Result<()> {
     cluster.shows("s1", &advanced, &["2"]).await?;
     ensure!(!commit.is_finished(), "the COMMIT returned without a synchronous standby");
 
-    order(cluster, &["protect", "on"]).await?;
+    subcommand(cluster, &["protect", "on"]).await?;
     commit.await??;
     cluster.protected("").await.map(drop)
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, chown};
 use serde_json::Value;
 
 use super::commit::waiting_commit;
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::playground::send;
 use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, START_AFTER_CRASH, on_postgres};
@@ -107,7 +107,7 @@ async fn it_closes_itself_after_its_agents_restart(cluster: &Cluster) -> Result<
 async fn its_successor_closes_it(cluster: &Cluster) -> Result<()> {
     cluster.protected("").await?;
     operator::promotable(cluster, "s2").await?;
-    order(cluster, &["pause"]).await?;
+    subcommand(cluster, &["pause"]).await?;
     cluster.signal("s1-agent", Signal::Kill).await?;
     let cancelled = waiting_commit(cluster, "INSERT INTO orders VALUES (-1)").await?;
     cluster
@@ -119,7 +119,7 @@ async fn its_successor_closes_it(cluster: &Cluster) -> Result<()> {
     cancelled.await??;
     let waiting =
         waiting_commit(cluster, "SELECT pg_switch_wal(); INSERT INTO orders VALUES (-2)").await?;
-    order(cluster, &["resume"]).await?;
+    subcommand(cluster, &["resume"]).await?;
     cluster.shows("s1", IS_STANDBY, &["t"]).await?;
     ensure!(waiting.await?.is_err(), "a COMMIT succeeded at the former primary");
     cluster.primary().await?.batch_execute("INSERT INTO orders VALUES (2)").await?;
@@ -161,14 +161,14 @@ async fn list_as_the_manual_says(
 }
 
 async fn it_boots_as_a_standby_after_a_pause(cluster: &Cluster) -> Result<()> {
-    order(cluster, &["pause"]).await?;
+    subcommand(cluster, &["pause"]).await?;
     operator::promotable(cluster, "s1").await?;
     cluster.caught_up("s1").await?;
     let postmaster = cluster.pid_of("s2")?;
     cluster.signal("s2", Signal::Terminate).await?;
     process::exits("the postmaster exits", SOON, postmaster).await?;
     operator::stop(cluster, &["s2-agent"], Signal::Terminate).await?;
-    order(cluster, &["resume"]).await?;
+    subcommand(cluster, &["resume"]).await?;
     cluster.protected("s2").await?;
     cluster.restart("s2").await?;
     expect(&cluster.connect("s2").await?, IS_STANDBY, &["t"]).await?;

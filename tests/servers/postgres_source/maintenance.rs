@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use plimsoll_driver::send;
 
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::playground::{PLIMSOLL, exists};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, wait};
@@ -31,7 +31,7 @@ async fn restarts_and_a_switchover_cost_nothing() -> Result<()> {
     let cluster = Cluster::start_by(command, &[&members, &settings[..]].concat()).await?;
     let tables = "CREATE UNLOGGED TABLE cache AS SELECT 7 AS id; CREATE TABLE orders ()";
     cluster.primary().await?.batch_execute(tables).await?;
-    order(&cluster, &["pause"]).await?;
+    subcommand(&cluster, &["pause"]).await?;
     write(&cluster).await?;
     restart_with_locks(&cluster, "s1", 32).await?;
     ensure!(cluster.rows("s1", "TABLE cache").await? == ["7"], "the unlogged table was emptied");
@@ -39,7 +39,7 @@ async fn restarts_and_a_switchover_cost_nothing() -> Result<()> {
     a_standby_with_a_lower_limit_is_not_promoted(&cluster).await?;
     a_crash_is_no_planned_restart(&cluster).await?;
     cluster.protected("").await?;
-    order(&cluster, &["resume"]).await?;
+    subcommand(&cluster, &["resume"]).await?;
     a_switchover_waits_for_no_other_reader(&cluster).await?;
     cluster.end().await
 }

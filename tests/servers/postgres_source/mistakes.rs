@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Write;
 
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::playground::{PLIMSOLL, send};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, http, wait};
@@ -58,14 +58,14 @@ async fn a_syntax_error_is_named(cluster: &Cluster) -> Result<()> {
     let length = file.metadata()?.len();
     for switch in ["off", "on"] {
         file.write_all(b"\nwork_mem = 4 MB x\n")?;
-        let said = order(cluster, &["protect", switch])
+        let said = subcommand(cluster, &["protect", switch])
             .await
             .err()
             .context("it has switched")?
             .to_string();
         ensure!(said.contains("postgresql.conf, line ") && said.contains("syntax error"), "{said}");
         file.set_len(length)?;
-        wait::until("it switches", SOON, async || order(cluster, &["protect", switch]).await)
+        wait::until("it switches", SOON, async || subcommand(cluster, &["protect", switch]).await)
             .await?;
     }
     write(cluster).await

@@ -1,6 +1,6 @@
 //! In observe mode the primary does not depend on Plimsoll.
 
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, wait};
@@ -19,7 +19,7 @@ async fn the_primary_needs_no_agent_and_may_drop_its_wal() -> Result<()> {
     writable_across_a_restart(&cluster).await?;
     // Also after it has been protected.
     protection_needs_synchronous_commit(&cluster).await?;
-    order(&cluster, &["protect", "off"]).await?;
+    subcommand(&cluster, &["protect", "off"]).await?;
     writable_across_a_restart(&cluster).await?;
     expect(&cluster.connect("s2").await?, COUNT, &["2"]).await?;
     the_standbys_agent_reports_retained_wal(&cluster).await?;
@@ -29,7 +29,7 @@ async fn the_primary_needs_no_agent_and_may_drop_its_wal() -> Result<()> {
 
 async fn protection_needs_synchronous_commit(cluster: &Cluster) -> Result<()> {
     cluster.set("s1", "synchronous_commit", "off").await?;
-    let refused = order(cluster, &["protect", "on"]).await.err().context("it is protected")?;
+    let refused = subcommand(cluster, &["protect", "on"]).await.err().context("it is protected")?;
     let said = refused.to_string();
     ensure!(said.contains("PLM575") && said.contains("synchronous_commit is off"), "{said}");
     cluster.set("s1", "synchronous_commit", "on").await?;
@@ -71,7 +71,7 @@ async fn a_rebuild_repairs_a_lost_slot(cluster: &Cluster) -> Result<()> {
     let alarm = |now: &serde_json::Value| now["members"][1].to_string().contains("PLM573");
     operator::status(cluster, "PLM573 at s2", alarm).await?;
     expect(&cluster.connect("s2").await?, COUNT, &["2"]).await?;
-    order(cluster, &["member", "rebuild", "s2", "--yes"]).await?;
+    subcommand(cluster, &["member", "rebuild", "s2", "--yes"]).await?;
     client.batch_execute("INSERT INTO orders DEFAULT VALUES").await?;
     cluster.caught_up("s2").await?;
     expect(&cluster.connect("s2").await?, COUNT, &["7"]).await?;
@@ -98,11 +98,11 @@ async fn a_primary_that_was_set_back_needs_a_rebuild() -> Result<()> {
     operator::alarm(&cluster, "PLM572", "has lost acknowledged WAL").await?;
 
     operator::stop(&cluster, &["s1"], Signal::Terminate).await?;
-    let switchover = async || order(&cluster, &["switchover", "--to", "s2"]).await;
+    let switchover = async || subcommand(&cluster, &["switchover", "--to", "s2"]).await;
     wait::until("s2 is promoted", SOON, switchover).await?;
     cluster.restart("s1").await?;
     operator::alarm(&cluster, "PLM572", "under the same timeline number").await?;
-    order(&cluster, &["member", "rebuild", "s1", "--yes"]).await?;
+    subcommand(&cluster, &["member", "rebuild", "s1", "--yes"]).await?;
     cluster.shows("s1", COUNT, &["20000"]).await?;
     cluster.end().await
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::playground::send;
 use crate::support::postgres::{connect, expect, rows};
 use crate::support::postgres_source::{Cluster, START_AFTER_CRASH, config, on_postgres};
@@ -214,7 +214,7 @@ async fn a_rebuild_checks_the_source_first(cluster: &Cluster) -> Result<()> {
     }
     let streaming = "SELECT count(*) FROM pg_stat_replication WHERE state='streaming'";
     cluster.shows("s1", streaming, &["3"]).await?;
-    let refused = order(cluster, &rebuild).await.err().context("it was rebuilt")?.to_string();
+    let refused = subcommand(cluster, &rebuild).await.err().context("it was rebuilt")?.to_string();
     ensure!(
         refused.contains("two free WAL senders") && cluster.rows("s2", started).await? == before,
         "{refused}"
@@ -229,7 +229,7 @@ async fn a_rebuild_checks_the_source_first(cluster: &Cluster) -> Result<()> {
             "SELECT pg_create_physical_replication_slot('other' || n) FROM generate_series(1, 8) n",
         )
         .await?;
-    order(cluster, &rebuild).await?;
+    subcommand(cluster, &rebuild).await?;
     ensure!(cluster.rows("s2", started).await? != before);
     expect(&cluster.connect("s2").await?, COUNT, &["200006"]).await
 }
@@ -239,7 +239,7 @@ async fn a_rebuild_checks_its_own_host_first(
     elsewhere: &std::path::Path,
 ) -> Result<()> {
     let refused = async |words: &str| {
-        let refused = order(cluster, &["member", "rebuild", "s2", "--yes"]).await;
+        let refused = subcommand(cluster, &["member", "rebuild", "s2", "--yes"]).await;
         let refused = refused.err().context("it was rebuilt")?.to_string();
         ensure!(refused.contains(words), "{refused}");
         Ok(())
@@ -263,7 +263,7 @@ async fn a_rebuild_checks_its_own_host_first(
     fs::copy(format!("{}/auto_explain.so", libraries.concat()), &library)?;
     let preload = format!("ALTER SYSTEM SET shared_preload_libraries='{}'", library.display());
     cluster.rows("s1", &preload).await?;
-    order(cluster, &["restart", "s1"]).await?;
+    subcommand(cluster, &["restart", "s1"]).await?;
     fs::remove_file(library)?;
     // Without data of the cluster, the server would get the source's settings.
     operator::stop(cluster, &["s2"], Signal::Terminate).await?;
@@ -275,8 +275,8 @@ async fn a_rebuild_checks_its_own_host_first(
     let hba = cluster.data("s1")?.join("pg_hba.conf");
     cluster.rows("s1", &format!("ALTER SYSTEM SET hba_file = '{}'", hba.display())).await?;
     cluster.rows("s1", "ALTER SYSTEM RESET shared_preload_libraries").await?;
-    order(cluster, &["restart", "s1"]).await?;
-    order(cluster, &["member", "rebuild", "s2", "--yes"]).await?;
+    subcommand(cluster, &["restart", "s1"]).await?;
+    subcommand(cluster, &["member", "rebuild", "s2", "--yes"]).await?;
     let own = cluster.data("s2")?.join("pg_hba.conf");
     cluster.shows("s2", "SHOW hba_file", &[&own.to_string_lossy()]).await
 }

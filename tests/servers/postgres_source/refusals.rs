@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 use wal::postgres::parse_lsn;
 
-use crate::support::operator::{self, SOON, order, plimsoll};
+use crate::support::operator::{self, SOON, plimsoll, subcommand};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, http, wait};
 
@@ -46,12 +46,12 @@ async fn subcommands(cluster: &Cluster) -> Result<()> {
         (&["replica", "show", "s2"], "replays WAL"),
         (&["replica", "skip", "s2", "--lsn", "5", "--reason", "test"], "replays WAL"),
     ] {
-        refused(order(cluster, arguments).await, instead)?;
+        refused(subcommand(cluster, arguments).await, instead)?;
     }
     let agent = cluster.server("s2")?.agent.http;
     let tail = ["tail", "--from", "earliest", "--agent", &agent];
     refused(tokio::time::timeout(SOON, plimsoll(&tail)).await?, "logical decoding")?;
-    let status = order(cluster, &["status"]).await?;
+    let status = subcommand(cluster, &["status"]).await?;
     ensure!(status.contains("log format   3\n") && !status.contains("GTID"), "{status}");
     ensure!(status.contains(" on timeline 1"), "{status}");
     Ok(())

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::support::operator::{self, order};
+use crate::support::operator::{self, subcommand};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, interrupt, privileges};
 
@@ -58,16 +58,16 @@ async fn a_standby_keeps_its_data_until_the_copy_is_complete() -> Result<()> {
         .map(|name| Mount::onto_itself(data.join(name)));
     let mounts = mounts.into_iter().collect::<Result<Vec<_>>>()?;
 
-    order(&cluster, &["member", "rebuild", "s2", "--yes", "--no-wait", "--max-rate", "100K"])
+    subcommand(&cluster, &["member", "rebuild", "s2", "--yes", "--no-wait", "--max-rate", "100K"])
         .await?;
     let copies = |now: &Value| now["members"][1]["seeding"]["bytes"].as_u64() > Some(0);
     operator::status(&cluster, "the copy runs", copies).await?;
-    order(&cluster, &["member", "rebuild", "s2", "--cancel"]).await?;
+    subcommand(&cluster, &["member", "rebuild", "s2", "--cancel"]).await?;
     cluster.shows("s2", COUNT, &["1"]).await?;
     operator::promotable(&cluster, "s2").await?;
     ensure!(!data.join("pgsql_tmp.plimsoll_copy").exists(), "the canceled copy is left");
 
-    order(&cluster, &["protect", "off"]).await?;
+    subcommand(&cluster, &["protect", "off"]).await?;
     cluster.signal("s1-agent", Signal::Kill).await?;
     cluster.set("s1", "max_slot_wal_keep_size", "1MB").await?;
     for _ in 0..3 {
@@ -78,7 +78,7 @@ async fn a_standby_keeps_its_data_until_the_copy_is_complete() -> Result<()> {
     cluster.restart("s1-agent").await?;
     operator::alarm(&cluster, "PLM573", "No automatic repair: the cluster is in observe mode")
         .await?;
-    order(&cluster, &["protect", "on"]).await?;
+    subcommand(&cluster, &["protect", "on"]).await?;
     cluster.shows("s2", COUNT, &["4"]).await?;
     operator::promotable(&cluster, "s2").await?;
     ensure!(backup.exists(), "the mounted backup is deleted");
@@ -124,7 +124,7 @@ async fn a_corrupt_page_replaces_no_good_one() -> Result<()> {
         .open(cluster.data("s1")?.join(file))?
         .write_all_at(b"damage", 4000)?;
 
-    let refusal = order(&cluster, &["member", "rebuild", "s2", "--yes"]).await;
+    let refusal = subcommand(&cluster, &["member", "rebuild", "s2", "--yes"]).await;
     let refusal = refusal.err().context("the corrupt page was copied")?.to_string();
     ensure!(refusal.contains("checksum"), "{refusal}");
     let is_found = |line: &str| {
@@ -149,7 +149,8 @@ async fn an_interrupted_copy_continues() -> Result<()> {
         cluster.rows("s1", statement).await?;
     }
     cluster.caught_up("s2").await?;
-    order(&cluster, &["member", "rebuild", "s2", "--yes", "--no-wait", "--max-rate", "8M"]).await?;
+    subcommand(&cluster, &["member", "rebuild", "s2", "--yes", "--no-wait", "--max-rate", "8M"])
+        .await?;
     let progress = |now: &Value, key: &str| now["members"][1]["seeding"][key].as_u64().unwrap_or(0);
     let half = |now: &Value| progress(now, "bytes") > (progress(now, "bytes_total") / 2).max(1);
     let seen = operator::status(&cluster, "half is copied", half).await?;

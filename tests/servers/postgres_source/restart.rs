@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::maintenance::stuck_consumer;
 use crate::servers::failover::frozen_replica::role_check_gives;
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, http, wait};
 
@@ -22,7 +22,7 @@ async fn limits_are_raised_and_lowered() -> Result<()> {
     let cluster = Cluster::start_with_witness(&["--promote", "auto"]).await?;
     cluster.rows("s1", "CREATE UNLOGGED TABLE cache AS SELECT 7").await?;
     cluster.protected("").await?;
-    let said = order(&cluster, &["restart", "--pending"]).await?;
+    let said = subcommand(&cluster, &["restart", "--pending"]).await?;
     ensure!(said.contains("no restart is pending"), "{said}");
     differences_are_shown_and_nothing_unsafe_is_restarted(&cluster).await?;
     for (connections, expected) in [("150", "s2, s1"), ("60", "s1, s2")] {
@@ -31,7 +31,7 @@ async fn limits_are_raised_and_lowered() -> Result<()> {
                 .rows(server, &format!("ALTER SYSTEM SET max_connections = {connections}"))
                 .await?;
         }
-        let said = order(&cluster, &["restart", "--pending"]).await?;
+        let said = subcommand(&cluster, &["restart", "--pending"]).await?;
         ensure!(said.contains(&format!("order: {expected}\n")), "{said}");
         ensure!(!said.contains("still pending"), "{said}");
         for server in ["s1", "s2"] {
@@ -47,7 +47,8 @@ async fn limits_are_raised_and_lowered() -> Result<()> {
 
     // No check finds this one.
     cluster.rows("s1", "ALTER SYSTEM SET unix_socket_directories = '/missing'").await?;
-    let failed = order(&cluster, &["restart", "s1"]).await.err().context("it has restarted")?;
+    let failed =
+        subcommand(&cluster, &["restart", "s1"]).await.err().context("it has restarted")?;
     ensure!(failed.to_string().contains("FATAL:"), "{failed}");
     cluster.protected("s1").await?;
     let file = cluster.data("s1")?.join("postgresql.auto.conf");
@@ -66,7 +67,7 @@ async fn differences_are_shown_and_nothing_unsafe_is_restarted(cluster: &Cluster
     cluster.set("s1", "archive_cleanup_command", "true PASSWORD=secret").await?;
     cluster.rows("s1", "ALTER SYSTEM SET max_connections = 150").await?;
     wait::until("status shows the differences", SOON, async || {
-        let status = order(cluster, &["status"]).await?;
+        let status = subcommand(cluster, &["status"]).await?;
         for words in [
             "s2 in work_mem: '4MB', but '9MB' at the source",
             "s2 in statement_timeout: '0', but '1h' at the source",
@@ -102,7 +103,8 @@ async fn differences_are_shown_and_nothing_unsafe_is_restarted(cluster: &Cluster
 }
 
 async fn refused(cluster: &Cluster, words: &str) -> Result<()> {
-    let error = order(cluster, &["restart"]).await.err().context("it has restarted")?.to_string();
+    let error =
+        subcommand(cluster, &["restart"]).await.err().context("it has restarted")?.to_string();
     ensure!(error.contains(words), "{error}");
     Ok(())
 }
@@ -149,7 +151,7 @@ async fn no_consumer_archiver_or_delay_holds_up_a_restart() -> Result<()> {
     let cluster = Cluster::start_with_witness(&settings).await?;
     cluster.rows("s1", "ALTER SYSTEM SET pg_stat_statements.max = 200").await?;
     cluster.protected("").await?;
-    order(&cluster, &["restart", "s1"]).await?;
+    subcommand(&cluster, &["restart", "s1"]).await?;
     cluster.rows("s1", "ALTER SYSTEM RESET pg_stat_statements.max").await?;
     let hold = tempfile::NamedTempFile::new()?;
     let archive = format!("while test -e {}; do sleep 0.1; done", hold.path().display());
@@ -157,7 +159,7 @@ async fn no_consumer_archiver_or_delay_holds_up_a_restart() -> Result<()> {
     let _consumer = stuck_consumer(&cluster).await?;
     cluster.set("s2", "recovery_min_apply_delay", "1h").await?;
     cluster.rows("s1", "CREATE TABLE orders (); CREATE UNLOGGED TABLE cache AS SELECT 7").await?;
-    order(&cluster, &["restart", "--wait", "60"]).await?;
+    subcommand(&cluster, &["restart", "--wait", "60"]).await?;
     cluster.shows("s1", "TABLE cache", &["7"]).await?;
     cluster.shows("s1", "SHOW pg_stat_statements.max", &["5000"]).await?;
     drop(hold);

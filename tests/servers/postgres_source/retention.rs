@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use crate::servers::storage::retention::{begins_behind, log};
-use crate::support::operator::{self, order};
+use crate::support::operator::{self, subcommand};
 use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure};
@@ -40,10 +40,10 @@ async fn short_logs_serve_standbys_and_a_new_member() -> Result<()> {
     plimsoll::agent::request_seed(&cluster.dir().join("s3-agent"), true)?;
     // The agent is up only once the coordinator knows it.
     let add = ["member", "add", "s3", "--listen", &listen];
-    tokio::try_join!(cluster.restart("s3-agent"), order(&cluster, &add))?;
+    tokio::try_join!(cluster.restart("s3-agent"), subcommand(&cluster, &add))?;
     cluster.caught_up("s3").await?;
     operator::promotable(&cluster, "s3").await?;
-    order(&cluster, &["switchover", "--to", "s3"]).await?;
+    subcommand(&cluster, &["switchover", "--to", "s3"]).await?;
     cluster.protected("s1").await?;
     write(&cluster).await?;
     for name in ["s1", "s2"] {
@@ -55,7 +55,7 @@ async fn short_logs_serve_standbys_and_a_new_member() -> Result<()> {
 
 /// Leaves it without a log and without data. Returns its `agent.listen`.
 async fn remove_s3(cluster: &Cluster) -> Result<String> {
-    order(cluster, &["member", "remove", "s3"]).await?;
+    subcommand(cluster, &["member", "remove", "s3"]).await?;
     for name in ["s3-agent", "s3"] {
         cluster.signal(name, Signal::Kill).await?;
     }

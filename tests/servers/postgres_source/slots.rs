@@ -8,7 +8,7 @@ use std::process::Stdio;
 use tokio::process::{Child, Command};
 
 use super::subscriber::{Subscriber, is_copied};
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::postgres::{VERSION, connect, expect, rows};
 use crate::support::postgres_source::{Cluster, config, on_postgres};
 use crate::support::{Result, Signal, ensure, wait};
@@ -139,7 +139,7 @@ async fn consumers_lose_nothing_and_get_nothing_that_is_removed_on_18() -> Resul
     cluster.shows("s2", SLOTS, &["feed", "shop"]).await?;
 
     // A shutdown does not wait for consumers that wait for the quorum.
-    order(&cluster, &["pause"]).await?;
+    subcommand(&cluster, &["pause"]).await?;
     operator::stop(&cluster, &["witness-1", "s2-agent"], Signal::Kill).await?;
     cluster.rows("s1", "SET synchronous_commit=local; CREATE TABLE later ()").await?;
     operator::stop(&cluster, &["s1"], Signal::Terminate).await?;
@@ -165,7 +165,7 @@ async fn old_two_phase_and_dropped_slots_on_18() -> Result<()> {
         insert(&cluster, id).await?;
         cluster.rows("s1", "SELECT pg_switch_wal(); CHECKPOINT").await?;
     }
-    order(&cluster, &["member", "rebuild", "s2", "--yes"]).await?;
+    subcommand(&cluster, &["member", "rebuild", "s2", "--yes"]).await?;
     is_copied(&cluster, &["s2"], "old").await?;
 
     let two_phase =

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use super::clients::{python, run, script};
 use super::reads::tokens::status;
 use super::{connect, options};
-use crate::support::operator::{SOON, order};
+use crate::support::operator::{SOON, subcommand};
 use crate::support::playground::{Router, Server};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
@@ -303,7 +303,7 @@ async fn after_a_restart_of_the_source(cluster: &Cluster) -> Result<()> {
     const THREAD: &str =
         "SELECT MAX(id) FROM information_schema.processlist WHERE info LIKE '%myself%'";
     let (play, source) = (&cluster.play, cluster.play.source()?);
-    order(play, &["pause"]).await?;
+    subcommand(play, &["pause"]).await?;
     let mut lock = sql::connect(&play.server("s2")?).await?;
     lock.query_drop("LOCK TABLES k.t WRITE").await?;
     let mut bystanders = Vec::new();

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use super::clients::{python, run, script};
 use super::reads::read_only::begin_on_replica;
 use super::{connect, options, start};
-use crate::support::operator::{order, promotable};
+use crate::support::operator::{promotable, subcommand};
 use crate::support::playground::Server;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, bail, compare, ensure, on_both_flavors, sql, wait,
@@ -171,7 +171,7 @@ async fn a_transaction_is_told_of_a_switchover(flavor: Flavor) -> Result<()> {
     conn.query_drop("INSERT INTO o.t VALUES (1)").await?;
     let mut report = connect(&play.router()?).await?;
     begin_on_replica(&mut report, &["START TRANSACTION READ ONLY"], "o.t").await?;
-    order(&play, &["switchover", "--to", "s2"]).await?;
+    subcommand(&play, &["switchover", "--to", "s2"]).await?;
     let lost = conn.query_drop("COMMIT").await;
     ensure!(matches!(&lost, Err(Error::Server(e)) if e.code == 1213), "{lost:?}");
     conn.query_drop("INSERT INTO o.t VALUES (2)").await.context("at the new source")?;

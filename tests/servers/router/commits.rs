@@ -11,7 +11,7 @@ use serde_json::json;
 use super::clients::{python, run, script};
 use super::connect;
 use super::reads::pools;
-use crate::support::operator::{SOON, order};
+use crate::support::operator::{SOON, subcommand};
 use crate::support::playground::{PLIMSOLL, Router};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
@@ -193,7 +193,7 @@ async fn observe_mode_needs_no_agent(flavor: Flavor) -> Result<()> {
     let play = start(flavor, "strong").await?;
     let (source, router) = (play.source()?, play.router()?);
     statements_keep_their_meaning(connect(&router).await?).await?;
-    order(&play, &["protect", "off"]).await?;
+    subcommand(&play, &["protect", "off"]).await?;
     let (mut conn, mut direct) = (connect(&router).await?, sql::connect(&source).await?);
     for id in 1..=60 {
         let (writer, level) =

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::changes::as_an_application;
 use super::held_state;
 use crate::servers::failover::{follows, succeeded};
-use crate::support::operator::{SOON, order, promotable};
+use crate::support::operator::{SOON, promotable, subcommand};
 use crate::support::playground::Server;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
@@ -91,7 +91,7 @@ async fn unusual_globals_change_nothing(flavor: Flavor) -> Result<()> {
     let post = async |sql: &str| http::post(&at, "/v1/query", json!({ "sql": sql })).await;
     for (round, (from, to)) in [("s1", "s2"), ("s2", "s1")].into_iter().enumerate() {
         promotable(&play, to).await?;
-        let failure = order(&play, &["switchover", "--to", to]).await.err();
+        let failure = subcommand(&play, &["switchover", "--to", to]).await.err();
         let said = failure.map(|error| error.to_string()).unwrap_or_default();
         let expected = format!("{to} is the source, but transaction_read_only is on");
         ensure!(said.contains(&expected), "{said}");
@@ -164,7 +164,7 @@ async fn a_change_of_source_resets_the_old_role(flavor: Flavor) -> Result<()> {
 
 async fn switch(play: &Playground, from: &Server, to: &Server) -> Result<()> {
     promotable(play, &to.name).await?;
-    order(play, &["switchover", "--to", &to.name]).await?;
+    subcommand(play, &["switchover", "--to", &to.name]).await?;
     succeeded(play, &from.name).await?;
     follows(play, &from.name).await?;
     let enabled = (sql::number(from, ENABLED).await?, sql::number(to, ENABLED).await?);

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::connect;
 use crate::servers::failover::follows;
-use crate::support::operator::{order, promotable};
+use crate::support::operator::{promotable, subcommand};
 use crate::support::playground::Router;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
@@ -56,7 +56,7 @@ async fn a_running_procedure_prevents_the_switchover(play: &Playground) -> Resul
     holder.query_drop("DO GET_LOCK('late', 0)").await?;
     let call = tokio::spawn(async move { conn.query_drop("CALL p.late()").await });
     waiting_for_locks(play, "s1", 1).await?;
-    let refused = order(play, &["switchover", "--to", "s2"]).await;
+    let refused = subcommand(play, &["switchover", "--to", "s2"]).await;
     ensure!(
         refused.as_ref().is_err_and(|e| e.to_string().contains("through the router")),
         "{refused:?}"
@@ -109,7 +109,7 @@ async fn writers_get_no_error(play: &Playground) -> Result<()> {
     progress().await?;
     // On a busy machine the target may lag, which must not cost a client an error either.
     wait::until("the switchover", PATIENCE, async || {
-        order(play, &["switchover", "--to", "s2"]).await
+        subcommand(play, &["switchover", "--to", "s2"]).await
     })
     .await?;
     let late = open.query_drop("COMMIT").await;

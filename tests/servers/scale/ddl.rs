@@ -177,9 +177,9 @@ async fn a_rotation_of_columns_is_not_repeated(play: &Playground) -> Result<()> 
     operator::status(play, "the replica stops", |now| now.to_string().contains("PLM511")).await?;
     let lsn =
         sql::number(&replica, "SELECT lsn FROM plimsoll.intent WHERE id = 1").await?.to_string();
-    operator::order(play, &["replica", "skip", "s2", "--lsn", &lsn, "--reason", "it has run"])
+    operator::subcommand(play, &["replica", "skip", "s2", "--lsn", &lsn, "--reason", "it has run"])
         .await?;
-    operator::order(play, &["accept", "--replica", "s2"]).await?;
+    operator::subcommand(play, &["accept", "--replica", "s2"]).await?;
     compare::all_equal(play).await
 }
 

@@ -44,7 +44,7 @@ async fn halfway(flavor: Flavor) -> Result<(Playground, Vec<(Server, Conn)>)> {
 }
 
 pub(super) async fn given_up(play: &Playground) -> Result<usize> {
-    Ok(operator::order(play, &["events"])
+    Ok(operator::subcommand(play, &["events"])
         .await?
         .matches("has not made its server writable")
         .count())

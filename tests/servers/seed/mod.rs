@@ -14,7 +14,7 @@ use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
 use crate::support::ledger::Ledger;
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::playground::NO_REPAIR;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
@@ -49,7 +49,7 @@ fn a_stray_file_stops_the_seed_with_its_fix() {
 }
 
 async fn rebuild(play: &Playground, name: &str, options: &[&str]) -> Result<String> {
-    order(play, &[&["member", "rebuild", name, "--yes"], options].concat()).await
+    subcommand(play, &[&["member", "rebuild", name, "--yes"], options].concat()).await
 }
 
 /// Waits until `s2`'s seeding, as the coordinator shows it, `fits`.
@@ -118,7 +118,7 @@ async fn existing_data_reaches_empty_replicas_and_a_former_source(flavor: Flavor
 
     // A replica is the donor.
     let refused =
-        order(&play, &["member", "rebuild", "s3"]).await.err().context("no confirmation")?;
+        subcommand(&play, &["member", "rebuild", "s3"]).await.err().context("no confirmation")?;
     ensure!(refused.to_string().contains("PLM541"), "{refused}");
     for (name, from, why) in [("s1", "s2", "is the source"), ("s3", "s3", "not another member")] {
         let refused = rebuild(&play, name, &["--from", from]).await.err().context(why)?;
@@ -135,11 +135,11 @@ async fn existing_data_reaches_empty_replicas_and_a_former_source(flavor: Flavor
     }
 
     // The seeded replica takes over, with the source's GTIDs. The old source has a transaction that cannot be undone.
-    order(&play, &["protect", "on"]).await?;
+    subcommand(&play, &["protect", "on"]).await?;
     operator::protected(&play, "").await?;
     operator::promotable(&play, "s3").await?;
     let gtids = sql::gtids(&s1, flavor).await?;
-    order(&play, &["switchover", "--to", "s3"]).await?;
+    subcommand(&play, &["switchover", "--to", "s3"]).await?;
     operator::protected(&play, "s1").await?;
     ensure!(
         sql::gtids(&s3, flavor).await? == gtids,
@@ -234,9 +234,9 @@ async fn an_interrupted_copy_continues_and_never_serves(flavor: Flavor) -> Resul
     rebuild(&play, "s2", &SLOW).await?;
     let mut attempts = copying(&play, 0).await?;
     logs_are_kept(&play).await?;
-    order(&play, &["accept", "--replica", "s2"]).await?;
+    subcommand(&play, &["accept", "--replica", "s2"]).await?;
     ensure!(
-        order(&play, &["switchover", "--to", "s2"]).await.is_err(),
+        subcommand(&play, &["switchover", "--to", "s2"]).await.is_err(),
         "a half-seeded server was promoted"
     );
     for process in ["s2-agent", "s2", "s1-agent"] {
@@ -252,7 +252,7 @@ async fn an_interrupted_copy_continues_and_never_serves(flavor: Flavor) -> Resul
     copying(&play, attempts).await?;
 
     // Without the request, the server's own checkpoint keeps the applier away.
-    order(&play, &["member", "rebuild", "s2", "--cancel"]).await?;
+    subcommand(&play, &["member", "rebuild", "s2", "--cancel"]).await?;
     operator::alarm(&play, "PLM508", "incomplete copy").await?;
 
     finish_despite_locks(&play, ledger).await?;

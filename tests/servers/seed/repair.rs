@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{rebuild, seeding};
 use crate::servers::failover::former::is_source;
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::random::Choices;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, wait,
@@ -155,7 +155,7 @@ async fn a_former_source_returns_with_any_tail(flavor: Flavor) -> Result<()> {
     let login = ["--user", &s2.user, "--password-file", password.to_str().context("a path")?];
     let item = "SELECT COUNT(*) FROM d.items WHERE cart = 7";
     ensure!(sql::number(&s2, item).await? == 1, "the tail has reached the log");
-    order(&play, &[&["rejoin", "--replica", "s1", "--replay", "--yes"][..], &login].concat())
+    subcommand(&play, &[&["rejoin", "--replica", "s1", "--replay", "--yes"][..], &login].concat())
         .await?;
     ensure!(sql::number(&s2, item).await? == 0, "the tail is not replayed");
     no_alarm(&play).await?;
@@ -169,7 +169,7 @@ async fn a_former_source_returns_with_any_tail(flavor: Flavor) -> Result<()> {
     let bytes = copied(&play, ("s2", 1), "s1").await?;
     ensure!(bytes < BYTES / 2, "{bytes} bytes were copied");
     operator::alarm(&play, "PLM755", "s2").await?;
-    let shown = order(&play, &["rejoin", "--replica", "s2", "--drop", "--yes"]).await?;
+    let shown = subcommand(&play, &["rejoin", "--replica", "s2", "--drop", "--yes"]).await?;
     ensure!(shown.contains("DROP PROCEDURE"), "{shown}");
     no_alarm(&play).await?;
     play.end().await
@@ -187,7 +187,7 @@ async fn only_the_rows_that_differ_are_copied(flavor: Flavor) -> Result<()> {
     let bytes = copied(&play, ("s2", 1), "s1").await?;
     ensure!(bytes < lacking + BYTES / 5, "{bytes} bytes were copied, and {lacking} were lacking");
 
-    order(&play, &["pause"]).await?;
+    subcommand(&play, &["pause"]).await?;
     let damage = generate(&mut choices, &ROW_CHANGES);
     sql::run(
         &s2,
@@ -200,7 +200,7 @@ async fn only_the_rows_that_differ_are_copied(flavor: Flavor) -> Result<()> {
     .await?;
     sql::run(&s1, &["DELETE FROM d.digits WHERE n = 9"]).await?;
     operator::alarm(&play, "PLM501", "No automatic repair: failover is paused").await?;
-    order(&play, &["resume"]).await?;
+    subcommand(&play, &["resume"]).await?;
     operator::alarm(&play, "PLM501", "holds data in `d`.`own`").await?;
     sql::run(&s2, &["SET sql_log_bin=0", "DROP TABLE d.own"]).await?;
     let bytes = copied(&play, ("s2", 2), "s1").await?;

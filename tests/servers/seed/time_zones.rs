@@ -1,6 +1,6 @@
 //! A replica has the source's time zone tables, or is not used.
 
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::playground::Server;
 use crate::support::{
     Flavor, Playground, Result, compare, ensure, http, on_both_flavors, sql, wait,
@@ -29,7 +29,7 @@ async fn knows_zone(server: &Server, id: u32) -> Result<()> {
 async fn a_replica_gets_the_time_zones_or_is_not_used(flavor: Flavor) -> Result<()> {
     let play = Playground::start_pair(flavor, &[]).await?;
     let (source, replica) = (play.source()?, play.server("s2")?);
-    order(&play, &["pause"]).await?;
+    subcommand(&play, &["pause"]).await?;
     add_zone(&source, 1, false).await?;
     knows_zone(&source, 1).await?;
     operator::not_promotable(&play, "s2", "time zone tables").await?;
@@ -42,7 +42,7 @@ async fn a_replica_gets_the_time_zones_or_is_not_used(flavor: Flavor) -> Result<
     operator::promotable(&play, "s2").await?;
 
     // The agent copies them by itself, and does not get in the way of changes that come through the log.
-    order(&play, &["resume"]).await?;
+    subcommand(&play, &["resume"]).await?;
     add_zone(&replica, 9, false).await?;
     add_zone(&source, 2, false).await?;
     add_zone(&source, 3, true).await?;

@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use super::purge::{commit, status_says};
 use crate::servers::apply::large::dumped;
 use crate::servers::failover::succeeded;
-use crate::support::operator::order;
+use crate::support::operator::subcommand;
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
@@ -53,8 +53,10 @@ async fn no_statement_stops_capture(flavor: Flavor) -> Result<()> {
 
     play.signal("s1", Signal::Kill).await?;
     status_says(&play, "PLM742").await?;
-    wait::until("s2 is promoted", SOON, async || order(&play, &["switchover", "--to", "s2"]).await)
-        .await?;
+    wait::until("s2 is promoted", SOON, async || {
+        subcommand(&play, &["switchover", "--to", "s2"]).await
+    })
+    .await?;
     succeeded(&play, "s1").await?;
     let prepared = http::token(&s2.agent.http).await?;
     let compress = match flavor {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::servers::failover::{follows, succeeded};
-use crate::support::operator::order;
+use crate::support::operator::subcommand;
 use crate::support::playground::Server;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
@@ -88,8 +88,10 @@ async fn only_unshipped_files_are_missed(flavor: Flavor) -> Result<()> {
     play.signal("s1-agent", Signal::Kill).await?;
     play.signal("s1", Signal::Kill).await?;
     status_says(&play, "PLM742").await?;
-    wait::until("s2 is promoted", SOON, async || order(&play, &["switchover", "--to", "s2"]).await)
-        .await?;
+    wait::until("s2 is promoted", SOON, async || {
+        subcommand(&play, &["switchover", "--to", "s2"]).await
+    })
+    .await?;
     succeeded(&play, "s1").await?;
     commit(&s2, &[INSERT]).await?;
     play.restart("s1").await?;
@@ -152,8 +154,8 @@ async fn a_rollover_is_reported_and_can_be_fixed(flavor: Flavor) -> Result<()> {
     commit(&s1, &["FLUSH BINARY LOGS", INSERT]).await?;
     status_says(&play, "PLM255").await?;
     status_says(&play, r#""protection":"unprotected""#).await?;
-    order(&play, &["protect", "off"]).await?;
-    order(&play, &["protect", "on"]).await?;
+    subcommand(&play, &["protect", "off"]).await?;
+    subcommand(&play, &["protect", "on"]).await?;
     play.signal("s1-agent", Signal::Stop).await?;
     let writer = tokio::spawn({
         let s1 = s1.clone();

@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use serde_json::json;
 use tokio::process::Command;
 
-use crate::support::operator::{SOON, alarm, not_promotable, order, promotable, start, stop};
+use crate::support::operator::{SOON, alarm, not_promotable, promotable, start, stop, subcommand};
 use crate::support::playground::Server;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, programs,
@@ -46,7 +46,7 @@ async fn work(source: &Server, round: u32) -> Result<()> {
 }
 
 async fn adopt(play: &Playground, arguments: &[&str]) -> Result<String> {
-    order(play, &[&["adopt", "--replica", "s2"], arguments].concat()).await
+    subcommand(play, &[&["adopt", "--replica", "s2"], arguments].concat()).await
 }
 
 async fn refused(play: &Playground, arguments: &[&str], words: &str) -> Result<()> {
@@ -115,9 +115,9 @@ async fn a_wrong_position_is_never_promotable(play: &Playground, flavor: Flavor)
     let (status, body) = http::get(&agent, "/v1/role").await?;
     ensure!(status == 503, "it serves reads: {body}");
     not_promotable(play, "s2", "not been verified").await?;
-    let said = order(play, &["switchover", "--to", "s2"]).await.err().context("promoted")?;
+    let said = subcommand(play, &["switchover", "--to", "s2"]).await.err().context("promoted")?;
     ensure!(said.to_string().contains("not been verified"), "{said}");
-    order(play, &["verify"]).await?;
+    subcommand(play, &["verify"]).await?;
     compare::all_equal(play).await?;
     promotable(play, "s2").await
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::retention::{begins_behind, write};
-use crate::support::operator::order;
+use crate::support::operator::subcommand;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, run_within, sql, wait,
 };
@@ -73,14 +73,14 @@ fn a_log_that_is_rolled_back_corrupt_or_too_far_behind_is_replaced() {
         for file in fs::read_dir(&s3.agent.log)? {
             fs::write(file?.path(), [7; 5000])?;
         }
-        order(&play, &["pause"]).await?;
+        subcommand(&play, &["pause"]).await?;
         wait::until("a pause holds the repair", WITHIN, async || {
             drop(play.restart(AGENT).await);
             ensure!(play.words(AGENT).contains("failover is paused"));
             Ok(())
         })
         .await?;
-        order(&play, &["resume"]).await?;
+        subcommand(&play, &["resume"]).await?;
         returns(&play, 2).await?;
 
         play.signal(AGENT, Signal::Kill).await?;

@@ -108,7 +108,7 @@ impl Upgrade {
     }
 
     /// Runs a subcommand of `binary` against the coordinator.
-    async fn order(&self, binary: &Path, arguments: &[&str]) -> Result<()> {
+    async fn subcommand(&self, binary: &Path, arguments: &[&str]) -> Result<()> {
         let mut command = tokio::process::Command::new(binary);
         command.args(arguments).args(["--coordinator", &self.play.coordinator()?]);
         let done = command.output().await?;
@@ -149,7 +149,7 @@ async fn a_rolling_upgrade_loses_nothing(flavor: Flavor) -> Result<()> {
     // From an old agent to a new one and back, ordered by each version's command line.
     for (binary, to) in [(Path::new(PLIMSOLL), "s2"), (&released, "s1")] {
         upgrade.until_promotable(to).await?;
-        upgrade.order(binary, &["switchover", "--to", to]).await?;
+        upgrade.subcommand(binary, &["switchover", "--to", to]).await?;
         upgrade.works(to).await.with_context(|| format!("after the switchover to {to}"))?;
     }
     upgrade.roll(&AFTER_SWITCHOVER).await?;
@@ -159,8 +159,8 @@ async fn a_rolling_upgrade_loses_nothing(flavor: Flavor) -> Result<()> {
         status["members"].as_array().is_some_and(|members| members.iter().all(is_current))
     })
     .await?;
-    upgrade.order(Path::new(PLIMSOLL), &["upgrade", "finalize", "--yes"]).await?;
-    upgrade.order(&released, &["status"]).await?;
+    upgrade.subcommand(Path::new(PLIMSOLL), &["upgrade", "finalize", "--yes"]).await?;
+    upgrade.subcommand(&released, &["status"]).await?;
 
     let play = &upgrade.play;
     let failed = operator::protected(play, "").await?;

@@ -52,7 +52,7 @@ impl Event {
         let agent = |server: &Server| format!("{}-agent", server.name);
         let orders = async |orders: &[&[&str]]| {
             for order in orders {
-                operator::order(play, order).await?;
+                operator::subcommand(play, order).await?;
             }
             anyhow::Ok(())
         };
@@ -119,7 +119,7 @@ pub async fn isolate(play: &Playground, others: &[Server]) -> Result<()> {
         Some(now["members"].as_array()?.iter().filter(|one| one["live"] == true).count())
     };
     operator::status(play, "both replicas are missed", |now| live(now) == Some(1)).await?;
-    operator::order(play, &["quorum", "degrade", "--i-accept-data-loss"]).await.map(drop)
+    operator::subcommand(play, &["quorum", "degrade", "--i-accept-data-loss"]).await.map(drop)
 }
 
 /// After [`isolate`]: gives those commits up, and promotes the first of the `others`.
@@ -132,6 +132,6 @@ pub async fn force_promotion(play: &Playground, source: &Server, others: &[Serve
         play.restart(&format!("{}-agent", server.name)).await?;
     }
     let force = ["promote", "--force", "--to", &others[0].name, "--yes"];
-    wait::until("it takes over", SOON, async || operator::order(play, &force).await).await?;
+    wait::until("it takes over", SOON, async || operator::subcommand(play, &force).await).await?;
     follows(play, &others[1].name).await
 }

@@ -1,7 +1,7 @@
 //! The actions, and their order. Each starts in a settled cluster whose writers are paused.
 
 use super::{Run, cluster, writers};
-use crate::support::operator::{self, SOON, order, start, stop};
+use crate::support::operator::{self, SOON, start, stop, subcommand};
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{Result, Signal, ensure, sql, wait};
@@ -101,7 +101,7 @@ impl Run {
 
     async fn rebuild(&self, name: &str) -> Result<()> {
         operator::status(&self.play, "all agents report", operator::all_registered).await?;
-        order(&self.play, &["member", "rebuild", name, "--yes"]).await.map(drop)
+        subcommand(&self.play, &["member", "rebuild", name, "--yes"]).await.map(drop)
     }
 
     async fn write_tail(&self, source: &Server) -> Result<()> {

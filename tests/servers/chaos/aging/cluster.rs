@@ -65,7 +65,8 @@ pub async fn settled(play: &Playground) -> Result<Server> {
             let member = members.find(|one| one["name"] == name).context("no such member")?;
             // The writers' check shows that no client received OK for it.
             if member["alarms"].to_string().contains("PLM744") {
-                operator::order(play, &["rejoin", "--replica", &name, "--drop", "--yes"]).await?;
+                operator::subcommand(play, &["rejoin", "--replica", &name, "--drop", "--yes"])
+                    .await?;
             }
             ensure!(member["promotable"] == true, "{member}");
             http::applied(&agent.http, &token, Duration::from_secs(1)).await?;
@@ -104,7 +105,8 @@ pub async fn end_reader_alarms(play: &Playground) -> Result<()> {
         for member in status["members"].as_array().into_iter().flatten() {
             if member["alarms"].to_string().contains("PLM270") {
                 let name = member["name"].as_str().context("a member without a name")?;
-                operator::order(play, &["rejoin", "--replica", name, "--readers-checked"]).await?;
+                operator::subcommand(play, &["rejoin", "--replica", name, "--readers-checked"])
+                    .await?;
             }
         }
         ensure!(!status["alarms"].to_string().contains("PLM270"), "{status}");

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::as_dba;
 use super::watch::Watch;
-use crate::support::operator::{self, order, start, stop};
+use crate::support::operator::{self, start, stop, subcommand};
 use crate::support::playground::Server;
 use crate::support::random::Choices;
 use crate::support::{Context, Flavor, Playground, Result, Signal, compare, ensure, sql};
@@ -79,13 +79,13 @@ pub async fn run(
             protect(play, &source).await
         }
         Action::PauseAndSwitchOver => {
-            order(play, &["pause"]).await?;
+            subcommand(play, &["pause"]).await?;
             compare::caught_up(play).await?;
             operator::switchover(play, &replica.name).await?;
-            order(play, &["resume"]).await.map(drop)
+            subcommand(play, &["resume"]).await.map(drop)
         }
         Action::ProtectOffAndOn => {
-            order(play, &["protect", "off"]).await?;
+            subcommand(play, &["protect", "off"]).await?;
             start(play, &processes[..1]).await?;
             protect(play, &source).await
         }
@@ -96,7 +96,7 @@ async fn protect(play: &Playground, source: &Server) -> Result<()> {
     let ready = |now: &serde_json::Value| now["healthy"] == true && now["waiting_for"][0].is_null();
     let now = operator::status(play, "the cluster is back", ready).await?;
     ensure!(now["source"] == source.name, "the source has changed: {now}");
-    order(play, &["protect", "on"]).await.map(drop)
+    subcommand(play, &["protect", "on"]).await.map(drop)
 }
 
 async fn reboot(play: &Playground, server: &Server, random: &mut Choices) -> Result<()> {

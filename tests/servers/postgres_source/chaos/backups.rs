@@ -7,7 +7,7 @@ use std::path::Path;
 use tokio::process::Command;
 
 use super::clients::Clients;
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::postgres_source::Cluster;
 use crate::support::{Result, Signal, ensure, wait};
 
@@ -25,7 +25,7 @@ pub fn archive_settings(directory: &Path) -> Result<[String; 3]> {
 pub async fn catch_up_from_archive(cluster: &Cluster, clients: &Clients) -> Result<()> {
     let primary = cluster.source()?.name;
     let agent = format!("{primary}-agent");
-    order(cluster, &["protect", "off"]).await?;
+    subcommand(cluster, &["protect", "off"]).await?;
     cluster.signal(&agent, Signal::Kill).await?;
     // As `max_slot_wal_keep_size` does, but the subscriber's slot stays.
     let drop_slots = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'physical'";
@@ -44,7 +44,7 @@ pub async fn catch_up_from_archive(cluster: &Cluster, clients: &Clients) -> Resu
     for standby in cluster.replicas()? {
         cluster.caught_up(&standby.name).await?;
     }
-    order(cluster, &["protect", "on"]).await.map(drop)
+    subcommand(cluster, &["protect", "on"]).await.map(drop)
 }
 
 pub async fn restore_in_place(cluster: &Cluster, clients: &Clients, standby: &str) -> Result<()> {
@@ -64,7 +64,7 @@ pub async fn restore_in_place(cluster: &Cluster, clients: &Clients, standby: &st
 
     // The manual says to stop the applications.
     let _paused = clients.pause_writers().await;
-    order(cluster, &["pause"]).await?;
+    subcommand(cluster, &["pause"]).await?;
     cluster.signal(primary, Signal::Kill).await?;
     fs::rename(&data, directory.path().join("replaced"))?;
     fs::rename(&backup, &data)?;
@@ -73,10 +73,10 @@ pub async fn restore_in_place(cluster: &Cluster, clients: &Clients, standby: &st
 
     cluster.signal(primary, Signal::Kill).await?;
     // It is refused until the coordinator knows that the server is down.
-    let switchover = async || order(cluster, &["switchover", "--to", standby]).await;
+    let switchover = async || subcommand(cluster, &["switchover", "--to", standby]).await;
     wait::until("the standby takes over", SOON, switchover).await?;
-    order(cluster, &["member", "rebuild", primary, "--yes"]).await?;
-    order(cluster, &["resume"]).await.map(drop)
+    subcommand(cluster, &["member", "rebuild", primary, "--yes"]).await?;
+    subcommand(cluster, &["resume"]).await.map(drop)
 }
 
 async fn run(command: &mut Command) -> Result<()> {

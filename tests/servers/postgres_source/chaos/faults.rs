@@ -9,7 +9,7 @@ use super::backups;
 use super::clients::Clients;
 use super::plan::{Fault, PARTS, Part, Role};
 use crate::servers::postgres_source::wal_log;
-use crate::support::operator::{self, SOON, order};
+use crate::support::operator::{self, SOON, subcommand};
 use crate::support::playground::send;
 use crate::support::postgres::rows;
 use crate::support::postgres_source::Cluster;
@@ -118,12 +118,12 @@ impl Injection<'_> {
             Fault::FailoverWithBlockedReplay => self.fail_over_with_blocked_replay().await,
             Fault::PauseAndResume => self.crash_during_pause().await,
             Fault::Rebuild => {
-                order(cluster, &["member", "rebuild", &standby, "--yes"]).await.map(drop)
+                subcommand(cluster, &["member", "rebuild", &standby, "--yes"]).await.map(drop)
             }
             Fault::ProtectOffAndOn => {
-                order(cluster, &["protect", "off"]).await?;
+                subcommand(cluster, &["protect", "off"]).await?;
                 self.clients.write_more(10).await?;
-                order(cluster, &["protect", "on"]).await.map(drop)
+                subcommand(cluster, &["protect", "on"]).await.map(drop)
             }
             Fault::CatchUpFromArchive => {
                 backups::catch_up_from_archive(cluster, self.clients).await
@@ -140,14 +140,14 @@ impl Injection<'_> {
 
     async fn crash_during_pause(&mut self) -> Result<()> {
         let (cluster, primary) = (self.cluster, self.primary.clone());
-        order(cluster, &["pause"]).await?;
+        subcommand(cluster, &["pause"]).await?;
         self.kill(vec![primary.clone()]).await?;
         self.linger(500).await;
         self.start_killed().await?;
         self.clients.write_more(5).await?;
         let source = cluster.protected("").await?;
         ensure!(source == primary, "{source} was promoted during a pause");
-        order(cluster, &["resume"]).await.map(drop)
+        subcommand(cluster, &["resume"]).await.map(drop)
     }
 
     fn part(&mut self) -> Part {
@@ -232,7 +232,7 @@ impl Injection<'_> {
             let change = format!("ALTER SYSTEM SET max_connections = {connections}");
             cluster.rows(&server.name, &change).await?;
         }
-        order(cluster, &["restart"]).await?;
+        subcommand(cluster, &["restart"]).await?;
         for server in &servers {
             cluster.shows(&server.name, "SHOW max_connections", &[&connections]).await?;
         }

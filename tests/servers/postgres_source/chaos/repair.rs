@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::operator::{SOON, order};
+use crate::support::operator::{SOON, subcommand};
 use crate::support::playground::Server;
 use crate::support::postgres_source::Cluster;
 use crate::support::{Context, Result, ensure, http, wait};
@@ -80,7 +80,7 @@ impl Repairs {
         let text = alarm["text"].as_str().context("an alarm without text")?;
         println!("  {}: {text}", server.name);
         if text.contains("member rebuild") {
-            order(cluster, &["member", "rebuild", &server.name, "--yes"]).await?;
+            subcommand(cluster, &["member", "rebuild", &server.name, "--yes"]).await?;
             self.rebuilds += 1;
         } else if text.contains("plimsoll rewind") {
             let (code, body) = http::post(&server.agent.http, "/v1/rewind", Value::Null).await?;

@@ -9,7 +9,7 @@ use self::checks::{Application, Check, FINAL_ROWS, SCHEMA};
 use self::program::Program;
 use super::changes::as_an_application;
 use crate::servers::failover::follows;
-use crate::support::operator::{SOON, order, promotable, protected};
+use crate::support::operator::{SOON, promotable, protected, subcommand};
 use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, sql, wait,
 };
@@ -91,7 +91,7 @@ async fn start<'a>(
 async fn switch_over(play: &Playground) -> Result<()> {
     compare::caught_up(play).await?;
     promotable(play, "s2").await?;
-    order(play, &["switchover", "--to", "s2"]).await?;
+    subcommand(play, &["switchover", "--to", "s2"]).await?;
     protected(play, "s1").await?;
     follows(play, "s1").await?;
     wait::until("the playground shows it", SOON, async || {

@@ -12,7 +12,7 @@ use crate::servers::failover::follows;
 use crate::servers::router::changes::as_an_application;
 use crate::servers::router::raw_client::Account;
 use crate::servers::router::{account, start_reference};
-use crate::support::operator::{SOON, order, promotable};
+use crate::support::operator::{SOON, promotable, subcommand};
 use crate::support::playground::{PLIMSOLL, Server};
 use crate::support::{Flavor, Playground, Result, compare, ensure, sql, wait};
 
@@ -88,7 +88,7 @@ impl Cluster {
     async fn switch_over(&mut self) -> Result<()> {
         let ([from, to], play) = (self.roles, &self.play);
         promotable(play, to).await?;
-        order(play, &["switchover", "--to", to]).await?;
+        subcommand(play, &["switchover", "--to", to]).await?;
         follows(play, from).await?;
         wait::until("the router knows the new source", SOON, async || {
             let status = self.lanes[0].router().query("SHOW PLIMSOLL STATUS").await?;
