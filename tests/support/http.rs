@@ -6,14 +6,14 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Longer than any answer in the tests is asked to take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Zeroed for every connection, which is slow without optimization.
 const BUFFER: usize = 8 << 10;
 
 /// Keeps its connections.
 pub fn client() -> ureq::Agent {
     ureq::Agent::config_builder()
-        .timeout_global(Some(PATIENCE))
+        .timeout_global(Some(REQUEST_TIMEOUT))
         .proxy(None)
         .input_buffer_size(BUFFER)
         .output_buffer_size(BUFFER)

@@ -186,8 +186,8 @@ impl Client {
             }
             let Some(mut open) = self.connected(conn.take(), &stopped).await else { break };
             book.attempted.insert((self.client, number));
-            let patience = if self.servers.len() > 1 { GIVE_UP } else { Duration::MAX };
-            let written = tokio::time::timeout(patience, self.write(&mut open, number)).await;
+            let write_timeout = if self.servers.len() > 1 { GIVE_UP } else { Duration::MAX };
+            let written = tokio::time::timeout(write_timeout, self.write(&mut open, number)).await;
             if matches!(written, Ok(Ok(()))) {
                 book.acknowledged.insert((self.client, number));
                 self.pace.count_write();

@@ -11,7 +11,7 @@ const { chromium } = require('playwright-core');
 
 /** Resolves to this machine, as a name does after DNS rebinding. */
 const REBOUND = 'rebound.test';
-const PATIENCE_MS = 60000;
+const STEP_TIMEOUT_MS = 60000;
 
 /** @type {import('playwright-core').BrowserContext} */
 let context;
@@ -283,7 +283,7 @@ async function main() {
   const args = ['--disable-gpu', '--disable-quic', `--host-resolver-rules=MAP ${REBOUND} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1`];
   const browser = await chromium.launch({ executablePath: findChromium(), args: [...args, '--no-proxy-server'] });
   context = await browser.newContext();
-  context.setDefaultTimeout(PATIENCE_MS);
+  context.setDefaultTimeout(STEP_TIMEOUT_MS);
   page = await context.newPage();
   for await (const line of readline.createInterface({ input: process.stdin })) {
     const [name, values] = JSON.parse(line);

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::commands::has;
 use super::server::only_read;
-use crate::servers::setup::host::{Host, Outcome, PATIENCE, READY, Site, outcome, with_logs};
+use crate::servers::setup::host::{Host, Outcome, READY, STEP_TIMEOUT, Site, outcome, with_logs};
 use crate::servers::setup::tls::Authority;
 use crate::servers::setup::until_status;
 use crate::support::postgres::Standalone;
@@ -148,7 +148,7 @@ async fn resync_after_a_purge(
     app.run("plimsoll resync --yes").await?.failed_with("PLM243")?;
     app.stop_service().await?;
     managed.value("INSERT INTO shop.t VALUES (6, 0); FLUSH BINARY LOGS").await?;
-    wait::until("the binlog is purged", PATIENCE, async || {
+    wait::until("the binlog is purged", STEP_TIMEOUT, async || {
         managed.value("PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY").await?;
         let first = managed.root().await?.query_drop("SHOW BINLOG EVENTS IN 'binlog.000001'").await;
         ensure!(first.is_err(), "the first file is left");
@@ -166,13 +166,13 @@ async fn resync_after_a_purge(
 }
 
 async fn wait_for_writes(app: &Host<'_>, replica: &Host<'_>) -> Result<()> {
-    let token = wait::until("a token", PATIENCE, async || {
+    let token = wait::until("a token", STEP_TIMEOUT, async || {
         get(app, "10.77.0.2:7002/v1/token").await?.succeeded()
     });
     let answer: Value = serde_json::from_str(&token.await?.out)?;
     let token = answer["token"].as_str().context("no token")?;
     let wait = format!("10.77.0.3:7002/v1/wait?after={token}&timeout=20s");
-    wait::until("the replica has it", PATIENCE, async || get(replica, &wait).await?.succeeded())
+    wait::until("the replica has it", STEP_TIMEOUT, async || get(replica, &wait).await?.succeeded())
         .await
         .map(drop)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::cluster::get;
 use super::server::{Kind, only_read};
-use crate::servers::setup::host::{Host, PATIENCE, READY, Site, outcome, with_logs};
+use crate::servers::setup::host::{Host, READY, STEP_TIMEOUT, Site, outcome, with_logs};
 use crate::servers::setup::until_status;
 use crate::support::{Flavor, Result, Signal, ensure, wait};
 
@@ -99,7 +99,7 @@ async fn move_out(kind: Kind, [managed, app, db2]: &mut [Host<'_>; 3]) -> Result
     managed.stop_server(Signal::Kill).await?;
     app.stop_service().await?;
     app.start_service()?;
-    wait::until("protection", PATIENCE, async || {
+    wait::until("protection", STEP_TIMEOUT, async || {
         db2.run("plimsoll protect on --force").await?.succeeded()
     })
     .await?;
@@ -144,7 +144,7 @@ async fn a_read_replica_is_refused(kind: Kind, managed: &Host<'_>, app: &Host<'_
     managed.value(&format!("{change}; START {replica}")).await?;
     app.run(CUTOVER).await?.failed_with("the source is a replica")?;
     let refused = async || get(app, "10.77.0.2:7002/v1/token").await?.failed_with("is a replica");
-    wait::until("tokens are refused", PATIENCE, refused).await?;
+    wait::until("tokens are refused", STEP_TIMEOUT, refused).await?;
     managed.value(&format!("STOP {replica}; RESET {replica} ALL")).await.map(drop)
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::servers::setup::host::{Host, PATIENCE, Site, with_logs};
+use crate::servers::setup::host::{Host, STEP_TIMEOUT, Site, with_logs};
 use crate::servers::setup::tls::Authority;
 use crate::servers::setup::{files, until_status};
 use crate::support::postgres::{Role, Standalone, expect};
@@ -47,7 +47,7 @@ async fn join(flavor: Flavor, [db1, pg1, pg2]: &mut [Host<'_>; 3]) -> Result<()>
     for server in [&plain, &secure] {
         let reader = server.connect(Role::Reader).await?;
         let items = "SELECT id FROM shop.items ORDER BY id";
-        wait::until("it follows", PATIENCE, async || expect(&reader, items, &["1", "2"]).await)
+        wait::until("it follows", STEP_TIMEOUT, async || expect(&reader, items, &["1", "2"]).await)
             .await?;
         expect(&reader, "SELECT to_regclass('shop.tmp')", &["NULL"]).await?;
     }

@@ -10,7 +10,7 @@ use plimsoll::playground::postgres::Installation;
 use plimsoll_driver::{Signal, send};
 use serde_json::Value;
 
-use crate::servers::setup::host::{Host, Outcome, PATIENCE, Site, kill_roles, outcome};
+use crate::servers::setup::host::{Host, Outcome, STEP_TIMEOUT, Site, kill_roles, outcome};
 use crate::servers::setup::until_status;
 use crate::support::network::Cable;
 use crate::support::playground::PLIMSOLL;
@@ -199,7 +199,7 @@ impl<'a> Stock<'a> {
     }
 
     pub async fn until_sql(&self, query: &str, expected: &str) -> Result<()> {
-        wait::until(&format!("{}: {query}", self.host.name), PATIENCE, async || {
+        wait::until(&format!("{}: {query}", self.host.name), STEP_TIMEOUT, async || {
             let found = self.sql(&[query]).await?;
             ensure!(found == expected, "{found:?} is not {expected:?}");
             Ok(())
@@ -254,7 +254,7 @@ impl<'a> Stock<'a> {
     pub async fn quit_server(&self) -> Result<()> {
         let Some(pid) = self.postmaster() else { return Ok(()) };
         send(pid, Signal::Quit)?;
-        process::exits("the server ends", PATIENCE, pid).await
+        process::exits("the server ends", STEP_TIMEOUT, pid).await
     }
 
     /// As its unit would. A standby's start can wait for its agent.
@@ -287,9 +287,11 @@ impl<'a> Stock<'a> {
     pub async fn stop_service(&mut self) -> Result<()> {
         let mut service = self.service.take().context("not started")?;
         send(service.id(), Signal::Terminate)?;
-        wait::until("the service stops", PATIENCE, async || service.try_wait()?.context("it runs"))
-            .await
-            .map(drop)
+        wait::until("the service stops", STEP_TIMEOUT, async || {
+            service.try_wait()?.context("it runs")
+        })
+        .await
+        .map(drop)
     }
 }
 

@@ -1,13 +1,11 @@
 //! Servers and connections go away under the router's sessions.
 
-use std::time::Duration;
-
 use mysql_async::Error;
 use mysql_async::prelude::Queryable;
 
 use super::clients::{python, run, script};
 use super::reads::read_only::begin_on_replica;
-use super::{connect, options, start};
+use super::{STEP_TIMEOUT, connect, options, start};
 use crate::support::operator::{promotable, subcommand};
 use crate::support::playground::Server;
 use crate::support::{
@@ -22,8 +20,6 @@ on_both_flavors!(
     a_session_that_begins_with_a_set_can_write,
     a_transaction_is_told_of_a_switchover,
 );
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn sessions_outlive_their_connections(flavor: Flavor) -> Result<()> {
     let play = Playground::start_with_witness(flavor, &["--routers", "1"]).await?;
@@ -63,19 +59,19 @@ async fn sessions_outlive_their_connections(flavor: Flavor) -> Result<()> {
     let waiting = tokio::spawn(async move { idle.query_drop("INSERT INTO t VALUES (3)").await });
     let look =
         "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'INSERT INTO t %'";
-    wait::until("the INSERT waits", PATIENCE, async || {
+    wait::until("the INSERT waits", STEP_TIMEOUT, async || {
         ensure!(sql::number(&source, look).await? == 1, "not there yet");
         Ok(())
     })
     .await?;
     play.signal(&source.name, Signal::Kill).await?;
-    match tokio::time::timeout(PATIENCE, waiting).await.context("it hangs")?? {
+    match tokio::time::timeout(STEP_TIMEOUT, waiting).await.context("it hangs")?? {
         Err(Error::Server(error)) => {
             ensure!(error.state == "08007" && error.message.contains("PLM845"), "{error:?}");
         }
         other => bail!("it may have run, and the client hears {other:?}"),
     }
-    let lost = tokio::time::timeout(PATIENCE, inside).await.context("it hangs")??;
+    let lost = tokio::time::timeout(STEP_TIMEOUT, inside).await.context("it hangs")??;
     ensure!(matches!(&lost, Err(Error::Server(e)) if e.code == 1213), "{lost:?}");
     for name in ["s2-agent", "witness-1"] {
         play.signal(name, Signal::Continue).await?;
@@ -130,7 +126,7 @@ async fn a_source_that_was_replaced_is_not_waited_for(flavor: Flavor) -> Result<
     conn.query_drop("CREATE TABLE g.t (id INT PRIMARY KEY)").await?;
     play.signal("s1-agent", Signal::Stop).await?;
     let insert = conn.query_drop("INSERT INTO g.t VALUES (1)");
-    let lost = tokio::time::timeout(PATIENCE, insert).await.context("it hangs")?;
+    let lost = tokio::time::timeout(STEP_TIMEOUT, insert).await.context("it hangs")?;
     let unknown = |e: &mysql_async::ServerError| e.state == "08007";
     ensure!(matches!(&lost, Err(Error::Server(e)) if unknown(e)), "{lost:?}");
     conn.query_drop("INSERT INTO g.t VALUES (2)").await.context("at the new source")?;

@@ -12,10 +12,9 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 use super::reads::tokens::status;
-use super::{connect, options};
+use super::{STEP_TIMEOUT, connect, options};
 use crate::support::{Context, Flavor, Playground, Result, ensure, http, sql, wait};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const READ: &str = "SELECT FROM_UNIXTIME(86400), 1 / 3, MONTHNAME('2020-03-01'), WEEK('2021-01-01'), \
     1 || 0, (SELECT GROUP_CONCAT(a) FROM (SELECT 'abcdefghijkl' AS a) t)";
 
@@ -45,7 +44,7 @@ async fn the_greeting_has_the_default_autocommit(play: &Playground) -> Result<()
 async fn pings_keep_a_snapshot(play: &Playground) -> Result<()> {
     let mut conn = connect(&play.router()?).await?;
     conn.query_drop("SET wait_timeout=4").await?;
-    wait::until("a transaction runs on the replica", PATIENCE, async || {
+    wait::until("a transaction runs on the replica", STEP_TIMEOUT, async || {
         for sql in ["COMMIT", "START TRANSACTION READ ONLY", READ] {
             conn.query_drop(sql).await?;
         }
@@ -66,7 +65,7 @@ async fn read(conn: &mut Conn) -> Result<Vec<Value>> {
 
 /// Runs the read on both servers.
 async fn agree(routed: &mut Conn, direct: &mut Conn) -> Result<()> {
-    let at_replica = wait::until("a read runs on the replica", PATIENCE, async || {
+    let at_replica = wait::until("a read runs on the replica", STEP_TIMEOUT, async || {
         let row = read(routed).await?;
         ensure!(status(routed, "last_statement_at").await? == "s2", "at the source");
         Ok(row)
@@ -90,7 +89,7 @@ async fn sessions_have_the_defaults_of_their_login(
     let silent = options(&router).max_allowed_packet(Some(1 << 20)).wait_timeout(Some(600));
     let (mut older, mut older_direct) = (sql::open(silent).await?, sql::connect(&source).await?);
     let over_http = async |expected: &str| {
-        wait::until("HTTP has the source's defaults", PATIENCE, async || {
+        wait::until("HTTP has the source's defaults", STEP_TIMEOUT, async || {
             let (_, body) =
                 http::post(&router.http, "/v1/query", json!({ "sql": "SELECT 1 / 3" })).await?;
             ensure!(body.contains(expected), "{body}");
@@ -146,7 +145,7 @@ async fn wait_timeout_ends_a_session(play: &Playground) -> Result<()> {
     sql::run(&play.source()?, &["SET GLOBAL wait_timeout=1"]).await?;
     let silent = options(&router).max_allowed_packet(Some(1 << 20)).wait_timeout(Some(600));
     let mut inherited = sql::open(silent).await?;
-    wait::until("both sessions end", PATIENCE, async || {
+    wait::until("both sessions end", STEP_TIMEOUT, async || {
         let status = http::json(&router.http, "/v1/status").await?;
         ensure!(status["sessions"] == 0, "{status}");
         Ok(())

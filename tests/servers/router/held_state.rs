@@ -1,17 +1,13 @@
 //! Session state through the router is replayed, or its loss is reported at once, and state that has ended binds
 //! nothing. Runs around a switchover in a cluster of `session_state`.
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row, Value};
 
-use super::connect;
 use super::reads::tokens::status;
+use super::{STEP_TIMEOUT, connect};
 use crate::support::playground::{Router, Server};
 use crate::support::{Context, Flavor, Playground, Result, bail, compare, ensure, sql, wait};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A statement that starts with `?` is prepared, and gets this for each further `?`.
 const PARAMETER: &str = "+07:00";
@@ -181,7 +177,7 @@ pub async fn after_switchover(sessions: Sessions, source: &Server) -> Result<()>
     let Sessions { flavor, free, bound } = sessions;
     for (script, mut conn, expected) in free {
         // The router learns of the new source a moment after the coordinator.
-        wait::until("the router knows the new source", PATIENCE, async || {
+        wait::until("the router knows the new source", STEP_TIMEOUT, async || {
             ensure!(status(&mut conn, "source").await? == source.name, "{script}: not yet");
             Ok(())
         })
@@ -210,7 +206,7 @@ async fn read_at_replica(
     sql: &str,
     flavor: Flavor,
 ) -> Result<Vec<Value>> {
-    wait::until("the session reads at the replica", PATIENCE, async || {
+    wait::until("the session reads at the replica", STEP_TIMEOUT, async || {
         let read = row(conn, sql, flavor).await?;
         ensure!(status(conn, "last_statement_at").await? != source.name, "it read at the source");
         Ok(read)
@@ -221,7 +217,7 @@ async fn read_at_replica(
 async fn kill(admin: &mut Conn, id: u64) -> Result<()> {
     admin.query_drop(format!("KILL {id}")).await?;
     let look = format!("SELECT id FROM information_schema.processlist WHERE id = {id}");
-    wait::until("the connection is gone", PATIENCE, async || {
+    wait::until("the connection is gone", STEP_TIMEOUT, async || {
         ensure!(admin.query_first::<u64, _>(&look).await?.is_none(), "it is still there");
         Ok(())
     })

@@ -17,7 +17,7 @@ on_both_flavors!(strangers_are_not_noticed);
 
 /// The session goes on until it has run this many, and as many strangers have connected.
 const STATEMENTS: u32 = 200;
-const PATIENCE: Duration = Duration::from_secs(120);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 const HALF_OPEN: usize = 100;
 /// What the router may take on meanwhile.
 const GROWTH_MAX: u64 = 64 << 20;
@@ -49,7 +49,7 @@ async fn strangers_are_not_noticed(flavor: Flavor) -> Result<()> {
     }
     let began = Instant::now();
     let few_strangers =
-        || knocked.load(Ordering::Relaxed) < STATEMENTS as usize && began.elapsed() < PATIENCE;
+        || knocked.load(Ordering::Relaxed) < STATEMENTS as usize && began.elapsed() < LOAD_TIMEOUT;
     for id in (0..u32::MAX).take_while(|id| *id < STATEMENTS || few_strangers()) {
         there.query_drop(format!("INSERT INTO h.t VALUES ({id})")).await?;
         let found: Option<u32> = there.query_first("SELECT COUNT(*) FROM h.t").await?;

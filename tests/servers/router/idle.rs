@@ -1,15 +1,12 @@
 //! Idle sessions close their replica connections, and lose nothing by it.
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 
 use super::reads::read_only::begin_on_replica;
 use super::reads::tokens::status;
-use super::{connect, options};
+use super::{STEP_TIMEOUT, connect, options};
 use crate::support::{Playground, Result, compare, ensure, sql, wait};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// The router keeps so many idle connections to a replica.
 const SPARE: u64 = 16;
 const SESSIONS: u64 = 30;
@@ -36,7 +33,7 @@ pub async fn sessions_give_their_connections_back(play: &Playground) -> Result<(
 
     let count = "SELECT COUNT(*) FROM information_schema.processlist \
                  WHERE user = 'player' AND id <> CONNECTION_ID()";
-    wait::until("idle connections are closed", PATIENCE, async || {
+    wait::until("idle connections are closed", STEP_TIMEOUT, async || {
         let open = sql::number(&replica, count).await?;
         ensure!(open <= SPARE + 2, "{open} connections");
         Ok(())
@@ -68,7 +65,7 @@ pub async fn a_session_outlives_its_database(play: &Playground) -> Result<()> {
     let log_in = async || sql::open(login.clone()).await;
     sql::run(&source, &["CREATE DATABASE gone"]).await?;
     compare::caught_up(play).await?;
-    let mut conn = wait::until("a session logs in at the replica only", PATIENCE, async || {
+    let mut conn = wait::until("a session logs in at the replica only", STEP_TIMEOUT, async || {
         let mut conn = log_in().await?;
         let connected = status(&mut conn, "connected_to").await?;
         ensure!(connected == "s2", "connected to {connected}");

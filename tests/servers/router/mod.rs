@@ -25,10 +25,15 @@ mod server_oracle;
 mod sqlx;
 mod switchover;
 
+use std::time::Duration;
+
 use mysql_async::{Conn, OptsBuilder};
 
 use crate::support::playground::Router;
 use crate::support::{Flavor, Playground, Result, sql};
+
+/// For one statement, or one wait for a condition.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A source and a replica, with one router before them.
 async fn start(flavor: Flavor) -> Result<Playground> {

@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::connect;
+use super::{STEP_TIMEOUT, connect};
 use crate::servers::failover::follows;
 use crate::support::operator::{promotable, subcommand};
 use crate::support::playground::Router;
@@ -19,7 +19,6 @@ use crate::support::{
 
 on_both_flavors!(privileged_clients_follow_the_source);
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const INSERT: &str = "INSERT INTO p.t VALUES ()";
 
 async fn privileged_clients_follow_the_source(flavor: Flavor) -> Result<()> {
@@ -43,7 +42,7 @@ async fn privileged_clients_follow_the_source(flavor: Flavor) -> Result<()> {
 async fn waiting_for_locks(play: &Playground, server: &str, count: usize) -> Result<()> {
     let look = "SELECT COUNT(*) FROM information_schema.processlist \
                 WHERE state = 'User lock' AND user = 'player'";
-    wait::until("the statements wait", PATIENCE, async || {
+    wait::until("the statements wait", STEP_TIMEOUT, async || {
         ensure!(sql::number(&play.server(server)?, look).await? == count as u64, "not yet");
         Ok(())
     })
@@ -101,14 +100,14 @@ async fn writers_get_no_error(play: &Playground) -> Result<()> {
     }
     let progress = async || {
         let goal = load.written.load(SeqCst) + 20;
-        wait::until("the writers go on", PATIENCE, async || {
+        wait::until("the writers go on", STEP_TIMEOUT, async || {
             (load.written.load(SeqCst) >= goal).then_some(()).context("not yet")
         })
         .await
     };
     progress().await?;
     // On a busy machine the target may lag, which must not cost a client an error either.
-    wait::until("the switchover", PATIENCE, async || {
+    wait::until("the switchover", STEP_TIMEOUT, async || {
         subcommand(play, &["switchover", "--to", "s2"]).await
     })
     .await?;

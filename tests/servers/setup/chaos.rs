@@ -12,7 +12,7 @@ use mysql_async::prelude::Queryable;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::host::{Host, PATIENCE, READY, Site, with_logs};
+use super::host::{Host, READY, STEP_TIMEOUT, Site, with_logs};
 use super::host_loss::until_whole;
 use super::until_status;
 use crate::servers::postgres_source::stock::{self, Programs, Stock};
@@ -172,7 +172,7 @@ impl Machine for Stock<'_> {
 }
 
 async fn source_of(host: &Host<'_>) -> Result<usize> {
-    wait::until("status names the source", PATIENCE, async || {
+    wait::until("status names the source", STEP_TIMEOUT, async || {
         let status: Value = serde_json::from_str(&host.run("plimsoll status --json").await?.out)?;
         NAMES.iter().position(|name| status["source"] == *name).context("no source")
     })
@@ -316,7 +316,7 @@ impl Clients {
 
     /// When the first INSERT that was sent after `since` returned.
     async fn next_commit(&self, since: Instant) -> Result<Instant> {
-        wait::until("a commit returns", PATIENCE, async || {
+        wait::until("a commit returns", STEP_TIMEOUT, async || {
             let commits = self.commits.lock().expect("no client panics");
             commits.iter().find(|one| one.sent > since).map(|one| one.returned).context("none")
         })

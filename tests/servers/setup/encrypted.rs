@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::host::{Host, PATIENCE, Site, outcome, with_logs};
+use super::host::{Host, STEP_TIMEOUT, Site, outcome, with_logs};
 use super::tls::Authority;
 use super::until_status;
 use crate::support::{Flavor, Result, ensure, on_one_flavor, wait};
@@ -48,7 +48,7 @@ async fn set_up(flavor: Flavor, [db1, db2]: &mut [Host<'_>; 2]) -> Result<()> {
             && db2["differences"] == json!(["ft_min_word_len: '4', but '2' at the source"])
     })
     .await?;
-    wait::until("db2's agent logs in at db1 with TLS", PATIENCE, async || {
+    wait::until("db2's agent logs in at db1 with TLS", STEP_TIMEOUT, async || {
         let accepted = "SELECT VARIABLE_VALUE FROM information_schema.GLOBAL_STATUS \
                         WHERE VARIABLE_NAME = 'SSL_FINISHED_ACCEPTS'";
         ensure!(db1.value(accepted).await? != "0", "none");

@@ -15,7 +15,7 @@ use crate::support::network::{Cable, Network, Way};
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Flavor, Result, ensure, footprint, sql, wait};
 
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Server options with which `init` and `join` need no restart on MariaDB.
 pub const READY: &str = "log_bin=binlog\nbind-address=0.0.0.0";
@@ -131,7 +131,7 @@ impl<'a> Host<'a> {
         self.installation = Some(installation);
         self.spawn_server()?;
         let no_password = OptsBuilder::default().socket(self.socket().to_str()).user(Some("root"));
-        let mut root = wait::until("the server starts", PATIENCE, async || {
+        let mut root = wait::until("the server starts", STEP_TIMEOUT, async || {
             sql::open(no_password.clone()).await
         })
         .await?;
@@ -162,7 +162,7 @@ impl<'a> Host<'a> {
 
     pub async fn start_server(&mut self) -> Result<()> {
         self.spawn_server()?;
-        wait::until("the server starts", PATIENCE, async || self.value("SELECT 1").await)
+        wait::until("the server starts", STEP_TIMEOUT, async || self.value("SELECT 1").await)
             .await
             .map(drop)
     }
@@ -258,7 +258,7 @@ impl<'a> Host<'a> {
     pub async fn start_leaving(&self, command: Command) -> Result<Leaving> {
         let log = self.home.join("leave.log");
         let mut leaving = Leaving { process: self.spawn(command, "leave.log")?, log };
-        let waits = wait::until("leave waits for the service", PATIENCE, async || {
+        let waits = wait::until("leave waits for the service", STEP_TIMEOUT, async || {
             let said = fs::read_to_string(&leaving.log)?;
             let waits = said.contains("Stop `plimsoll up`");
             ensure!(waits || leaving.process.try_wait()?.is_some(), "{said}");
@@ -321,7 +321,7 @@ impl<'a> Host<'a> {
 
     /// Waits until the service has logged this.
     pub async fn logs(&self, words: &str) -> Result<()> {
-        wait::until(words, PATIENCE, async || {
+        wait::until(words, STEP_TIMEOUT, async || {
             ensure!(self.log().contains(words), "not logged");
             Ok(())
         })
@@ -354,7 +354,7 @@ pub struct Leaving {
 
 impl Leaving {
     pub async fn finish(mut self) -> Result<()> {
-        let ended = wait::until("leave ends", PATIENCE, async || {
+        let ended = wait::until("leave ends", STEP_TIMEOUT, async || {
             self.process.try_wait()?.context("it runs")
         });
         ensure!(ended.await?.success(), "{}", fs::read_to_string(&self.log)?);
@@ -373,8 +373,9 @@ pub async fn outcome(mut command: Command) -> Result<Outcome> {
 async fn stop(child: Option<Child>, signal: Signal) -> Result<bool> {
     let mut child = child.context("not running")?;
     send(child.id(), signal)?;
-    let exited =
-        wait::until("the process exits", PATIENCE, async || child.try_wait()?.context("it runs"));
+    let exited = wait::until("the process exits", STEP_TIMEOUT, async || {
+        child.try_wait()?.context("it runs")
+    });
     Ok(exited.await?.success())
 }
 

@@ -6,7 +6,7 @@ use mysql_async::OptsBuilder;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use super::host::{Host, PATIENCE, READY, Site, with_logs};
+use super::host::{Host, READY, STEP_TIMEOUT, Site, with_logs};
 use super::until_status;
 use super::writer::{self, Writer};
 use crate::support::network::Cable;
@@ -103,7 +103,7 @@ pub(crate) async fn until_whole(host: &Host<'_>) -> Result<()> {
 async fn write_through_router(host: &Host<'_>, id: u32) -> Result<()> {
     let login = OptsBuilder::default().user(Some("remote")).pass(Some("remote"));
     let login = login.ip_or_hostname(host.address_for_tests()?.to_string()).tcp_port(ROUTER_PORT);
-    wait::until("the router takes a write", PATIENCE, async || {
+    wait::until("the router takes a write", STEP_TIMEOUT, async || {
         let mut session = sql::open(login.clone().prefer_socket(false)).await?;
         Ok(session.query_drop(format!("INSERT IGNORE INTO shop.orders VALUES ({id})")).await?)
     })
@@ -222,7 +222,7 @@ async fn two_hosts_are_lost([db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
     db3.set_cable(Cable::Cut);
     db2.power_off().await?;
     db3.power_off().await?;
-    wait::until("status says what to do", PATIENCE, async || {
+    wait::until("status says what to do", STEP_TIMEOUT, async || {
         db1.run("plimsoll status").await?.failed_with("PLM754")
     })
     .await?;

@@ -19,7 +19,7 @@ use std::os::unix::fs::PermissionsExt;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use self::host::{Host, PATIENCE, Site, outcome, with_logs};
+use self::host::{Host, STEP_TIMEOUT, Site, outcome, with_logs};
 use self::page::Page;
 use self::writer::Writer;
 use crate::support::{Context, Flavor, Result, Signal, ensure, on_both_flavors, sql, wait};
@@ -112,7 +112,7 @@ async fn the_application_connects(db1: &Host<'_>, db3: &Host<'_>, connect: &str)
         .arg("--no-defaults")
         .args(line.split(' ').skip(1))
         .args(["-e", "SELECT 1 FROM orders LIMIT 1"]);
-    wait::until("the router admits it", PATIENCE, async || {
+    wait::until("the router admits it", STEP_TIMEOUT, async || {
         outcome(db1.wrap(&client)?).await?.succeeded()
     })
     .await?;
@@ -167,7 +167,7 @@ async fn one_host_is_useful(db1: &Host<'_>, writer: &Writer) -> Result<()> {
     let lines = db1.home.join("feed");
     tail.stdout(fs::File::create(&lines)?);
     let tail = tokio::process::Command::from(tail).kill_on_drop(true).spawn()?;
-    wait::until("the change feed has the application's rows", PATIENCE, async || {
+    wait::until("the change feed has the application's rows", STEP_TIMEOUT, async || {
         let feed = fs::read_to_string(&lines)?;
         ensure!(feed.contains("orders") && feed.contains("token"), "{feed}");
         Ok(())
@@ -267,14 +267,14 @@ async fn up_supervises_its_roles(db1: &Host<'_>, writer: &Writer) -> Result<()> 
         db1.log().lines().filter_map(|line| line.split_once(&marker)?.1.parse().ok()).collect()
     };
     db1.signal_service(Signal::Hangup)?;
-    wait::until("all roles reload", PATIENCE, async || {
+    wait::until("all roles reload", STEP_TIMEOUT, async || {
         ensure!(db1.log().matches("secrets and certificates renewed").count() == 3, "not yet");
         Ok(())
     })
     .await?;
     plimsoll_driver::send(*started("coordinator").first().context("no pid")?, Signal::Kill)?;
     writer.goes_on().await?;
-    wait::until("up restarts it", PATIENCE, async || {
+    wait::until("up restarts it", STEP_TIMEOUT, async || {
         started("coordinator").get(1).copied().context("not yet")
     })
     .await?;
@@ -335,7 +335,7 @@ async fn the_replica_takes_over(db1: &mut Host<'_>, db2: &Host<'_>, writer: Writ
 /// `source` is protected. Without its host, no coordinator can lead.
 async fn release_restores_the_event_scheduler(source: &mut Host<'_>) -> Result<()> {
     source.value("SET GLOBAL event_scheduler=ON").await?;
-    wait::until("the agent notices", PATIENCE, async || {
+    wait::until("the agent notices", STEP_TIMEOUT, async || {
         let ran = plimsoll::agent::scheduler_ran(&source.home.join("etc/data/agent"));
         ensure!(ran == Some(true), "{ran:?}");
         Ok(())
@@ -359,7 +359,7 @@ pub(super) async fn until_status(
     what: &str,
     holds: impl Fn(&Value) -> bool,
 ) -> Result<()> {
-    wait::until(what, PATIENCE, async || {
+    wait::until(what, STEP_TIMEOUT, async || {
         let printed = host.run("plimsoll status --json").await?;
         let status: Value = serde_json::from_str(&printed.out).context(printed.err)?;
         ensure!(holds(&status), "{status}");
@@ -393,7 +393,7 @@ async fn binlog_ports_are_open(db1: &Host<'_>, db2: &Host<'_>) -> Result<()> {
     for host in ["10.77.0.1", "10.77.0.2"] {
         let mut client = std::process::Command::new("mariadb");
         client.args(["--no-defaults", "-ureader", "-P7306", "-h", host, "-e", "SHOW BINARY LOGS"]);
-        let files = wait::until("the member has the account", PATIENCE, async || {
+        let files = wait::until("the member has the account", STEP_TIMEOUT, async || {
             outcome(db2.wrap(&client)?).await?.succeeded()
         });
         let files = files.await?.out;

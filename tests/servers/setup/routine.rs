@@ -6,7 +6,7 @@ use mysql_async::OptsBuilder;
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 
-use super::host::{Host, PATIENCE, READY, Site, with_logs};
+use super::host::{Host, READY, STEP_TIMEOUT, Site, with_logs};
 use super::writer::{self, Writer};
 use super::{files, until_status};
 use crate::support::{Context, Flavor, Result, Signal, ensure, on_both_flavors, sql, wait};
@@ -267,7 +267,7 @@ async fn write_through_router(host: &Host<'_>, id: u32) -> Result<()> {
 
 async fn write_at_port(host: &Host<'_>, port: u16, id: u32) -> Result<()> {
     let insert = format!("INSERT IGNORE INTO shop.orders VALUES ({id})");
-    wait::until("the router takes a write", PATIENCE, async || {
+    wait::until("the router takes a write", STEP_TIMEOUT, async || {
         host.as_remote(("127.0.0.1", port), &insert).await?.succeeded().map(drop)
     })
     .await
@@ -391,7 +391,7 @@ async fn leave_names_a_reader(host: &Host<'_>) -> Result<()> {
     tool.args(["-ureader", "-h10.77.0.1", "-P7306", ""]);
     let mut reader = tokio::process::Command::from(host.wrap(&tool)?);
     let _reader = reader.stdout(std::process::Stdio::null()).kill_on_drop(true).spawn()?;
-    wait::until("leave names the reader", PATIENCE, async || {
+    wait::until("leave names the reader", STEP_TIMEOUT, async || {
         let plan = host.run("plimsoll leave --all").await?.failed_with("--yes")?.out;
         ensure!(plan.contains("server_id 5400, reader from") && plan.contains("by GTID"), "{plan}");
         Ok(())

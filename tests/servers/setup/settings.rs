@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::host::{Host, PATIENCE, Site};
+use super::host::{Host, STEP_TIMEOUT, Site};
 use super::until_status;
 use crate::support::{Flavor, Result, Signal, ensure, on_one_flavor, wait};
 
@@ -60,7 +60,7 @@ async fn flushes_plugin_and_gtids_wait_for_protection(flavor: Flavor) -> Result<
     db1.value("DROP USER stopped").await?;
     db2.run("plimsoll protect on --force").await?.succeeded()?;
     ensure!(db1.value(SETTINGS).await? == "ON ON 1 1 1");
-    wait::until("the replica enables GTIDs", PATIENCE, async || {
+    wait::until("the replica enables GTIDs", STEP_TIMEOUT, async || {
         ensure!(db2.value(SETTINGS).await? == "ON ON 1 1 1");
         Ok(())
     })
@@ -81,7 +81,7 @@ async fn they_last_until_leave(mut db1: Host<'_>, mut db2: Host<'_>) -> Result<(
     // The source's agent sets the flushes before it makes the server writable.
     db1.start_service()?;
     db2.start_service()?;
-    wait::until("the source is writable", PATIENCE, async || {
+    wait::until("the source is writable", STEP_TIMEOUT, async || {
         ensure!(db1.value("SELECT @@read_only").await? == "0");
         Ok(())
     })

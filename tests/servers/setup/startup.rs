@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::host::{Host, PATIENCE, READY, Site, with_logs};
+use super::host::{Host, READY, STEP_TIMEOUT, Site, with_logs};
 use super::until_status;
 use crate::support::{Flavor, Result, Signal, ensure, on_both_flavors, wait};
 
@@ -34,7 +34,7 @@ async fn change_modes_and_roles(flavor: Flavor, [db1, db2]: &mut [Host<'_>; 2]) 
         restarts(db1, expected).await?;
         until_ready(db1, "db1").await?;
     }
-    wait::until("the switchover", PATIENCE, async || {
+    wait::until("the switchover", STEP_TIMEOUT, async || {
         db1.run("plimsoll switchover").await?.succeeded()
     })
     .await?;

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tokio::io::AsyncWriteExt;
 
-use super::host::{Host, Outcome, PATIENCE, Site, with_logs};
+use super::host::{Host, Outcome, STEP_TIMEOUT, Site, with_logs};
 use super::until_status;
 use crate::support::{Context, Flavor, Result, ensure, on_one_flavor, wait};
 
@@ -97,7 +97,7 @@ async fn init_beside_a_binlog_reader(db1: &Host<'_>) -> Result<()> {
     let _reader = reader.stdout(Stdio::null()).kill_on_drop(true).spawn()?;
     let dump = "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND = 'Binlog Dump'";
     let id: u64 =
-        wait::until("it reads", PATIENCE, async || Ok(db1.value(dump).await?.parse()?)).await?;
+        wait::until("it reads", STEP_TIMEOUT, async || Ok(db1.value(dump).await?.parse()?)).await?;
     let said =
         db1.run("plimsoll init --source mysql://root@localhost --yes").await?.succeeded()?.out;
     ensure!(said.contains("replica_binlog = true") && said.contains("more slowly"), "{said}");
@@ -153,7 +153,7 @@ async fn only_listed_databases_are_deleted(db1: &Host<'_>, db2: &mut Host<'_>) -
     let printed = db1.home.join("rebuild.log");
     command.stdin(Stdio::piped()).stderr(fs::File::create(&printed)?).kill_on_drop(true);
     let mut rebuild = command.spawn()?;
-    wait::until("it asks", PATIENCE, async || {
+    wait::until("it asks", STEP_TIMEOUT, async || {
         let text = fs::read_to_string(&printed)?;
         ensure!(text.contains("on db2: late, old\n") && text.contains("[y/N]"), "{text}");
         Ok(())

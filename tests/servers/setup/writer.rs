@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::host::{Host, PATIENCE};
+use super::host::{Host, STEP_TIMEOUT};
 use crate::support::{Result, ensure, sql, wait};
 
 const PAUSE: Duration = Duration::from_millis(50);
@@ -61,7 +61,7 @@ impl Writer {
     /// Waits for some more acknowledged writes.
     pub async fn goes_on(&self) -> Result<()> {
         let wanted = self.acknowledged.borrow().len() + 3;
-        wait::until("the application writes", PATIENCE, async || {
+        wait::until("the application writes", STEP_TIMEOUT, async || {
             ensure!(self.acknowledged.borrow().len() >= wanted, "no new writes");
             Ok(())
         })

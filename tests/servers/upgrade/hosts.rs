@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::compatibility::fixture::includes;
 use crate::servers::binlog_server::dump::{self, Event};
-use crate::servers::setup::host::{Host, PATIENCE, READY, Site, outcome, with_logs};
+use crate::servers::setup::host::{Host, READY, STEP_TIMEOUT, Site, outcome, with_logs};
 use crate::servers::setup::host_loss::{until_three_can_lead, until_whole};
 use crate::servers::setup::until_status;
 use crate::servers::setup::writer::{self, Writer};
@@ -157,7 +157,8 @@ impl Saved {
 
     async fn reader_resumes(&self, at: &Server) -> Result<()> {
         let read = async || commits(at, &self.commits[0].end).await;
-        let now = wait::until(&format!("{} serves its binlog", at.name), PATIENCE, read).await?;
+        let now =
+            wait::until(&format!("{} serves its binlog", at.name), STEP_TIMEOUT, read).await?;
         ensure!(now.starts_with(&self.commits[1..]), "{} sends other transactions", at.name);
         Ok(())
     }
@@ -191,7 +192,7 @@ fn client_of(host: &Host<'_>, port: u16) -> Result<Server> {
 async fn write_through_router(host: &Host<'_>) -> Result<()> {
     let router = client_of(host, ROUTER_PORT)?;
     let write = async || sql::run(&router, &["INSERT INTO shop.routed VALUES ()"]).await;
-    wait::until("the router takes a write", PATIENCE, write).await
+    wait::until("the router takes a write", STEP_TIMEOUT, write).await
 }
 
 /// At each host's agent and coordinator.

@@ -28,7 +28,7 @@ const WRITERS: usize = 3;
 /// The writers with the multi-host URL cancel a statement after this, as many drivers do.
 const CANCEL_AFTER: Duration = Duration::from_secs(2);
 /// A client leaves a server that has not answered by then.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(50);
 
 /// What the clients know.
@@ -168,8 +168,8 @@ impl Clients {
 }
 
 /// Errors are what the faults are for, so clients only start over.
-async fn patiently<T>(work: impl Future<Output = Result<T>>) -> Option<T> {
-    timeout(PATIENCE, work).await.ok()?.ok()
+async fn attempt<T>(work: impl Future<Output = Result<T>>) -> Option<T> {
+    timeout(REQUEST_TIMEOUT, work).await.ok()?.ok()
 }
 
 impl Shared {
@@ -194,7 +194,7 @@ impl Shared {
 
     async fn write(self: Arc<Self>, writer: usize, hosts: Option<Config>) {
         loop {
-            if let Some(client) = patiently(self.primary(hosts.as_ref())).await {
+            if let Some(client) = attempt(self.primary(hosts.as_ref())).await {
                 while self.commit(&client, writer).await.is_some() {
                     self.rest(1.0).await;
                 }
@@ -217,8 +217,8 @@ impl Shared {
         let mut running = std::pin::pin!(rows(client, &transaction));
         match timeout(CANCEL_AFTER, &mut running).await {
             Err(_) if writer > 0 => {
-                patiently(async { Ok(client.cancel_token().cancel_query(NoTls).await?) }).await?;
-                patiently(running).await?;
+                attempt(async { Ok(client.cancel_token().cancel_query(NoTls).await?) }).await?;
+                attempt(running).await?;
                 self.ledger().cancelled.insert(id);
                 // The request could still hit this session's next statement.
                 return None;
@@ -234,7 +234,7 @@ impl Shared {
     /// Pauses with the writers, because a token flushes the primary's WAL.
     async fn token(&self, issuer: usize) -> Option<String> {
         let _writing = self.writing.read().await;
-        patiently(http::token(&self.servers[issuer].agent.http)).await
+        attempt(http::token(&self.servers[issuer].agent.http)).await
     }
 
     async fn read(self: Arc<Self>, server: Server) {
@@ -254,7 +254,7 @@ impl Shared {
         loop {
             self.rest(5.0).await;
             follows = follows
-                || patiently(http::json(&server.agent.http, "/v1/role?is=replica")).await.is_some();
+                || attempt(http::json(&server.agent.http, "/v1/role?is=replica")).await.is_some();
             let newest = "SELECT id FROM (SELECT id FROM ledger ORDER BY id DESC LIMIT 20) newest \
                           WHERE pg_is_in_recovery()";
             let shown = ids(&client, newest).await?;
@@ -266,7 +266,10 @@ impl Shared {
                 issuer = (issuer + 1) % self.servers.len();
                 continue;
             };
-            if patiently(http::applied(&server.agent.http, &token, PATIENCE / 2)).await.is_some() {
+            if attempt(http::applied(&server.agent.http, &token, REQUEST_TIMEOUT / 2))
+                .await
+                .is_some()
+            {
                 let list = Vec::from_iter(&before);
                 let query =
                     format!("SELECT id FROM ledger WHERE id = ANY (ARRAY{list:?}::bigint[])");

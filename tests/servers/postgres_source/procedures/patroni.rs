@@ -8,7 +8,7 @@ use tokio_postgres::Config;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::operator::{DB1, DB2, DB3, Operator, with_page};
-use crate::servers::setup::host::PATIENCE;
+use crate::servers::setup::host::STEP_TIMEOUT;
 use crate::support::postgres::connect;
 use crate::support::{Context, Result, ensure};
 
@@ -81,5 +81,5 @@ async fn write(config: Config, ledger: watch::Sender<Ledger>) {
 async fn one_more(ledger: &mut watch::Receiver<Ledger>) -> Result<Ledger> {
     let before = ledger.borrow().acknowledged.len();
     let grown = ledger.wait_for(|now| now.acknowledged.len() > before);
-    Ok(tokio::time::timeout(PATIENCE, grown).await.context("the writer is stuck")??.clone())
+    Ok(tokio::time::timeout(STEP_TIMEOUT, grown).await.context("the writer is stuck")??.clone())
 }

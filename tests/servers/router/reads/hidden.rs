@@ -7,15 +7,13 @@ use mysql_async::{Conn, Error};
 
 use super::tokens::status;
 use crate::servers::router::query::query;
-use crate::servers::router::{connect, start};
+use crate::servers::router::{STEP_TIMEOUT, connect, start};
 use crate::servers::source::resume::waiting;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, bail, compare, ensure, on_both_flavors, sql, wait,
 };
 
 on_both_flavors!(a_read_that_writes_is_never_repeated, what_a_call_leaves_is_known,);
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// `h.w` is a view that adds a row to `h.t` each time it is read.
 const VIEW: [&str; 4] = [
@@ -53,7 +51,7 @@ async fn a_read_that_writes_is_never_repeated(flavor: Flavor) -> Result<()> {
     tokio::time::sleep(Duration::from_secs(3)).await;
     let reading = tokio::spawn(async move { conn.query_drop(READ).await });
     let look = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE info = '{READ}'");
-    wait::until("the read waits for its COMMIT", PATIENCE, async || {
+    wait::until("the read waits for its COMMIT", STEP_TIMEOUT, async || {
         ensure!(sql::number(&source, &look).await? == 1, "not there yet");
         ensure!(waiting(&source).await? > 0, "not in the binlog yet");
         Ok(())
@@ -64,7 +62,7 @@ async fn a_read_that_writes_is_never_repeated(flavor: Flavor) -> Result<()> {
         play.signal(name, Signal::Continue).await?;
     }
     play.restart(&source.name).await?;
-    match tokio::time::timeout(PATIENCE, reading).await.context("it hangs")?? {
+    match tokio::time::timeout(STEP_TIMEOUT, reading).await.context("it hangs")?? {
         Err(Error::Server(error)) if error.state == "08007" => {}
         other => bail!("it may have written, and the client hears {other:?}"),
     }
@@ -107,7 +105,7 @@ async fn what_a_call_leaves_is_known(flavor: Flavor) -> Result<()> {
             let told: Vec<(String, u16, String)> = conn.query("SHOW WARNINGS").await?;
             ensure!(told.iter().any(|(_, code, _)| *code == 1644), "SHOW WARNINGS: {told:?}");
         }
-        wait::until("its reads run at a replica again", PATIENCE, async || {
+        wait::until("its reads run at a replica again", STEP_TIMEOUT, async || {
             let rows: Option<u64> = conn.query_first("SELECT COUNT(*) FROM h.t").await?;
             ensure!(rows == Some(0), "{rows:?}");
             let at = status(&mut conn, "last_statement_at").await?;

@@ -1,17 +1,13 @@
 //! A read sees every write that the router has acknowledged, unless another default level is configured.
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 use mysql_async::{ChangeUserOpts, Conn};
 use serde_json::{Value, json};
 
 use super::tokens::status;
-use crate::servers::router::connect;
+use crate::servers::router::{STEP_TIMEOUT, connect};
 use crate::support::playground::Router;
 use crate::support::{Context, Playground, Result, Signal, compare, ensure, http, sql, wait};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 pub const TABLE: &str = "CREATE TABLE d.pooled (id INT PRIMARY KEY)";
 const COUNT: &str = "SELECT COUNT(*) FROM d.pooled";
@@ -27,7 +23,7 @@ pub async fn every_connection_sees_every_acknowledged_write(play: &Playground) -
     let mut conn = connect(&router).await?;
     conn.query_drop("SET plimsoll_consistency = 'session'").await?;
     conn.query_drop("DELETE FROM d.pooled").await?;
-    wait::until("reads return to the replica", PATIENCE, async || {
+    wait::until("reads return to the replica", STEP_TIMEOUT, async || {
         ensure!(conn.query_first(COUNT).await? == Some(0), "the DELETE is missing");
         ensure!(status(&mut conn, "last_statement_at").await? == "s2", "still at the source");
         Ok(())
@@ -98,9 +94,9 @@ async fn defaults_are_configurable(play: &Playground) -> Result<()> {
     play.signal("router-1", Signal::Kill).await?;
     play.restart("router-1").await?;
     let mut conn =
-        wait::until("the router is back", PATIENCE, async || connect(&router).await).await?;
+        wait::until("the router is back", STEP_TIMEOUT, async || connect(&router).await).await?;
     conn.query_drop("INSERT INTO d.pooled VALUES (3)").await?;
-    wait::until("an eventual read is stale on both protocols", PATIENCE, async || {
+    wait::until("an eventual read is stale on both protocols", STEP_TIMEOUT, async || {
         let found = (conn.query_first(COUNT).await?, count_over_http(&router).await?);
         ensure!(found == (Some(0), 0), "{found:?}");
         Ok(())

@@ -1,17 +1,14 @@
 //! Read-only transactions run on a replica, and behave as on one server.
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 
 use super::tokens::status;
 use crate::servers::router::clients::{python, run, script};
-use crate::servers::router::connect;
+use crate::servers::router::{STEP_TIMEOUT, connect};
 use crate::support::playground::Server;
 use crate::support::{Context, Flavor, Playground, Result, compare, ensure, sql, wait};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const START: &str = "START TRANSACTION READ ONLY";
 const COUNT: &str = "SELECT COUNT(*) FROM r.t";
 const ADD_ROW: &str = "INSERT INTO r.t VALUES ()";
@@ -41,7 +38,7 @@ pub async fn transactions_can_be_kept_on_the_source(play: &Playground) -> Result
         .await?;
     let mut conn = connect(&play.router()?).await?;
     for (begin, expected) in [("DO 0", "s2"), (START, "s1")] {
-        wait::until("the read runs where it belongs", PATIENCE, async || {
+        wait::until("the read runs where it belongs", STEP_TIMEOUT, async || {
             conn.query_drop(begin).await?;
             conn.query_drop(COUNT).await?;
             ensure!(status(&mut conn, "last_statement_at").await? == expected, "{begin}");
@@ -54,7 +51,7 @@ pub async fn transactions_can_be_kept_on_the_source(play: &Playground) -> Result
 
 /// Begins a transaction that has read `table` on s2. One may begin on the source while s2 is behind.
 pub async fn begin_on_replica(conn: &mut Conn, begin: &[&str], table: &str) -> Result<u64> {
-    wait::until("a transaction runs on the replica", PATIENCE, async || {
+    wait::until("a transaction runs on the replica", STEP_TIMEOUT, async || {
         conn.query_drop("ROLLBACK").await?;
         for statement in begin {
             conn.query_drop(*statement).await?;
@@ -152,7 +149,7 @@ async fn a_statement_for_the_source_moves_the_transaction_or_fails(
     let router = play.router()?;
     let mut writer = connect(&router).await?;
     // The proof that nothing was committed has a time limit.
-    let (mut conn, rows) = wait::until("an unchanged snapshot moves", PATIENCE, async || {
+    let (mut conn, rows) = wait::until("an unchanged snapshot moves", STEP_TIMEOUT, async || {
         let mut conn = connect(&router).await?;
         let rows = begin_on_replica(&mut conn, &[START, "SAVEPOINT a"], "r.t").await?;
         conn.query_drop(NEEDS_BOTH).await?;
@@ -197,7 +194,7 @@ async fn kill_sessions(server: &Server) -> Result<()> {
     let mut conn = sql::connect(server).await?;
     let others = "SELECT id FROM information_schema.processlist \
                   WHERE user = 'player' AND id <> CONNECTION_ID()";
-    wait::until("the sessions have ended", PATIENCE, async || {
+    wait::until("the sessions have ended", STEP_TIMEOUT, async || {
         let ids: Vec<u64> = conn.query(others).await?;
         for id in &ids {
             conn.query_drop(format!("KILL {id}")).await?;
@@ -211,7 +208,7 @@ async fn kill_sessions(server: &Server) -> Result<()> {
 /// `cursor.py` fetches one row in the transaction and the others after it.
 async fn a_cursor_outlives_its_transaction(play: &Playground) -> Result<()> {
     let router = play.router()?;
-    wait::until("a cursor is read on the replica", PATIENCE, async || {
+    wait::until("a cursor is read on the replica", STEP_TIMEOUT, async || {
         let mut command = python()?;
         command.arg(script("cursor.py")).args([
             &router.host,

@@ -12,7 +12,7 @@ use crate::servers::router::raw_client::{Account, Packet, Reply, Sent, Text};
 use crate::support::{Context, Flavor, Result, bail, ensure};
 
 /// A sequence that takes longer hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SEQUENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a run has compared.
 #[derive(Debug, Default)]
@@ -73,7 +73,7 @@ impl<'a> Lockstep<'a> {
 
     /// Runs up to the switchover (`true`) or the end (`false`). An error is a difference.
     pub async fn advance(&mut self) -> Result<bool> {
-        match timeout(PATIENCE, self.run()).await {
+        match timeout(SEQUENCE_TIMEOUT, self.run()).await {
             Ok(paused) => paused,
             Err(_) => bail!("no reply before step {}", self.next),
         }

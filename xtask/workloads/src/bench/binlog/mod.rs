@@ -28,7 +28,7 @@ const MEMORY: &str = "peak memory without mapped files, 32 readers";
 const INSERT: &str = "INSERT INTO sbtest.probe VALUES ()";
 const READERS: u32 = 32;
 const PROBE_EVERY: Duration = Duration::from_millis(10);
-const PATIENCE: Duration = Duration::from_secs(600);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A place that readers attach to.
 type Side = (&'static str, Server);
@@ -100,7 +100,8 @@ impl Run {
     }
 
     async fn caught_up(&self) -> Result<()> {
-        Cluster::applied(&self.replica, &Cluster::token(&self.source).await?, PATIENCE).await?;
+        Cluster::applied(&self.replica, &Cluster::token(&self.source).await?, CATCH_UP_TIMEOUT)
+            .await?;
         capture::settle();
         Ok(())
     }
