@@ -55,7 +55,7 @@ pub struct Connections {
     limit: usize,
 }
 
-/// One connection's place, until it is dropped.
+/// One connection's slot, released when it is dropped.
 #[derive(Debug)]
 pub struct Slot {
     all: Arc<Connections>,

@@ -30,7 +30,7 @@ const LOGIN_WITHIN: Duration = Duration::from_secs(10);
 /// The server does not say which it is.
 const HINT: &str = ". Check the password and the account's REQUIRE options";
 
-/// Returns the session at the local server, and what the client has said of itself. `None` if the client has been refused.
+/// Returns the session at the local server, and the client's handshake response. `None` if the client was refused.
 pub async fn log_in(
     server: &BinlogServer,
     slot: &Slot,

@@ -24,7 +24,7 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 const RETRY_FOR: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);
 
-/// The record at which a session's data stands still, or why that is not known.
+/// The record at which a session's view of the data is fixed, or why that is not known.
 type Pinned = Option<Result<Lsn, String>>;
 
 /// What holds a session's view of the data.

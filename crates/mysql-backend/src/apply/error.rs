@@ -10,16 +10,13 @@ use wal::{BinlogPosition, Epoch, Gtid, Lsn, Timestamp};
 
 use super::Obstacle;
 
-/// Where in the log, and where at the source.
+/// A record's position in the log and in the source's binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// Record.
     pub lsn: Lsn,
-    /// Its timestamp.
     pub timestamp: Timestamp,
-    /// The source's name for it.
     pub gtid: Option<Gtid>,
-    /// Where it starts at the source; a piece of a transaction does not say.
+    /// Where it starts at the source. `None` for a chunk.
     pub position: Option<BinlogPosition>,
     /// Tables that it changes, `database.table`, as far as known.
     pub tables: Vec<String>,
@@ -44,32 +41,27 @@ impl fmt::Display for Place {
 /// Why a replica's applier stopped, or tries again.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The server refused, or was lost.
+    /// The server returned an error, or the connection was lost.
     #[error(transparent)]
     Server(#[from] server::Error),
-    /// The log cannot be read.
     #[error("the log cannot be read: {0}")]
     Log(#[from] wal::Error),
-    /// An event is not understood.
     #[error("cannot decode a binlog event from the source: {0}")]
     Binlog(#[from] binlog::Error),
-    /// Something went wrong with one record.
+    /// An error at one record.
     #[error("{place}: {source}")]
     At {
-        /// Which.
         place: Box<Place>,
-        /// What.
         #[source]
         source: Box<Error>,
     },
-    /// The server refused a transaction made of several; they will be tried one by one.
+    /// The server refused a batch. Its transactions will be retried one by one.
     #[error(
         "the server rejected a batch ending at LSN {to}; retrying its transactions one by one: {source}"
     )]
     Joined {
         /// The batch's last record.
         to: Lsn,
-        /// Why.
         #[source]
         source: Box<Error>,
     },
@@ -96,13 +88,11 @@ pub enum Error {
     /// An event that cannot be applied yet (I9).
     #[error("{what} cannot be applied by this version of plimsoll")]
     NotApplicable {
-        /// Which.
         what: String,
     },
     /// The events of a transaction do not make sense.
     #[error("malformed transaction: {what}")]
     Malformed {
-        /// What is wrong.
         what: &'static str,
     },
     /// This server was a source, and its checkpoint says so (I8).
@@ -112,9 +102,8 @@ pub enum Error {
          `plimsoll member rebuild NAME`"
     )]
     FormerSource {
-        /// Of which epoch.
         epoch: String,
-        /// Where that epoch began in its binlog.
+        /// Where that epoch began in the server's binlog.
         position: String,
     },
     /// The server belongs to another cluster.
@@ -123,12 +112,10 @@ pub enum Error {
          rebuild it with `plimsoll member rebuild NAME`"
     )]
     OtherCluster {
-        /// In the server.
         found: String,
-        /// In the log.
         expected: String,
     },
-    /// The server has data and no checkpoint: nobody knows where it stands.
+    /// The server has data but no checkpoint, so its position is unknown.
     #[error(
         "this server has data ({example}) but no checkpoint: set its position with `plimsoll \
          adopt --replica NAME --backup PATH`, or replace it with `plimsoll member rebuild NAME`"
@@ -137,7 +124,7 @@ pub enum Error {
         /// One of its tables.
         example: String,
     },
-    /// The server replicates by itself.
+    /// The server runs native replication.
     #[error(
         "native replication from {from} is configured on this server: run `plimsoll attach` to \
          take over from its current position. If this is a former source's channel from outside the \
@@ -156,15 +143,15 @@ pub enum Error {
         /// `name=value`.
         option: String,
     },
-    /// The server has what is in no log any more.
+    /// The server has transactions that the cluster has discarded.
     #[error(
         "this server has diverged from the cluster: it has {has}, but the log has {logged} at \
          that position. Rebuild it with `plimsoll member rebuild NAME`"
     )]
     GivenUp {
-        /// Here.
+        /// What the server has.
         has: String,
-        /// There.
+        /// What the log has instead.
         logged: String,
     },
     /// The log begins after what is needed next.
@@ -178,7 +165,7 @@ pub enum Error {
         /// First record in the log.
         first: Lsn,
     },
-    /// Another session still applies, or holds what a lost one was doing.
+    /// Another session is still applying, or a lost one has not ended at the server.
     #[error("another applier session is still running on this server; waiting for it to end")]
     Busy,
     /// An adoption of a replica that is applying.
@@ -194,24 +181,22 @@ pub enum Error {
         /// Its timestamp.
         timestamp: Timestamp,
     },
-    /// A crash fell into something that leaves no trace by which to tell whether it was done.
+    /// A crash interrupted a change, and nothing shows whether it completed.
     #[error(
         "a crash or an error interrupted this transaction, and its changes to non-transactional \
          tables or swapped columns may be partly or fully applied: compare them with the source, \
          apply only what is missing, and skip the transaction"
     )]
     Ambiguous,
-    /// The intent does not belong to what comes next.
+    /// The intent row is not for the next record.
     #[error(
         "plimsoll.intent records an unfinished step of LSN {intent}, but the next LSN is {next}"
     )]
     StrayIntent {
-        /// Noted.
         intent: u64,
-        /// Next.
         next: Lsn,
     },
-    /// The checkpoint row was not there to be written.
+    /// The checkpoint update found no row.
     #[error(
         "the row in plimsoll.checkpoint is missing, or the server skipped the transaction (is its \
          GTID already in gtid_executed?)"
@@ -220,55 +205,48 @@ pub enum Error {
     /// XA COMMIT of something that was never prepared in this log.
     #[error("XA transaction {xid} was prepared before this log (or this replica) began")]
     UnknownXa {
-        /// Its id as the source writes it.
         xid: String,
     },
     /// A DDL failed at the source with an error that it does not fail with here.
     #[error("the statement failed at the source with error {expected} and here {found}")]
     ExpectedError {
-        /// At the source.
         expected: u16,
-        /// Here.
         found: String,
     },
-    /// A row of our tables is not understood.
+    /// A row in the `plimsoll` schema is invalid.
     #[error("plimsoll.{table} contains the invalid value {found:?}")]
     BadRow {
-        /// Which table.
         table: &'static str,
-        /// What.
         found: String,
     },
-    /// No record ends exactly there.
+    /// No record ends exactly at the requested position.
     #[error("no log record matches the position {wanted}: {why}")]
     NoSuchPlace {
-        /// What was asked for.
         wanted: String,
         /// What is there instead.
         why: String,
     },
-    /// The place is neither GTIDs nor a position.
+    /// The text is neither a GTID set nor a binlog position.
     #[error("{text:?} is neither a GTID set nor FILE:POS")]
     BadPlace {
-        /// What was given.
         text: String,
     },
-    /// What a former source has beyond the log stays there.
+    /// A former source's transactions beyond the log cannot be undone.
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
-    /// The thread that reads the log ended without a word.
+    /// The log reader thread ended without reporting an error.
     #[error("the log reader thread has stopped")]
     ReaderGone,
 }
 
-/// The server's numbers that mean: rows or tables here are not as they were at the source. Unknown
-/// database, table or column; it exists already; a duplicate or missing row; a foreign key or a check.
+/// Error numbers that mean the replica's data differs from the source's: an unknown or existing database, table or
+/// column, a duplicate or missing row, or a failed foreign key or check.
 const DIFFERS: [u16; 20] = [
     1007, 1008, 1032, 1049, 1050, 1051, 1054, 1060, 1061, 1062, 1091, 1146, 1169, 1215, 1451, 1452,
     1535, 1677, 1755, 3819,
 ];
 
-/// Those that mean: a table's files are corrupt or missing.
+/// Error numbers for corrupt or missing table files.
 const CORRUPT: [u16; 12] = [144, 145, 1017, 1033, 1034, 1194, 1195, 1712, 1812, 1814, 1877, 1932];
 
 /// Whether a disk or table is full. The errors about files pass on the system's or the storage engine's reason.
@@ -288,23 +266,22 @@ fn is_corrupt_in_engine(error: &server::Error) -> bool {
 }
 
 impl Error {
-    /// [`Error::FormerSource`].
     pub fn former_source(epoch: Option<Epoch>, position: &BinlogPosition) -> Error {
         Error::FormerSource { epoch: epoch_text(epoch), position: position.to_string() }
     }
 
-    /// What a supervisor does about it.
+    /// How the supervisor should react.
     pub fn class(&self) -> ErrorClass {
         match self {
             // The applier goes on by itself once there is room.
             Error::Server(error) if is_full(error) => ErrorClass::Reconnect,
             Error::Server(error) => error.class(),
             Error::At { source, .. } => source.class(),
-            // It ends when somebody ends it.
+            // Clears once an operator changes the server.
             Error::Native { .. } | Error::SkipsErrors { .. } => ErrorClass::Retry,
             // The session is in the middle of a transaction: a new one is clean.
             Error::Busy | Error::Joined { .. } => ErrorClass::Reconnect,
-            // A cut of what is not committed, or a passing fault of the disk: read again.
+            // An uncommitted tail was truncated, or the disk had a transient fault: read again.
             Error::Log(error) => match error.class() {
                 wal::ErrorClass::Fatal => ErrorClass::Fatal,
                 wal::ErrorClass::Retry | wal::ErrorClass::Reconnect => ErrorClass::Reconnect,
@@ -313,7 +290,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Server(error)
@@ -351,7 +327,7 @@ impl Error {
         }
     }
 
-    /// The same, with the record it happened at. What passes stays as it is.
+    /// Adds the record at which the error happened. Transient errors are returned unchanged.
     #[must_use]
     pub fn at(self, place: &Place) -> Error {
         match self {

@@ -1,20 +1,19 @@
-//! From the log to a replica's server.
+//! Applies the log to a replica's server.
 //!
-//! In: the log, `visible` (what is committed and matched here), a server. Out: the server's data, and
-//! [`Applied`]: how far, and whether it goes on. A row of the source reaches the server as it was
-//! logged, through `BINLOG`, in the same server transaction as the checkpoint row.
+//! In: the log, `visible` (the last record that is committed and matched here), a server. Out: the server's data, and
+//! [`Applied`]: the applier's position and state. Each row reaches the server as it was logged, through `BINLOG`, in
+//! the same server transaction as the checkpoint row.
 //!
-//! Invariants: nothing above `visible` (I4); each transaction once, whatever is killed when (I8);
-//! every event applied or the stream stops with its place and the server's words (I9); whole
-//! transactions in log order, joined but never split or overtaken (I12). What cannot share a
-//! transaction with the checkpoint (DDL, CREATE … SELECT, tables without transactions) is a barrier
-//! with an intent row, by which a crash in the middle is recognised. Rows that no quorum may have yet are only
-//! ever in an open transaction (`early`). One applier works at a time (`position::lock`).
+//! Invariants: nothing above `visible` is committed (I4). Each transaction is applied once, across any crash (I8).
+//! Every event is applied, or the applier stops with its position and the server's error (I9). Transactions are
+//! applied whole and in log order; they may be batched (I12). A change that cannot share a transaction with the
+//! checkpoint (DDL, CREATE … SELECT, non-transactional tables) is a barrier, whose intent row reveals a crash in the
+//! middle. Rows that no quorum may have yet stay in an open transaction (`early`). One applier works at a time
+//! (`position::lock`).
 //!
-//! The stages are `read`, `plan` and `execute`, and `position` records how far they are. `session` drives them.
+//! The stages are `read`, `plan` and `execute`, and `position` records their progress. `session` drives them.
 //!
-//! Does not: decide what is committed (quorum), receive the log (ship), open a server as source
-//! (agent).
+//! Does not: decide what is committed (quorum), receive the log (ship), make a server writable (agent).
 
 pub(crate) mod ddl;
 mod error;
@@ -77,10 +76,10 @@ pub async fn read_log<T: Send + 'static, E: Into<Error> + Send + 'static>(
     read.map_err(|_| Error::ReaderGone)?.map_err(Into::into)
 }
 
-/// A format description in force: what the session must know to understand the events behind it.
+/// The current format description, which the session needs to decode the events after it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Format {
-    /// The record it stands in.
+    /// The record that contains it.
     lsn: Lsn,
     /// The raw event.
     event: Bytes,

@@ -1,4 +1,4 @@
-//! The applier as a service: sessions one after another, until stopped or stuck.
+//! Runs the applier: one session after another, until it is stopped or fails permanently.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -34,13 +34,12 @@ pub struct Applied {
     /// The last record applied: durable at the server up to the last transaction, in memory beyond
     /// (control records). `None`: nothing yet, or not known yet.
     pub lsn: Option<Lsn>,
-    /// Everything up to this is readable here: its timestamp, or a later one while a large transaction is
-    /// given to the server.
+    /// The timestamp up to which reads here are complete: that of `lsn`, or a later one while a large transaction is
+    /// being applied.
     pub timestamp: Option<Timestamp>,
-    /// Whether it goes on.
     pub state: ApplierState,
-    /// Another number after each login: the server may have been another one meanwhile, or have been
-    /// restored. Under one number `timestamp` only grows.
+    /// Changes with each login, because the server may have been replaced or restored. `timestamp` only grows while
+    /// this stays the same.
     pub life: u64,
 }
 
@@ -51,23 +50,20 @@ impl Applied {
     }
 }
 
-/// Whether an applier goes on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ApplierState {
-    /// It does.
     Running,
-    /// The server is away, or held up; it tries again by itself.
+    /// The server is unreachable or blocked. The applier retries.
     Retrying(Coded),
-    /// It does not: a person must act, as the text says.
+    /// An operator must act, as the error says.
     Stopped(Coded),
 }
 
 /// How [`Applier::run`] ended.
 #[derive(Debug)]
 pub enum Exit {
-    /// As asked.
     Stopped,
-    /// It cannot go on by itself. The watch says the same.
+    /// A permanent error, which is also published in [`Applied`].
     Failed(Error),
 }
 
@@ -78,9 +74,9 @@ pub struct Applier {
 }
 
 impl Applier {
-    /// Visible is what may be applied: committed, and flushed and matched here (I4, I15). What is only written
-    /// may be executed, and is committed when it is visible. `applied` hears of every step, `shown` before the server is given anything how far
-    /// that goes.
+    /// Visible records may be applied: they are committed, and flushed and matched here (I4, I15). Records that are
+    /// only written may be executed, and are committed once visible. `applied` is updated after each step. `shown` is
+    /// updated before a step, with the position that the step may make visible.
     pub fn new(
         options: ApplierOptions,
         reader: LogReader,
@@ -134,7 +130,7 @@ impl Applier {
     /// whole or not at all, and the next start finds out which (I8).
     pub async fn run(self, cancel: CancellationToken) -> Exit {
         let mut pause = PAUSE;
-        // Up to here one by one: the server refused them together.
+        // Records up to this one are applied singly, because the server refused them as a batch.
         let mut singly = None;
         let mut packet_bytes = 0;
         loop {
@@ -155,7 +151,7 @@ impl Applier {
             if matches!(error, Error::FormerSource { .. })
                 || self.parts.power.as_ref().is_some_and(|power| power.explains(&error))
             {
-                // Whether it may follow again is for the agent to find out.
+                // The agent decides whether the server may replicate again.
                 return Exit::Failed(error);
             }
             if error.class() == ErrorClass::Fatal {
@@ -218,7 +214,7 @@ impl Applier {
         if let Some((_, timestamp)) = at {
             self.parts.shown.may_show(timestamp);
         }
-        // Whatever was known before: a server that was restored has less than it had.
+        // Replaces the earlier position, because a restored server may have gone back.
         self.applied.send_replace(Applied {
             lsn: at.map(|(lsn, _)| lsn),
             timestamp: at.map(|(_, timestamp)| timestamp),
@@ -239,7 +235,7 @@ impl Applier {
         standing.work(&self.parts, singly, &reached, cancel).await
     }
 
-    /// Says why it does not go on; in the log only once, however often it is tried again.
+    /// Publishes why the applier is retrying. A repeated error is logged once.
     fn held_up(&self, error: &Error) {
         let member = &self.parts.options.member;
         let code = error.code();

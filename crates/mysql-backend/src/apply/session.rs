@@ -1,4 +1,4 @@
-//! One session's life: set up, told where it stands, fed until it ends.
+//! One applier session: sets it up, finds the server's position, and applies records until it ends.
 
 use std::time::Duration;
 
@@ -30,16 +30,15 @@ use crate::power_loss;
 
 /// For each statement except those that may rightly take long.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// A server that was given nothing to do for so long is asked whether it is there: it may have gone
-/// away without a word, and would be taken for one that serves reads. Nothing that is to be applied
-/// waits for the answer longer than for the server itself.
+/// An idle server is pinged after this long. Otherwise one that has silently gone away would still count as serving
+/// reads. A ping delays new records no longer than the server itself would.
 const IDLE: Duration = Duration::from_secs(1);
 /// Further sessions are closed when they have had no run for so long.
 const SESSIONS_KEPT: Duration = Duration::from_secs(2);
 /// See [`Tuner::new`].
 const FIXED_SESSIONS: &str = "PLIMSOLL_APPLY_SESSIONS";
 
-/// A session that is set up, and where its server stands.
+/// A session that is set up, and its server's position.
 pub(crate) struct ReadySession {
     session: Session,
     limit: PacketLimit,

@@ -1,9 +1,8 @@
-//! What cannot share a server transaction with the checkpoint: intent, statement, checkpoint.
+//! Applies changes that cannot share a server transaction with the checkpoint: intent, statement, checkpoint.
 //!
-//! A crash after the intent is recognised at the next start by its row. Whether the statement ran is
-//! told by the catalog: as it was before, it runs now; changed, it has run (each statement is atomic
-//! in MySQL and, object by object, in MariaDB; a DROP is repeated with IF EXISTS, and so
-//! are MariaDB's account statements).
+//! After a crash, the next session finds the intent row. If the catalog is unchanged, the statement runs now;
+//! otherwise it has already run. Each statement is atomic in MySQL, and atomic per object in MariaDB. A DROP is
+//! repeated with IF EXISTS, and so are MariaDB's account statements.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +36,7 @@ use crate::gtids::server::{log_as, log_empty};
 /// comes from `SET timestamp`.
 pub const DDL_SECONDS: std::ops::Range<u32> = 2..7 * 86_400;
 
-/// A statement with all that it ran under.
+/// A statement and its session context at the source.
 struct Ddl<'a> {
     query: QueryEvent<'a>,
     vars: StatusVars<'a>,
@@ -73,7 +72,7 @@ impl Worker<'_> {
                 self.parts.shown.views_changed();
             }
         }
-        // A DDL may have made any table another one.
+        // DDL may have changed any table's engine.
         self.engines.forget();
         self.keys.forget();
         self.programs = StoredPrograms::default();
@@ -121,7 +120,7 @@ impl Worker<'_> {
         Ok(Ddl { query, vars, seconds, uses_database, charset, statement, repeated: false })
     }
 
-    /// What stands in for a statement about Plimsoll's own tables. It can be repeated, so it needs no intent.
+    /// Runs the substitute for a statement about Plimsoll's own tables. It is idempotent, so it needs no intent.
     async fn substitute(&mut self, substitute: &Substitute) -> Result<(), Error> {
         if substitute.clear_requests {
             self.session.execute_unbounded("TRUNCATE TABLE plimsoll.requests").await?;
@@ -199,7 +198,7 @@ impl Worker<'_> {
         Ok(scheduled_events::suspend_one(session, &schema, &name).await?)
     }
 
-    /// Notes the intent; `false` if the catalog shows that the statement ran already.
+    /// Writes the intent. `false` if the catalog shows that the statement has already run.
     async fn enter_ddl(
         &mut self,
         mark: Mark,
@@ -297,7 +296,7 @@ impl Worker<'_> {
         Ok(accounts || rewrite::is_drop(statement))
     }
 
-    /// Runs the statement; an error that the source had too is its effect, not a fault.
+    /// Runs the statement. An error that the source also had counts as success.
     async fn run_ddl(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<(), Error> {
         let done = self.run_with_overrides(apply, ddl).await;
         // The applier may stay stopped for long. If this fails too, the next session reverts them.
@@ -367,7 +366,7 @@ impl Worker<'_> {
         Ok(failed)
     }
 
-    /// Makes the session what the statement's was, and returns what the text must make up for.
+    /// Sets the statement's session context, and returns the rewrite for whatever cannot be set.
     async fn enter_context(&mut self, apply: &Apply, ddl: &Ddl<'_>) -> Result<Rewrite, Error> {
         let (session, flavor) = (&mut self.session, ddl.statement.flavor);
         let lenient = outcome::ignores_missing_tables(&ddl.statement, ddl.query.error_code);
@@ -397,7 +396,7 @@ impl Worker<'_> {
         Ok(rewrite)
     }
 
-    /// Back to the session for rows, whose work has no GTID and no binlog.
+    /// Restores the session for row events: no GTID and no binlog.
     async fn leave_context(&mut self, ddl: &Ddl<'_>, rewrite: &Rewrite) -> Result<(), Error> {
         let flavor = self.session.flavor();
         let unlogged = match (self.parts.options.replica_binlog, flavor) {
@@ -412,7 +411,7 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// The end of the intent and the checkpoint, after what could not share their transaction.
+    /// Deletes the intent and moves the checkpoint, after a change that could not share their transaction.
     pub async fn finish(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
         // DDL that crash recovery has completed is logged under the server's own GTID.
         if let Some(gtid) =
@@ -467,7 +466,7 @@ impl Worker<'_> {
         for table in tables.iter().filter(|_| !fresh) {
             let name = [quote_name(&table.database), quote_name(&table.table)].join(&b'.');
             if !self.engines.transactional(table) {
-                // Made by this very statement: whatever is in it is a part of its rows.
+                // This statement created the table, so any rows in it are from an interrupted attempt.
                 self.session.execute([b"TRUNCATE TABLE ", &name[..]].concat()).await?;
             }
             let any_row = [b"SELECT 1 FROM ", &name[..], b" LIMIT 1"].concat();

@@ -21,13 +21,13 @@ use crate::apply::table_name::TableName;
 use crate::apply::{Error, Format, read_log};
 use crate::gtids::server::log_as;
 
-/// Ends a transaction that has no name of its own.
+/// Ends a transaction that needs no GTID of its own.
 const COMMIT: &str = "COMMIT";
 /// After a deadlock or KILL QUERY.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Worker<'_> {
-    /// Applies items that may go together; splits off those that, at this server, may not.
+    /// Applies a batch. Items that cannot share a transaction at this server are applied separately.
     pub async fn batch(&mut self, items: Vec<Item<Work>>) -> Result<(), Error> {
         self.engines.trim();
         let session = &mut self.session;
@@ -114,8 +114,8 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// One server transaction. Where the server refuses a joined one, it is told so to the service,
-    /// which goes on one by one: to find whom, and to apply those before it.
+    /// Applies `items` in one server transaction. If the server refuses several, the service retries them one by one,
+    /// which finds the failing one and applies those before it.
     async fn share(&mut self, items: &[Item<Work>]) -> Result<(), Error> {
         let applies: Vec<(Mark, &Apply)> = items.iter().filter_map(apply_of).collect();
         let (Some(&(_, last)), Some(end)) = (applies.last(), items.last()) else { return Ok(()) };
@@ -134,8 +134,8 @@ impl Worker<'_> {
         })
     }
 
-    /// BEGIN, `also` (a statement of our own, or nothing), the checkpoint, what `applies` do, COMMIT:
-    /// two round trips where it fits in a packet.
+    /// Sends BEGIN, `also` (an optional statement of our own), the checkpoint, `applies` and COMMIT. That takes two
+    /// round trips if it fits in a packet.
     async fn transaction(
         &mut self,
         mark: Mark,
@@ -204,8 +204,8 @@ impl Worker<'_> {
     pub async fn send(&mut self, packets: Vec<Vec<u8>>, checkpoint_at: usize) -> Result<(), Error> {
         for (index, packet) in packets.into_iter().enumerate() {
             let affected = self.session.execute_unbounded(packet).await?;
-            // It always changes its row. Nothing is committed yet, except where there was nothing
-            // to do but our own statements.
+            // The checkpoint update must change one row. Nothing is committed yet, unless the transaction has only our
+            // own statements.
             if index == 0 && affected.get(checkpoint_at) != Some(&1) {
                 return Err(Error::CheckpointLost);
             }
@@ -213,8 +213,8 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// As one server transaction that stays open, behind a statement of our own. `false`: nothing was done, since
-    /// its end is not a packet of its own.
+    /// Executes the items after a statement of our own, and leaves the transaction open. Does nothing and returns
+    /// `false` if the COMMIT would not be a packet of its own.
     pub async fn share_open(
         &mut self,
         items: &[Item<Work>],
@@ -230,7 +230,7 @@ impl Worker<'_> {
         self.send(packets, checkpoint_at).await.map(|()| true)
     }
 
-    /// Whether the server can take all of it back.
+    /// Whether a ROLLBACK would undo all of `items`.
     pub async fn can_take_back(&mut self, items: &[Item<Work>]) -> Result<bool, Error> {
         // A statement can reach any table through a trigger or a function.
         if items.iter().filter_map(executed).any(|it| it.statements.is_some() || it.rolled_back) {
@@ -243,7 +243,7 @@ impl Worker<'_> {
         Ok(items.iter().flat_map(tables).all(|table| self.engines.rolls_back(table)))
     }
 
-    /// How the transaction begins, and how it ends.
+    /// The statements that begin and end the transaction.
     pub fn frame(&self, applies: &[&Apply]) -> (Vec<String>, &'static str) {
         let begin = self.temporary.keep_session().into_iter().chain(["BEGIN".to_owned()]);
         if !self.parts.options.replica_binlog {
@@ -281,13 +281,13 @@ impl Worker<'_> {
         self.set_format(now).await
     }
 
-    /// The rows, the end of the intent and the checkpoint in one transaction.
+    /// Commits the rows, the intent's deletion and the checkpoint in one transaction.
     pub async fn rows_after_intent(&mut self, mark: Mark, apply: &Apply) -> Result<(), Error> {
         self.transaction(mark, &[apply], Some(intent::DELETE), &apply.origin).await
     }
 
-    /// Notes an intent, or finds it noted: `false` if things are not as they were when it was, so
-    /// that what it announced has begun.
+    /// Writes the intent, unless it exists. `false` if the fingerprint has changed since it was written, so the change
+    /// has already begun.
     pub async fn enter(&mut self, intent: Intent) -> Result<bool, Error> {
         match self.intent.take() {
             None => {

@@ -1,10 +1,10 @@
-//! What comes next, executed before it is committed: then only its COMMIT is left to do.
+//! Executes records before they are committed, so that only the COMMIT is left to do.
 //!
-//! A replica that has nothing else to do gives its server the rows as soon as they are written to this member's
-//! log. No quorum may have them yet, and another shipper may still replace them. So their server transaction stays
-//! open until they are visible or the ordinary way brings the next step, and COMMIT is sent only for the very same
-//! records (I4): epoch and number say which, since one shipper alone writes an epoch (I5). Otherwise it is rolled
-//! back, as it is where nothing comes for [`OPEN_MAX`]. Errors are the ordinary way's to find and to say.
+//! An idle replica sends rows to its server as soon as they are written to this member's log. No quorum may have them
+//! yet, and another shipper may still replace them. So the server transaction stays open until they are visible or the
+//! next regular step arrives, and COMMIT is sent only for the same records (I4). Epoch and LSN identify a record,
+//! because each epoch has one shipper (I5). Otherwise, or after [`OPEN_MAX`], the transaction is rolled back. Errors
+//! are left for the regular path to find and report.
 
 use std::time::Duration;
 
@@ -17,14 +17,13 @@ use crate::apply::Error;
 use crate::apply::plan::schedule::{Item, Mark, Step};
 use crate::apply::plan::work::Work;
 
-/// So long may its rows be locked while no quorum is heard of.
+/// How long rows may stay locked while the transaction waits for a quorum.
 const OPEN_MAX: Duration = Duration::from_millis(200);
-/// After something had to be taken back, nothing is executed early for so long: a quorum that is always later
-/// would have all the work done twice.
+/// Early execution pauses this long after a rollback. Otherwise a slow quorum would cause all work to be done twice.
 const PAUSE: Duration = Duration::from_secs(10);
 /// Rows that take this long would not be much faster in a batch, so they count toward the replica's load.
 const SLOW: Duration = Duration::from_millis(5);
-/// It never waits long for somebody's lock: what it waits for may be void meanwhile.
+/// Lock waits are short, because the records may be replaced meanwhile.
 const WAIT_LITTLE: &str = "SET lock_wait_timeout=1,innodb_lock_wait_timeout=1";
 
 /// Whether a step begins with exactly these records.
@@ -43,10 +42,9 @@ fn is_committed(
 }
 
 impl Worker<'_> {
-    /// Executes `items` without a COMMIT, if they are what comes next.
+    /// Executes `items` without a COMMIT, if they are the next records.
     ///
-    /// # Errors
-    /// The session is lost. What the server has against the rows is for the ordinary way to find and to say.
+    /// Fails only if the session is lost. If the server refuses the rows, the regular path reports that.
     pub async fn execute_early(
         &mut self,
         items: Vec<Item<Work>>,
@@ -81,10 +79,7 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Rolls back what was executed early.
-    ///
-    /// # Errors
-    /// The session is lost.
+    /// Rolls back the early transaction. Fails only if the session is lost.
     pub async fn take_back(&mut self) -> Result<(), Error> {
         self.early = None;
         self.early_from = Instant::now() + PAUSE;
@@ -101,10 +96,9 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Ends what was executed early, one way or the other. What of `step` is still to be done.
+    /// Commits or rolls back the early transaction, and returns the rest of `step`.
     ///
-    /// # Errors
-    /// The COMMIT failed: the next session reads from the checkpoint how that ended (I8).
+    /// If the COMMIT fails, the next session reads the outcome from the checkpoint (I8).
     pub async fn settle(&mut self, step: Step<Work>) -> Result<Option<Step<Work>>, Error> {
         let Some(early) = self.early.take() else { return Ok(Some(step)) };
         if !begins_with(&step, &early.marks) {
@@ -125,11 +119,8 @@ impl Worker<'_> {
         })
     }
 
-    /// Commits what was executed early as soon as it is visible, without waiting for another thread to read it again.
-    /// Returns the last record that is committed so. The caller drops the items up to it when they come.
-    ///
-    /// # Errors
-    /// As [`Worker::settle`].
+    /// Commits the early transaction as soon as it is visible, without waiting for the reader thread. Returns the last
+    /// committed record. The caller drops the items up to it when they arrive. Fails as [`Worker::settle`] does.
     pub async fn commit_if_visible(&mut self, visible: Option<Lsn>) -> Result<Option<Lsn>, Error> {
         let last = self.early.as_ref().and_then(|early| early.marks.last().copied());
         let epoch_at = |lsn| Some(self.parts.reader.point_at(lsn).ok()??.epoch);
@@ -163,7 +154,7 @@ mod tests {
         Item { mark, kind: Kind::Share, bytes: 1, work: () }
     }
 
-    /// I4: of another epoch's record under the same number nothing is known.
+    /// I4: a record of another epoch with the same LSN is a different record.
     #[test]
     fn only_the_very_same_records_are_committed() {
         let marks = [item(1, 5).mark, item(1, 6).mark];

@@ -7,12 +7,12 @@ use plimsoll_mysql::server::{Flavor, Session, quote};
 use crate::apply::Error;
 use crate::apply::table_name::TableName;
 
-/// Tables remembered. Forgotten as a whole when full: asking again costs one query.
+/// The cache is cleared when it has this many tables. Reloading costs one query.
 const REMEMBERED_MAX: usize = 20_000;
 /// Tables asked for in one query.
 const ASKED_MAX: usize = 200;
 
-/// What is known, until the next DDL.
+/// A cache that is valid until the next DDL.
 #[derive(Debug, Default)]
 pub struct Engines {
     known: BTreeMap<TableName, Fate>,
@@ -21,16 +21,16 @@ pub struct Engines {
 /// What becomes of a change when its server transaction ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// That of the transaction.
+    /// It commits or rolls back with the transaction.
     Shared,
     /// MariaDB's sequences: a COMMIT is needed, but a ROLLBACK does not take values back.
     Sequence,
-    /// It has happened. `counted`: the engine stores the number of rows.
+    /// It takes effect at once. `counted`: the engine stores the number of rows.
     Own { counted: bool },
 }
 
 impl Engines {
-    /// Forgets all: a DDL may have changed any.
+    /// Clears the cache, because DDL may have changed any table.
     pub fn forget(&mut self) {
         self.known.clear();
     }
@@ -47,9 +47,6 @@ impl Engines {
     }
 
     /// Asks the server about those of `tables` that are not known yet.
-    ///
-    /// # Errors
-    /// [`Error::Server`].
     pub async fn learn<'a>(
         &mut self,
         session: &mut Session,
@@ -69,8 +66,7 @@ impl Engines {
         Ok(())
     }
 
-    /// Whether it shares the fate of a server transaction. A table that the server has not does, as
-    /// far as we are concerned: the server will say so itself.
+    /// Whether the table is transactional. A missing table counts as such: the server will report it.
     pub fn transactional(&self, table: &TableName) -> bool {
         !matches!(self.known.get(table), Some(Fate::Own { .. }))
     }
@@ -80,13 +76,13 @@ impl Engines {
         self.known.get(table) == Some(&Fate::Own { counted: true })
     }
 
-    /// Whether a ROLLBACK takes all back.
+    /// Whether a ROLLBACK undoes all changes to the table.
     pub fn rolls_back(&self, table: &TableName) -> bool {
         self.known.get(table).is_none_or(|fate| *fate == Fate::Shared)
     }
 }
 
-/// Those that do not share their transaction's fate.
+/// Finds the non-transactional tables.
 async fn ask(
     session: &mut Session,
     tables: &[&TableName],

@@ -1,4 +1,4 @@
-//! One server transaction, given piece by piece (I14): nobody sees any of it before its last.
+//! Applies a chunked transaction as one server transaction (I14). Nothing is visible before its last chunk.
 //!
 //! The last chunk may never come, so only what a ROLLBACK undoes is executed as it arrives. A transaction with
 //! statements or non-transactional tables is applied from the log once its last chunk is committed (`replay`).
@@ -84,7 +84,7 @@ impl Worker<'_> {
         self.batch(vec![Item { mark, kind: Kind::Single, bytes: 0, work }]).await
     }
 
-    /// The source never committed what was begun.
+    /// Rolls back a chunked transaction whose end never reached the log.
     pub async fn abandon(&mut self) -> Result<(), Error> {
         let sql = match self.parts.options.replica_binlog {
             true => &format!("ROLLBACK;{}", stop_logging(self.session.flavor())),

@@ -108,15 +108,13 @@ async fn prepared_and_parked(session: &mut Session) -> Result<Vec<String>, Error
     Ok(both)
 }
 
-/// Prepares what the checkpoint's server has parked. Gives how many it prepared.
+/// Prepares the parked transactions, and returns how many it prepared.
 ///
-/// May be cut off and called again at any point: what XA RECOVER names is prepared already, and only
-/// then the note of it is deleted. The server's checkpoint must say already that it is a source, so
-/// that no applier runs into the rows that these transactions lock; COMMITs are acknowledged by now.
+/// Safe to interrupt and repeat: it skips those that XA RECOVER lists, and deletes a parked row only after its
+/// transaction is prepared. The checkpoint must already mark the server as a source, so that no applier waits for
+/// these transactions' locks. COMMITs are acknowledged by now.
 ///
-/// # Errors
-/// [`Error::Server`], also where the server refuses the rows; [`Error::UnknownXa`], [`Error::Log`]
-/// where the log does not hold them.
+/// Fails if the server refuses the rows, or the log does not have them.
 pub async fn prepare_parked(reader: &LogReader, config: &ServerConfig) -> Result<usize, Error> {
     let mut session = Session::open(config, DEADLINE).await?;
     session.without_binlog().await?;
@@ -134,7 +132,7 @@ pub async fn prepare_parked(reader: &LogReader, config: &ServerConfig) -> Result
     Ok(done)
 }
 
-/// The ids of what is prepared at the server, as the log writes them.
+/// The ids of the server's prepared transactions, in the log's notation.
 async fn prepared(session: &mut Session) -> Result<Vec<String>, Error> {
     Ok(prepared_xids(&session.rows("XA RECOVER").await?))
 }

@@ -171,7 +171,7 @@ impl Worker<'_> {
         self.parts.busy_micros.fetch_add(micros, Ordering::Relaxed);
     }
 
-    /// Applies what the checkpoint lacks of a failed run and of those behind it. Returns the size of all of them.
+    /// Applies what the checkpoint lacks of a failed run and of the later ones. Returns the size of all of them.
     async fn repeat_runs(&mut self, first: Arc<Vec<Item<Work>>>) -> Result<usize, Error> {
         let mut runs = vec![first];
         while !self.parallel.is_empty() {

@@ -22,7 +22,7 @@ const COLUMNS: usize = 8;
 const ALL_COLUMNS: u8 = 0xff;
 /// Where an event's header has its length.
 const LENGTH: std::ops::Range<usize> = 9..13;
-/// Behind the header, table id, flags and column count of a WRITE_ROWS_V1 event.
+/// After the header, table id, flags and column count of a WRITE_ROWS_V1 event.
 const BITMAP_AT: usize = 19 + 6 + 2 + 1;
 
 /// The bytes of each column of a sequence, as in a row image.

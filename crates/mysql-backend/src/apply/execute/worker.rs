@@ -24,21 +24,19 @@ use crate::apply::{Error, Format};
 use crate::power_loss::PowerWatch;
 use crate::views::Views;
 
-/// What an applier is told.
 #[derive(Debug, Clone)]
 pub struct ApplierOptions {
     /// This member, for the checkpoint.
     pub member: MemberName,
     /// The server to apply to.
     pub server: ServerConfig,
-    /// The server writes its own binlog, under the source's GTIDs; one server transaction each.
-    /// Default: false, its binlog does not know what was applied.
+    /// The server logs each transaction in its own binlog, under the source's GTID. Off by default.
     pub replica_binlog: bool,
     /// How much one server transaction may hold.
     pub limits: Limits,
 }
 
-/// Executed in the server transaction that is open.
+/// The open server transaction of an early execution.
 pub(crate) struct Early {
     pub marks: Vec<Mark>,
     /// When it is rolled back.
@@ -55,7 +53,7 @@ pub(crate) struct Chunked {
     pub outlook: Option<Outlook>,
 }
 
-/// What a worker is given; stays the same from session to session.
+/// The worker's inputs, which outlive a session.
 pub(crate) struct Parts {
     pub options: ApplierOptions,
     pub reader: LogReader,
@@ -90,8 +88,7 @@ pub(crate) struct Worker<'a> {
     pub parallel: Parallel,
     /// When the last run committed, or the first of those under way began.
     pub last_commit: Instant,
-    /// Called with each mark that is reached, durable at the server; without a number where only time
-    /// has gone on.
+    /// Called with each mark that is durable at the server. The LSN is `None` if only the timestamp has advanced.
     pub reached: &'a Reached<'a>,
     /// The last mark that was reached.
     pub at: Option<Lsn>,
@@ -103,7 +100,7 @@ pub(crate) struct Worker<'a> {
     pub short_lock_waits: bool,
 }
 
-/// Hears how far the server is.
+/// The callback for apply progress.
 pub(crate) type Reached<'a> = dyn Fn(Option<Lsn>, Timestamp) + Send + Sync + 'a;
 
 impl Worker<'_> {
@@ -119,7 +116,7 @@ impl Worker<'_> {
         !self.format.checksum.is_empty()
     }
 
-    /// Tells the session the format of the row events to come.
+    /// Sends the format description for the row events that follow.
     pub async fn set_format(&mut self, format: Format) -> Result<(), Error> {
         let told = self.session.execute(packet::binlog_statement(&format.event)).await;
         told.map_err(|error| {

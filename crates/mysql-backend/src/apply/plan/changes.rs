@@ -1,8 +1,8 @@
-//! From a transaction's raw events to what is sent to the server. Pure.
+//! Turns a transaction's raw events into what is sent to the server. Pure.
 //!
-//! Row events and their table maps are given to BINLOG, and statements are executed with their context events.
-//! What only frames them (GTID, BEGIN, XID, comments) is left out; savepoints are said as SQL where the source
-//! rolled back to one; anything else stops the stream (I9).
+//! Row events and their table maps go through BINLOG, and statements are executed with their context events. Framing
+//! events (GTID, BEGIN, XID, comments) are left out. Savepoints are sent as SQL if the source rolled back to one. Any
+//! other event stops the applier (I9).
 
 use bytes::Bytes;
 use plimsoll_mysql::binlog::{
@@ -111,11 +111,7 @@ pub(crate) struct Walk {
     evidence: Evidence,
 }
 
-/// Reads a transaction.
-///
-/// # Errors
-/// [`Error::StatementEvent`], [`Error::NotApplicable`], [`Error::Malformed`], [`Error::Binlog`]: the
-/// stream stops. [`Error::EventTooLarge`].
+/// Reads a transaction. Any error stops the applier.
 pub fn changes(
     transaction: &Transaction,
     format: &Format,
@@ -123,7 +119,7 @@ pub fn changes(
 ) -> Result<Changes, Error> {
     let mut walk = Walk::new(format, transaction.class);
     walk.all(&transaction.events)?;
-    // A savepoint that nobody goes back to changes nothing.
+    // Savepoints matter only if there is a ROLLBACK TO.
     let savepoints = walk.pieces.iter().any(|piece| matches!(piece, Piece::RollbackTo(_)));
     walk.finish(savepoints, limit)
 }
@@ -145,10 +141,7 @@ impl Walk {
         }
     }
 
-    /// Reads on.
-    ///
-    /// # Errors
-    /// As [`changes`].
+    /// Reads more events.
     pub fn all(&mut self, raw: &Bytes) -> Result<(), Error> {
         events(raw).try_for_each(|event| self.event(event?))
     }
@@ -287,10 +280,7 @@ impl Walk {
         class && self.found.statement.is_none()
     }
 
-    /// What it does, once it is read to its end; with its savepoints or without.
-    ///
-    /// # Errors
-    /// [`Error::Malformed`], [`Error::EventTooLarge`].
+    /// The changes of a fully read transaction, with or without its savepoints.
     pub fn finish(mut self, savepoints: bool, limit: PacketLimit) -> Result<Changes, Error> {
         match self.group.is_empty() {
             true => self.so_far(savepoints, limit),
@@ -298,11 +288,8 @@ impl Walk {
         }
     }
 
-    /// What it does up to here. A statement that goes on is cut behind the row events that have come:
-    /// the end flag on the last of them, its table maps said again before those to come.
-    ///
-    /// # Errors
-    /// [`Error::EventTooLarge`].
+    /// The changes so far. An unfinished statement is split after its last row event, which gets the end flag. Its
+    /// table maps are repeated before the remaining events.
     pub fn cut(&mut self, limit: PacketLimit) -> Result<Changes, Error> {
         let maps: Group =
             self.group.iter().filter(|event| row_event::is_map(event)).cloned().collect();
@@ -354,7 +341,7 @@ impl Walk {
 mod tests {
     use super::*;
 
-    /// I9: of each type of event it is said here what a replica makes of it; anything else is refused.
+    /// I9: lists how a replica handles each event type. Any other type is refused.
     #[test]
     fn every_type_of_event_is_used_passed_or_refused() {
         let file = include_bytes!("../../../../../tests/corpus/binlog/mysql-9.7.bin");
@@ -402,7 +389,7 @@ mod tests {
                     assert!(needs_nothing && found == nothing, "{kind}");
                 }
                 Err(Error::NotApplicable { what }) => assert_eq!(what, kind.to_string()),
-                // Used: a body of four zeros is none of theirs.
+                // The event was decoded, and four zeros are not a valid body.
                 Err(Error::Binlog(_) | Error::Malformed { .. }) => assert!(
                     kind.is_rows()
                         || is_compressed(kind)

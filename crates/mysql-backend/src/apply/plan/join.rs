@@ -1,12 +1,12 @@
-//! Many statements of the source as one statement of the applier. Pure.
+//! Merges many statements of the source into one statement of the applier. Pure.
 //!
-//! A server opens and locks tables at a statement's first row event and closes them at its last
-//! (STMT_END_F). For statements of one row that is a good part of the work. So statements that follow
-//! each other become one: their table maps first, each once, then all their row events, unchanged and
-//! in their order, the end flag on the last one alone. Within one server transaction nobody can tell.
+//! A server opens and locks tables at a statement's first row event and closes them at its last (STMT_END_F). For
+//! single-row statements that is much of the work. So consecutive statements are merged: each table map once, then all
+//! row events, unchanged and in order, with the end flag only on the last. Within one server transaction the result is
+//! the same.
 //!
-//! Joined are only statements whose row events have the same flags, and no peculiar ones.
-//! A table that comes under another number, or another table under a known one, begins a new one.
+//! Only statements whose row events have the same, ordinary flags are merged. A known table with a new id, or a known
+//! id with another table, starts a new statement.
 
 use std::ops::Range;
 
@@ -16,9 +16,9 @@ use crate::apply::row_event::{self, Group};
 
 /// Tables of one joined statement: all are open at once, and servers keep a few hundred.
 const TABLES_MAX: usize = 64;
-/// Where the table's number stands, in table maps and row events alike.
+/// The table id, in both table maps and row events.
 const TABLE_ID: Range<usize> = 19..25;
-/// Where a table map says database and table.
+/// The offset of the database and table names in a table map.
 const NAMES_AT: usize = 27;
 const CRC_LEN: usize = 4;
 const STMT_END: u16 = 0x1;
@@ -27,7 +27,7 @@ const STMT_END: u16 = 0x1;
 /// later versions add) are of a statement of its own.
 const SHARED: u16 = 0x8 | 0x10;
 
-/// A statement in the making: plain groups, none of which contradicts another.
+/// A statement being built from plain groups whose table maps agree.
 #[derive(Debug, Default)]
 struct Joined<'a> {
     groups: Vec<&'a Group>,
@@ -36,8 +36,8 @@ struct Joined<'a> {
     flags: Option<u16>,
 }
 
-/// Joins `groups` to as few statements as may be, each of `most` bytes at most. A group that is
-/// larger by itself, or that cannot be joined, stays as it is.
+/// Merges `groups` into as few statements as possible, each of at most `most` bytes. A group that is larger, or cannot
+/// be merged, stays as it is.
 pub fn join<'a>(
     groups: impl Iterator<Item = &'a Group>,
     checksum: bool,
@@ -97,8 +97,8 @@ impl<'a> Joined<'a> {
     }
 }
 
-/// The flags of a group that is as nearly all are: maps, then rows of these tables, all with the same
-/// flags, none of them peculiar, the last row event ending the statement. `None` of any other.
+/// The flags of an ordinary group: table maps, then rows of those tables with the same ordinary flags, the last of
+/// which ends the statement. `None` for any other group.
 pub fn plain(group: &Group) -> Option<u16> {
     let maps = group.iter().take_while(|event| row_event::is_map(event)).count();
     let (maps, rows) = group.split_at(maps);
@@ -110,7 +110,7 @@ pub fn plain(group: &Group) -> Option<u16> {
     (ends && flags & !SHARED == 0 && rows.iter().all(alike)).then_some(flags)
 }
 
-/// Whether two table maps may stand in one statement: the same of the same table, or of two tables.
+/// Whether two table maps can share a statement: they are equal, or differ in both id and name.
 fn agree(known: &Bytes, new: &Bytes, checksum: bool) -> bool {
     match table_id(known) == table_id(new) {
         true => body(known, checksum) == body(new, checksum),
@@ -118,7 +118,7 @@ fn agree(known: &Bytes, new: &Bytes, checksum: bool) -> bool {
     }
 }
 
-/// A table map without what differs each time: time and place in its header, checksum.
+/// A table map without the parts that vary: the header's time and position, and the checksum.
 fn body(map: &[u8], checksum: bool) -> Option<&[u8]> {
     map.get(TABLE_ID.start..map.len().saturating_sub(if checksum { CRC_LEN } else { 0 }))
 }

@@ -1,9 +1,8 @@
-//! From row events to the packets that carry them. Pure.
+//! Encodes row events into packets. Pure.
 //!
-//! The server takes row events as `BINLOG '<base64>'`. Such a statement must end with a statement's
-//! end (STMT_END_F): a statement of the source that does not fit in a packet is cut between its row
-//! events, with its table maps said again and the flag set on the cut's last event. All pieces stay
-//! in one server transaction (I12).
+//! The server takes row events as `BINLOG '<base64>'`, whose last event must have STMT_END_F. A source statement that
+//! does not fit in a packet is split between its row events. Each part repeats the table maps, and has the flag on its
+//! last event. All parts stay in one server transaction (I12).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -56,9 +55,6 @@ impl PacketLimit {
     }
 
     /// Refuses SQL text that does not fit in a packet.
-    ///
-    /// # Errors
-    /// [`Error::EventTooLarge`].
     pub fn check(self, text_bytes: usize) -> Result<(), Error> {
         // The command byte counts, and a packet of exactly the limit is refused.
         let bytes = text_bytes + 2;
@@ -77,9 +73,6 @@ impl PacketLimit {
 }
 
 /// Refuses a statement of which one row event, with the table maps, does not fit in a packet.
-///
-/// # Errors
-/// [`Error::EventTooLarge`].
 pub fn check(group: &Group, limit: PacketLimit) -> Result<(), Error> {
     let sum = |maps: bool| group.iter().filter(move |event| is_map(event) == maps).map(Bytes::len);
     let bytes = sum(true).sum::<usize>() + sum(false).max().unwrap_or(0);
@@ -219,7 +212,7 @@ impl Packets {
     fn binlog(&mut self, texts: Vec<String>) {
         for text in texts {
             self.room(OPEN.len() + text.len() + CLOSE.len());
-            // As much as it takes and no more: texts are megabytes long.
+            // Exact, because texts are megabytes long.
             self.open.reserve_exact(OPEN.len() + text.len() + CLOSE.len());
             [OPEN, text.as_bytes(), CLOSE]
                 .iter()

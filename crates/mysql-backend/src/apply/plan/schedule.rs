@@ -1,8 +1,8 @@
-//! Which records go to the server together. Pure: items in, steps out.
+//! Groups records into server transactions. Pure: items in, steps out.
 //!
-//! One at a time while nothing waits; everything that waits, up to the limits, under backlog. How many
-//! that is follows from how long the server took for the last ones. Never splits, reorders or drops an
-//! item, and never passes `visible` (I4, I12).
+//! Records go one at a time while there is no backlog, and otherwise in batches up to the limits. The batch size
+//! adapts to how long recent batches took. Never splits, reorders or drops an item, and never passes `visible` (I4,
+//! I12).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,8 +16,8 @@ pub struct Limits {
     pub items: usize,
     /// Bytes as sent. A larger single item still goes, alone.
     pub bytes: usize,
-    /// How long one should take at the server: a reader sees a batch as a whole, so a larger one is
-    /// later for its first transaction. A single item may take longer.
+    /// The target duration. A batch becomes visible as a whole, so a larger one delays its first transaction. A single
+    /// item may take longer.
     pub time: Duration,
 }
 
@@ -29,10 +29,10 @@ impl Default for Limits {
     }
 }
 
-/// Items that a batch begins with, before any has shown how long it takes.
+/// The batch size before any batch has been measured.
 const FIRST_ITEMS: usize = 200;
 
-/// How many items take the time that a batch should.
+/// How many items fit into a batch's target duration.
 #[derive(Debug, Clone, Copy)]
 struct Pace {
     limits: Limits,
@@ -44,8 +44,8 @@ impl Pace {
         Pace { limits, items: FIRST_ITEMS.min(limits.items) }
     }
 
-    /// `items` took `time`. Twice as many at most next time, half as many at least: one stall is no
-    /// measure. Only a full batch shows that more would go.
+    /// `items` took `time`. The size at most doubles or halves, so that one stall does not decide it. Only a full
+    /// batch can raise it.
     fn took(&mut self, items: usize, time: Duration) {
         let now = self.items;
         let full = items >= now;
@@ -62,31 +62,27 @@ impl Pace {
 pub enum Kind {
     /// Nothing to do at the server; it only moves the watermark.
     Control,
-    /// Likewise, and what was begun before it was never committed: a new epoch.
+    /// A new epoch. As `Control`, and an unfinished chunked transaction before it is abandoned.
     Start,
     /// Rows: may share a server transaction with its neighbours.
     Share,
-    /// Rows: a server transaction of its own, because it keeps its own name.
+    /// Rows that need a server transaction of their own.
     Single,
     /// Cannot share a server transaction with the checkpoint: everything before it is committed
     /// first, nothing after it begins before it is done.
     Barrier,
-    /// A piece of a large transaction; `begins` if it is the first. What was begun before it was never
-    /// committed.
+    /// A chunk of a large transaction. A first chunk (`begins`) abandons any unfinished transaction before it.
     Piece {
-        /// Whether it is the first.
         begins: bool,
     },
     /// The last piece.
     LastPiece,
 }
 
-/// Where the log stands after an item.
+/// The log position after an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
-    /// Its number.
     pub lsn: Lsn,
-    /// Its timestamp.
     pub timestamp: Timestamp,
     /// Its frame's epoch.
     pub epoch: Epoch,
@@ -95,13 +91,10 @@ pub struct Mark {
 /// One record, with what is to be done for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item<W> {
-    /// Where it stands.
     pub mark: Mark,
-    /// How it may be applied.
     pub kind: Kind,
     /// Its size as sent to the server.
     pub bytes: usize,
-    /// What is to be done.
     pub work: W,
 }
 
@@ -114,16 +107,16 @@ pub enum Step<W> {
     Batch(Vec<Item<W>>),
     /// This one alone, between commits.
     Barrier(Item<W>),
-    /// Goes on with the transaction that is open, or begins it.
+    /// Begins or continues the chunked transaction.
     Piece(Item<W>),
-    /// Ends and commits it.
+    /// Ends and commits the chunked transaction.
     LastPiece(Item<W>),
-    /// Nothing at the server, which shows everything before what is open, and so up to this time; but the
-    /// log is needed again from there on.
+    /// Advances only the timestamp: the server has everything before the open transaction. The LSN stays, because the
+    /// log is still needed from that transaction's start.
     Close(Timestamp),
-    /// Rolls it back.
+    /// Rolls back the chunked transaction.
     Abandon,
-    /// A piece of a transaction of which none is open: it must not reach the server.
+    /// A chunk without an open transaction. It must not reach the server.
     Stray(Item<W>),
 }
 
@@ -151,7 +144,7 @@ impl<W> Step<W> {
     }
 }
 
-/// Items that wait, and the rule by which they go.
+/// The queue of items, and the policy that batches them.
 #[derive(Debug)]
 pub struct Scheduler<W> {
     limits: Limits,
@@ -165,7 +158,6 @@ pub struct Scheduler<W> {
 }
 
 impl<W> Scheduler<W> {
-    /// An empty one.
     pub fn new(limits: Limits) -> Scheduler<W> {
         Scheduler {
             limits,
@@ -177,7 +169,7 @@ impl<W> Scheduler<W> {
         }
     }
 
-    /// Takes the next record. They must come without gaps (I12).
+    /// Queues the next record. Records must arrive without gaps (I12).
     ///
     /// # Panics
     /// If a number is left out or comes twice: a fault of the reader that must not reach the server.
@@ -210,7 +202,7 @@ impl<W> Scheduler<W> {
         self.bytes < self.limits.bytes && self.waiting.len() < enough
     }
 
-    /// The next step, of records up to `visible` alone; `None` if there is none yet.
+    /// The next step, from records up to `visible`. `None` if there is none yet.
     pub fn next(&mut self, visible: Option<Lsn>) -> Option<Step<W>> {
         let visible = visible?;
         let first = self.waiting.front().filter(|item| item.mark.lsn <= visible)?;
@@ -374,7 +366,7 @@ mod tests {
         const P: Kind = Kind::Piece { begins: false };
         for (kinds, expected) in [
             (vec![S, F, P, L, S], vec!["batch 1", "piece 2", "piece 3", "last 4", "batch 5"]),
-            // Time goes on while it is open; its number waits for its end.
+            // The timestamp advances while the transaction is open, but the LSN waits for its end.
             (vec![F, C, P, C, L], vec!["piece 1", "close 2", "piece 3", "close 4", "last 5"]),
             (vec![F, P, F, L], vec!["piece 1", "piece 2", "abandon", "piece 3", "last 4"]),
             (vec![F, C, N, C], vec!["piece 1", "close 2", "abandon", "advance 4"]),

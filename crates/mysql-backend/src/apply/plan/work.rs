@@ -20,20 +20,16 @@ pub enum Work {
 /// A transaction to apply.
 #[derive(Debug, Clone)]
 pub struct Apply {
-    /// How.
     pub class: TransactionClass,
-    /// What.
     pub changes: Changes,
-    /// Where it comes from.
     pub origin: Origin,
     /// For messages.
     pub place: Place,
 }
 
-/// Where the last applied transaction stood at the source.
+/// The transaction's GTID and position at the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Origin {
-    /// Its name.
     pub gtid: Option<Gtid>,
     /// Its end.
     pub end: BinlogPosition,

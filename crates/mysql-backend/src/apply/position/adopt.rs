@@ -1,4 +1,4 @@
-//! A replica restored from a backup: where in the log does it stand?
+//! Finds and sets the log position of a replica that was restored from a backup.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,7 +21,7 @@ use crate::gtids::lookup;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// A place at the source, as backup tools write it down.
+/// A position at the source, as backup tools record it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum At {
     /// All transactions of the set, and no other.
@@ -58,14 +58,11 @@ impl FromStr for At {
     }
 }
 
-/// Finds the record that `at` names, and writes it into the server's checkpoint: from then on the
-/// applier goes on behind it. Only committed records (up to `visible`) count. The server's applier
-/// must not run.
+/// Finds the record that `at` names, and writes it into the server's checkpoint, so that the applier continues after
+/// it. Only committed records (up to `visible`) count.
 ///
-/// # Errors
-/// [`Error::NoSuchPlace`] with what is there instead; [`Error::GivenUp`]; [`Error::Follows`] or [`Error::Busy`] while an
-/// applier runs;
-/// [`Error::Server`].
+/// Fails with [`Error::Follows`] or [`Error::Busy`] while an applier runs, and with [`Error::NoSuchPlace`] or
+/// [`Error::GivenUp`] if the log does not match.
 pub async fn adopt(
     reader: &LogReader,
     server: &ServerConfig,
@@ -125,7 +122,7 @@ impl Adoption {
     }
 }
 
-/// Why an adoption is refused where a session applies.
+/// The error for an adoption while an applier runs.
 async fn follows(session: &mut Session) -> Result<Error, Error> {
     let found = checkpoint::read(session).await?.and_then(|found| found.applied);
     Ok(match found {

@@ -1,4 +1,4 @@
-//! The row that says where this server stands (I8).
+//! The row that records this server's position in the log (I8).
 
 use plimsoll_mysql::server::{self, Row, Session, quote};
 use plimsoll_node::cluster::MemberName;
@@ -12,12 +12,11 @@ use crate::apply::plan::work::Origin;
 /// In place of the cluster's id while the server is seeded, so that no release applies to it or promotes it (I21).
 pub(crate) const UNFINISHED_SEED: &str = "unfinished seed";
 
-/// What the server is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
-    /// It applies: everything up to `applied` is in it, and nothing after.
+    /// The server has everything up to `applied`, and nothing after.
     Replica,
-    /// It was opened as source of this epoch, at this place of its own binlog.
+    /// The server was made the source of this epoch, at this position of its own binlog.
     Source {
         /// The epoch; `None` if the row does not say.
         epoch: Option<Epoch>,
@@ -26,22 +25,17 @@ pub enum Role {
     },
 }
 
-/// `plimsoll.checkpoint`, read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// What the server is.
     pub role: Role,
-    /// Whose log.
+    /// The id of the cluster whose log it applies.
     pub cluster: String,
     /// The last applied record and its timestamp; `None` before the first.
     pub applied: Option<(Lsn, Timestamp)>,
 }
 
 impl Checkpoint {
-    /// The last record applied at a replica of `cluster`.
-    ///
-    /// # Errors
-    /// [`Error::FormerSource`], [`Error::OtherCluster`]: it is none.
+    /// The last applied record. Fails unless the server is a replica of `cluster`.
     pub(crate) fn replica_of(self, cluster: ClusterId) -> Result<Option<(Lsn, Timestamp)>, Error> {
         match self.role {
             Role::Source { epoch, position } => Err(Error::former_source(epoch, &position)),
@@ -61,9 +55,6 @@ impl Checkpoint {
 const COLUMNS: &str = "role, cluster, epoch, lsn, stamp, source_file, source_offset";
 
 /// Reads the row; `None` if there is none yet.
-///
-/// # Errors
-/// [`Error::BadRow`]; [`Error::Server`].
 pub async fn read(session: &mut Session) -> Result<Option<Checkpoint>, Error> {
     let rows =
         session.rows(format!("SELECT {COLUMNS} FROM plimsoll.checkpoint WHERE id = 1")).await?;
@@ -145,10 +136,7 @@ pub fn advance(mark: &Mark, format: Lsn, origin: Option<&Origin>) -> String {
     sql
 }
 
-/// Writes the row anew: a replica that stands at `applied` (adoption, or a first start).
-///
-/// # Errors
-/// [`Error::Server`].
+/// Replaces the row with that of a replica at `applied`, for an adoption or a first start.
 pub async fn place(
     session: &mut Session,
     cluster: ClusterId,
@@ -171,11 +159,8 @@ pub async fn place(
     Ok(())
 }
 
-/// Marks the server as source of `epoch` from `start` (P0) on, before it is opened (I8). From then
-/// on no applier touches it: it would apply again what it has written itself.
-///
-/// # Errors
-/// [`Error::Server`].
+/// Marks the server as source of `epoch` from `start` (P0) on, before it becomes writable (I8). No applier runs there
+/// afterwards, because it would apply the server's own writes again.
 pub async fn mark_source(
     session: &mut Session,
     cluster: ClusterId,

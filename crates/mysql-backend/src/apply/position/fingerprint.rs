@@ -1,4 +1,4 @@
-//! What a statement may change, as one number: tells after a crash whether it ran.
+//! A digest of what a statement may change. After a crash, it shows whether the statement ran.
 //!
 //! Most statements need only the definitions in their [`Scope`]. The others get a digest of the whole catalog, with
 //! InnoDB's table ids, because RENAME's swap and EXCHANGE PARTITION leave the same definitions behind. Nothing but the
@@ -302,7 +302,7 @@ async fn tables(
                 rows.iter_mut().flatten().flatten().for_each(without_counter);
                 sum.add(rows);
             }
-            // A view whose table is gone: that it is so is part of what is.
+            // A view whose table is missing. The error is part of the fingerprint.
             Err(error) => match error.number() {
                 Some(code) => sum.add(vec![vec![Some(code.to_le_bytes().to_vec())]]),
                 None => return Err(error.into()),
@@ -332,9 +332,6 @@ fn without_counter(definition: &mut Vec<u8>) {
 }
 
 /// The contents of `tables` by CHECKSUM TABLE, as the first release recorded them in an intent.
-///
-/// # Errors
-/// [`Error::Server`].
 pub async fn of_contents(
     session: &mut Session,
     tables: &[TableName],
@@ -354,7 +351,7 @@ impl Sum {
         Sum(Context::new(&SHA256))
     }
 
-    /// Adds rows in an order of their own: the servers promise none.
+    /// Sorts the rows first, because the servers guarantee no order.
     fn add(&mut self, mut rows: Vec<Row>) {
         rows.sort();
         self.0.update(&(rows.len() as u64).to_le_bytes());

@@ -1,16 +1,15 @@
-//! Whether a server has this log's transactions, or others in their places.
+//! Checks that a server has this log's transactions, and not others with the same LSNs.
 
 use plimsoll_mysql::binlog::GtidSet;
 use wal::{Gtid, LogReader, Lsn, Timestamp};
 
 use crate::apply::{Error, read_log};
 
-/// The record that the checkpoint names must stand in the log, which must be known to be committed up to there. Where a
-/// person had the cluster go on without this member, others took the places of records that only a few had: nothing else
-/// would show that here, and the server would keep their rows. A log that begins behind it does not say.
+/// Checks that the checkpoint's record is in the log, which must be known to be committed up to there.
 ///
-/// # Errors
-/// [`Error::GivenUp`]; the log cannot be read.
+/// If an operator has forced the cluster on without this member, other records may have replaced those that only a
+/// minority had. Nothing else would detect that, and the server would keep their rows. A log that begins after the
+/// record cannot be checked. A mismatch is [`Error::GivenUp`].
 pub(crate) async fn is_ours(
     reader: &LogReader,
     (lsn, timestamp): (Lsn, Timestamp),
@@ -28,11 +27,8 @@ pub(crate) async fn is_ours(
     Err(Error::GivenUp { has: format!("LSN {lsn} with timestamp {timestamp}"), logged })
 }
 
-/// As [`is_ours`], for a log that is only known to be committed up to `now`, before what the server has: timestamps grow
-/// with numbers.
-///
-/// # Errors
-/// As there.
+/// As [`is_ours`], for a log that is only known to be committed up to `now`, which is before the server's position. It
+/// relies on timestamps growing with LSNs.
 pub(crate) async fn may_be_ours(
     reader: &LogReader,
     now: Lsn,
@@ -49,11 +45,8 @@ pub(crate) async fn may_be_ours(
     }
 }
 
-/// MariaDB counts on in a domain whoever writes, and a set names only the last transaction: under the number of that one
-/// the log may have another server's.
-///
-/// # Errors
-/// [`Error::GivenUp`].
+/// MariaDB continues a domain's sequence on any server, and a set names only the last transaction. Fails with
+/// [`Error::GivenUp`] if the log has another server's transaction under that sequence number.
 pub(crate) fn is_same(set: &GtidSet, logged: &Gtid) -> Result<(), Error> {
     let (GtidSet::Mariadb(list), Gtid::Mariadb { domain, server, sequence }) = (set, logged) else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The note that something is being done that cannot share a transaction with the checkpoint.
+//! The intent row: marks a change in progress that cannot share a transaction with the checkpoint.
 
 use plimsoll_mysql::server::{Session, flushes};
 use wal::Lsn;
@@ -6,7 +6,6 @@ use wal::Lsn;
 use super::fingerprint::Fingerprint;
 use crate::apply::Error;
 
-/// What is being done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// A DDL statement.
@@ -31,14 +30,12 @@ impl Step {
     }
 }
 
-/// `plimsoll.intent`, read: a crash or a lost connection fell between it and its end.
+/// A row of `plimsoll.intent`. At the start of a session, it means that a change was interrupted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Intent {
-    /// Which record.
     pub lsn: Lsn,
-    /// What.
     pub step: Step,
-    /// As everything was before.
+    /// The fingerprint before the change.
     pub before: Fingerprint,
 }
 
@@ -49,9 +46,6 @@ pub const COMMITTED: &str = "n: committed";
 pub const DELETE: &str = "DELETE FROM plimsoll.intent WHERE id=1";
 
 /// Reads the row; `None` if nothing was interrupted.
-///
-/// # Errors
-/// [`Error::BadRow`]; [`Error::Server`].
 pub async fn read(session: &mut Session) -> Result<Option<Intent>, Error> {
     let row =
         session.row("SELECT lsn, kind, fingerprint FROM plimsoll.intent WHERE id = 1").await?;
@@ -69,10 +63,7 @@ pub async fn read(session: &mut Session) -> Result<Option<Intent>, Error> {
     }
 }
 
-/// Writes the row, on disk when this returns.
-///
-/// # Errors
-/// [`Error::Server`].
+/// Writes the row durably.
 pub async fn write(session: &mut Session, intent: &Intent) -> Result<(), Error> {
     let sql = format!(
         "REPLACE INTO plimsoll.intent (id, lsn, kind, fingerprint) VALUES (1, {}, '{}', '{}')",

@@ -127,12 +127,12 @@ struct Search<'a> {
     format: Option<Format>,
     /// The binlog ports' file at the current record.
     port_file: Lsn,
-    /// XA prepared and not yet ended, at the record looked at.
+    /// The XA transactions that are prepared and not ended at the current record.
     parked: BTreeMap<String, Lsn>,
     found: Option<Position>,
     /// The first transaction that the set lacks.
     lacking: Option<String>,
-    /// Of each origin (server and tag, or domain) the last transaction that the set has.
+    /// The set's last transaction for each origin (server and tag, or domain).
     last: BTreeMap<String, Gtid>,
     /// Where the log starts in the source's binlog, and the same for messages.
     start: Option<(BinlogPosition, String)>,
@@ -308,7 +308,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// A position is in one place of the log, unless two sources used the same file names.
+    /// A position matches one record, unless two sources used the same file names.
     fn hit(&mut self, record: (Lsn, Timestamp)) -> Result<(), Error> {
         if let Some(found) = &self.found {
             return Err(self.none(&format!(
@@ -336,8 +336,8 @@ impl<'a> Search<'a> {
         self.found = Some(Position { parked: self.parked.clone(), around, ..Position::at(record) });
     }
 
-    /// A backup taken exactly where the log begins has none of its transactions. That nothing is
-    /// missing between the two shows in the log's first one: the set has the one before it.
+    /// A backup taken exactly where the log begins has none of its transactions. There is no gap if the set has the
+    /// GTID before the log's first one.
     fn at_the_beginning(&mut self, first: &Gtid, set: &GtidSet) {
         if self.found.is_none() && before(first).is_some_and(|before| set.contains(&before)) {
             self.found = self.beginning.take();
@@ -363,7 +363,7 @@ impl<'a> Search<'a> {
 
     fn finish(self) -> Result<Position, Error> {
         if let At::Gtids(set) = self.at {
-            // What is in the backup and not (committed) in the log would come twice.
+            // A transaction that is in the backup but not committed in the log would be applied twice.
             if let Some(beyond) = self.last.values().map(after).find(|next| set.contains(next)) {
                 return Err(
                     self.none(&format!("the server has {beyond}, which is not (yet) in the log"))
@@ -397,7 +397,7 @@ fn origin_of(gtid: &Gtid) -> String {
     }
 }
 
-/// The name that the origin's transaction before it has; `None` before the first.
+/// The previous GTID of the same origin. `None` for the first.
 fn before(gtid: &Gtid) -> Option<Gtid> {
     let less = |number: u64| number.checked_sub(1).filter(|&number| number > 0);
     Some(match gtid.clone() {
@@ -408,7 +408,7 @@ fn before(gtid: &Gtid) -> Option<Gtid> {
     })
 }
 
-/// The name that the origin's next transaction has.
+/// The next GTID of the same origin.
 fn after(gtid: &Gtid) -> Gtid {
     match gtid.clone() {
         Gtid::Mysql { uuid, tag, number } => Gtid::Mysql { uuid, tag, number: number + 1 },

@@ -9,7 +9,7 @@ use plimsoll_mysql::server::{Error, Session};
 pub const APPLIER_IS_FREE: &str = "SELECT IS_FREE_LOCK('plimsoll.applier')";
 /// The most sessions that apply beside the main one.
 pub const SESSIONS_MAX: usize = 16;
-/// For whoever has just ended the applier.
+/// The lock timeout for a caller that has just stopped the applier.
 pub const SOON_SECONDS: u32 = 20;
 
 /// Takes the main lock, and ends the further sessions of its last holder. `false` if one of them is still busy.

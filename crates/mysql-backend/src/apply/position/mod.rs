@@ -1,4 +1,4 @@
-//! Where a server stands in the log, and how that is recorded and found.
+//! Records and finds a server's position in the log.
 
 pub mod adopt;
 pub mod backup;

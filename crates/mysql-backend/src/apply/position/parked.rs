@@ -37,20 +37,16 @@ pub(crate) async fn gtid_at(reader: &LogReader, lsn: Lsn) -> Result<Option<Gtid>
     Ok(found.and_then(|transaction| transaction.gtid))
 }
 
-/// What a server will ask of the log again.
+/// The records that a server still needs from the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Needs {
-    /// The first record that holds a prepared XA transaction of it; `None` where none is parked.
+    /// The first record of a parked XA transaction. `None` if none is parked.
     pub prepared: Option<Lsn>,
-    /// The record behind its checkpoint, where its applier begins after every restart: it may lie
-    /// before what is applied, since records without changes move no checkpoint. `None` at a source.
+    /// The record after the checkpoint, where the applier resumes after a restart. It may be before the applied
+    /// position, because records without changes move no checkpoint. `None` at a source.
     pub next: Option<Lsn>,
 }
 
-/// Asks the server.
-///
-/// # Errors
-/// [`Error::Server`]; [`Error::BadRow`].
 pub async fn needs(config: &ServerConfig) -> Result<Needs, Error> {
     let mut session = Session::open(config, DEADLINE).await?;
     let tables = "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'plimsoll' AND \

@@ -1,4 +1,4 @@
-//! Where a replica's server stands while nothing applies to it: for whoever is to go on there.
+//! The position of a replica whose applier is stopped, for handing the server over to native replication.
 
 use plimsoll_mysql::server::Session;
 use wal::{LogReader, Lsn};
@@ -15,19 +15,18 @@ use crate::apply::ddl::overrides;
 /// How an applier left its server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rest {
-    /// Everything up to this record is in it, and nothing else.
+    /// The server has exactly the records up to this one.
     At(Option<Lsn>),
-    /// This record was begun, and may be half done: only an applier can tell.
+    /// This record may be half applied. Only an applier can resolve that.
     Interrupted(Lsn),
     /// Prepared at the source, applied at its XA COMMIT from the log: native replication would not know it.
     Prepared(String),
 }
 
-/// Looks, reverts the overrides that an interrupted applier has left, and keeps appliers away until the session ends.
+/// Reads the position, reverts the overrides that an interrupted applier has left, and locks appliers out until the
+/// session ends.
 ///
-/// # Errors
-/// [`Error::Busy`] while one applies; [`Error::FormerSource`], [`Error::OtherCluster`], [`Error::Unplaced`] where
-/// no applier has a place here; [`Error::GivenUp`]; [`Error::Server`].
+/// Fails with [`Error::Busy`] while an applier runs, and if the server has no valid position in this log.
 pub async fn at_rest(session: &mut Session, reader: &LogReader) -> Result<Rest, Error> {
     if !lock::take(session, lock::SOON_SECONDS).await? {
         return Err(Error::Busy);
@@ -51,10 +50,7 @@ pub async fn at_rest(session: &mut Session, reader: &LogReader) -> Result<Rest, 
     Ok(Rest::At(applied.map(|(lsn, _)| lsn)))
 }
 
-/// Forgets the place: from here on the server has more than the log's records up to it.
-///
-/// # Errors
-/// [`Error::Server`].
+/// Deletes the position, because the server is about to get changes from outside the log.
 pub async fn leave(session: &mut Session) -> Result<(), Error> {
     session.without_binlog().await?;
     session.execute("DELETE FROM plimsoll.checkpoint").await?;

@@ -1,7 +1,7 @@
-//! What is read ahead of the server: a queue whose bytes are bounded, not only its length (I14).
+//! The read-ahead queue, bounded in bytes as well as in length (I14).
 //!
-//! One record may become hundreds of megabytes (a compressed transaction of MySQL's), so a number of
-//! frames alone would bound nothing.
+//! One record may expand to hundreds of megabytes (a compressed MySQL transaction), so a limit on frames alone would
+//! not bound memory.
 
 use std::sync::Arc;
 
@@ -14,13 +14,13 @@ use crate::apply::Error;
 /// transaction still goes, alone.
 pub(crate) const AHEAD_BYTES: usize = 16 << 20;
 
-/// Portions in the queue: of small ones, as they come live.
+/// The queue's length, which limits the small portions of live traffic.
 const PORTIONS: usize = 64;
 
-/// Permits are of so many bytes: a semaphore counts in 32 bits.
+/// Bytes per permit, because a semaphore counts in 32 bits.
 const PERMIT_BYTES: usize = 1 << 10;
 
-/// Taken from the queue; its room is free again when it is dropped.
+/// Items from the queue. Dropping the portion frees their space.
 pub struct Portion<T> {
     /// In order.
     pub items: Vec<T>,
@@ -34,7 +34,7 @@ pub struct Ahead<T> {
     runtime: Handle,
 }
 
-/// For the worker: portions, or why there are no more.
+/// The worker's end: portions, or the error that ended them.
 pub type Fed<T> = mpsc::Receiver<Result<Portion<T>, Error>>;
 
 /// An empty queue. To be called within a runtime.
@@ -45,7 +45,7 @@ pub fn queue<T>() -> (Ahead<T>, Fed<T>) {
 }
 
 impl<T> Ahead<T> {
-    /// Hands on `items` of so many `bytes`, when there is room. `false` if nobody wants them any more.
+    /// Queues `items` of size `bytes`, once there is room. `false` if the receiver is gone.
     pub fn send(&self, items: Vec<T>, bytes: usize) -> bool {
         let permits = (bytes / PERMIT_BYTES).min(AHEAD_BYTES / PERMIT_BYTES);
         let permits = u32::try_from(permits).unwrap_or(u32::MAX);
@@ -55,13 +55,13 @@ impl<T> Ahead<T> {
         self.queue.blocking_send(Ok(Portion { items, _room })).is_ok()
     }
 
-    /// The last word.
+    /// Sends the final error.
     pub fn fail(&self, error: Error) {
-        // Nobody listens any more if this fails: the worker has gone.
+        // Fails only if the worker has gone.
         let _ = self.queue.blocking_send(Err(error));
     }
 
-    /// Returns when nobody wants more.
+    /// Returns when the receiver is dropped.
     pub async fn closed(&self) {
         self.queue.closed().await;
     }

@@ -28,7 +28,7 @@ use crate::apply::{Error, Format};
 const PORTION_BYTES: usize = 1 << 20;
 /// With this many items, a portion ends at the end of a frame. Heartbeats have no size.
 const PORTION_ITEMS: usize = 256;
-/// Told apart from a batch's rows: a frame with nothing to do still has a size.
+/// The size that a control record counts for in a batch.
 const CONTROL_BYTES: usize = 0;
 
 /// Items in order, or why there are no more.
@@ -39,7 +39,7 @@ pub type Fed = ahead::Fed<Item<Work>>;
 pub struct FeedOptions {
     /// The server's limit.
     pub limit: PacketLimit,
-    /// Each transaction keeps its name, so it keeps its own server transaction.
+    /// Each transaction keeps its GTID, so it needs its own server transaction.
     pub single: bool,
 }
 
@@ -51,12 +51,12 @@ pub struct Seen {
     pub written: watch::Receiver<Option<Lsn>>,
 }
 
-/// Bytes of a frame that is worth being read twice, for its items to come early.
+/// The largest frame that is read twice for early execution.
 const EARLY_BYTES: u32 = 64 << 10;
 
-/// Starts the thread: items from `from` on, up to `visible` as it rises. Ends when the receiver is
-/// dropped, `cancel` is called, or with an error as its last word. Beside them, while there are no others, the
-/// items of the next frame that is written already: they may never come the ordinary way.
+/// Starts the thread, which sends items from `from` up to `visible` as that rises. It ends when the receiver is
+/// dropped, on `cancel`, or after sending an error. While idle, it also sends the items of the next written frame for
+/// early execution. Those may never be committed.
 pub fn start(
     reader: LogReader,
     from: Lsn,
@@ -66,7 +66,7 @@ pub fn start(
     cancel: CancellationToken,
 ) -> (Fed, mpsc::Receiver<Vec<Item<Work>>>) {
     let (sender, receiver) = ahead::queue();
-    // One: what is not taken at once is late.
+    // Capacity 1: items that are not taken at once are no longer early.
     let (early, comes_early) = mpsc::channel(1);
     let runtime = tokio::runtime::Handle::current();
     tokio::task::spawn_blocking(move || {
@@ -85,7 +85,7 @@ pub fn start(
         };
         let mut unsent = Unsent::default();
         if let Err(error) = feed.run(&mut unsent, &sender, &runtime, &cancel) {
-            // What came before it is sound, and goes first.
+            // The items before the error are valid, and are sent first.
             unsent.send(&sender);
             sender.fail(error);
         }
@@ -101,7 +101,7 @@ struct Unsent {
 }
 
 impl Unsent {
-    /// `false` if nobody wants it any more.
+    /// `false` if the receiver is gone.
     fn send(&mut self, sender: &Ahead<Item<Work>>) -> bool {
         self.items.is_empty() || sender.send(take(&mut self.items), take(&mut self.bytes))
     }
@@ -119,7 +119,7 @@ struct Feed {
     early: mpsc::Sender<Vec<Item<Work>>>,
     /// Reads what is written and not visible.
     sight: Option<Cursor>,
-    /// Up to here it has.
+    /// The last record that `sight` has read.
     sighted: Option<Lsn>,
 }
 
@@ -169,7 +169,7 @@ impl Feed {
         }
     }
 
-    /// Waits until the first record is visible; `false` if nobody wants it any more.
+    /// Waits until the first record is visible. `false` if cancelled, or if the receiver is gone.
     async fn rise(&mut self, sender: &Ahead<Item<Work>>, cancel: &CancellationToken) -> bool {
         let next = self.next;
         tokio::select! {
@@ -190,8 +190,8 @@ impl Feed {
         }
     }
 
-    /// Hands on the items of the next frame, if it is written and has only what can be executed early. Whatever
-    /// speaks against it comes up again when the frame is visible.
+    /// Sends the items of the next frame, if it is written and all of them can be executed early. Errors are ignored,
+    /// because they recur when the frame is visible.
     fn look_ahead(&mut self) {
         let written = *self.written.borrow_and_update();
         let Some(written) =
@@ -259,7 +259,7 @@ impl Feed {
         let same = event == self.format.event;
         self.format = Format::new(mark.lsn, event)?;
         let (kind, work) = match same {
-            // The session knows it already; only its number in the log is new.
+            // The session already has this format. Only its LSN is new.
             true => (control, Work::Control),
             false => (Kind::Barrier, Work::Format(self.format.clone())),
         };
@@ -267,7 +267,7 @@ impl Feed {
     }
 
     fn transaction(&mut self, mark: Mark, transaction: &Transaction) -> Result<Item<Work>, Error> {
-        // What was begun before it was never committed.
+        // An unfinished chunked transaction before this one was never committed.
         self.run = None;
         let mut place = place_of(mark, transaction.gtid.clone(), Some(transaction.start.clone()));
         let changes = changes(transaction, &self.format, self.options.limit);
@@ -289,7 +289,7 @@ impl Feed {
         Ok(item_of(mark, kind, transaction, changes, place))
     }
 
-    /// Its place at the source is not known yet: where it ends stands in the record that ends it.
+    /// A chunk has no source position. Only the transaction's last record has one.
     fn piece(&mut self, mark: Mark, events: &Bytes) -> Result<Item<Work>, Error> {
         let begun = Run::begun_by(mark.lsn, events, &self.format)?;
         let begins = begun.is_some();
@@ -380,10 +380,7 @@ pub fn parked(
 }
 
 impl Format {
-    /// From a raw format description and the record it stands in.
-    ///
-    /// # Errors
-    /// [`Error::Binlog`].
+    /// From a raw format description and its record.
     pub fn new(lsn: Lsn, event: Bytes) -> Result<Format, Error> {
         let checksum = FormatDescription::decode(&event)?.checksum;
         Ok(Format { lsn, event, checksum })

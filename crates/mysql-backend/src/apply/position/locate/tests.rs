@@ -39,7 +39,7 @@ fn transaction(lsn: u64, gtid: &str) -> Record {
     )
 }
 
-/// The log begins behind 0-1-309.
+/// The log begins after 0-1-309.
 #[test]
 fn a_backup_stands_where_its_set_ends_in_the_log() {
     let log = [start(), transaction(2, "0-1-310"), transaction(3, "0-1-311")];
@@ -59,7 +59,7 @@ fn a_backup_stands_where_its_set_ends_in_the_log() {
     }
 }
 
-/// The log has nothing but its beginning, behind 0-1-309.
+/// The log has only its start, after 0-1-309.
 #[test]
 fn what_is_not_in_the_log_yet_would_come_twice() {
     let mut start = start();
@@ -73,7 +73,7 @@ fn what_is_not_in_the_log_yet_would_come_twice() {
     }
 }
 
-/// s1 died with 0-1-311, which no quorum had; the next source counted on.
+/// s1 died with 0-1-311, which no quorum had. The next source reused that sequence number.
 #[test]
 fn another_servers_transaction_of_the_same_number_is_another_one() {
     let log = [start(), transaction(2, "0-1-310"), transaction(3, "0-2-311")];
