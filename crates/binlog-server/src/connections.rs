@@ -18,7 +18,7 @@ const IDS: std::ops::Range<u32> = 1 << 30..1 << 31;
 #[derive(Debug, Clone, Copy)]
 pub struct Progress {
     pub position: Position,
-    /// The last record that it needs no more.
+    /// The last record that the reader no longer needs.
     pub through: Option<Lsn>,
 }
 

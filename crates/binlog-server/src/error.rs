@@ -55,7 +55,7 @@ pub enum Error {
     /// The local server's own answer.
     #[error("{message}")]
     Server { number: u16, state: String, message: String },
-    /// The client cannot be told anything.
+    /// No error can be sent to the client.
     #[error("the connection is closed")]
     Closed(#[from] io::Error),
 }

@@ -52,7 +52,7 @@ pub struct BinlogServer {
 }
 
 impl BinlogServer {
-    /// `folder` is for its temporary files alone. Fails if the certificate cannot be used.
+    /// `folder` is used only for the binlog server's temporary files. Fails if the certificate cannot be used.
     pub fn new(
         (config, agent): (&BinlogConfig, &ServerConfig),
         log: LogHandle,

@@ -13,7 +13,7 @@ pub const UNKNOWN_SERVER: u32 = 0;
 /// How far a set record is searched for. Only a log from an older release has none within 8 MiB.
 const SEARCH_BYTES: u64 = 256 << 20;
 
-/// `None` if the log does not have it: GTIDs were off, or an older release wrote it.
+/// `None` if the log does not have the set: GTIDs were off, or an older release wrote the log.
 pub fn before(history: &mut History, lsn: Lsn, visible: Lsn) -> Result<Option<GtidState>, Error> {
     let log = history.log_with(lsn)?;
     if let Some(previous) = lsn.previous()

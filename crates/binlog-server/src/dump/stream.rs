@@ -214,7 +214,7 @@ impl Stream {
                 self.sender.empty_transaction(one.gtid.as_ref(), micros, start, &self.mark.file)?;
             self.send(start, &empty)?;
         } else if matches!(record.body, Body::ChunkEnd(_)) {
-            // Only now is it known to be committed.
+            // Only now is the transaction known to be committed.
             self.records.rewind(self.first_chunk.ok_or_else(Error::purged)?);
             self.resending = Some(start);
             return Ok(());

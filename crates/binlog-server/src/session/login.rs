@@ -27,7 +27,7 @@ use crate::server::BinlogServer;
 
 /// As the servers' own `connect_timeout`.
 const LOGIN_WITHIN: Duration = Duration::from_secs(10);
-/// The server does not say which it is.
+/// The server's error does not say which check failed.
 const HINT: &str = ". Check the password and the account's REQUIRE options";
 
 /// Returns the session at the local server, and the client's handshake response. `None` if the client was refused.
@@ -80,7 +80,7 @@ async fn exchange(
     }
 }
 
-/// It is remembered, so that a port scan or a health check costs the server no connection.
+/// The greeting is cached, so that a port scan or a health check costs the server no connection.
 async fn greeting(server: &BinlogServer) -> Result<Greeting, Error> {
     let known = || server.greeting.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(greeting) = known().clone() {

@@ -40,7 +40,7 @@ struct Session<'a> {
     client: Pipe,
     backend: Backend,
     user: String,
-    /// It does not say whether it runs with `--raw`.
+    /// `mysqlbinlog` does not say whether it runs with `--raw`.
     is_mysqlbinlog: bool,
     pin: Pin,
     writes: Writes,

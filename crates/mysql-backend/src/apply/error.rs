@@ -327,7 +327,7 @@ impl Error {
         }
     }
 
-    /// Adds the record at which the error happened. Transient errors are returned unchanged.
+    /// Adds the record at which the error happened, unless the error already names one.
     #[must_use]
     pub fn at(self, place: &Place) -> Error {
         match self {

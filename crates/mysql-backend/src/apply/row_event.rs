@@ -45,7 +45,7 @@ pub fn with_end(event: &[u8], end: bool, checksum: bool) -> Bytes {
 
 #[cfg(test)]
 pub(crate) mod samples {
-    //! Events as far as packets look at them.
+    //! Test events with only the fields that packet encoding reads.
 
     use super::*;
 

@@ -50,7 +50,7 @@ pub(crate) struct ReadySession {
 }
 
 impl ReadySession {
-    /// Logs in, makes the server a replica, and reads where it stands.
+    /// Logs in, makes the server a replica, and reads its position.
     pub async fn of(parts: &Parts, packet_bytes: usize) -> Result<ReadySession, Error> {
         let options = &parts.options;
         let (mut session, limit) =
@@ -81,9 +81,9 @@ impl ReadySession {
             // A former source starts with its owner's values.
             server::flushes::switch_on(&mut session).await?;
         }
-        // Nobody acknowledges here, so any local statement that is logged, even FLUSH, would hang.
+        // A replica gets no semi-sync ACKs, so any local statement that is logged, even FLUSH, would hang.
         let may_log = match server::disable_semi_sync(&mut session).await {
-            // That COMMIT must not hear OK (I3), and an applier without a binlog is not held up by it.
+            // That COMMIT must not return OK (I3), and it does not block an applier without a binlog.
             Err(server::Error::Waiting { .. }) if !parts.options.replica_binlog => false,
             done => done.map(|()| true)?,
         };
@@ -99,8 +99,7 @@ impl ReadySession {
         Ok(ReadySession { session, limit, may_log, intent, applied })
     }
 
-    /// Applies until cancelled (`Ok`) or something is wrong; up to `singly` in server transactions of
-    /// one each.
+    /// Applies until cancelled (`Ok`) or an error occurs. Up to `singly`, each record gets its own server transaction.
     pub async fn work(
         mut self,
         parts: &Parts,
@@ -171,8 +170,8 @@ impl ReadySession {
         worker.run(feed, early, singly, cancel).await
     }
 
-    /// Waits until `lsn` is visible; `false`: it is over before that. `has`: what the server has may be of another
-    /// history, and a log that is shorter tells so, too.
+    /// Waits until `lsn` is visible. `false` if the session ends first. `has` is the server's position, which may be
+    /// from another history. Even a shorter log can show that.
     async fn sees(
         &mut self,
         lsn: Lsn,
@@ -201,8 +200,8 @@ impl ReadySession {
     }
 }
 
-/// The server is there, and nobody has set up its own replication beside us. Also one that stands still: it begins by
-/// itself when the server is restarted.
+/// Checks that the server is up and has no native replication configured. A stopped channel counts too, because it
+/// starts when the server restarts.
 async fn alone(session: &mut Session) -> Result<(), Error> {
     match server::native(session).await?.into_iter().next() {
         Some(native) => Err(Error::Native { from: native.source }),
@@ -210,7 +209,7 @@ async fn alone(session: &mut Session) -> Result<(), Error> {
     }
 }
 
-/// No checkpoint: right for an empty server, from the log's beginning; anything else must be placed.
+/// A server without a checkpoint starts at the log's beginning if it is empty. Any other must be adopted.
 async fn first_start(
     session: &mut Session,
     parts: &Parts,
@@ -242,7 +241,7 @@ impl Worker<'_> {
         let mut visible = self.parts.visible.clone();
         let mut ended = None;
         let mut heard = Instant::now();
-        // Committed before the feed has brought it.
+        // The last record that was committed early, before the feed delivered it.
         let mut done = None;
         loop {
             scheduler.set_window(self.prefetch.window());
@@ -333,7 +332,7 @@ impl Worker<'_> {
         Ok(true)
     }
 
-    /// One step. A batch's number of items, and how long it took.
+    /// Executes one step. For a batch, returns its number of items and its duration.
     async fn step(&mut self, step: Step<Work>) -> Result<Option<(usize, Duration)>, Error> {
         if let Some(mark) = step.shows() {
             self.parts.shown.may_show(mark.timestamp);

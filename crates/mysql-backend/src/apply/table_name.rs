@@ -1,11 +1,9 @@
 //! The name of a replicated table.
 
-/// A table, as the source names it.
+/// A table, as the source names it. Both names are utf8.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TableName {
-    /// Database, utf8.
     pub database: Vec<u8>,
-    /// Table, utf8.
     pub table: Vec<u8>,
 }
 

@@ -1,4 +1,4 @@
-//! What a change must have for itself, so that another session can work beside it. Pure.
+//! The keys and tables that a change needs to lock out conflicting changes in other sessions. Pure.
 //!
 //! Values are compared as bytes. A conflict that only a collation or a prefix index sees is therefore missed, and ends in a
 //! lock wait or a duplicate key, never in other rows. Only a cascade could change rows unnoticed, so it claims whole tables.

@@ -1,7 +1,7 @@
-//! For which earlier run each change must wait. Pure.
+//! Finds the earlier run that each change must wait for. Pure.
 //!
 //! Runs are numbered from 1, and commit in that order. A change waits for the latest run with a conflicting claim. If
-//! that claim is in its own run, it waits as long as that change does, and stays behind it.
+//! that claim is in its own run, it waits as long as that change does, and stays after it.
 
 use std::collections::HashMap;
 

@@ -37,7 +37,7 @@ impl Part {
     }
 }
 
-/// What a packet holds beside the base64: the statement's words, and our own statements around it.
+/// A packet's space for everything but the base64: the BINLOG keyword and our own statements.
 const OVERHEAD: usize = 4 << 10;
 /// `BINLOG '` and `'`.
 const OPEN: &[u8] = b"BINLOG '";
@@ -140,11 +140,11 @@ fn cut(group: &Group, checksum: bool, limit: PacketLimit, texts: &mut Vec<String
     take(&mut raw, texts);
 }
 
-/// Packets for one server transaction: `begin`, the parts, `end`; as few as the server allows. Row
-/// events that follow each other become one statement.
+/// The fewest packets that carry one server transaction: `begin`, the parts, `end`. Consecutive row events become one
+/// statement.
 ///
-/// A BINLOG statement is always the last of its packet: its answer says that no other follows, also
-/// where one does (seen on MariaDB 10.11 and MySQL 9.7), and the client loses step.
+/// A BINLOG statement is always the last of its packet. Its response says that no more results follow even if some do
+/// (seen on MariaDB 10.11 and MySQL 9.7), which puts the client out of sync.
 pub fn packets<'a>(
     begin: &str,
     parts: impl Iterator<Item = &'a Part>,

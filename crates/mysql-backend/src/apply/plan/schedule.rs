@@ -22,8 +22,8 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// 10,000 items, 8 MiB (in one packet of 16 MiB, what servers take by default), 100 ms: beyond
-    /// these the server's work per row outweighs what a commit costs.
+    /// 10,000 items, 8 MiB (which fits the servers' default 16 MiB packet), 100 ms. Beyond these, the server's work
+    /// per row outweighs the cost of a commit.
     fn default() -> Limits {
         Limits { items: 10_000, bytes: 8 << 20, time: Duration::from_millis(100) }
     }
@@ -186,7 +186,7 @@ impl<W> Scheduler<W> {
         self.pace.took(items, time);
     }
 
-    /// Sets how many items the prefetch window holds. That many should wait behind a batch.
+    /// Sets how many items the prefetch window holds. That many should be queued after a batch.
     pub fn set_window(&mut self, items: Option<usize>) {
         self.window = items;
     }
@@ -228,8 +228,8 @@ impl<W> Scheduler<W> {
         }
     }
 
-    /// The visible items that fill a run of about `bytes`, without taking them. `None` unless `spare` such runs wait
-    /// behind it, and every item `fits`.
+    /// The visible items that fill a run of about `bytes`, without taking them. `None` unless `spare` more such runs
+    /// are queued, and every item `fits`.
     pub fn peek_run(
         &self,
         visible: Option<Lsn>,

@@ -21,7 +21,7 @@ const NO_SUCH_TABLE: u16 = 1146;
 /// No such database, table, routine, trigger or event.
 const MISSING: [u16; 5] = [1049, NO_SUCH_TABLE, 1305, 1360, 1539];
 
-/// The tables of accounts and privileges of both flavors; one that a server has not gives NULL.
+/// The account and privilege tables of both flavors. A missing one gives NULL.
 const ACCOUNTS: &str = "CHECKSUM TABLE mysql.user,mysql.global_priv,mysql.db,mysql.tables_priv,\
     mysql.columns_priv,mysql.procs_priv,mysql.proxies_priv,mysql.roles_mapping,mysql.role_edges,\
     mysql.default_roles,mysql.global_grants,mysql.servers,mysql.func";
@@ -319,8 +319,7 @@ async fn tables(
     Ok(others)
 }
 
-/// Cuts `AUTO_INCREMENT=n` out: a crash may leave the counter higher or lower than it was, and to
-/// set it twice does no harm.
+/// Removes `AUTO_INCREMENT=n`. A crash may leave the counter higher or lower, and setting it twice is harmless.
 fn without_counter(definition: &mut Vec<u8>) {
     const WORD: &[u8] = b" AUTO_INCREMENT=";
     let Some(at) = definition.windows(WORD.len()).rposition(|window| window == WORD) else {

@@ -19,7 +19,7 @@ pub enum Rest {
     At(Option<Lsn>),
     /// This record may be half applied. Only an applier can resolve that.
     Interrupted(Lsn),
-    /// Prepared at the source, applied at its XA COMMIT from the log: native replication would not know it.
+    /// An XA transaction is parked until its XA COMMIT. Native replication would not know it.
     Prepared(String),
 }
 

@@ -10,8 +10,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::apply::Error;
 
-/// Enough that neither side waits for the other, little enough to throw away at a reconnect. One larger
-/// transaction still goes, alone.
+/// Large enough that neither side waits for the other, and small enough to discard at a reconnect. A larger
+/// transaction is queued alone.
 pub(crate) const AHEAD_BYTES: usize = 16 << 20;
 
 /// The queue's length, which limits the small portions of live traffic.

@@ -23,15 +23,15 @@ use crate::apply::plan::schedule::{Item, Kind, Mark};
 use crate::apply::plan::work::{Apply, Origin, Work, is_plain};
 use crate::apply::{Error, Format};
 
-/// The items of all visible frames go on together, so that they share a server transaction. But no more than this:
-/// what they become may be far larger.
+/// The items of all visible frames are sent together, so that they share a server transaction, up to this size. They
+/// may expand to far more.
 const PORTION_BYTES: usize = 1 << 20;
 /// With this many items, a portion ends at the end of a frame. Heartbeats have no size.
 const PORTION_ITEMS: usize = 256;
 /// The size that a control record counts for in a batch.
 const CONTROL_BYTES: usize = 0;
 
-/// Items in order, or why there are no more.
+/// Items in order, or the error that ended them.
 pub type Fed = ahead::Fed<Item<Work>>;
 
 /// How records become items.

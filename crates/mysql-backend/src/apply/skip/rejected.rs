@@ -1,9 +1,8 @@
 //! Cleans up after a transaction that the server answered with an error.
 //!
-//! An intent tells after a crash how far a transaction got. After an error it misleads: an operator's
-//! repair, or the GTID that MySQL logs for half a transaction, would pass for the transaction's success.
-//! So the intent of DDL is deleted. That of non-transactional rows is marked, and stops every applier
-//! until an operator retries or skips.
+//! After a crash, an intent shows how far a transaction got. After an error it misleads: an operator's repair, or the
+//! GTID that MySQL logs for half a transaction, would pass for the transaction's success. So the intent of DDL is
+//! deleted. That of non-transactional rows is marked, and stops every applier until an operator retries or skips.
 
 use plimsoll_mysql::server::{self, Flavor, Session};
 use plimsoll_node::config::ServerConfig;

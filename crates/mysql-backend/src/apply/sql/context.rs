@@ -1,4 +1,4 @@
-//! The session a statement ran in, said again in SQL. Pure.
+//! Reproduces a statement's session context in SQL. Pure.
 
 use std::fmt::Write;
 
@@ -19,19 +19,18 @@ const INSERT_HISTORY: u32 = 1 << 30;
 /// A bit of `sql_mode`.
 const NO_DIR_IN_CREATE: u64 = 1 << 7;
 
-/// The session in which row events are applied, and our own statements run. `sql_mode` neither
-/// refuses what the source has accepted (a generated column may divide by zero) nor makes numbers of
-/// zeros. Row events bring their own foreign key and unique checks. The client's character set is that
-/// of the servers' parsers, utf8mb3, so that nothing is converted. Names have no characters beyond it;
-/// our texts that have go as X'…'.
+/// The session settings for row events and our own statements. `sql_mode` accepts whatever the source accepted (a
+/// generated column may divide by zero), and keeps a zero in an AUTO_INCREMENT column. Row events carry their own
+/// foreign key and unique check flags. The client character set is the parser's own, utf8mb3, so nothing is converted.
+/// Names fit in it, and our texts that do not are sent as X'…'.
 pub const ROWS: &str = "SET sql_mode='NO_AUTO_VALUE_ON_ZERO',foreign_key_checks=1,unique_checks=1,\
     sql_auto_is_null=0,time_zone='SYSTEM',timestamp=DEFAULT,auto_increment_increment=1,\
     auto_increment_offset=1,lc_time_names='en_US',NAMES utf8mb4,character_set_client=utf8mb3";
 
-/// The statements that make the session what it was at the source: one `SET`.
+/// One `SET` statement that reproduces the source's session.
 ///
-/// `seconds` is the event's own time. Every variable is set, where the server did not write it to
-/// what it is then known to have been.
+/// `seconds` is the event's timestamp. A variable that the source did not log is set to the value that its absence
+/// implies.
 pub fn statement(vars: &StatusVars<'_>, seconds: u32, flavor: Flavor) -> String {
     let flags = vars.flags2.unwrap_or(0);
     let off = |bit: u32| u8::from(flags & bit == 0);
@@ -102,7 +101,7 @@ pub fn on_replica(vars: &StatusVars<'_>, flavor: Flavor) -> String {
     )
 }
 
-/// `collation_database`, said after `USE`, which sets it to the database's own.
+/// Sets `collation_database`. It must follow `USE`, which resets it to the database's own.
 pub fn after_use(vars: &StatusVars<'_>) -> Option<String> {
     // 0 is the servers' way to say "as collation_server was".
     let collation = vars.collation_database?;

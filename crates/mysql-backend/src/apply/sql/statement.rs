@@ -1,4 +1,4 @@
-//! What kind of statement a QUERY event holds, and where its parts stand. Pure.
+//! The kind of statement in a QUERY event, and the positions of its parts. Pure.
 //!
 //! A server has already accepted the text, so this follows only the head of the grammar and validates nothing.
 
@@ -222,8 +222,8 @@ impl<'a> Statement<'a> {
         Some(Granted::Privileges(self.name(if qualified { last - 2 } else { last })))
     }
 
-    /// Every name that the statement may mean: its words and quoted names, in its character set. More than
-    /// it means is harmless, less is not.
+    /// Every name that the statement may refer to: its words and quoted names, in its character set. Extra names are
+    /// harmless, but missing ones are not.
     pub(crate) fn names(&self) -> impl Iterator<Item = Vec<u8>> {
         let tokens = self.tokens.iter();
         let names = tokens.filter(|(token, _)| matches!(token, Token::Word(_) | Token::Name(_)));

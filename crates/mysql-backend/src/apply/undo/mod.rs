@@ -1,8 +1,8 @@
-//! What takes the last transactions of a former source back, where rows alone have changed. Pure.
+//! Builds the undo of a former source's last transactions, if they changed only rows. Pure.
 //!
-//! Each statement's row events become their inverse, the last one first: so the server goes back through the
-//! very states that it came through. That needs every changed row whole in the binlog; what it has not is
-//! an [`Obstacle`], never left out (I9). `server` does it.
+//! Each statement's row events are inverted, last first, so the server passes through its earlier states in reverse.
+//! That needs full row images in the binlog. Anything else is an [`Obstacle`], and is never skipped (I9). `server`
+//! executes the undo.
 
 mod server;
 #[cfg(test)]
@@ -23,22 +23,21 @@ use super::{Error, Format};
 
 pub use server::{finish_undo, undone_up_to};
 
-/// Why transactions cannot be taken back.
+/// Why transactions cannot be undone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    /// DDL, XA, a change as a statement.
+    /// DDL, XA, or a statement-format change.
     #[error("{0:?} is not a row change")]
     NoRows(String),
-    /// A minimal image, or JSON as differences.
+    /// A minimal row image, or a partial JSON update.
     #[error(
         "the binlog has only partial row images for {0} (undo needs binlog_row_image=FULL and no \
          PARTIAL_JSON)"
     )]
     PartOfRow(String),
-    /// Without transactions, or more than its rows.
+    /// The table is non-transactional, or has state beyond its rows.
     #[error("table {table} cannot be rolled back: {kind}")]
     Table {
-        /// Which.
         table: String,
         /// Its engine, or what else it is.
         kind: String,
@@ -48,9 +47,9 @@ pub enum Obstacle {
         "changes to {table} cascaded through foreign key {key} to rows that are not in the binlog"
     )]
     Cascade {
-        /// Whose rows are in the binlog.
+        /// The parent table, whose rows are in the binlog.
         table: String,
-        /// Which, with its table.
+        /// The foreign key, with its table.
         key: String,
     },
     /// It was acknowledged.
@@ -67,7 +66,7 @@ pub enum Obstacle {
     TwoVersions,
 }
 
-/// The way back over some transactions.
+/// The statements that undo some transactions.
 #[derive(Debug)]
 pub struct Undo {
     format: Format,
@@ -76,20 +75,19 @@ pub struct Undo {
     touched: BTreeMap<TableName, Touched>,
 }
 
-/// What may have changed rows of other tables by foreign keys, unseen in the binlog.
+/// Changes that may have cascaded through foreign keys, which the binlog does not show.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Touched {
-    /// Rows went.
+    /// Rows were deleted.
     deleted: bool,
     /// Columns that got another value.
     changed: BTreeSet<usize>,
 }
 
 impl Undo {
-    /// Of transactions as they follow each other in the binlog, behind this raw format description.
+    /// `transactions` are in binlog order, and `format` is their raw format description.
     ///
-    /// # Errors
-    /// [`Error::Obstacle`]; [`Error::Binlog`] and [`Error::Malformed`] where events are not understood.
+    /// Fails with [`Error::Obstacle`] if they cannot be undone.
     pub fn of(format: Bytes, transactions: &[Transaction]) -> Result<Undo, Error> {
         let format = Format::new(Lsn::FIRST, format)?;
         let mut undo = Undo { format, groups: Vec::new(), touched: BTreeMap::new() };
@@ -104,7 +102,7 @@ impl Undo {
     }
 
     fn add(&mut self, transaction: &Transaction) -> Result<(), Error> {
-        // How large packets may be is the server's affair.
+        // The packet limit is checked at execution.
         let any = PacketLimit::new(usize::MAX / 2);
         let found = match changes::changes(transaction, &self.format, any) {
             Err(Error::StatementEvent { what } | Error::NotApplicable { what }) => {
@@ -126,7 +124,7 @@ impl Undo {
                         self.groups.push(back);
                     }
                 }
-                // Back to a savepoint, with changes that stayed.
+                // A ROLLBACK TO SAVEPOINT, whose changes were logged.
                 Part::Statement(text) => return Err(Obstacle::NoRows(brief(text)).into()),
                 Part::Logged(Logged::Query(query)) => {
                     return Err(Obstacle::NoRows(query.brief()).into());
@@ -193,7 +191,7 @@ impl Touched {
     }
 }
 
-/// How a transaction that is not of rows begins.
+/// The start of a non-row transaction's statement, for messages.
 fn statement(found: &Changes, checksum: Checksum) -> Result<String, Error> {
     Ok(match (&found.statement, &found.xid) {
         (Some(event), _) => brief(QueryEvent::decode(event.body(checksum)?)?.text),

@@ -1,8 +1,8 @@
-//! The way back at the server: once, whatever is killed when.
+//! Executes an undo at the server exactly once, across any crash.
 //!
-//! Rows go back in one server transaction, which also notes in `plimsoll.undone` that they have, and which GTIDs
-//! the server had before them. From then on its binlog says nothing that counts, and is RESET with those GTIDs.
-//! Whoever places the server anew removes the note.
+//! The rows are restored in one server transaction, which also records the undo and the server's earlier GTIDs in
+//! `plimsoll.undone`. From then on the binlog is obsolete, and is RESET to those GTIDs. Writing a new checkpoint
+//! position deletes the record.
 
 use std::time::Duration;
 
@@ -46,10 +46,7 @@ async fn referenced_columns(
 }
 
 impl Undo {
-    /// Asks the server for what the binlog does not say of the tables.
-    ///
-    /// # Errors
-    /// [`Error::Obstacle`]; [`Error::Server`].
+    /// Checks the tables for obstacles that the binlog does not show.
     pub async fn check(&self, session: &mut Session) -> Result<(), Error> {
         if self.touched.is_empty() {
             return Ok(());
@@ -97,7 +94,7 @@ impl Undo {
         Ok(())
     }
 
-    /// By a name as the catalog has it, which may write it in other letters.
+    /// Finds a table by its name in the catalog, whose case may differ.
     fn named(&self, database: &str, table: &str) -> Option<(&TableName, &super::Touched)> {
         let found = |same: fn(&[u8], &[u8]) -> bool| {
             let is = |name: &TableName| {
@@ -108,12 +105,10 @@ impl Undo {
         found(|one, other| one == other).or_else(|| found(<[u8]>::eq_ignore_ascii_case))
     }
 
-    /// Takes the rows back, in one server transaction, unless that was done. `up_to` is where the last of
-    /// them ends in the binlog; `gtids` what the server had executed before them, `None` where they have no
-    /// names.
+    /// Undoes the rows in one server transaction, unless that is already done. `up_to` is the end of the last
+    /// transaction in the binlog. `gtids` is the executed set before the first, or `None` without GTIDs.
     ///
-    /// # Errors
-    /// [`Error::Server`]: nothing has changed, or all of it. [`Error::Busy`].
+    /// After [`Error::Server`], either all or nothing has changed.
     pub async fn execute(
         &self,
         server: &ServerConfig,
@@ -151,11 +146,8 @@ impl Undo {
     }
 }
 
-/// Where in the binlog the last transaction ended that was taken back here; `None` where none was since the
-/// server was placed.
-///
-/// # Errors
-/// [`Error::Server`].
+/// The binlog position at the end of the last undone transaction. `None` if there has been no undo since the server's
+/// position was last set.
 pub async fn undone_up_to(session: &mut Session) -> Result<Option<BinlogPosition>, Error> {
     let row = session.row("SELECT end_file,end_offset FROM plimsoll.undone").await?;
     if row.is_empty() {
@@ -166,11 +158,8 @@ pub async fn undone_up_to(session: &mut Session) -> Result<Option<BinlogPosition
     Ok(Some(BinlogPosition::new(text(&row, 0), offset.parse().map_err(|_| found())?)))
 }
 
-/// Gives the server the GTIDs back that it had before what was undone, with an empty binlog. Does nothing where
-/// nothing was undone.
-///
-/// # Errors
-/// [`Error::Server`]; [`Error::Busy`].
+/// Empties the binlog, and restores the GTID set from before the undone transactions. Does nothing if there was no
+/// undo.
 pub async fn finish_undo(server: &ServerConfig) -> Result<(), Error> {
     let mut session = locked(server).await?;
     if let Some(gtids) = session.value("SELECT gtids FROM plimsoll.undone").await? {

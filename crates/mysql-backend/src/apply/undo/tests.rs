@@ -1,4 +1,4 @@
-//! The way back over what real servers have written.
+//! Tests the undo on binlogs from real servers.
 
 use crate::apply::row_event;
 use plimsoll_mysql::binlog::{Assembled, Assembler, AssemblerOptions, events};
@@ -10,7 +10,7 @@ const CORPUS: [&[u8]; 2] = [
     include_bytes!("../../../../../tests/corpus/binlog/mariadb-10.11.bin"),
 ];
 
-/// What the way back over each transaction of the corpus is. Reviewed by hand, with the texts beside it.
+/// The expected undo of each transaction in the corpus, checked against the texts beside it.
 const WAYS: [&[&str]; 2] = [
     &[
         "43: 1 statements",
@@ -100,7 +100,7 @@ fn read(file: &'static [u8]) -> (Bytes, Vec<Transaction>) {
     (assembler.format_description().unwrap().clone(), found)
 }
 
-/// The number of its GTID, and what the way back over it is.
+/// The transaction's GTID number and its undo.
 fn told(format: &Bytes, transaction: &Transaction) -> String {
     let number = transaction.gtid.as_ref().unwrap().to_string();
     let number = number.rsplit([':', '-']).next().unwrap().to_owned();

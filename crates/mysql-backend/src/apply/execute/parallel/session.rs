@@ -17,7 +17,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const SETTINGS: &str = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;\
     SET lock_wait_timeout=1,innodb_lock_wait_timeout=1";
 
-/// What the runs know of each other.
+/// The state that the runs share.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Turns {
     /// The last run that has moved the checkpoint. Its row locks hold up the next one until it has committed.

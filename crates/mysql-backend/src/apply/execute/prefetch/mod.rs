@@ -1,8 +1,8 @@
-//! Page prefetch: other sessions read the index pages of coming rows, so that the one apply session finds them in
-//! the buffer pool instead of waiting for each in turn.
+//! Page prefetch: other sessions read the index pages of coming rows, so that the one apply session finds them in the
+//! buffer pool instead of waiting for each in turn.
 //!
-//! In: the applier's next step and the items behind it. Out: non-locking SELECTs, whose results are dropped, and
-//! the number of transactions that fit into the prefetch window, which limits the applier's slices.
+//! In: the applier's next step and the items after it. Out: non-locking SELECTs, whose results are dropped, and the
+//! number of transactions that fit into the prefetch window, which limits the applier's slices.
 //!
 //! Invariants: the applier never waits for this module and never sees its errors. Nothing after a DDL statement is
 //! read before that statement has been applied. Only events that the applier still holds are queued (I14).
@@ -44,7 +44,7 @@ struct Upcoming {
     events: Vec<Bytes>,
 }
 
-/// What the applier tells the prefetch task.
+/// The applier's state, as shared with the prefetch task.
 #[derive(Default)]
 struct Backlog {
     /// The applier could not take all committed records in one step, and has not been idle since.

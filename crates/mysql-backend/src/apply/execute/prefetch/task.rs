@@ -44,7 +44,7 @@ enum Pause {
     Connections,
 }
 
-/// What one look at the server finds.
+/// One sample of the server's state.
 struct Observed {
     sample: Sample,
     pool_pages: u64,
