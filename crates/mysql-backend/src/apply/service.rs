@@ -206,8 +206,8 @@ impl Applier {
         packet_bytes: usize,
         cancel: &CancellationToken,
     ) -> Result<(), Error> {
-        let standing = ReadySession::of(&self.parts, packet_bytes).await?;
-        let at = standing.applied;
+        let ready = ReadySession::of(&self.parts, packet_bytes).await?;
+        let at = ready.applied;
         if self.applied.borrow().state != ApplierState::Running {
             tracing::info!(member = %self.parts.options.member, "the applier has resumed");
         }
@@ -222,7 +222,7 @@ impl Applier {
             life: rand::random_range(1..=u64::MAX),
         });
         self.parts.applying.send_replace(Applying { applied: at.map(|(lsn, _)| lsn), long: None });
-        skip::check_intent(standing.intent.as_ref(), &self.parts.reader).await?;
+        skip::check_intent(ready.intent.as_ref(), &self.parts.reader).await?;
         let reached = |lsn: Option<Lsn>, timestamp| {
             self.applied.send_if_modified(|applied| {
                 let ahead = applied.timestamp < Some(timestamp);
@@ -232,7 +232,7 @@ impl Applier {
                 ahead
             });
         };
-        standing.work(&self.parts, singly, &reached, cancel).await
+        ready.work(&self.parts, singly, &reached, cancel).await
     }
 
     /// Publishes why the applier is retrying. A repeated error is logged once.

@@ -66,7 +66,7 @@ impl ReadySession {
         }
         // Also where native replication has taken over since the last applier.
         overrides::revert(&mut session).await?;
-        alone(&mut session).await?;
+        check_no_native_replication(&mut session).await?;
         if let Some(option) = filters::skipped_errors(&mut session).await? {
             return Err(Error::SkipsErrors { option });
         }
@@ -111,7 +111,7 @@ impl ReadySession {
         let mut visible = parts.visible.clone();
         if let Some(applied) = self.applied {
             let has = (&parts.reader, applied);
-            if !self.sees(applied.0, Some(has), &mut visible, cancel).await? {
+            if !self.wait_until_visible(applied.0, Some(has), &mut visible, cancel).await? {
                 return Ok(());
             }
             history::is_ours(&parts.reader, applied).await?;
@@ -130,7 +130,7 @@ impl ReadySession {
                 .await?;
             }
         }
-        if !self.sees(next, None, &mut visible, cancel).await? {
+        if !self.wait_until_visible(next, None, &mut visible, cancel).await? {
             return Ok(());
         }
         if let Some(first) = parts.reader.first_lsn().filter(|&first| first > next) {
@@ -172,7 +172,7 @@ impl ReadySession {
 
     /// Waits until `lsn` is visible. `false` if the session ends first. `has` is the server's position, which may be
     /// from another history. Even a shorter log can show that.
-    async fn sees(
+    async fn wait_until_visible(
         &mut self,
         lsn: Lsn,
         has: Option<(&LogReader, (Lsn, Timestamp))>,
@@ -194,7 +194,7 @@ impl ReadySession {
                         return Ok(false);
                     }
                 }
-                () = sleep(IDLE) => alone(&mut self.session).await?,
+                () = sleep(IDLE) => check_no_native_replication(&mut self.session).await?,
             }
         }
     }
@@ -202,7 +202,7 @@ impl ReadySession {
 
 /// Checks that the server is up and has no native replication configured. A stopped channel counts too, because it
 /// starts when the server restarts.
-async fn alone(session: &mut Session) -> Result<(), Error> {
+async fn check_no_native_replication(session: &mut Session) -> Result<(), Error> {
     match server::native(session).await?.into_iter().next() {
         Some(native) => Err(Error::Native { from: native.source }),
         None => Ok(()),
@@ -240,7 +240,7 @@ impl Worker<'_> {
         let mut scheduler = Scheduler::new(self.parts.options.limits);
         let mut visible = self.parts.visible.clone();
         let mut ended = None;
-        let mut heard = Instant::now();
+        let mut last_activity = Instant::now();
         // The last record that was committed early, before the feed delivered it.
         let mut done = None;
         loop {
@@ -262,11 +262,11 @@ impl Worker<'_> {
             let is_alone = self.parallel.is_empty();
             if is_alone {
                 if self.next_step(&mut scheduler, now).await? {
-                    heard = Instant::now();
+                    last_activity = Instant::now();
                     continue;
                 }
                 if let Some(lsn) = self.commit_if_visible(now).await? {
-                    (done, heard) = (Some(lsn), Instant::now());
+                    (done, last_activity) = (Some(lsn), Instant::now());
                     continue;
                 }
                 if let Some(error) = ended {
@@ -275,7 +275,7 @@ impl Worker<'_> {
                 self.prefetch.idle();
             }
             let until = self.early.as_ref().map(|early| early.until);
-            let until = until.or(self.parallel.next_stall_check()).unwrap_or(heard + IDLE);
+            let until = until.or(self.parallel.next_stall_check()).unwrap_or(last_activity + IDLE);
             let is_behind = !is_alone && self.parallel.free_slot().is_none();
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
@@ -291,14 +291,14 @@ impl Worker<'_> {
                 }
                 run = self.parallel.oldest() => {
                     self.run_ended(run?, is_behind).await?;
-                    heard = Instant::now();
+                    last_activity = Instant::now();
                 }
                 Some(items) = early.recv(), if is_alone && self.early.is_none() => {
                     self.execute_early(items, now).await?;
                 }
                 () = sleep_until(until) => {
                     self.time_is_up().await?;
-                    heard = Instant::now();
+                    last_activity = Instant::now();
                 }
             }
         }
@@ -306,12 +306,12 @@ impl Worker<'_> {
 
     async fn time_is_up(&mut self) -> Result<(), Error> {
         if self.early.is_some() {
-            return self.take_back().await;
+            return self.roll_back_early().await;
         }
         if !self.parallel.is_empty() {
             return self.check_stall().await;
         }
-        alone(&mut self.session).await
+        check_no_native_replication(&mut self.session).await
     }
 
     /// Does the next step on the main session. `false` if there is none.

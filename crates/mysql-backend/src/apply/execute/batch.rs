@@ -231,7 +231,7 @@ impl Worker<'_> {
     }
 
     /// Whether a ROLLBACK would undo all of `items`.
-    pub async fn can_take_back(&mut self, items: &[Item<Work>]) -> Result<bool, Error> {
+    pub async fn can_roll_back(&mut self, items: &[Item<Work>]) -> Result<bool, Error> {
         // A statement can reach any table through a trigger or a function.
         if items.iter().filter_map(executed).any(|it| it.statements.is_some() || it.rolled_back) {
             return Ok(false);

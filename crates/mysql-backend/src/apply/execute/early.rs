@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// Rows that take this long would not be much faster in a batch, so they count toward the replica's load.
 const SLOW: Duration = Duration::from_millis(5);
 /// Lock waits are short, because the records may be replaced meanwhile.
-const WAIT_LITTLE: &str = "SET lock_wait_timeout=1,innodb_lock_wait_timeout=1";
+const SHORT_LOCK_WAITS: &str = "SET lock_wait_timeout=1,innodb_lock_wait_timeout=1";
 
 /// Whether a step begins with exactly these records.
 fn begins_with<W>(step: &Step<W>, marks: &[Mark]) -> bool {
@@ -55,13 +55,13 @@ impl Worker<'_> {
         if !next || self.intent.is_some() || Instant::now() < self.early_from {
             return Ok(());
         }
-        if !self.can_take_back(&items).await? {
+        if !self.can_roll_back(&items).await? {
             return Ok(());
         }
         // With temporary tables, each transaction sets its own timeout.
         let is_set = self.short_lock_waits && !self.temporary.any_open();
         let began = Instant::now();
-        match self.share_open(&items, (!is_set).then_some(WAIT_LITTLE)).await {
+        match self.share_open(&items, (!is_set).then_some(SHORT_LOCK_WAITS)).await {
             Ok(true) => {
                 if began.elapsed() >= SLOW {
                     self.count_busy(began.elapsed());
@@ -73,14 +73,14 @@ impl Worker<'_> {
             Ok(false) => {}
             Err(error) => {
                 tracing::debug!(%error, "early execution failed");
-                self.take_back().await?;
+                self.roll_back_early().await?;
             }
         }
         Ok(())
     }
 
     /// Rolls back the early transaction. Fails only if the session is lost.
-    pub async fn take_back(&mut self) -> Result<(), Error> {
+    pub async fn roll_back_early(&mut self) -> Result<(), Error> {
         self.early = None;
         self.early_from = Instant::now() + PAUSE;
         self.session.execute(format!("ROLLBACK;SET {LOCK_WAITS}")).await?;
@@ -102,7 +102,7 @@ impl Worker<'_> {
     pub async fn settle(&mut self, step: Step<Work>) -> Result<Option<Step<Work>>, Error> {
         let Some(early) = self.early.take() else { return Ok(Some(step)) };
         if !begins_with(&step, &early.marks) {
-            self.take_back().await?;
+            self.roll_back_early().await?;
             return Ok(Some(step));
         }
         let Step::Batch(mut items) = step else { return Ok(Some(step)) };

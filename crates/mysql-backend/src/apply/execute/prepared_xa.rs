@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_server_recovers_has_the_id_of_the_log() {
+    fn xa_recover_ids_match_those_in_the_log() {
         assert_eq!(xid_of(&row(&["1", "2", "0", "x1"])).unwrap(), "x'7831',x'',1");
         assert_eq!(xid_of(&row(&["77", "1", "2", "bbr"])).unwrap(), "x'62',x'6272',77");
         for bad in [&["1", "9", "0", "x1"][..], &["1", "x", "0", ""], &["1"]] {

@@ -118,8 +118,8 @@ impl Worker<'_> {
 
     /// Sends the format description for the row events that follow.
     pub async fn set_format(&mut self, format: Format) -> Result<(), Error> {
-        let told = self.session.execute(packet::binlog_statement(&format.event)).await;
-        told.map_err(|error| {
+        let sent = self.session.execute(packet::binlog_statement(&format.event)).await;
+        sent.map_err(|error| {
             error.or_privilege(
                 "apply row events (BINLOG)",
                 "SUPER (MySQL: BINLOG_ADMIN and REPLICATION_APPLIER; MariaDB: BINLOG REPLAY)",

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_becomes_one_statement_with_each_map_once() {
+    fn consecutive_statements_are_merged_with_each_map_once() {
         let groups = [
             vec![map(7, "a", 0), row(7, 1, b"x")],
             vec![map(7, "a", 0), map(8, "b", 0), row(8, 0, b"y"), row(7, 1, b"z")],
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_mean_something_stays_alone() {
+    fn unusual_statements_are_not_merged() {
         let plain = vec![map(7, "a", 0), row(7, 1, b"x")];
         for (other, why) in [
             (vec![map(7, "a", 0), row(7, 1 | 2, b"x")], "no foreign key checks"),
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_begins_another() {
+    fn a_group_that_does_not_fit_starts_a_new_statement() {
         let group = vec![map(7, "a", 0), row(7, 1, b"x")];
         let size: usize = group.iter().map(Bytes::len).sum();
         let groups = vec![group; 3];

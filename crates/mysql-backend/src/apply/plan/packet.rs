@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_goes_in_one_text() {
+    fn groups_that_fit_share_one_text() {
         let group = vec![map(1, "t", 0), zeros(1, 1, 50)];
         let texts =
             encode([group.clone(), group].iter(), &Tables::new(), true, PacketLimit::new(1 << 20));
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_larger_than_a_packet_is_cut_with_its_maps_said_again() {
+    fn a_statement_larger_than_a_packet_is_split_and_repeats_its_maps() {
         let map = map(1, "t", 0);
         let group = vec![map.clone(), zeros(1, 0, 1_500), zeros(1, 0, 1_500), zeros(1, 1, 10)];
         let limit = PacketLimit::new(OVERHEAD + 4 * 700);

@@ -72,9 +72,7 @@ pub enum Kind {
     /// first, nothing after it begins before it is done.
     Barrier,
     /// A chunk of a large transaction. A first chunk (`begins`) abandons any unfinished transaction before it.
-    Piece {
-        begins: bool,
-    },
+    Piece { begins: bool },
     /// The last piece.
     LastPiece,
 }
@@ -330,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_goes_together_up_to_the_limits_and_barriers_alone() {
+    fn items_are_batched_up_to_the_limits_and_barriers_run_alone() {
         use Kind::{Barrier as B, Control as C, Share as S, Single as O};
         for (kinds, visible, expected) in [
             (vec![S], 1, vec!["batch 1"]),

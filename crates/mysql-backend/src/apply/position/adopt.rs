@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_told_apart() {
+    fn gtid_sets_and_binlog_positions_are_distinguished() {
         for (text, at) in [
             ("bin.000001:1234", "position"),
             ("0-11-5", "gtids"),

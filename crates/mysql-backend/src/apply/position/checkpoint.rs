@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_statement_covers_place_and_origin() {
+    fn the_statement_covers_position_and_origin() {
         let mark = Mark {
             lsn: Lsn::new(9).unwrap(),
             timestamp: Timestamp::from_bits(513).unwrap(),

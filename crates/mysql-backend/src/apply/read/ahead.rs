@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_read_ahead_is_bounded_by_its_bytes() {
+    async fn the_queue_is_bounded_in_bytes() {
         const EACH: usize = 5 << 20;
         let (ahead, mut fed) = queue();
         let reading = tokio::task::spawn_blocking(move || {

@@ -70,7 +70,7 @@ pub fn start(
     let (early, comes_early) = mpsc::channel(1);
     let runtime = tokio::runtime::Handle::current();
     tokio::task::spawn_blocking(move || {
-        let (run, sight, sighted) = (None, None, None);
+        let (run, early_cursor, early_lsn) = (None, None, None);
         let mut feed = Feed {
             reader,
             next: from,
@@ -80,8 +80,8 @@ pub fn start(
             run,
             written,
             early,
-            sight,
-            sighted,
+            early_cursor,
+            early_lsn,
         };
         let mut unsent = Unsent::default();
         if let Err(error) = feed.run(&mut unsent, &sender, &runtime, &cancel) {
@@ -118,9 +118,9 @@ struct Feed {
     written: watch::Receiver<Option<Lsn>>,
     early: mpsc::Sender<Vec<Item<Work>>>,
     /// Reads what is written and not visible.
-    sight: Option<Cursor>,
-    /// The last record that `sight` has read.
-    sighted: Option<Lsn>,
+    early_cursor: Option<Cursor>,
+    /// The last record that `early_cursor` has read.
+    early_lsn: Option<Lsn>,
 }
 
 impl Feed {
@@ -195,7 +195,7 @@ impl Feed {
     fn look_ahead(&mut self) {
         let written = *self.written.borrow_and_update();
         let Some(written) =
-            written.filter(|&lsn| lsn >= self.next && self.sighted < Some(self.next))
+            written.filter(|&lsn| lsn >= self.next && self.early_lsn < Some(self.next))
         else {
             return;
         };
@@ -203,20 +203,20 @@ impl Feed {
             return;
         }
         let worth = |items: &Vec<Item<Work>>| items.iter().any(|item| item.kind == Kind::Share);
-        if let Some(items) = self.sight(written).filter(worth) {
+        if let Some(items) = self.read_early(written).filter(worth) {
             // A worker that is gone, or busy, needs none.
             let _ = self.early.try_send(items);
         }
     }
 
-    fn sight(&mut self, written: Lsn) -> Option<Vec<Item<Work>>> {
-        let mut cursor = match self.sight.take() {
+    fn read_early(&mut self, written: Lsn) -> Option<Vec<Item<Work>>> {
+        let mut cursor = match self.early_cursor.take() {
             Some(cursor) if cursor.last().map(|last| last.lsn.next()) == Some(self.next) => cursor,
             _ => self.reader.cursor(self.next).ok()?,
         };
         let frame = cursor.next_frame(written).ok()??;
-        self.sight = Some(cursor);
-        self.sighted = Some(frame.header().last_lsn());
+        self.early_cursor = Some(cursor);
+        self.early_lsn = Some(frame.header().last_lsn());
         if frame.header().raw_len > EARLY_BYTES {
             return None;
         }

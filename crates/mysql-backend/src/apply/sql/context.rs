@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_the_source_said_is_said_again() {
+    fn every_logged_variable_is_set() {
         let vars = StatusVars {
             flags2: Some(NO_FOREIGN_KEY_CHECKS | AUTO_IS_NULL),
             sql_mode: Some(1_411_383_296),

@@ -11,7 +11,7 @@ const CORPUS: [&[u8]; 2] = [
 ];
 
 /// The expected undo of each transaction in the corpus, checked against the texts beside it.
-const WAYS: [&[&str]; 2] = [
+const EXPECTED: [&[&str]; 2] = [
     &[
         "43: 1 statements",
         "44: 1 statements",
@@ -101,7 +101,7 @@ fn read(file: &'static [u8]) -> (Bytes, Vec<Transaction>) {
 }
 
 /// The transaction's GTID number and its undo.
-fn told(format: &Bytes, transaction: &Transaction) -> String {
+fn describe(format: &Bytes, transaction: &Transaction) -> String {
     let number = transaction.gtid.as_ref().unwrap().to_string();
     let number = number.rsplit([':', '-']).next().unwrap().to_owned();
     match Undo::of(format.clone(), std::slice::from_ref(transaction)) {
@@ -115,15 +115,15 @@ fn told(format: &Bytes, transaction: &Transaction) -> String {
 }
 
 #[test]
-fn each_transaction_is_taken_back_or_names_what_is_in_the_way() {
-    let told: Vec<Vec<String>> = CORPUS
+fn each_transaction_is_undone_or_names_its_obstacle() {
+    let described: Vec<Vec<String>> = CORPUS
         .iter()
         .map(|file| {
             let (format, transactions) = read(file);
-            transactions.iter().map(|transaction| told(&format, transaction)).collect()
+            transactions.iter().map(|transaction| describe(&format, transaction)).collect()
         })
         .collect();
-    assert_eq!(told, WAYS);
+    assert_eq!(described, EXPECTED);
 }
 
 #[test]

@@ -41,7 +41,7 @@ fn transaction(lsn: u64, gtid: &str) -> Record {
 
 /// The log begins after 0-1-309.
 #[test]
-fn a_backup_stands_where_its_set_ends_in_the_log() {
+fn a_backups_position_is_where_its_set_ends_in_the_log() {
     let log = [start(), transaction(2, "0-1-310"), transaction(3, "0-1-311")];
     for (set, stands) in [
         ("0-1-308", None),
@@ -61,7 +61,7 @@ fn a_backup_stands_where_its_set_ends_in_the_log() {
 
 /// The log has only its start, after 0-1-309.
 #[test]
-fn what_is_not_in_the_log_yet_would_come_twice() {
+fn a_backup_ahead_of_the_log_is_refused() {
     let mut start = start();
     let Body::EpochStart(context) = &mut start.body else { panic!("an EpochStart") };
     context.last_gtid = "0-1-309".parse().ok();
