@@ -22,7 +22,7 @@ pub enum Part {
     Rows(Vec<Group>),
     /// A statement as it is: SAVEPOINT, ROLLBACK TO, or our own.
     Statement(Vec<u8>),
-    /// A statement-format event. It needs a context of its own, so only `statements::Sender` sends it.
+    /// A statement-format event. It needs a context of its own, so only `execute::sender` sends it.
     Logged(Logged),
 }
 

@@ -13,9 +13,6 @@ use crate::gtids::{lookup, server};
 
 /// Tells the server that it has executed all of the cluster's transactions. Semi-sync must be off, and its applier
 /// must not run.
-///
-/// # Errors
-/// [`Error::Server`]; [`Error::Log`].
 pub async fn name_applied(session: &mut Session, reader: &LogReader) -> Result<(), Error> {
     let executed = read_log(reader, lookup::executed_at_end).await?;
     add(session, reader, &executed.gtids).await?;
@@ -57,9 +54,6 @@ pub(crate) async fn add_gtids_through(
 
 /// What the readers of a replica's binlog miss, if that replica has applied the log up to `lsn` without a binlog. `None`
 /// if they have everything so far. Empty on MySQL without GTIDs, where that is not known.
-///
-/// # Errors
-/// [`Error::Server`]; [`Error::Log`].
 pub async fn missed_by_readers(
     session: &mut Session,
     reader: &LogReader,

@@ -38,25 +38,16 @@ pub struct SkippedTransaction {
 }
 
 /// The latest skips, newest first.
-///
-/// # Errors
-/// [`Error::Server`], [`Error::BadRow`].
 pub async fn latest(session: &mut Session) -> Result<Vec<SkippedTransaction>, Error> {
     select(session, "TRUE").await
 }
 
 /// The latest skips that have not been verified or accepted, newest first.
-///
-/// # Errors
-/// As [`latest`].
 pub async fn uncleared(session: &mut Session) -> Result<Vec<SkippedTransaction>, Error> {
     select(session, "cleared_by IS NULL").await
 }
 
 /// Marks the skips up to `id` as cleared by that command. The session's binlog must be off.
-///
-/// # Errors
-/// [`Error::Server`].
 pub async fn clear(session: &mut Session, id: u64, command: &str) -> Result<(), Error> {
     let sql = format!(
         "UPDATE plimsoll.skipped SET cleared_by = {}, cleared_at = UTC_TIMESTAMP() \
