@@ -7,10 +7,7 @@ use super::finding::{Finding, Verdict};
 /// A source's agent holds seven, and needs one more to make the server writable.
 const NEEDED: u32 = 8;
 
-/// What is wrong with the limit of this session's account, if anything.
-///
-/// # Errors
-/// As [`Session::rows`].
+/// A finding if the connection limit of this session's account is too low.
 pub async fn connection_limit(session: &mut Session) -> Result<Option<Finding>, Error> {
     // A session has its account's limit, or else the global one, from which MariaDB exempts administrators.
     let sql = match session.flavor() {

@@ -55,8 +55,8 @@ async fn restarted_while_relaxed(session: &mut Session) -> Option<Finding> {
     power_loss::check_unwatched(session).await.ok().filter(|mark| *mark == Mark::PowerLost)?;
     let what = "the server has restarted since quorum durability relaxed its flushes; if its host lost power, its \
                 binlog and its tables may disagree";
-    let mend = "start its agent, which seeds the server if necessary, and see `plimsoll status`";
-    Some(Finding::new("power_loss", Verdict::Warning, what).code(Code::POWER_LOSS).by_hand(mend))
+    let fix = "start its agent, which seeds the server if necessary, and see `plimsoll status`";
+    Some(Finding::new("power_loss", Verdict::Warning, what).code(Code::POWER_LOSS).by_hand(fix))
 }
 
 async fn binlog_and_filters(

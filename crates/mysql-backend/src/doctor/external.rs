@@ -27,9 +27,6 @@ const OPTIONAL: [(&str, &str); 3] =
     [("SHOW VIEW", "views"), ("TRIGGER", "triggers"), ("EVENT", "scheduled events")];
 
 /// Reads no table. No finding has statements that `doctor --fix` would run.
-///
-/// # Errors
-/// As [`Session::rows`].
 pub async fn examine_external(session: &mut Session) -> Result<Vec<Finding>, Error> {
     let facts = Facts {
         role: Role::Source,
@@ -62,9 +59,6 @@ pub async fn examine_external(session: &mut Session) -> Result<Vec<Finding>, Err
 }
 
 /// The privileges on `*.*` that the account lacks to see every view, trigger and event. SELECT shows the routines.
-///
-/// # Errors
-/// As [`Session::rows`].
 pub async fn missing_to_see_all(session: &mut Session) -> Result<Vec<&'static str>, Error> {
     let mut missing = Vec::new();
     for name in OPTIONAL.map(|(name, _)| name).into_iter().chain(["SELECT"]) {

@@ -1,4 +1,4 @@
-//! What was seen of one server. Plain data.
+//! The facts collected from one server. Plain data.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,11 @@ pub enum Role {
     Replica,
 }
 
-/// A server as its settings and sessions show it: what an agent looks at before each epoch.
+/// A server's settings and sessions, which an agent checks before each epoch.
 #[derive(Debug, Clone)]
 pub struct Facts {
-    /// What it is to be.
+    /// The server's intended role.
     pub role: Role,
-    /// Flavor.
     pub flavor: Flavor,
     /// `@@version`.
     pub version: String,
@@ -28,7 +27,7 @@ pub struct Facts {
     pub variables: Variables,
     /// Status counters of semi-sync.
     pub status: Variables,
-    /// By variable, what a restart of the server makes of it.
+    /// Each variable's value after a restart of the server.
     pub after_restart: BTreeMap<String, AfterRestart>,
     /// Sessions that read the binlog.
     pub readers: Vec<Reader>,
@@ -62,16 +61,16 @@ pub enum AfterRestart {
 pub struct Reader {
     /// Its account's name.
     pub user: String,
-    /// From where, with the port.
+    /// The client's host and port.
     pub host: String,
     /// It logged in as our account.
     pub ours: bool,
 }
 
-/// What only `plimsoll doctor` looks at, because it takes time.
+/// The facts that only `plimsoll doctor` collects, because they are slow to read.
 #[derive(Debug, Clone, Default)]
 pub struct Inventory {
-    /// Who we are there.
+    /// The agent's account.
     pub account: Account,
     /// The port that is configured for when all connections are in use.
     pub fallback_port: Option<u16>,
@@ -83,11 +82,11 @@ pub struct Inventory {
     pub privileged_events: Listing,
     /// Accounts, besides ours and the server's own, whom `read_only` does not stop.
     pub writers: Listing,
-    /// Native replication that runs at this server: where from. `None`: we may not ask.
+    /// The sources of native replication into this server. `None` if the account may not list them.
     pub native_sources: Option<Listing>,
 }
 
-/// Our account and what it may, also through the roles that a session of ours has.
+/// The agent's account and its privileges, including those of its active roles.
 #[derive(Debug, Clone, Default)]
 pub struct Account {
     /// As the server quotes it: `'user'@'host'`.
@@ -119,20 +118,17 @@ fn has(privileges: &[String], wanted: &str) -> bool {
 /// As MariaDB shows all of them.
 const ALL: &str = "ALL PRIVILEGES";
 
-/// How many there are, and the names of the first.
+/// A count, and the first few names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
-    /// All of them.
     pub count: usize,
-    /// The first, by name.
     pub first: Vec<String>,
 }
 
-/// Names that are shown of a [`Listing`].
+/// How many names a [`Listing`] shows.
 const SHOWN: usize = 10;
 
 impl Listing {
-    /// Of all names.
     pub fn of(names: Vec<String>) -> Listing {
         let count = names.len();
         Listing { count, first: names.into_iter().take(SHOWN).collect() }

@@ -1,23 +1,23 @@
-//! What is told of a server: one line, and what repairs it. Pure.
+//! The result of one check of a server, with its fix. Pure.
 
 use std::fmt;
 
 use plimsoll_node::explain::Code;
 use serde::Serialize;
 
-/// How a server stands in one respect. In the order of what a person looks at first.
+/// A finding's severity, most severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// This server, as it is built or started, cannot do it.
+    /// The server cannot meet the requirement, because of how it was built or started.
     Impossible,
-    /// As it is, something that is promised does not hold.
+    /// A guarantee does not hold.
     Wrong,
-    /// It works; somebody should know.
+    /// The server works, but the operator should know.
     Warning,
     /// For completeness.
     Note,
-    /// As it must be.
+    /// The requirement is met.
     Good,
 }
 
@@ -33,13 +33,13 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// What makes it right.
+/// How to correct a finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fix {
     /// These statements, in this order, on this server; `--fix` runs them.
     Run(Vec<String>),
-    /// A person: what to do, in one sentence.
+    /// One sentence of instructions for the operator.
     ByHand(String),
 }
 
@@ -52,35 +52,33 @@ impl fmt::Display for Fix {
     }
 }
 
-/// One respect.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// The variable or the matter, one word.
+    /// The variable or subject, in one word.
     pub topic: &'static str,
-    /// The page that says more of it, if there is one.
+    /// The PLM code, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<Code>,
-    /// How it stands.
     pub verdict: Verdict,
     /// What was found, and why that matters.
     pub what: String,
-    /// What makes it right; `None` where nothing is wrong or nothing helps.
+    /// `None` if nothing is wrong or there is no fix.
     pub mend: Option<Fix>,
-    /// The line that belongs into the server's option file, so that it is right after a restart.
+    /// The line for the server's option file that keeps the setting right after a restart.
     pub option: Option<String>,
-    /// A source's agent starts no epoch like this.
+    /// A source's agent refuses to start an epoch with this finding.
     #[serde(skip)]
     pub refuses: bool,
 }
 
 impl Finding {
-    /// Without anything to repair.
+    /// A finding without a fix.
     pub fn new(topic: &'static str, verdict: Verdict, what: impl Into<String>) -> Finding {
         let what = what.into();
         Finding { topic, code: None, verdict, what, mend: None, option: None, refuses: false }
     }
 
-    /// As it must be.
     pub fn good(topic: &'static str, what: impl Into<String>) -> Finding {
         Finding::new(topic, Verdict::Good, what)
     }
@@ -92,28 +90,27 @@ impl Finding {
         self
     }
 
-    /// Repaired by a person.
+    /// The operator must fix it.
     #[must_use]
     pub fn by_hand(mut self, text: impl Into<String>) -> Finding {
         self.mend = Some(Fix::ByHand(text.into()));
         self
     }
 
-    /// With its page.
     #[must_use]
     pub fn code(mut self, code: Code) -> Finding {
         self.code = Some(code);
         self
     }
 
-    /// A source's agent starts no epoch like this.
+    /// A source's agent refuses to start an epoch with this finding.
     #[must_use]
     pub fn refusing(mut self) -> Finding {
         self.refuses = true;
         self
     }
 
-    /// What was found and the way out, in one line.
+    /// The finding and its fix, in one line.
     pub fn sentence(&self) -> String {
         match &self.mend {
             Some(mend) => format!("{}; {mend}", self.what),

@@ -1,4 +1,4 @@
-//! Runs what repairs a server, and writes what belongs into its option file.
+//! Runs the statements that fix a server, and generates the lines for its option file.
 
 use std::time::Duration;
 
@@ -21,11 +21,11 @@ pub fn statements(findings: &[Finding]) -> Vec<&str> {
     run.flatten().map(String::as_str).collect()
 }
 
-/// Runs them, out of the server's binlog. None while COMMITs are stalled: a changed checksum rotates the
-/// binlog, which would hang.
+/// Runs the statements without writing them to the binlog. Runs none while COMMITs are stalled: changing the checksum
+/// rotates the binlog, which would hang.
 ///
 /// # Errors
-/// [`Error::Waiting`] before a statement, [`Error::Refused`]; those before are done.
+/// Stops at the first error. Earlier statements stay in effect.
 pub async fn run(session: &mut Session, statements: &[&str]) -> Result<(), Error> {
     session.without_binlog().await?;
     for statement in statements {

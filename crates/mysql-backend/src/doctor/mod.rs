@@ -1,11 +1,11 @@
-//! Whether a server is as the cluster needs it: line by line, with what repairs it.
+//! Checks whether a server meets the cluster's requirements, and says how to fix it.
 //!
 //! In: a SQL session. Out: [`Finding`]s, each good, wrong with the statements that repair it,
 //! impossible, or worth knowing. Three users of one table (`settings`): `plimsoll doctor`, the source's
 //! agent before each epoch ([`quick`]), and its guard each second ([`unprotected`]).
 //!
-//! Shape: `probe` asks (SQL, read-only) and gives [`Facts`] (plain data); `checks` makes findings of
-//! them (pure); `fix` runs statements, where a person has said so, and `gtid_mode` those that enable GTIDs.
+//! `probe` collects [`Facts`] (plain data) with read-only SQL; `checks` turns them into findings (pure); `fix` runs
+//! statements at the operator's request, and `gtid_mode` runs those that enable GTIDs.
 //!
 //! Invariants: a probe changes nothing and never waits behind COMMITs that wait for an ACK. No statement
 //! here makes a running source read-only or its COMMITs wait, switches semi-sync off or
@@ -49,8 +49,8 @@ pub use waiting::read_only_source;
 use plimsoll_mysql::server::{Flavor, Variables};
 use plimsoll_node::explain::{Code, Coded};
 
-/// Why the COMMITs of a source that runs do not depend on our quorum alone (I3): one sentence each,
-/// with the way out; empty if they do. From its global variables and semi-sync counters.
+/// The reasons why a running source's COMMITs do not depend on our quorum alone (I3), each as one sentence with its
+/// fix. Empty if they do. Derived from the server's global variables and semi-sync counters.
 pub fn unprotected(flavor: Flavor, variables: &Variables, status: &Variables) -> Vec<Coded> {
     let mut found = checks::demanded(flavor, variables);
     found.extend(checks::semi_sync(variables, status, 1));

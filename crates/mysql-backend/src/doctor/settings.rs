@@ -10,15 +10,15 @@ pub(super) struct Setting {
     pub right: Right,
     /// What to set.
     pub wanted: &'static str,
-    /// Of any other value.
+    /// The verdict on any other value.
     pub verdict: Verdict,
     pub why: &'static str,
-    pub mend: How,
-    /// Whose running value counts; `None`: every server's, since each may be source or replica.
+    pub fix: How,
+    /// The role whose running value is checked. `None` for every server, since each may be source or replica.
     pub running: Option<Role>,
     /// It must be right after a restart too.
     pub kept: bool,
-    /// What MySQL takes where no option says anything; MariaDB tells that itself.
+    /// MySQL's built-in default. MariaDB reports its own.
     pub mysql_default: Option<&'static str>,
     pub at_source: AtSource,
 }
@@ -35,19 +35,19 @@ pub(super) enum Right {
 pub(super) enum How {
     /// `SET GLOBAL`.
     Set,
-    /// Only a person, or a restart.
+    /// Needs the operator, or a restart.
     ByHand(&'static str),
 }
 
 /// What the source's agent does about a wrong value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum AtSource {
-    /// Starts no epoch, and says `unprotected` when it happens under way.
+    /// Starts no epoch, and reports `unprotected` if the value changes during one.
     Demanded,
-    /// Sets it before an epoch, and says `unprotected` when it changes under way.
+    /// Sets it before an epoch, and reports `unprotected` if it changes during one.
     Guarded,
     /// Logs it.
-    Told,
+    Logged,
 }
 
 impl Right {
@@ -59,7 +59,7 @@ impl Right {
     }
 }
 
-/// Servers say 1 or ON, 0 or OFF, as they like.
+/// Servers may print 1 or ON, and 0 or OFF.
 fn same(wanted: &str, found: &str) -> bool {
     let plain = |word: &str| match word.to_ascii_uppercase().as_str() {
         "ON" | "YES" | "TRUE" => "1".to_owned(),
@@ -69,28 +69,28 @@ fn same(wanted: &str, found: &str) -> bool {
     plain(wanted) == plain(found)
 }
 
-/// Demanded of every server, set with `SET GLOBAL`, kept.
+/// Required on every server, set with `SET GLOBAL`, and must survive a restart.
 const DEMANDED: Setting = Setting {
     names: &[],
     right: Right::OneOf(&["ON"]),
     wanted: "ON",
     verdict: Verdict::Wrong,
     why: "",
-    mend: How::Set,
+    fix: How::Set,
     running: None,
     kept: true,
     mysql_default: None,
     at_source: AtSource::Demanded,
 };
 
-/// What the agent sets by itself before each epoch.
+/// A setting that the agent sets before each epoch.
 const GUARDED: Setting = Setting { at_source: AtSource::Guarded, kept: false, ..DEMANDED };
 
 pub(super) const SETTINGS: [Setting; 16] = [
     Setting {
         names: &["log_bin"],
         why: "the agent needs the binlog to replicate",
-        mend: How::ByHand("add log_bin to the server's option file and restart the server"),
+        fix: How::ByHand("add log_bin to the server's option file and restart the server"),
         ..DEMANDED
     },
     Setting {
@@ -110,7 +110,7 @@ pub(super) const SETTINGS: [Setting; 16] = [
         verdict: Verdict::Warning,
         why: "partial row images can be applied, but undoing transactions on a former source needs \
              full ones; existing connections keep the old value, so reconnect the clients",
-        at_source: AtSource::Told,
+        at_source: AtSource::Logged,
         ..DEMANDED
     },
     Setting {
@@ -121,7 +121,7 @@ pub(super) const SETTINGS: [Setting; 16] = [
         verdict: Verdict::Warning,
         why: "row events carry no column names, so a reader of the log needs the schema as it was \
              when they were written",
-        at_source: AtSource::Told,
+        at_source: AtSource::Logged,
         ..DEMANDED
     },
     Setting {
@@ -183,19 +183,19 @@ pub(super) const SETTINGS: [Setting; 16] = [
         mysql_default: Some("ON"),
         verdict: Verdict::Warning,
         why: "transactions become visible in a different order on the source than on the replicas",
-        at_source: AtSource::Told,
+        at_source: AtSource::Logged,
         ..DEMANDED
     },
     Setting {
         names: &["gtid_mode"],
         verdict: Verdict::Warning,
         why: "transactions have no GTIDs, so a return to native replication must use binlog file and position",
-        mend: How::ByHand(
+        fix: How::ByHand(
             "switch gtid_mode on, step by step as the server's manual says: enforce_gtid_consistency \
              ON, gtid_mode OFF_PERMISSIVE, ON_PERMISSIVE, and ON once \
              Ongoing_anonymous_transaction_count is 0",
         ),
-        at_source: AtSource::Told,
+        at_source: AtSource::Logged,
         ..DEMANDED
     },
     Setting {
@@ -204,7 +204,7 @@ pub(super) const SETTINGS: [Setting; 16] = [
         why: "after a restart the server accepts unprotected writes until its agent connects; the \
              agent makes the source writable itself",
         running: Some(Role::Replica),
-        at_source: AtSource::Told,
+        at_source: AtSource::Logged,
         ..DEMANDED
     },
     Setting {
@@ -214,7 +214,7 @@ pub(super) const SETTINGS: [Setting; 16] = [
         wanted: "OFF",
         why: "it blocks the statements that the agent uses to apply rows (read_only does not)",
         running: Some(Role::Replica),
-        at_source: AtSource::Told,
+        at_source: AtSource::Logged,
         ..DEMANDED
     },
     // Its agent switches it off at each start.
@@ -225,7 +225,7 @@ pub(super) const SETTINGS: [Setting; 16] = [
         why: "scheduled events would repeat on the replica the writes that they already made on the source",
         running: Some(Role::Replica),
         kept: false,
-        at_source: AtSource::Told,
+        at_source: AtSource::Logged,
         ..DEMANDED
     },
 ];

@@ -20,7 +20,7 @@ const MARIADB: &[(&str, &str)] = &[
     ("max_allowed_packet", "1048576"),
 ];
 
-/// A sound source of MariaDB; of MySQL with other names.
+/// A correctly configured source of this flavor.
 fn source(flavor: Flavor) -> Facts {
     let mut variables: Vec<(String, String)> =
         MARIADB.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -137,7 +137,7 @@ fn what_a_restart_makes_of_a_setting_counts() {
             let found = not_good(quick(&facts));
             let [finding] = &found[..] else { panic!("{found:#?}") };
             assert_eq!((finding.topic, finding.verdict), ("read_only", verdict));
-            // Never SET GLOBAL: it would close the source.
+            // Never SET GLOBAL: it would make the source read-only.
             assert_eq!(statements(&found), Vec::from_iter(statement));
             assert_eq!(option_file(&found).is_some(), flavor == Flavor::Mariadb);
         }
@@ -227,8 +227,8 @@ fn a_replica_repeats_everything_and_may_grant() {
     let found = not_good(all(&facts, &account(LEAST)));
     assert_eq!(found.len(), 1, "{found:#?}");
     let native = Some(Listing::of(vec!["old-master".to_owned()]));
-    let told = not_good(all(&facts, &Inventory { native_sources: native, ..account(LEAST) }));
-    assert!(told.iter().any(|finding| finding.what.contains("old-master")), "{told:#?}");
+    let reported = not_good(all(&facts, &Inventory { native_sources: native, ..account(LEAST) }));
+    assert!(reported.iter().any(|finding| finding.what.contains("old-master")), "{reported:#?}");
     for privilege in ["BINLOG REPLAY", "SET USER", "ALTER ROUTINE", "GRANT OPTION"] {
         assert!(found[0].what.contains(privilege), "{privilege}: {}", found[0].what);
     }

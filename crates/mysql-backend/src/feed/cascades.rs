@@ -19,8 +19,8 @@ pub(super) struct Cascades {
     sql: bool,
     /// A server has listed the foreign keys of all selected tables.
     listed: bool,
-    /// The reader knows that this has failed.
-    said_unlisted: bool,
+    /// The consumer has been warned that listing them failed.
+    warned_unlisted: bool,
     /// Tables to check, and whether the log has shown a sign of a cascading foreign key.
     suspects: BTreeMap<TableName, bool>,
     reported: BTreeSet<TableName>,
@@ -29,7 +29,7 @@ pub(super) struct Cascades {
 impl Cascades {
     pub fn new(tables: Tables, sql: bool) -> Cascades {
         let (suspects, reported) = Default::default();
-        Cascades { tables, sql, listed: false, said_unlisted: false, suspects, reported }
+        Cascades { tables, sql, listed: false, warned_unlisted: false, suspects, reported }
     }
 
     pub fn note_ddl(&mut self, ddl: &Ddl) {
@@ -70,7 +70,7 @@ impl Cascades {
             certain.extend(answers.iter().flatten().flat_map(|answer| self.children(answer)));
             if !self.listed
                 && definitions.is_unreachable()
-                && !std::mem::replace(&mut self.said_unlisted, true)
+                && !std::mem::replace(&mut self.warned_unlisted, true)
             {
                 let text = "no server answered, so the feed cannot list the tables whose foreign key \
                             cascades it misses";

@@ -13,15 +13,13 @@ use super::{Error, chunked_changes};
 /// One record of the log.
 #[derive(Debug)]
 pub struct Step {
-    /// Its number.
     pub lsn: Lsn,
-    /// Its timestamp.
     pub timestamp: Timestamp,
     /// It starts with DDL.
     pub is_ddl: bool,
     /// Another server may be the source from here on.
     pub starts_epoch: bool,
-    /// Most likely another one is.
+    /// The source has most likely changed.
     pub has_new_server: bool,
     /// Transactions of the source are missing before it.
     pub is_gap: bool,

@@ -8,30 +8,25 @@ use wal::Lsn;
 
 use super::sql::Unsaid;
 
-/// What ends a feed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The log cannot be read, or begins behind the place.
+    /// The log cannot be read, or begins after the feed's position.
     #[error("cannot read the log")]
     Log(#[from] wal::Error),
-    /// What this log has no more does not come from the archive either.
+    /// Records that were purged from this log cannot be fetched from the archive.
     #[error(transparent)]
     Archive(#[from] plimsoll_node::Error),
-    /// A record whose changes cannot be told.
+    /// A record whose changes cannot be decoded.
     #[error("LSN {lsn}")]
     Changes {
-        /// Which.
         lsn: Lsn,
-        /// Why.
         #[source]
         source: changes::Error,
     },
-    /// A change that a feed in SQL has no words for.
+    /// A change that cannot be expressed in SQL.
     #[error("LSN {lsn}")]
     Unsaid {
-        /// Which.
         lsn: Lsn,
-        /// What.
         #[source]
         what: Unsaid,
     },
@@ -41,7 +36,6 @@ pub enum Error {
          --exclude-columns, and pass --change-filters --allow-missing"
     )]
     Exposed {
-        /// Which.
         lsn: Lsn,
         /// As entries of the filter.
         columns: String,
@@ -49,18 +43,16 @@ pub enum Error {
     /// An XA COMMIT without its XA PREPARE.
     #[error("LSN {lsn} commits the XA transaction {xid}, whose XA PREPARE is not in this log")]
     NotPrepared {
-        /// Which.
         lsn: Lsn,
         /// As in the servers' statements.
         xid: String,
     },
-    /// The end of a transaction in pieces, of which the first are not in this log.
+    /// The end of a chunked transaction whose first chunks are not in this log.
     #[error("cannot read the transaction ending at LSN {lsn}: its first chunk is not in this log")]
     NoBeginning {
-        /// Which.
         lsn: Lsn,
     },
-    /// Too many at a time, a reader that takes nothing, or the end of the process.
+    /// There are too many feeds, the consumer has stopped reading, or the process is stopping.
     #[error("{0}")]
     Ended(&'static str),
 }
@@ -70,7 +62,7 @@ impl Error {
         matches!(self, Error::Archive(error) if error.is::<archive::Gap>())
     }
 
-    /// Whether it is worth asking again.
+    /// Whether a retry may succeed.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Ended(_) | Error::Log(wal::Error::Cut(_)) => ErrorClass::Retry,
@@ -84,7 +76,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Log(error) => of_log(error),

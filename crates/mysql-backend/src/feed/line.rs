@@ -38,7 +38,7 @@ pub(super) fn format(
         "index": one.index, "last": one.last, "op": "sql",
     });
     let unsaid = |what| Error::Unsaid { lsn: envelope.lsn, what };
-    let said = match &one.change {
+    let encoded = match &one.change {
         Change::Statement { text, event, .. } if is_dml(text, event) => {
             line["statement"] = json!(changes::credentials::hide(text, event));
             let comment = format!("not applied: {}", describe(envelope, &excerpt(text)));
@@ -50,10 +50,10 @@ pub(super) fn format(
         }
         _ => encoder.say(one, dialect).map_err(unsaid)?,
     };
-    line["joins"] = json!(said.joins);
-    line["sql"] = match std::str::from_utf8(&said.sql) {
+    line["joins"] = json!(encoded.joins);
+    line["sql"] = match std::str::from_utf8(&encoded.sql) {
         Ok(text) => json!(text),
-        Err(_) => json!({ "base64": STANDARD.encode(&said.sql) }),
+        Err(_) => json!({ "base64": STANDARD.encode(&encoded.sql) }),
     };
     Ok(line.to_string())
 }

@@ -1,22 +1,21 @@
-//! The change feed: committed changes in LSN order, from a place on, for ever.
+//! The change feed: an endless stream of committed changes in LSN order, from a given position.
 //!
-//! In: this member's log, what of it is visible (I4), the archive of what it has let go, where to begin. Out: chunks of lines
-//! (`schemas/change.md`), through a bounded channel.
+//! In: this member's log, its visible LSN (I4), the archive of purged records, the start position. Out: chunks of
+//! lines (`schemas/change.md`), through a bounded channel.
 //!
-//! Any member serves any consumer: all have the same log, and a named consumer's place is kept at the
-//! coordinator (`coordinator/engine/consumer.rs`), not here. So it survives every agent, needs no
-//! election of its own, and says with one value what all logs must keep (`View::lowest_needed`).
-//! The price is that opening a feed and acknowledging need a coordinator; a feed that is open goes on
-//! without.
+//! Any member can serve any consumer: all have the same log, and the coordinator stores a named consumer's offset
+//! (`coordinator/engine/consumer.rs`). So the offset survives the loss of any agent, needs no election of its own,
+//! and gives one retention bound for all logs (`View::lowest_needed`). In return, opening a feed and acknowledging
+//! need a coordinator. An open feed continues without one.
 //!
-//! Exactly once: a feed begins right behind what was acknowledged, transactions are whole, in order,
-//! each once. What a consumer got and did not acknowledge comes again after a crash; its `lsn` and
-//! `index` are the same then.
+//! Exactly once: a feed starts after the last acknowledged transaction, and sends each transaction once, whole and in
+//! order. Changes that a consumer received but did not acknowledge are sent again after a crash, with the same `lsn`
+//! and `index`.
 //!
-//! Invariants: nothing above what is visible (I4), so nothing that an adoption could cut; memory is
-//! bounded by a record, a line and a few chunks; a feed whose reader takes nothing ends.
+//! Invariants: nothing above the visible LSN is sent (I4), so nothing that a new epoch could truncate; memory is
+//! bounded by a record, a line and a few chunks; a feed ends if its consumer stops reading.
 //!
-//! Does not: keep places, speak HTTP, or hold the log (that is retention's, by `View::lowest_needed`).
+//! Does not: store offsets, serve HTTP, or retain the log (retention does, by `View::lowest_needed`).
 
 mod cascades;
 mod committed;

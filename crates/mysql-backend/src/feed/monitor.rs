@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Error;
 
-/// How often a consumer is told that nothing for it was passed over.
+/// The default interval between progress lines.
 pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
 /// Checked between the frames of such a read. The default never cancels, and reports nothing.

@@ -82,7 +82,7 @@ impl Numbered {
     /// A REPLACE can be logged as an update, and gives the row a new number too.
     ///
     /// # Errors
-    /// What cannot be delivered: without names, the wrong columns are not known.
+    /// Without column names, the wrong columns cannot be identified, so the change cannot be delivered.
     pub fn leave_out(
         &mut self,
         row: &mut RowChange,

@@ -1,7 +1,7 @@
-//! Changes that this member's log has no more, out of the archive.
+//! Reads changes that were purged from this member's log from the archive.
 //!
-//! A small log of their own, in a folder of its own, which the archive fills archive object by archive object and which is
-//! trimmed behind the reader: so they are read by the same code as all others.
+//! Archive objects are copied one at a time into a small temporary log in its own folder, so the same code reads them
+//! as reads the local log. Segments that the feed has passed are deleted.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,38 +13,35 @@ use wal::{Body, Incarnation, Log, LogOptions, LogReader, Lsn};
 
 use super::Error;
 
-/// An archive object or two; what does not fit begins another.
+/// A segment holds about one or two archive objects.
 const SEGMENT: LogOptions = LogOptions { segment_bytes: 16 << 20 };
 
 /// Bytes that are taken from the member's own log at a time.
 const JOIN_BYTES: usize = 16 << 20;
 
-/// Where the past is, for one feed.
+/// One feed's access to the archive.
 pub struct Older {
     pub runtime: Handle,
     pub archive: Archive,
-    /// In which it lies meanwhile.
+    /// The parent folder of the temporary logs.
     pub folder: Arc<Path>,
 }
 
 impl Older {
-    /// The archive object that holds `from`, and then more. Blocks its thread.
-    ///
-    /// # Errors
-    /// Those of [`Past::more`]; no room.
+    /// Opens a temporary log with the archive object that holds `from`. Blocks its thread.
     pub fn open(&self, from: Lsn) -> Result<Past, Error> {
         Past::open(&self.runtime, self.archive.clone(), &self.folder, from)
     }
 }
 
-/// The log, and its folder, which goes with it.
+/// The temporary log. Its folder is deleted on drop.
 pub struct Past {
     archive: Archive,
     log: Log,
     folder: Folder,
 }
 
-/// Best effort: what is left is removed when the agent starts.
+/// Deleted on drop, as a best effort. The agent removes leftovers when it starts.
 struct Folder(PathBuf);
 
 impl Drop for Folder {
@@ -65,15 +62,11 @@ impl Past {
         Ok(past)
     }
 
-    /// Reads what there is of it.
     pub fn reader(&self) -> LogReader {
         self.log.reader()
     }
 
-    /// Fetches the archive object that holds `next`, unless it is here; gives its last record.
-    ///
-    /// # Errors
-    /// [`Error::Archive`], [`Error::Log`].
+    /// Fetches the archive object that holds `next`, unless it is already here. Returns its last LSN.
     pub fn more(&mut self, runtime: &Handle, next: Lsn) -> Result<Lsn, Error> {
         if let Some(tail) = self.log.tail().filter(|tail| tail.lsn >= next) {
             return Ok(tail.lsn);
@@ -83,11 +76,8 @@ impl Past {
         Ok(parcel.label().last.lsn)
     }
 
-    /// Where the archive ends: takes what follows from the member's own log, up to `visible`. Gives the
-    /// last record; `None`: there is nothing yet.
-    ///
-    /// # Errors
-    /// [`Error::Log`].
+    /// At the archive's end, copies the next records from the member's own log, up to `visible`. Returns the last
+    /// LSN, or `None` if there is nothing to copy yet.
     pub fn join(&mut self, local: &LogReader, visible: Option<Lsn>) -> Result<Option<Lsn>, Error> {
         let next = Lsn::after(self.log.tail().map(|tail| tail.lsn));
         let Some(visible) = visible.filter(|&visible| visible >= next) else { return Ok(None) };
@@ -104,9 +94,6 @@ impl Past {
     }
 
     /// Fetches the rest of the transaction that begins at `first` and ends before `visible`.
-    ///
-    /// # Errors
-    /// Those of [`Past::more`].
     pub fn complete(
         &mut self,
         runtime: &Handle,
@@ -134,10 +121,7 @@ impl Past {
         }
     }
 
-    /// Lets go what lies before `keep`, by whole segments.
-    ///
-    /// # Errors
-    /// [`Error::Log`].
+    /// Deletes the whole segments before `keep`.
     pub fn forget(&mut self, keep: Lsn) -> Result<(), Error> {
         Ok(self.log.remover().remove_before(keep)?.finish()?)
     }

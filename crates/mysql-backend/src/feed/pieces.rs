@@ -1,4 +1,4 @@
-//! A large transaction, read piece by piece from the log (I14).
+//! Reads a large transaction from the log, one chunk at a time (I14).
 
 use std::collections::VecDeque;
 
@@ -10,19 +10,13 @@ use wal::{Body, Cursor, LogReader, Lsn, Record};
 use super::Error;
 use super::monitor::Monitor;
 
-/// The pieces of the transaction that the record `end` ends, in their order; `first` is the record of
-/// the first one, where that is known. Holds one frame.
-///
-/// # Errors
-/// [`Error::Log`]; [`Error::NoBeginning`].
+/// The chunks, in order, of the transaction that ends at the record `end`. `first` is the first chunk's record, if
+/// known. Holds one frame in memory.
 pub fn pieces(reader: &LogReader, first: Option<Lsn>, end: Lsn) -> Result<ChunkBuffer, Error> {
     Ok(open(reader, beginning(reader, first, end, &Monitor::default())?, end)?)
 }
 
 /// The changes in the [`pieces`] of a transaction, without the rows that it rolled back.
-///
-/// # Errors
-/// Those of [`pieces`]; [`Error::Changes`].
 pub fn chunked_changes(
     reader: &LogReader,
     first: Option<Lsn>,
@@ -92,8 +86,8 @@ impl Iterator for ChunkBuffer {
     }
 }
 
-/// `first`, or else the last piece before `end` that begins a transaction, searched for from the newest
-/// segment back: a feed began behind it.
+/// `first`, or else the last chunk before `end` that begins a transaction, searched for from the newest segment back.
+/// The search is needed when a feed starts after that chunk.
 fn beginning(
     reader: &LogReader,
     first: Option<Lsn>,

@@ -1,4 +1,4 @@
-//! One feed: a thread that reads the log and makes lines, and the channel that they come out of.
+//! One feed: a thread that reads the log and sends lines into a channel.
 
 mod feeds;
 mod lines;
@@ -35,7 +35,7 @@ use super::{Definitions, Error, ExcludedColumns, Filters, Tables};
 
 const STOPPING: Error = Error::Ended("the agent is stopping; use another member's agent");
 
-/// What the changes are told in.
+/// The feed's output format.
 pub enum Language {
     /// `schemas/change.schema.json`.
     Json,
@@ -45,7 +45,7 @@ pub enum Language {
 
 struct Reading {
     cluster: ClusterId,
-    /// Of `past`, where there is one, then `local`.
+    /// Reads `past`, if there is one, and then `local`.
     reader: LogReader,
     past: Option<Past>,
     older: Option<Older>,
@@ -64,15 +64,15 @@ struct Reading {
     cascades: Cascades,
     definitions: Arc<Definitions>,
     monitor: Monitor,
-    /// As the records before say.
+    /// Determined by the preceding records.
     dialect: Option<Dialect>,
     prepared: Prepared,
     out: Out,
-    /// The last record read since anything was told: its token and the rest of a progress line.
+    /// The last record read since a line was sent, for the next progress line.
     passed: Option<(Token, Lsn)>,
-    /// The last record that is done with, whether it had lines or not.
+    /// The last record that was fully processed, with or without lines.
     reached: Option<(Token, Lsn)>,
-    /// The first piece of a large transaction whose end has not come.
+    /// The first chunk of a large transaction whose end has not been read.
     run: Option<Lsn>,
     stop: CancellationToken,
 }
@@ -88,7 +88,7 @@ impl Reading {
         if let Err(error) = self.all() {
             let error = if self.stop.is_cancelled() { STOPPING } else { error };
             let _ = self.out.flush();
-            // Nobody listens any more if this fails.
+            // If this fails, the consumer has disconnected.
             let _ = self.out.send(Err(error));
         }
     }
@@ -115,9 +115,9 @@ impl Reading {
             let read =
                 visible.map(|visible| next_frame(&self.reader, &mut cursor, self.next, visible));
             let frame = match (read.transpose(), &self.older) {
-                // Removed while this feed was on its way there, as the archive has it.
+                // Retention purged the record before the feed reached it. Continue from the archive.
                 (Err(wal::Error::Gone { .. }), Some(older)) => {
-                    // Nothing of a transaction whose end has not come was told.
+                    // No line of an unfinished transaction has been sent, so start it again.
                     self.next = self.run.take().unwrap_or(self.next);
                     let past = older.open(self.next)?;
                     self.reader = past.reader();
@@ -145,7 +145,7 @@ impl Reading {
         self.catch_up.as_ref().is_some_and(|catch_up| lsn > catch_up.through())
     }
 
-    /// An empty chunk tells a complete catch-up from one that gave up on its reader.
+    /// An empty chunk distinguishes a complete catch-up from one that timed out on its consumer.
     fn finish(&mut self) -> Result<(), Gone> {
         self.passed = self.reached;
         self.progress()?;
@@ -153,7 +153,7 @@ impl Reading {
         self.out.send(Ok(Bytes::new()))
     }
 
-    /// Tells one archive object of the past, or goes over to this member's log where that has all that is still
+    /// Sends the changes of one archive object, or switches to this member's log if that has every record still
     /// needed.
     fn older(&mut self, mut past: Past) -> Result<Result<(), Gone>, Error> {
         if self.stop.is_cancelled() {
@@ -166,8 +166,8 @@ impl Reading {
             true => None,
             false => match past.more(&self.out.runtime, self.next) {
                 Err(error) if error.is_archive_gap() && is_local(self.next) => {
-                    // The rest of a large transaction joins its first pieces. An XA transaction that was
-                    // prepared long ago may never end: it is looked for when it does.
+                    // Append the rest of a large transaction to its first chunks. An XA transaction that was prepared
+                    // long ago may never end, so it is searched for only when it does.
                     let joins = self.run.is_some_and(|run| !is_local(run));
                     let visible = *self.visible.borrow_and_update();
                     joins.then(|| past.join(&self.local, visible)).transpose()?
@@ -195,8 +195,8 @@ impl Reading {
         Ok(Ok(()))
     }
 
-    /// Tells what of a frame is needed and visible. The first one may begin before what is needed; the
-    /// last one may end behind what is visible, and is read again then.
+    /// Sends the frame's records that are needed and visible. The first frame may begin before the needed ones. The
+    /// last may end after `visible`, and is then read again.
     fn frame(&mut self, frame: &Frame, visible: Lsn) -> Result<Result<(), Gone>, Error> {
         if self.stop.is_cancelled() {
             return Err(STOPPING);
@@ -223,7 +223,7 @@ impl Reading {
         if self.xa_step(record)?.is_err() {
             return Ok(Err(Gone));
         }
-        let told = self.out.count;
+        let lines_before = self.out.count;
         self.definitions.see(&record.body);
         match &record.body {
             Body::Transaction(one) => {
@@ -266,12 +266,12 @@ impl Reading {
             Body::Heartbeat { .. } | Body::Membership(_) => {}
         }
         if self.run.is_some() {
-            // Its first pieces are still to be told: no place behind them may be acknowledged.
+            // Its first chunks have not been sent, so no position after them may be acknowledged.
             self.passed = self.passed.or(self.repeatable());
             return Ok(Ok(()));
         }
         self.reached = Some((token, lsn));
-        self.passed = self.reached.filter(|_| self.out.count == told);
+        self.passed = self.reached.filter(|_| self.out.count == lines_before);
         Ok(Ok(()))
     }
 
@@ -305,8 +305,8 @@ impl Reading {
         self.lines(token, lsn, one, changes)
     }
 
-    /// The changes of an XA transaction whose XA PREPARE lies in front of what is read here: looked for
-    /// in the archive, the newest archive object first.
+    /// The changes of an XA transaction whose XA PREPARE precedes the log being read. Searches the archive, newest
+    /// object first.
     fn prepared_before(&self, lsn: Lsn, xid: String) -> Result<(Changes, Past), Error> {
         let mut first = self.reader.first_lsn();
         while let (Some(older), Some(last)) = (&self.older, first.and_then(Lsn::previous)) {

@@ -8,7 +8,7 @@ use plimsoll_mysql::changes::{Change, Table};
 use super::pattern::Pattern;
 use crate::apply::sql::statement::Statement;
 
-/// More are a list that belongs in the consumer.
+/// A longer filter belongs in the consumer.
 pub(super) const ENTRIES_MAX: usize = 1000;
 
 /// `db.table`, with `,` between. In both names, `*` stands for any characters. Empty: all.
@@ -41,7 +41,7 @@ impl Entry {
     }
 }
 
-/// A text that is no such list.
+/// An invalid table filter.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a valid table filter: use DATABASE.TABLE, where * stands for any characters, up to \
@@ -64,7 +64,7 @@ impl FromStr for Tables {
 }
 
 impl Tables {
-    /// Names are compared letter by letter.
+    /// Names are case-sensitive.
     pub fn wants(&self, table: &Table) -> bool {
         self.wants_name(&table.database, &table.name)
     }

@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 use super::ExcludedColumns;
 use super::sql::uuid;
 
-/// What a consumer has asked for.
+/// A consumer's output options.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shape {
     /// Left out of rows, keys and types.

@@ -1,6 +1,6 @@
 //! Finds the entries of a feed's filters that match no table or column.
 //!
-//! A new feed is refused, unless it is told that they will be created later. An entry for something that was dropped
+//! A new feed with such an entry is refused, unless `allow_missing` is set. An entry for something that was dropped
 //! after the feed's position does match.
 
 use plimsoll_node::explain::Code;
@@ -15,9 +15,7 @@ pub(super) const ALLOW: &str = "Correct it, or pass --allow-missing (allow_missi
 
 /// The filters of one feed. `definitions` is at its start.
 pub struct Filters<'a> {
-    /// What is selected.
     pub tables: &'a Tables,
-    /// What is left out.
     pub excluded: &'a ExcludedColumns,
     /// Asked on the calling thread.
     pub definitions: &'a Definitions,

@@ -1,4 +1,4 @@
-//! What a reader must know although the feed continues. It travels in the `warnings` field of the next line.
+//! Warnings that do not end the feed. They are sent in the `warnings` field of the next line.
 
 use plimsoll_node::explain::Code;
 use serde::Serialize;

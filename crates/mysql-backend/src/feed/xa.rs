@@ -10,7 +10,7 @@ use super::Error;
 use super::monitor::Monitor;
 use super::pieces::monitored_changes;
 
-/// Where each prepared transaction or its first chunk stands, by its id. As many as the source has open.
+/// The LSN of each prepared transaction or its first chunk, by xid. Bounded by how many the source has open.
 #[derive(Debug, Default)]
 pub struct Prepared(HashMap<String, Lsn>);
 
@@ -76,8 +76,8 @@ pub(super) fn changes_at(
     }
 }
 
-/// The XA transactions that are prepared and not ended where a consumer stands: their changes are fed at
-/// their XA COMMIT, and read then from where they were prepared. Each record is read once.
+/// The XA transactions that are prepared but not ended at a consumer's offset. Their changes are sent at their XA
+/// COMMIT, and are read then from the XA PREPARE. Each record is read once.
 #[derive(Debug, Default)]
 pub struct Unfinished {
     open: HashMap<String, Lsn>,
@@ -88,11 +88,8 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    /// Of the records up to `last`, which are before `acknowledged`, the first that a consumer needs who
-    /// has acknowledged that.
-    ///
-    /// # Errors
-    /// Those of reading the log.
+    /// The first record up to `last` that a consumer with the offset `acknowledged` still needs. `last` is before
+    /// `acknowledged`.
     pub fn first_needed(
         &mut self,
         reader: &LogReader,
@@ -100,7 +97,7 @@ impl Unfinished {
         acknowledged: Lsn,
     ) -> Result<Option<Lsn>, Error> {
         if self.through > Some(acknowledged) {
-            // One that stands further back than those of before.
+            // This offset is earlier than the previous ones, so start over.
             *self = Unfinished::default();
         }
         self.read(reader, last)?;
@@ -188,8 +185,8 @@ pub fn dialect_at(reader: &LogReader, lsn: Lsn) -> Result<Dialect, Error> {
     Dialect::of(&event).map_err(|source| Error::Changes { lsn, source })
 }
 
-/// The last XA PREPARE of that id before `end`: the feed began behind it. Reads the whole log: once for
-/// each transaction that was prepared when a feed began.
+/// Finds the last XA PREPARE with this xid before `end`, for a feed that started after it. Reads the whole log, once
+/// for each transaction that was prepared when the feed started.
 pub(super) fn search(
     reader: &LogReader,
     end: Lsn,

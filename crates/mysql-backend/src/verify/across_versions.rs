@@ -8,7 +8,7 @@ use super::message::{Object, ObjectKind};
 /// MySQL 8 prints no display width for them.
 const WITH_WIDTH: [&str; 6] = ["tinyint", "smallint", "mediumint", "int", "bigint", "year"];
 
-/// What a catalog of MySQL 5.7 has. No database has this name.
+/// An entry that marks a catalog as MySQL 5.7's. No database has this name.
 pub(super) fn marker() -> Object {
     Object { kind: ObjectKind::Database, name: String::new(), definition: "MySQL 5.7".to_owned() }
 }

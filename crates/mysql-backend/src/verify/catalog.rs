@@ -1,4 +1,4 @@
-//! What exists at a server: definitions, and the tables with their columns and keys.
+//! Reads a server's catalog: definitions, and the tables with their columns and keys.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -13,11 +13,11 @@ use super::message::{Catalog, Column, Object, ObjectKind, Table, TableName};
 use crate::doctor::missing_to_see_all;
 use crate::snapshot::unreadable_views;
 
-/// Not compared: each server's own.
+/// Schemas that are local to each server, and so are not compared.
 const SYSTEM: &str = "('mysql','sys','information_schema','performance_schema','plimsoll')";
 
 /// Definitions other than tables': kind, and a query for schema, name and definition. Left out are
-/// whether an event runs (a replica's do not) and times of making.
+/// whether an event is enabled (a replica's are not) and creation times.
 const OTHERS: [(ObjectKind, &str); 6] = [
     (
         ObjectKind::Database,
@@ -57,7 +57,7 @@ const OTHERS: [(ObjectKind, &str); 6] = [
     ),
 ];
 
-/// What an external source's account may lack.
+/// Privileges that an external source's account may lack.
 const NEEDS: [(ObjectKind, &str); 3] = [
     (ObjectKind::View, "SHOW VIEW"),
     (ObjectKind::Trigger, "TRIGGER"),
@@ -164,15 +164,15 @@ async fn definition(session: &mut Session, listed: &Listed) -> Result<String, Er
     let verb = if listed.sequence { "SEQUENCE" } else { "TABLE" };
     let sql = format!("SHOW CREATE {verb} {}.{}", quoted(&name.schema), quoted(&name.name));
     let found = session.row(sql).await;
-    // Metadata locks are let go one by one, as for rows.
+    // Release each metadata lock at once, as when reading rows.
     session.execute("ROLLBACK TO SAVEPOINT plimsoll_verify").await?;
     let row = found.map_err(|error| error::about(format!("table {name}"), error))?;
     let text = row.into_iter().nth(1).flatten().ok_or(error::unexpected("SHOW CREATE"))?;
     Ok(without_counter(&String::from_utf8_lossy(&text)))
 }
 
-/// A definition without `AUTO_INCREMENT=n` among the table's options: the counter of a replica stands
-/// where the rows left it. [pure]
+/// A definition without the table option `AUTO_INCREMENT=n`: a replica's counter depends only on the rows that it has
+/// applied. [pure]
 fn without_counter(definition: &str) -> String {
     let options = definition.rfind("\n)").unwrap_or(0);
     let (body, options) = definition.split_at(options);
@@ -203,8 +203,8 @@ async fn columns(
         let [schema, name, column, data_type, octets, charset, extra] = fields(row);
         let data_type = data_type.to_ascii_lowercase();
         let kind = KeyKind::of(&data_type, Some(charset.as_str()).filter(|name| !name.is_empty()));
-        // MariaDB's may be of functions that give something else each time; its value follows from
-        // the definition and the other columns, which are compared.
+        // MariaDB's virtual columns may use non-deterministic functions. Their values follow from the definition and
+        // the other columns, which are compared.
         let digested = flavor == Flavor::Mysql || !extra.contains("VIRTUAL");
         let column = Column { name: column, data_type, octets: octets.parse().ok() };
         let typed = Typed { column, kind, digested };

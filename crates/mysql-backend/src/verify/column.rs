@@ -1,4 +1,4 @@
-//! How a column's value becomes text that two servers give alike, byte for byte. [pure]
+//! Encodes a column's value as text that is identical on two servers, byte for byte. [pure]
 
 use super::message::Column;
 

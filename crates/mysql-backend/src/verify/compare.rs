@@ -1,4 +1,4 @@
-//! What exists here and not there, or is defined otherwise. [pure]
+//! Finds the objects that only one server has, or that are defined differently. [pure]
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,9 @@ use super::message::{Catalog, Object, ObjectKind};
 /// An object that is not the same at source and replica.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct ObjectDifference {
-    /// What it is.
     pub kind: ObjectKind,
     /// Its full name.
     pub name: String,
-    /// How it differs.
     #[serde(flatten)]
     pub presence: Presence,
 }
@@ -28,7 +26,7 @@ pub enum Presence {
     Missing,
     /// Only the replica has it.
     Extra,
-    /// Both have it, otherwise defined: the first line that differs.
+    /// Both have it, with different definitions. Holds the first line that differs.
     Defined {
         /// At the source.
         source: String,
@@ -37,7 +35,7 @@ pub enum Presence {
     },
 }
 
-/// Stands in a catalog for the objects of a kind that the account may not see. They are not compared.
+/// A placeholder in a catalog for the objects of a kind that the account may not see. They are not compared.
 pub(super) fn hidden(kind: ObjectKind) -> Object {
     Object { kind, name: String::new(), definition: "hidden".to_owned() }
 }

@@ -47,7 +47,7 @@ pub struct Range {
 }
 
 impl KeyKind {
-    /// Of a column; `None` where its values do not survive the way to text and back in order.
+    /// `None` if the column's values do not keep their value and order when converted to text and back.
     pub(crate) fn of(data_type: &str, charset: Option<&str>) -> Option<KeyKind> {
         Some(match data_type {
             "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" => KeyKind::Number,
@@ -60,7 +60,7 @@ impl KeyKind {
         })
     }
 
-    /// A value as a literal. What came over HTTP is checked letter by letter: it becomes SQL.
+    /// A value as a SQL literal. The value comes over HTTP, so every character is validated.
     fn literal(&self, value: &str) -> Result<String, Error> {
         let all = |legal: fn(u8) -> bool| value.bytes().all(legal);
         let known = match self {
@@ -127,7 +127,7 @@ fn bounded(key: &[KeyColumn], bound: &Key, (strict, last): (char, &str)) -> Resu
     Ok(format!("({text})"))
 }
 
-/// A key for people: strings readable, cut short.
+/// A key for display, with strings decoded and truncated.
 pub fn shown(key: &Key, columns: &[KeyColumn]) -> String {
     let one = |(value, column): (&String, &KeyColumn)| match column.kind {
         KeyKind::Number => value.clone(),
@@ -153,7 +153,7 @@ fn cut(text: &str) -> String {
     }
 }
 
-/// A range for people.
+/// Displays a range.
 pub struct Shown<'a>(pub &'a Range, pub &'a [KeyColumn]);
 
 impl fmt::Display for Shown<'_> {

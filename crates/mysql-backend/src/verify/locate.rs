@@ -1,44 +1,35 @@
-//! From a range whose digests differ to the first rows that do. [pure]
+//! Narrows a range whose digests differ down to the first differing rows. [pure]
 
 use std::collections::BTreeMap;
 
 use super::key::{Key, Range};
 use super::message::{Chunk, RowPrint};
 
-/// So few rows are compared one by one.
+/// A range with at most this many rows is compared row by row.
 const FEW: u64 = 100;
 
-/// Each step halves a range: more are never needed, unless a key comes so often that it cannot.
+/// Each step halves a range, so this is enough unless duplicate keys prevent the split.
 const STEPS: usize = 64;
 
-/// A table at one server, as it is read.
+/// Reads one table at one server.
 pub trait Reader {
-    /// Why it cannot be read.
     type Error;
 
     /// The digest of a range, or of its first rows.
-    ///
-    /// # Errors
-    /// It cannot be read.
     fn chunk(&mut self, range: &Range, rows: Option<u64>) -> Result<Chunk, Self::Error>;
 
-    /// The rows of a range.
-    ///
-    /// # Errors
-    /// It cannot be read.
     fn rows(&mut self, range: &Range) -> Result<Vec<RowPrint>, Self::Error>;
 }
 
 /// The first difference of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// Where.
     pub range: Range,
-    /// Rows there at the source.
+    /// The source's row count in the range.
     pub source_rows: u64,
-    /// Rows there at the replica.
+    /// The replica's row count in the range.
     pub replica_rows: u64,
-    /// The rows that differ, if they were few enough to be looked at.
+    /// The rows that differ, if the range was small enough to compare row by row.
     pub rows: Vec<(Key, RowDifference)>,
 }
 
@@ -49,18 +40,14 @@ pub enum RowDifference {
     Missing,
     /// Only the replica has it.
     Extra,
-    /// Other values in these columns, by their place in the catalog.
+    /// The values differ in these columns, given by their index in the catalog.
     Changed {
-        /// The columns.
         columns: Vec<usize>,
     },
 }
 
 /// Narrows `range`, in which source and replica differ, down to the first rows that do. A table
 /// without a key has one range only.
-///
-/// # Errors
-/// One of them cannot be read.
 pub fn locate<R: Reader>(
     source: &mut R,
     replica: &mut R,
@@ -82,7 +69,7 @@ pub fn locate<R: Reader>(
         let longer: &mut R = if here.rows >= there.rows { source } else { replica };
         let Some(middle) = longer.chunk(&range, Some(most / 2))?.through else { break };
         if range.through.as_ref() == Some(&middle) {
-            // One key, again and again: it cannot be cut.
+            // All rows have the same key, so the range cannot be split.
             break;
         }
         let first = Range { after: range.after.clone(), through: Some(middle.clone()) };
@@ -100,7 +87,7 @@ pub fn locate<R: Reader>(
 }
 
 fn differing(source: Vec<RowPrint>, replica: Vec<RowPrint>) -> Vec<(Key, RowDifference)> {
-    // A key comes twice where former rows are kept.
+    // A key can repeat in a table that keeps old row versions.
     let mut there: BTreeMap<Key, Vec<Vec<String>>> = BTreeMap::new();
     for row in replica {
         there.entry(row.key).or_default().push(row.columns);

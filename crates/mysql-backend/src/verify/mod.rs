@@ -4,18 +4,18 @@
 //! Out: what exists ([`Catalog`]), digests of key ranges ([`Chunk`]), and, where two digests differ,
 //! the first differing rows ([`Difference`]).
 //!
-//! A digest is made in the server, of the stored bytes and not of how a collation sees them: 'a' and
-//! 'A', a trailing space, NULL and '', the last bit of a FLOAT are all told apart. It is the count of
-//! rows and the sum of 64 bits of each row's SHA-256: order does not matter, duplicates do. Two
-//! different ranges look equal by accident in one of 1.8e19 cases.
+//! The server computes each digest from the stored bytes, whatever the collation: 'a' and 'A', a trailing space, NULL
+//! and '', and the last bit of a FLOAT all make a difference. A digest is the row count and the sum of 64 bits of
+//! each row's SHA-256: order does not matter, duplicates do. Two different ranges look equal by accident in one of
+//! 1.8e19 cases.
 //!
-//! Invariants: every session is READ ONLY; a table whose definition changed behind the snapshot is an
-//! error that says so, never a digest; a row that cannot be digested is an error, never left out.
+//! Invariants: every session is READ ONLY; a table whose definition changed after the snapshot gives an error, never
+//! a digest; a row that cannot be digested is an error, never left out.
 //!
 //! `column` and `key` make SQL of columns and of key ranges, `select` whole statements; `catalog` and
 //! `reading` run them; `snapshot` opens, and `place` finds the record that the source's snapshot
-//! shows; `compare` and `locate` decide; `message` is what verb and agents say.
-//! Does not: hold an applier or the ACKs, keep a lease (agent), walk tables and tell (cli).
+//! shows; `compare` and `locate` decide; `message` has the messages between the subcommand and the agents.
+//! Does not: pause an applier or the ACKs, keep a lease (agent), iterate over tables and report (cli).
 
 pub mod by_rows;
 mod across_versions;

@@ -4,39 +4,33 @@ use plimsoll_mysql::binlog::MysqlGtidSet;
 use plimsoll_node::Error;
 use wal::{BinlogPosition, Body, Cursor, Frame, Gtid, LogReader, Lsn, Record};
 
-/// Records that are looked at first, from the log's end; doubled until the place is among them.
-const LOOK: u64 = 512;
+/// How many of the log's last records are searched first. The window grows until it contains the position.
+const FIRST_WINDOW: u64 = 512;
 
-/// What a snapshot shows.
+/// The bound on the transactions that a snapshot shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UpTo {
-    /// Transactions that end at or before this place of the present source's binlog.
+    /// Transactions that end at or before this position in the current source's binlog.
     Position(BinlogPosition),
     /// Transactions up to this record.
     Lsn(Lsn),
 }
 
-/// A place in the log.
+/// A snapshot's position in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     /// The last transaction (or start of the epoch) that is shown.
     pub lsn: Lsn,
-    /// Where it ends at the source.
+    /// Where that transaction ends in the source's binlog.
     pub end: BinlogPosition,
-    /// Its name, or that of the last transaction before the epoch.
+    /// Its GTID, or that of the last transaction before the epoch.
     pub gtid: Option<Gtid>,
     /// The first transaction that is not shown; `None` where the log has none yet.
     pub next: Option<Lsn>,
 }
 
-/// Finds the place in the present epoch's records, searching from `hint` on, and no further back, where
-/// it is given.
-///
-/// Gives `None` where the epoch has nothing at or before it, or where it lies inside a transaction:
-/// then it is no place of this log.
-///
-/// # Errors
-/// Reading the log.
+/// Finds the position among the current epoch's records. With a `hint`, earlier records are not searched. Returns
+/// `None` if the epoch has no record at or before `up_to`, or if `up_to` lies inside a transaction.
 pub fn place(reader: &LogReader, up_to: &UpTo, hint: Option<Lsn>) -> Result<Option<Place>, Error> {
     search(reader, up_to, None, hint)
 }
@@ -60,12 +54,12 @@ fn search(
         return Ok(None);
     };
     if matches!(up_to, UpTo::Lsn(lsn) if *lsn > last.lsn) {
-        // What it would name may be only a part of what is shown.
+        // The log lags, so the snapshot may show records that it lacks.
         return Ok(None);
     }
-    let mut look = LOOK;
+    let mut window = FIRST_WINDOW;
     loop {
-        let from = Lsn::new(last.lsn.get().saturating_sub(look)).unwrap_or(first);
+        let from = Lsn::new(last.lsn.get().saturating_sub(window)).unwrap_or(first);
         let from = hint.unwrap_or(from).max(first);
         let mut search = Search { executed, ..Search::new(up_to) };
         let mut cursor: Cursor = reader.cursor(from)?;
@@ -77,15 +71,12 @@ fn search(
         if search.found.is_some() || search.torn || from == first || hint.is_some() {
             return Ok(search.done());
         }
-        look = look.saturating_mul(4);
+        window = window.saturating_mul(4);
     }
 }
 
-/// Whether a server that has applied everything up to `applied` shows what it will show at `at` already:
-/// all that lies between are records without data, and pieces of a transaction that ends behind.
-///
-/// # Errors
-/// Reading the log.
+/// Whether a server that has applied up to `applied` already has the data as of `at`. Only records without data, and
+/// chunks of a transaction that ends after `at`, may lie between.
 pub fn same_data(reader: &LogReader, applied: Lsn, at: Lsn) -> Result<bool, Error> {
     let mut cursor = reader.cursor(applied.next())?;
     while let Some(frame) = cursor.next_frame(at)? {
@@ -232,8 +223,8 @@ mod tests {
         }
     }
 
-    /// The records of a new epoch hide those of the one before, also where the search was told to begin
-    /// among these; and a log that does not reach as far as is asked says nothing.
+    /// The records of a new epoch hide those of the previous one, even if the hint points there. A log that does not
+    /// reach the requested LSN gives no position.
     #[test]
     fn a_log_that_has_gone_on_or_lags_has_no_place() {
         use plimsoll_replication::log::fixtures::{End, frame};

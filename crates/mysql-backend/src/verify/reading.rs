@@ -1,4 +1,4 @@
-//! A session whose snapshot is read.
+//! Reads the catalog, digests and rows from a session's open snapshot.
 
 use std::collections::HashMap;
 
@@ -14,8 +14,8 @@ use super::{Range, catalog, select};
 use crate::snapshot::kept_locks::KeptLocks;
 use crate::verify::column::quoted;
 
-/// A table's metadata lock is let go after each statement: a DDL waits for one chunk, not for all.
-const LET_GO: &str = "ROLLBACK TO SAVEPOINT plimsoll_verify";
+/// A table's metadata lock is released after each statement: a DDL waits for one chunk, not for all.
+const RELEASE_LOCKS: &str = "ROLLBACK TO SAVEPOINT plimsoll_verify";
 
 /// An open snapshot.
 #[derive(Debug)]
@@ -27,10 +27,7 @@ pub struct Reading {
     has_old_source: bool,
 }
 
-/// Makes what is read the same text at every server, and the session unable to write.
-///
-/// # Errors
-/// The server's.
+/// Sets the session's variables so that every server prints values alike and long reads do not time out.
 pub async fn settle(session: &mut Session) -> Result<(), Error> {
     let unlimited = match session.flavor() {
         Flavor::Mariadb => "max_statement_time=0",
@@ -48,10 +45,7 @@ pub async fn settle(session: &mut Session) -> Result<(), Error> {
 }
 
 impl Reading {
-    /// Of a session that is [settled](settle) and has a snapshot open.
-    ///
-    /// # Errors
-    /// The server's.
+    /// The session must be [configured](settle) and have a snapshot open.
     pub async fn begin(mut session: Session) -> Result<Reading, Error> {
         session.execute("SAVEPOINT plimsoll_verify").await?;
         let has_old_source = is_mysql_5_7(session.flavor(), session.version());
@@ -70,10 +64,7 @@ impl Reading {
         Ok(Reading { kept_locks, ..Reading::begin(session).await? })
     }
 
-    /// What exists; later requests mean its tables.
-    ///
-    /// # Errors
-    /// [`Error::Changed`]; the server's.
+    /// Reads the catalog. Later requests refer to its tables.
     pub async fn catalog(&mut self) -> Result<Catalog, Error> {
         self.catalog_of(&[]).await
     }
@@ -81,7 +72,7 @@ impl Reading {
     /// As [`Reading::catalog`], of `only` these tables if there are any.
     pub async fn catalog_of(&mut self, only: &[TableName]) -> Result<Catalog, Error> {
         let found = catalog::read(&mut self.session, only).await;
-        self.let_go().await?;
+        self.release_locks().await?;
         let found = found?;
         let named = |table: &Table| (table.name.clone(), table.clone());
         self.tables = found.tables.iter().map(named).collect();
@@ -93,9 +84,6 @@ impl Reading {
     }
 
     /// The digest of a range, or of its first `rows` rows.
-    ///
-    /// # Errors
-    /// [`Error::Changed`], [`Error::Undigested`], [`Error::BadKey`]; the server's.
     pub async fn chunk(
         &mut self,
         table: &TableName,
@@ -120,10 +108,7 @@ impl Reading {
         select::chunk(&table, (&count, sum.as_deref()), cut)
     }
 
-    /// Keys and digests of columns of a range's first rows.
-    ///
-    /// # Errors
-    /// As [`Reading::chunk`].
+    /// The keys and column digests of a range's first rows.
     pub async fn rows(&mut self, table: &TableName, range: &Range) -> Result<Vec<RowPrint>, Error> {
         let table = self.table(table)?;
         if table.key.is_empty() {
@@ -152,12 +137,12 @@ impl Reading {
         let name = format!("{}.{}", quoted(&table.name.schema), quoted(&table.name.name));
         self.kept_locks.iter().try_for_each(|locks| locks.add(&name))?;
         let found = self.session.rows(sql).await;
-        self.let_go().await?;
+        self.release_locks().await?;
         found.map_err(|error| error::about(format!("table {}", table.name), error))
     }
 
-    async fn let_go(&mut self) -> Result<(), Error> {
-        self.session.execute(LET_GO).await?;
+    async fn release_locks(&mut self) -> Result<(), Error> {
+        self.session.execute(RELEASE_LOCKS).await?;
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use super::error;
 use super::key::{Key, Range, condition, order, selected};
 use super::message::{Chunk, Table, TableName};
 
-/// Most rows that are looked at one by one.
+/// The most rows that are compared one by one.
 pub(super) const ROWS_MAX: u64 = 200;
 
 /// Added to each row's number, so that the sum also counts the rows that gave one: 1 and 38 zeros,
@@ -52,7 +52,7 @@ fn from(table: &Table) -> String {
     format!(" FROM {}.{}{all}{index}", quoted(schema), quoted(name))
 }
 
-/// What [`digest`] answered; `through` as it is.
+/// Parses the result of [`digest`]. `through` is passed on unchanged.
 pub(super) fn chunk(
     table: &Table,
     (rows, sum): (&str, Option<&str>),

@@ -1,8 +1,8 @@
 //! Opening the source's snapshot, and proving which transactions it shows.
 //!
-//! MariaDB says it itself: the snapshot's own place in the binlog. MySQL does not. There the agent
-//! stops acknowledging for some milliseconds: behind the last ACK nothing becomes visible
-//! (AFTER_SYNC), and once the server has executed the last acknowledged GTID, nothing else can.
+//! MariaDB reports the snapshot's binlog position. MySQL does not, so the agent stops acknowledging for a few
+//! milliseconds. Nothing after the last ACK becomes visible (AFTER_SYNC), so once the server has executed the last
+//! acknowledged GTID, its data cannot change.
 
 use std::time::Duration;
 
@@ -14,27 +14,23 @@ use wal::{BinlogPosition, Gtid};
 use super::error;
 use super::place::Place;
 
-/// For how long at most COMMITs are held up so that MySQL comes to rest.
-const REST_MAX: Duration = Duration::from_millis(30);
-const LOOK: Duration = Duration::from_millis(1);
+/// The longest that COMMITs are held up while MySQL quiesces.
+const QUIESCE_TIMEOUT: Duration = Duration::from_millis(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) const OPEN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
 
-/// Opens a snapshot, wherever it stands; ends one that was open.
-///
-/// # Errors
-/// The server's.
+/// Opens a snapshot without determining its position. Ends any previous one.
 pub async fn open(session: &mut Session) -> Result<(), Error> {
     session.execute("ROLLBACK").await?;
     session.execute(OPEN).await?;
     Ok(())
 }
 
-/// Opens a snapshot on MariaDB, and gives its place in the binlog: everything that ends at or before
+/// Opens a snapshot on MariaDB, and returns its binlog position: everything that ends at or before
 /// it is shown, and nothing else. The exception is an XA COMMIT that is still running (`xa_commit`).
 ///
-/// # Errors
-/// [`Error::Answer`] where the server writes no binlog; the server's.
+/// Fails if the server writes no binlog.
 pub async fn open_mariadb(session: &mut Session) -> Result<BinlogPosition, Error> {
     open(session).await?;
     let rows = session.rows("SHOW STATUS LIKE 'Binlog\\_snapshot\\_%'").await?;
@@ -53,11 +49,8 @@ pub async fn open_mariadb(session: &mut Session) -> Result<BinlogPosition, Error
     }
 }
 
-/// Whether no transaction lies between the log's last one and the snapshot's place: they are the same
-/// place, or MariaDB's GTID state is the same at both (a new file, and nothing in it yet).
-///
-/// # Errors
-/// The server's.
+/// Whether no transaction lies between the log's last one and the snapshot's position: the positions are equal, or
+/// MariaDB's GTID state is the same at both (a new binlog file that is still empty).
 pub async fn nothing_between(
     session: &mut Session,
     found: &Place,
@@ -73,10 +66,7 @@ pub async fn nothing_between(
     Ok(session.value(same).await?.as_deref() == Some("1"))
 }
 
-/// Whether this server can be brought to rest so that a snapshot's place is known.
-///
-/// # Errors
-/// [`Error::NoGtids`]; the server's.
+/// Fails if a MySQL server lacks the settings that are needed to find a snapshot's position.
 pub async fn check_mysql(session: &mut Session) -> Result<(), Error> {
     if session.flavor() != Flavor::Mysql {
         return Ok(());
@@ -95,28 +85,24 @@ pub async fn check_mysql(session: &mut Session) -> Result<(), Error> {
     Ok(())
 }
 
-/// Opens a snapshot on MySQL while no ACK is given, `last` being the last transaction that was
-/// acknowledged. `false` where the server did not come to rest: the ACK may have ended inside a
-/// group, which then waits for the next one.
-///
-/// # Errors
-/// The server's.
+/// Opens a snapshot on MySQL while ACKs are paused. `last` is the last acknowledged transaction. Returns `false` if
+/// the server did not quiesce: the ACK may have ended inside a commit group, which then waits for the next one.
 pub async fn open_mysql(session: &mut Session, last: Option<&Gtid>) -> Result<bool, Error> {
     session.execute("ROLLBACK").await?;
     let alone = server::semi_sync(session).await?;
     if !alone.is_some_and(|now| now.enabled && now.active && now.clients == 1) {
         return Ok(false);
     }
-    let Some(before) = at_rest(session, last).await? else { return Ok(false) };
+    let Some(before) = wait_until_executed(session, last).await? else { return Ok(false) };
     session.execute(OPEN).await?;
     Ok(session.value(EXECUTED).await?.as_deref() == Some(before.as_str()))
 }
 
 const EXECUTED: &str = "SELECT @@GLOBAL.gtid_executed";
 
-/// Waits until the server has executed `last`; gives what it has executed then.
-async fn at_rest(session: &mut Session, last: Option<&Gtid>) -> Result<Option<String>, Error> {
-    let until = tokio::time::Instant::now() + REST_MAX;
+/// Waits until the server has executed `last`, and returns its `gtid_executed`.
+async fn wait_until_executed(session: &mut Session, last: Option<&Gtid>) -> Result<Option<String>, Error> {
+    let until = tokio::time::Instant::now() + QUIESCE_TIMEOUT;
     loop {
         let has = match last {
             Some(last) => {
@@ -132,6 +118,6 @@ async fn at_rest(session: &mut Session, last: Option<&Gtid>) -> Result<Option<St
         if tokio::time::Instant::now() >= until {
             return Ok(None);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -27,9 +27,6 @@ pub struct Unfinished {
 
 impl Unfinished {
     /// Asks a MariaDB server, and leaves no transaction open.
-    ///
-    /// # Errors
-    /// As [`snapshot::open_mariadb`].
     pub async fn read(session: &mut Session) -> Result<Unfinished, Error> {
         let position = snapshot::open_mariadb(session).await?;
         let xids = prepared_xids(&session.rows("XA RECOVER; ROLLBACK").await?);
@@ -37,9 +34,6 @@ impl Unfinished {
     }
 
     /// Whether a snapshot opened after [`Unfinished::read`] certainly shows each logged XA COMMIT up to `up_to`.
-    ///
-    /// # Errors
-    /// Reading the log.
     pub async fn all_visible(
         self,
         reader: &LogReader,

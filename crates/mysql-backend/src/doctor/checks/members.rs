@@ -1,17 +1,15 @@
-//! Several servers of one cluster, held against each other.
+//! Compares the servers of one cluster with each other.
 
 use super::super::facts::{Facts, Role};
 use super::super::finding::{Finding, Verdict};
 
-/// A server that was looked at: what to call it, and what was seen.
 pub struct Examined<'a> {
     /// `host:port`.
     pub name: &'a str,
-    /// What was seen.
     pub facts: &'a Facts,
 }
 
-/// What is wrong between them; nothing about a single one.
+/// Findings about conflicts between servers, not about any single one.
 pub fn members(all: &[Examined]) -> Vec<Finding> {
     if all.len() < 2 {
         return Vec::new();

@@ -19,7 +19,7 @@ pub(super) use replica::inbound_channel;
 pub(super) use server::binlog_number;
 pub(super) use settings::demanded;
 
-/// What an agent looks at before an epoch: settings, running and kept, and who reads the binlog.
+/// An agent's checks before an epoch: settings, now and after a restart, and the binlog's readers.
 pub fn quick(facts: &Facts) -> Vec<Finding> {
     let mut found = settings::settings(facts);
     found.extend(server::server_id(facts));
@@ -32,7 +32,6 @@ pub fn quick(facts: &Facts) -> Vec<Finding> {
     found
 }
 
-/// Everything.
 pub fn all(facts: &Facts, inventory: &Inventory) -> Vec<Finding> {
     let mut found = vec![server::version(facts)];
     found.extend(quick(facts));

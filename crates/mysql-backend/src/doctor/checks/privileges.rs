@@ -1,4 +1,4 @@
-//! What our account may, and what it must.
+//! Compares the privileges of the agent's account with those that it needs.
 
 use plimsoll_mysql::server::{Flavor, version};
 
@@ -17,7 +17,7 @@ struct Need {
 const MYSQL: Option<Flavor> = Some(Flavor::Mysql);
 const MARIADB: Option<Flavor> = Some(Flavor::Mariadb);
 
-/// What a source's agent does, on `*.*`. The first of each is granted: the least.
+/// A source's agent needs these on `*.*`. The fix grants the first of each, which is the least privilege.
 const SOURCE: [Need; 12] = [
     vital(None, "read the binlog", &["REPLICATION SLAVE"]),
     vital(MYSQL, "read the binlog position", &["REPLICATION CLIENT", "SUPER"]),
@@ -36,7 +36,7 @@ const SOURCE: [Need; 12] = [
 /// On the schema `plimsoll`, or on `*.*`.
 const OWN_SCHEMA: [&str; 6] = ["SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "DROP"];
 
-/// What a replica's agent repeats: whatever the source's clients may do, DDL and grants included.
+/// A replica's agent needs these to replay anything that the source's clients do, including DDL and grants.
 const REPEATED: [&str; 21] = [
     "INSERT",
     "UPDATE",
@@ -61,7 +61,7 @@ const REPEATED: [&str; 21] = [
     "CREATE TABLESPACE",
 ];
 
-/// What applying itself asks for.
+/// The applier's own needs.
 const APPLY: [Need; 5] = [
     need(MARIADB, "switch the event scheduler off", &["SUPER"]),
     need(MYSQL, "apply row events", &["REPLICATION_APPLIER", "BINLOG_ADMIN", "SUPER"]),
@@ -70,7 +70,7 @@ const APPLY: [Need; 5] = [
     need(MARIADB, "create objects with other definers", &["SET USER"]),
 ];
 
-/// More than any part of us uses. (FILE lets MariaDB name its option files to us.)
+/// Privileges that Plimsoll never uses. (MariaDB needs FILE to name its option files.)
 const NEVER_USED: [&str; 1] = ["SHUTDOWN"];
 
 const fn need(flavor: Option<Flavor>, what: &'static str, any_of: &'static [&'static str]) -> Need {

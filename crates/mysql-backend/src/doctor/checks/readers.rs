@@ -1,4 +1,4 @@
-//! Who else reads the source's binlog, and whose ACK can let COMMITs go (I3).
+//! Checks the other readers of the source's binlog, and whether their ACKs can complete a COMMIT (I3).
 
 use plimsoll_mysql::server::{Flavor, SemiSync, Variables};
 use plimsoll_node::explain::Code;
@@ -60,7 +60,7 @@ pub(in super::super) fn semi_sync(
         return Some(wrong.by_hand(way_out).refusing());
     }
     if now.clients > own {
-        // Or our own of a moment ago, which the server has not missed yet.
+        // It may also be the agent's previous connection, whose loss the server has not noticed yet.
         let what = "a semi-sync replica is attached, and the agent is not: its ACK lets every COMMIT \
              return without the quorum";
         return Some(Finding::new(topic, Verdict::Warning, what).by_hand(

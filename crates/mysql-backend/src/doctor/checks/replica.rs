@@ -1,4 +1,4 @@
-//! What only a replica must not be or do.
+//! Checks that apply to replicas.
 
 use plimsoll_mysql::server::Flavor;
 
@@ -24,9 +24,9 @@ fn skipped_errors(facts: &Facts) -> Option<Finding> {
     let what = format!(
         "{name}={errors}: this server would drop rows with these errors, so the agent applies nothing to it as a replica"
     );
-    let mend = "remove it from the option file and restart the server; `plimsoll replica skip` skips one transaction";
+    let fix = "remove it from the option file and restart the server; `plimsoll replica skip` skips one transaction";
     let verdict = if facts.role == Role::Source { Verdict::Warning } else { Verdict::Wrong };
-    Some(Finding::new("skip_errors", verdict, what).by_hand(mend))
+    Some(Finding::new("skip_errors", verdict, what).by_hand(fix))
 }
 
 /// Native replication into the source, from `upstream`.
@@ -48,7 +48,7 @@ pub(in super::super) fn inbound_channel(facts: &Facts, upstream: &str) -> Findin
         .by_hand("after a failover, set the channel up on the new source, and remove it here")
 }
 
-/// They write while the server is closed: after a restart of the source, and at a replica.
+/// These events write even while the server is read-only: after a restart of the source, and at a replica.
 fn privileged_events(inventory: &Inventory) -> Finding {
     let topic = "privileged_events";
     if inventory.privileged_events.count == 0 {

@@ -1,4 +1,4 @@
-//! The server itself: what it is, its binlog, its way in.
+//! Checks of the server itself: its version, its binlog and its spare port.
 
 use plimsoll_mysql::server::version::{SUPPORTED, Support, numbers, support};
 use plimsoll_mysql::server::{Flavor, SemiSync};
@@ -6,7 +6,7 @@ use plimsoll_mysql::server::{Flavor, SemiSync};
 use super::super::facts::{Facts, Inventory};
 use super::super::finding::{Finding, Verdict};
 
-/// An agent that is away longer than the binlog is kept loses its place.
+/// An agent that is down for longer than the binlog's retention loses its position.
 const KEPT_SECONDS: f64 = 86_400.0;
 
 pub(super) fn version(facts: &Facts) -> Finding {
@@ -57,7 +57,7 @@ pub(super) fn server_id(facts: &Facts) -> Option<Finding> {
     Some(Finding::new("server_id", Verdict::Wrong, what).by_hand(way_out).refusing())
 }
 
-/// MariaDB 12.3's binlog inside InnoDB commits before anybody could be asked.
+/// MariaDB 12.3's binlog inside InnoDB commits without waiting for an ACK.
 pub(super) fn engine_binlog(facts: &Facts) -> Option<Finding> {
     let topic = "binlog_storage_engine";
     let value = facts.variables.get(topic)?;
@@ -116,7 +116,7 @@ pub(super) fn expiry(facts: &Facts) -> Finding {
     finding
 }
 
-/// A port on which the agent comes in when COMMITs that wait have used up every connection.
+/// A port that the agent can use when waiting COMMITs have taken every connection.
 pub(super) fn spare_port(facts: &Facts, inventory: &Inventory) -> Finding {
     let topic = "spare_port";
     let name = match facts.flavor {

@@ -1,4 +1,4 @@
-//! The table of settings, held against running values and those after a restart.
+//! Compares the table of settings with the running values and those after a restart.
 
 use plimsoll_mysql::server::{Flavor, Variables, flushes};
 
@@ -11,9 +11,9 @@ pub(in super::super) fn settings(facts: &Facts) -> Vec<Finding> {
     SETTINGS.iter().filter_map(|setting| one(setting, facts)).collect()
 }
 
-/// What an epoch rests on and is not so, as the server runs now: looked at each second.
+/// The settings that an epoch depends on and whose running value is wrong. Checked each second.
 pub(in super::super) fn demanded(flavor: Flavor, variables: &Variables) -> Vec<Finding> {
-    let of_source = |setting: &&Setting| setting.at_source != AtSource::Told;
+    let of_source = |setting: &&Setting| setting.at_source != AtSource::Logged;
     SETTINGS
         .iter()
         .filter(of_source)
@@ -85,7 +85,7 @@ fn running(setting: &Setting, name: &'static str, value: &str, flavor: Flavor) -
     let mut finding = Finding::new(name, setting.verdict, what);
     finding.refuses = setting.at_source == AtSource::Demanded;
     finding.option = (setting.kept && flavor == Flavor::Mariadb).then(|| line(setting, name));
-    match setting.mend {
+    match setting.fix {
         How::ByHand(text) => {
             finding.option = Some(line(setting, name));
             finding.by_hand(text)
@@ -103,7 +103,7 @@ fn running(setting: &Setting, name: &'static str, value: &str, flavor: Flavor) -
 /// The running value is right, or does not count here; the one after a restart is not.
 fn keep(setting: &Setting, name: &str, flavor: Flavor, mut finding: Finding) -> Finding {
     let line = line(setting, name);
-    match (flavor, &setting.mend) {
+    match (flavor, &setting.fix) {
         (Flavor::Mysql, How::Set) => {
             finding.run([format!("SET PERSIST_ONLY {name}={}", setting.wanted)])
         }

@@ -5,8 +5,8 @@ use plimsoll_mysql::server::{Error, Flavor, Session, quote, quote_name, text};
 
 use super::super::facts::Account;
 
-/// Who we are, and what we may: by ourselves, and through the roles that are active in a session of
-/// ours (and theirs). Both flavors show these with a plain SHOW GRANTS.
+/// The agent's account and its privileges, including those of its active roles and their roles. Both flavors show
+/// these with a plain SHOW GRANTS.
 pub(in crate::doctor) async fn account(session: &mut Session) -> Result<Account, Error> {
     let current = session.value("SELECT CURRENT_USER()").await?.unwrap_or_default();
     let (user, host) = current.rsplit_once('@').unwrap_or((&current, "%"));
@@ -19,7 +19,7 @@ pub(in crate::doctor) async fn account(session: &mut Session) -> Result<Account,
 
 /// Adds one line of SHOW GRANTS. [pure]
 fn add(account: &mut Account, line: &str) {
-    // Roles are granted without ON; what a partial REVOKE takes away is no schema of ours.
+    // Roles are granted without ON. A partial REVOKE does not affect Plimsoll's schema.
     let Some(grant) = line.strip_prefix("GRANT ") else { return };
     let Some((privileges, rest)) = grant.split_once(" ON ") else { return };
     let Some((scope, rest)) = rest.split_once(" TO ") else { return };
@@ -34,11 +34,8 @@ fn add(account: &mut Account, line: &str) {
     }
 }
 
-/// Accounts whom `read_only` does not stop, besides `own` and the server's own locked ones: by
-/// themselves, or through a role that they may take.
-///
-/// # Errors
-/// As [`Session::rows`].
+/// Accounts that `read_only` does not stop, directly or through a role that they may activate. Excludes `own` and the
+/// server's locked system accounts.
 pub async fn writers(session: &mut Session, own: &str) -> Result<Vec<String>, Error> {
     let privileges = match session.flavor() {
         Flavor::Mysql => "'SUPER', 'CONNECTION_ADMIN'",
@@ -59,7 +56,7 @@ pub async fn writers(session: &mut Session, own: &str) -> Result<Vec<String>, Er
     };
     match holders.map_err(|error| error.or_privilege("read role assignments", "SELECT")) {
         Ok(holders) => names.extend(holders),
-        // Told of among the privileges that are missing.
+        // Reported among the missing privileges.
         Err(Error::Privilege { .. }) => {}
         Err(error) => return Err(error),
     }
@@ -69,8 +66,7 @@ pub async fn writers(session: &mut Session, own: &str) -> Result<Vec<String>, Er
     Ok(names)
 }
 
-/// On MySQL a role is an account too, and listed like one: who may take one of `names`, or a role that
-/// has it.
+/// The accounts that may activate one of `names`, or a role that has it. On MySQL a role is listed like an account.
 async fn mysql_holders(session: &mut Session, names: &[String]) -> Result<Vec<String>, Error> {
     let edges = "SELECT CONCAT(QUOTE(FROM_USER), '@', QUOTE(FROM_HOST)), \
                  CONCAT(QUOTE(TO_USER), '@', QUOTE(TO_HOST)) FROM mysql.role_edges";

@@ -10,21 +10,21 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Files read for one option file with its includes; more means a cycle.
 const FILES_MAX: usize = 100;
 
-/// What the files say, by variable.
+/// The option files' values, by variable.
 pub(super) struct OptionFiles {
     /// `None`: one could not be read, so that nothing is known.
-    values: Option<BTreeMap<String, Said>>,
+    values: Option<BTreeMap<String, OptionValue>>,
 }
 
 /// Which file the server reads last is not known, so they must agree.
 #[derive(Debug, PartialEq, Eq)]
-enum Said {
+enum OptionValue {
     Once(String),
     Differently,
 }
 
 impl OptionFiles {
-    /// Of a server on another machine.
+    /// For a server on another machine.
     pub fn unseen() -> OptionFiles {
         OptionFiles { values: None }
     }
@@ -32,8 +32,8 @@ impl OptionFiles {
     /// The value that they give a variable, or else `default`; `None` if that cannot be known.
     pub fn value(&self, name: &str, default: Option<&str>) -> Option<String> {
         match self.values.as_ref()?.get(name) {
-            Some(Said::Once(value)) => Some(value.clone()),
-            Some(Said::Differently) => None,
+            Some(OptionValue::Once(value)) => Some(value.clone()),
+            Some(OptionValue::Differently) => None,
             None => default.map(str::to_owned),
         }
     }
@@ -89,14 +89,14 @@ fn text(path: &Path) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn values(texts: &[String]) -> BTreeMap<String, Said> {
-    let mut all: BTreeMap<String, Said> = BTreeMap::new();
+fn values(texts: &[String]) -> BTreeMap<String, OptionValue> {
+    let mut all: BTreeMap<String, OptionValue> = BTreeMap::new();
     for text in texts {
         for (name, value) in one(text) {
             match all.get(&name) {
-                Some(Said::Once(known)) if *known == value => {}
-                Some(_) => drop(all.insert(name, Said::Differently)),
-                None => drop(all.insert(name, Said::Once(value))),
+                Some(OptionValue::Once(known)) if *known == value => {}
+                Some(_) => drop(all.insert(name, OptionValue::Differently)),
+                None => drop(all.insert(name, OptionValue::Once(value))),
             }
         }
     }
@@ -124,7 +124,7 @@ fn one(text: &str) -> BTreeMap<String, String> {
     found
 }
 
-/// `mysqld`, `server`, `mariadb`, and those with a version behind.
+/// `mysqld`, `server`, `mariadb`, and those with a version suffix.
 fn is_server_group(group: &str) -> bool {
     ["mysqld", "mariadbd", "mariadb", "server"].iter().any(|name| {
         group.strip_prefix(name).is_some_and(|rest| {

@@ -16,10 +16,7 @@ use plimsoll_node::config::ServerConfig;
 
 use super::facts::{Facts, Inventory, Role};
 
-/// What an agent looks at before an epoch; quick.
-///
-/// # Errors
-/// As [`Session::rows`].
+/// Collects the facts that an agent checks before an epoch. Fast.
 pub async fn facts(
     session: &mut Session,
     server: &ServerConfig,
@@ -49,18 +46,12 @@ pub async fn facts(
 }
 
 /// Names the privileges that this session's account lacks, and that a promotion needs.
-///
-/// # Errors
-/// As [`Session::rows`].
 pub async fn lacking_privileges(session: &mut Session) -> Result<Option<String>, Error> {
     let account = account::account(session).await?;
     Ok(super::checks::lacking_for_promotion(session.flavor(), &account))
 }
 
-/// What takes time: every table is looked at.
-///
-/// # Errors
-/// As [`Session::rows`].
+/// Slow, because it examines every table.
 pub async fn inventory(session: &mut Session, server: &ServerConfig) -> Result<Inventory, Error> {
     let account = account::account(session).await?;
     let writers = account::writers(session, &account.grantee).await?;

@@ -7,7 +7,7 @@ use super::super::facts::Listing;
 /// On MariaDB, of an account without SLAVE MONITOR.
 const ACCESS_DENIED: u16 = 1227;
 
-/// The hosts from which it runs now. Columns are found by name: their places differ.
+/// The hosts that the server replicates from now. The host's column differs between flavors.
 pub(super) async fn native_sources(session: &mut Session) -> Result<Option<Listing>, Error> {
     let (sql, column) = match session.flavor() {
         Flavor::Mysql => (
@@ -25,7 +25,7 @@ pub(super) async fn native_sources(session: &mut Session) -> Result<Option<Listi
         Err(error) if error.number() == Some(ACCESS_DENIED) => return Ok(None),
         Err(error) => return Err(error),
     };
-    // MariaDB: an applier that stands still has no state (column 1).
+    // MariaDB: a stopped applier has no state (column 1).
     let runs = rows.iter().filter(|row| column == 0 || !text(row, 1).is_empty());
     Ok(Some(Listing::of(runs.map(|row| text(row, column)).collect())))
 }

@@ -1,8 +1,8 @@
-//! What a restart of the server makes of its settings.
+//! Finds the values that a server's settings will have after a restart.
 //!
-//! MySQL says where each value came from, and what it has persisted. MariaDB says where from. Of a
-//! value that was set at run time neither knows what the option file has: the files that the server
-//! names are read, where it runs on this machine.
+//! MySQL reports each value's origin, and the persisted values. MariaDB reports the origin. For a value that was set
+//! at run time, neither knows what the option file has. So the files that the server names are read, if it runs on
+//! this machine.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub(super) async fn after_restart(
                 Some(value) => AfterRestart::Value(value.clone()),
                 None if !origin.at_run_time => {
                     // The files may have been edited since the start.
-                    let comparable = !origin.on_command_line && matches!(setting.mend, How::Set);
+                    let comparable = !origin.on_command_line && matches!(setting.fix, How::Set);
                     let in_files = files.value(name, None).filter(|_| comparable);
                     AfterRestart::Value(in_files.unwrap_or_else(|| running.to_owned()))
                 }
@@ -70,11 +70,11 @@ struct Origin {
     at_run_time: bool,
     on_command_line: bool,
     file: Option<String>,
-    /// What it is where no option says anything.
+    /// The built-in default.
     default: Option<String>,
 }
 
-/// By lower-case name. Older servers that do not tell give none.
+/// By lower-case name. Empty for older servers, which do not report origins.
 async fn origins(session: &mut Session) -> Result<BTreeMap<String, Origin>, Error> {
     let (sql, run_time) = match session.flavor() {
         Flavor::Mysql => (
@@ -90,7 +90,7 @@ async fn origins(session: &mut Session) -> Result<BTreeMap<String, Origin>, Erro
     };
     let rows = match session.rows(sql).await {
         Ok(rows) => rows,
-        // The account may not, or the server has no such table.
+        // The account lacks the privilege, or the server has no such table.
         Err(error) if error.number().is_some() => Vec::new(),
         Err(error) => return Err(error),
     };

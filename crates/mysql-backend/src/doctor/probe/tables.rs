@@ -6,7 +6,7 @@ use plimsoll_mysql::server::{Error, Row, Session, text};
 
 use super::super::facts::Listing;
 
-/// Schemas that are each server's own.
+/// Schemas that are local to each server.
 const OWN: &str = "'mysql', 'information_schema', 'performance_schema', 'sys', 'plimsoll'";
 
 /// The tables without a primary key, and the non-transactional ones. MariaDB would join these views by comparing
@@ -42,7 +42,7 @@ pub(super) async fn troublesome(session: &mut Session) -> Result<[Listing; 2], E
     Ok([without_key, not_transactional].map(Listing::of))
 }
 
-/// Enabled events whose definer is one of `writers` (or we).
+/// Enabled events whose definer is one of `writers`, or the agent's account.
 pub(super) async fn events(
     session: &mut Session,
     writers: &[String],

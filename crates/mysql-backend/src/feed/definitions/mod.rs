@@ -1,4 +1,4 @@
-//! What a binlog leaves open about tables and stored programs, as of a feed's position.
+//! Supplies the facts about tables and stored programs that a binlog lacks, as of a feed's position.
 //!
 //! A server knows only its current definitions. They count for an earlier record if the log shows no DDL since that
 //! changes them. Otherwise a column's type comes from the DDL before that record, or is unknown.

@@ -62,9 +62,6 @@ impl Scope {
 
 impl Question {
     /// The rows of its answer.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn ask(&self, session: &mut Session) -> Result<Vec<Vec<String>>, server::Error> {
         if let Question::Cascades(Scope { database: Some(database), table: Some(table) }) = self {
             // MySQL logs DDL before it commits it. This waits for its lock. The table may be gone.

@@ -21,9 +21,9 @@ use crate::feed::snapshot::CatchUp;
 use crate::feed::xa::{Prepared, dialect_at};
 use crate::feed::{Definitions, Error, Shape, Tables};
 
-/// Feeds at a time: each has a thread.
+/// The limit on concurrent feeds. Each has a thread.
 const FEEDS_MAX: usize = 32;
-/// Pieces between the thread and the reader's socket: neither waits for the other.
+/// Chunks buffered between the thread and the consumer's socket, so that neither waits for the other.
 const CHUNKS_AHEAD: usize = 4;
 
 /// The feeds of one member.
@@ -40,18 +40,17 @@ pub struct Feeds {
     catch_up: Option<CatchUp>,
 }
 
-/// What comes out of a feed.
+/// The receiving end of a feed.
 #[derive(Debug)]
 pub struct Feed {
-    /// Whole lines, or as the last word why there are no more.
+    /// Whole lines. An error is the last item, and says why the feed ended.
     pub chunks: mpsc::Receiver<Result<Bytes, Error>>,
 }
 
 impl Feeds {
-    /// All end with `stop`. What they take from the archive lies in `folder` meanwhile, which is theirs
-    /// alone.
+    /// `stop` ends all feeds. `folder` holds the records fetched from the archive, and must have no other use.
     pub fn new(folder: &Path, stop: CancellationToken) -> Feeds {
-        // Of a life that was killed; where there is none there is nothing to remove.
+        // Remove the leftovers of a killed process. The folder may not exist.
         let _ = std::fs::remove_dir_all(folder);
         Feeds {
             places: Arc::new(Semaphore::new(FEEDS_MAX)),
@@ -98,32 +97,28 @@ impl Feeds {
         Feeds { catch_up, ..self }
     }
 
-    /// Begins behind the record `behind` (`None`: with the first one), and goes on as `visible` rises.
-    /// Ends when the [`Feed`] is dropped. What the log `local` has no more comes from `archive`, which has
-    /// the same history. Blocks its thread.
-    ///
-    /// # Errors
-    /// [`Error::Ended`] where there are too many, [`Error::Log`] where the log begins behind the place,
-    /// [`Error::Archive`] where that does not help.
+    /// Starts after the record `after` (`None`: at the first one), and continues as `visible` rises. Ends when the
+    /// [`Feed`] is dropped. Records purged from `local` come from `archive`, which has the same history. Blocks its
+    /// thread. Fails if there are too many feeds, or if neither the log nor the archive has the start.
     pub fn open(
         &self,
         local: LogReader,
         archive: Option<Archive>,
         visible: watch::Receiver<Option<Lsn>>,
-        behind: Option<Lsn>,
+        after: Option<Lsn>,
         tables: Tables,
         language: Language,
     ) -> Result<Feed, Error> {
         let full = "this agent already has 32 open feeds; use another member's agent";
         let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| Error::Ended(full))?;
-        let next = behind.map_or(Lsn::FIRST, Lsn::next);
+        let next = after.map_or(Lsn::FIRST, Lsn::next);
         let runtime = Handle::current();
         let older = archive.map(|archive| Older {
             runtime: runtime.clone(),
             archive,
             folder: self.folder.clone(),
         });
-        // What is asked for must be there, or to come.
+        // The first record must be in the log, or not written yet.
         let (reader, past) = match (local.cursor(next), &older) {
             (Ok(_), _) => (local.clone(), None),
             (Err(wal::Error::Gone { .. }), Some(older)) => {
@@ -132,8 +127,8 @@ impl Feeds {
             }
             (Err(error), _) => return Err(error.into()),
         };
-        // What is not visible yet may still be cut.
-        let known = if *visible.borrow() >= Some(next) { Some(next) } else { behind };
+        // Records that are not visible yet may still be truncated.
+        let known = if *visible.borrow() >= Some(next) { Some(next) } else { after };
         let dialect = match known.map(|known| dialect_at(&reader, known)) {
             None | Some(Err(Error::Log(wal::Error::NoFormat(_)))) => None,
             Some(found) => Some(found?),

@@ -9,21 +9,21 @@ use tokio::sync::mpsc;
 use crate::feed::warning::write_line;
 use crate::feed::{Error, Warning};
 
-/// Lines are handed on in pieces of this size, or when the log has no more for now.
+/// Lines are sent in chunks of this size, or sooner at the end of the log.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Whoever takes nothing for so long is given up: it asks again from its place.
-const TAKEN_WITHIN: Duration = Duration::from_secs(30);
+/// A consumer that reads nothing for this long is dropped. It can reconnect from its offset.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why the thread ends without a word: nobody listens.
+/// The consumer has disconnected, so the thread ends without an error.
 pub struct Gone;
 
-/// Lines on their way out.
+/// Buffers lines for the consumer.
 pub struct Out {
     lines: Vec<u8>,
     pub sender: mpsc::Sender<Result<Bytes, Error>>,
     pub runtime: Handle,
     /// When the last line was made.
-    pub told: Instant,
+    pub last_line_at: Instant,
     pub count: u64,
     /// For the next line.
     pub warnings: Vec<Warning>,
@@ -35,7 +35,7 @@ impl Out {
             lines: Vec::new(),
             sender,
             runtime,
-            told: Instant::now(),
+            last_line_at: Instant::now(),
             count: 0,
             warnings: Vec::new(),
         }
@@ -43,7 +43,7 @@ impl Out {
 
     pub fn line(&mut self, line: &str) -> Result<(), Gone> {
         write_line(line, &mut self.warnings, &mut self.lines);
-        self.told = Instant::now();
+        self.last_line_at = Instant::now();
         self.count += 1;
         if self.lines.len() < CHUNK_BYTES { Ok(()) } else { self.flush() }
     }
@@ -57,7 +57,7 @@ impl Out {
     }
 
     pub fn send(&mut self, chunk: Result<Bytes, Error>) -> Result<(), Gone> {
-        let sending = self.sender.send_timeout(chunk, TAKEN_WITHIN);
+        let sending = self.sender.send_timeout(chunk, SEND_TIMEOUT);
         self.runtime.block_on(sending).map_err(|_| Gone)
     }
 }

@@ -48,9 +48,9 @@ impl Reading {
         self.out.line(&line.to_string())
     }
 
-    /// Waits until there may be more; `false` if nobody wants it any more.
+    /// Waits until there may be more records. `false` if the feed should end.
     pub(super) fn change(&mut self) -> Result<bool, Error> {
-        let due = self.out.told + self.marks.progress_every;
+        let due = self.out.last_line_at + self.marks.progress_every;
         let changed = self.out.runtime.clone().block_on(async {
             tokio::select! {
                 changed = self.visible.changed() => changed.is_ok().then_some(true),
@@ -63,9 +63,9 @@ impl Reading {
         Ok(changed && self.progress().is_ok())
     }
 
-    /// Where nothing was told for a while or a warning needs a line, how far the log was read.
+    /// Reports how far the log was read, if no line was sent for a while or a warning needs a line.
     pub(super) fn progress(&mut self) -> Result<(), Gone> {
-        if self.out.told.elapsed() < self.marks.progress_every && self.out.warnings.is_empty() {
+        if self.out.last_line_at.elapsed() < self.marks.progress_every && self.out.warnings.is_empty() {
             return Ok(());
         }
         let Some(passed) = self.passed.take() else { return Ok(()) };
@@ -84,7 +84,7 @@ impl Reading {
         self.out.flush()?;
         if let Some(position) = self.repeatable() {
             let line = line::progress(&position, &self.token_text(&position.0));
-            self.monitor.repeat(&line, self.out.told + PROGRESS_EVERY);
+            self.monitor.repeat(&line, self.out.last_line_at + PROGRESS_EVERY);
         }
         Ok(())
     }

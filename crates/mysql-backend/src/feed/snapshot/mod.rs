@@ -287,11 +287,11 @@ impl Lines {
                 before: None,
                 after: Some(row),
             });
-            let said =
+            let encoded =
                 encoder.say(&Numbered { change, index: self.index, last: false }, self.dialect);
             self.write(
                 "sql",
-                Body::sql(said.map_err(|why| failed(why.to_string()))?.sql, true),
+                Body::sql(encoded.map_err(|why| failed(why.to_string()))?.sql, true),
                 &mut out,
             );
         }

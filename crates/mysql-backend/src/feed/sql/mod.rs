@@ -96,14 +96,14 @@ impl SqlEncoder {
         text: &str,
         dialect: Dialect,
     ) -> Result<Said, Unsaid> {
-        let mut said = self.comment(comment);
+        let mut encoded = self.comment(comment);
         if temporary::is_created_by(text)
             && let Some(sql) = statement::placeholder(event, dialect)?
         {
-            said.sql.extend(temporary::in_connection(sql, event, text, dialect));
-            said.joins = false;
+            encoded.sql.extend(temporary::in_connection(sql, event, text, dialect));
+            encoded.joins = false;
         }
-        Ok(said)
+        Ok(encoded)
     }
 
     fn statement(&mut self, event: &Event, text: &str, dialect: Dialect) -> Result<Said, Unsaid> {

@@ -41,7 +41,7 @@ fn encoder(listed: &'static [(&str, &str)]) -> SqlEncoder {
 
 #[test]
 fn the_corpus_is_said() {
-    let mut said = 0;
+    let mut encoded = 0;
     for (file, mariadb) in CORPUS {
         let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
         let mut encoder = encoder(&[]);
@@ -53,10 +53,10 @@ fn the_corpus_is_said() {
             let verbs = ["INSERT INTO `", "UPDATE `", "DELETE FROM `"];
             assert!(verbs.iter().any(|verb| last.starts_with(verb)), "{sql}");
             assert!(last.starts_with("INSERT") || last.ends_with(" LIMIT 1;"), "{sql}");
-            said += 1;
+            encoded += 1;
         }
     }
-    assert!(said > 5, "{said}");
+    assert!(encoded > 5, "{encoded}");
 }
 
 #[test]

@@ -37,10 +37,7 @@ pub struct Window {
     after: BinlogPosition,
 }
 
-/// Opens a snapshot. `None` if nothing would tell its position.
-///
-/// # Errors
-/// The server's.
+/// Opens a snapshot. `None` if its position could not be determined.
 pub async fn open(session: &mut Session) -> Result<Option<Window>, Error> {
     session.execute("ROLLBACK").await?;
     let before = server::binlog_end(session).await?;
@@ -60,12 +57,9 @@ pub async fn open(session: &mut Session) -> Result<Option<Window>, Error> {
 }
 
 impl Window {
-    /// The snapshot's place. `None` if the rows do not tell it. The log must have the whole window.
+    /// The snapshot's position. `None` if the rows do not determine it. The log must have the whole window.
     ///
-    /// It is right only if no DDL since has put another table in the place of one of the `read` ones.
-    ///
-    /// # Errors
-    /// Reading the log; the server's.
+    /// The result is right only if no later DDL has replaced one of the `read` tables.
     pub async fn find(
         self,
         session: &mut Session,
