@@ -26,9 +26,6 @@ pub fn tables() -> impl Iterator<Item = &'static str> {
 }
 
 /// Equal on two servers whose tables have the same rows. `None` if the account may not read them.
-///
-/// # Errors
-/// The server's.
 pub async fn checksum(session: &mut Session) -> Result<Option<String>, Error> {
     let sums = TABLES.map(|(table, columns)| {
         format!(
@@ -47,9 +44,6 @@ fn if_readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
 }
 
 /// Locks the tables for [`TimeZones::replace`], in a session without a binlog. Closing it instead changes nothing.
-///
-/// # Errors
-/// The server's.
 pub async fn lock(session: &mut Session) -> Result<(), Error> {
     let all = TABLES.map(|(table, _)| format!("mysql.{table} WRITE")).join(",");
     session.execute(format!("SET autocommit=0;LOCK TABLES {all}")).await.map(drop)
@@ -57,9 +51,6 @@ pub async fn lock(session: &mut Session) -> Result<(), Error> {
 
 impl TimeZones {
     /// `None` if the account may not read them.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn read(session: &mut Session) -> Result<Option<TimeZones>, Error> {
         let mut all = TimeZones::default();
         for ((table, columns), rows) in TABLES.iter().zip(&mut all.0) {
@@ -79,9 +70,6 @@ impl TimeZones {
     }
 
     /// Replaces the rows of the tables that the session has [locked](lock), and unlocks them.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn replace(&self, session: &mut Session) -> Result<(), Error> {
         for ((table, columns), rows) in TABLES.iter().zip(&self.0) {
             session.execute(format!("DELETE FROM mysql.{table}")).await?;

@@ -1,5 +1,5 @@
 //! The SQL that a replica runs when a read names an object: a view's definition, or on MariaDB the expressions of a
-//! table's virtual columns. Routers judge it as if it stood in the read. MySQL admits no session state in a column.
+//! table's virtual columns. Routers treat it as part of the read. MySQL admits no session state in a column.
 //!
 //! MariaDB opens the definition of every table to list either. So the lists are read when a router first asks, and
 //! kept. The applier notes what DDL may have changed, and only that is read again.
@@ -99,9 +99,6 @@ impl Views {
 
     /// Each name with its SQL, after all DDL that has been noted. `life` is [`crate::apply::Applied::life`].
     /// `connect` is awaited only if something must be read.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn list(
         &self,
         life: u64,

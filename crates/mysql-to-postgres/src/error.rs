@@ -24,7 +24,7 @@ pub enum Error {
     /// The replica lacks rows, or has others.
     #[error("{0}")]
     Diverged(String),
-    /// It has happened while this table was changed.
+    /// The error occurred while this table was being changed.
     #[error("{1}")]
     Table(TableName, Box<Error>),
     /// An object that is not ours is in the way.
@@ -39,7 +39,6 @@ pub enum Error {
     /// The log has another record at the checkpoint's LSN.
     #[error("the replica has applied transactions that a forced failover has lost")]
     OtherHistory,
-    /// The log.
     #[error("{}", causes(.0))]
     Log(feed::Error),
 }
@@ -104,7 +103,7 @@ impl Error {
         }
     }
 
-    /// Says which table it has happened at.
+    /// Adds the table at which the error occurred.
     #[must_use]
     pub fn at(self, table: &TableName) -> Error {
         Error::Table(table.clone(), Box::new(self))
@@ -136,7 +135,6 @@ impl Error {
         ))
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Server { state, .. } => {

@@ -127,7 +127,7 @@ impl History {
         Ok(set.gtids)
     }
 
-    /// The log to replay from, and the backup's position in it. The archive is used only if the directory does not do.
+    /// The log to replay, and the backup's position in it. The archive is used only if the directory is not enough.
     pub(super) fn load(
         &self,
         runtime: &Handle,

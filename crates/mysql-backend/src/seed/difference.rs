@@ -12,7 +12,7 @@ use super::{Download, Loaders};
 use crate::snapshot::{Digest, Error, Table};
 use crate::verify::{Range, key};
 
-/// A range that differs is compared again in so many pieces.
+/// A range that differs is split into this many parts, which are compared again.
 const PIECES: u64 = 32;
 const FIRST_ROWS: u64 = 256;
 const ROWS_MAX: u64 = 16_384;

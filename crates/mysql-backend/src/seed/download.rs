@@ -24,7 +24,7 @@ pub struct Download {
     /// The donor stops when this is dropped.
     to: Sender,
     from: Receiver,
-    /// What the donor has said so far about single tables of a [`Download::copy`]: confirmed, or why it is skipped.
+    /// The donor's verdicts so far on the tables of a [`Download::copy`]: confirmed, or why one is skipped.
     pub verdicts: BTreeMap<usize, Result<(), Coded>>,
 }
 

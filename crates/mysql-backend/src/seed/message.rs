@@ -145,7 +145,6 @@ pub struct Start {
     pub gtids: String,
     /// The XA transactions that are prepared at `lsn`, and their first records.
     pub prepared: BTreeMap<String, Lsn>,
-    /// The definitions.
     pub catalog: Catalog,
     /// No rows follow until they are asked for. An older donor sends them all.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

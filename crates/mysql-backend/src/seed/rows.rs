@@ -17,7 +17,6 @@ const RATIO_MAX: usize = 255;
 pub struct Rows {
     /// Its index in the catalog.
     pub table: usize,
-    /// How many.
     pub count: usize,
     /// The table has no more.
     pub last: bool,

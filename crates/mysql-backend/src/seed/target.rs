@@ -21,9 +21,6 @@ use crate::snapshot::{
 use crate::time_zones;
 
 /// The databases whose contents seeding would destroy: those with a table, view, routine or event.
-///
-/// # Errors
-/// As [`Session::rows`].
 pub async fn user_data(session: &mut Session) -> Result<Vec<String>, server::Error> {
     let mut names = Vec::new();
     for (prefix, view) in [("TABLE", "TABLES"), ("ROUTINE", "ROUTINES"), ("EVENT", "EVENTS")] {
@@ -39,9 +36,6 @@ pub async fn user_data(session: &mut Session) -> Result<Vec<String>, server::Err
 }
 
 /// Whether the session's account may replace the server's contents.
-///
-/// # Errors
-/// As [`Session::rows`].
 pub async fn has_privileges(session: &mut Session) -> Result<bool, server::Error> {
     // The roles are replaced, so the agent must not depend on one.
     let direct = "SELECT COUNT(DISTINCT PRIVILEGE_TYPE) FROM information_schema.USER_PRIVILEGES \
@@ -65,7 +59,6 @@ pub enum Found {
     Unfinished,
     /// It is a replica of this cluster.
     Replica,
-    /// Anything else.
     Other,
 }
 
@@ -99,15 +92,11 @@ impl Target {
         Ok(Target { session })
     }
 
-    /// Its session, for other checks.
     pub fn session(&mut self) -> &mut Session {
         &mut self.session
     }
 
     /// Reads the checkpoint.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn found(&mut self, cluster: ClusterId) -> Result<Found, Error> {
         let checkpoint = match apply::read_checkpoint(&mut self.session).await {
             Err(apply::Error::BadRow { .. }) => None,
@@ -131,9 +120,6 @@ impl Target {
     }
 
     /// The user names of the accounts that nothing in `history` has created or dropped.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn users_apart_from(&mut self, history: &Later) -> Result<BTreeSet<String>, Error> {
         let rows = self.session.rows("SELECT DISTINCT User FROM mysql.user").await?;
         Ok(rows
@@ -212,9 +198,6 @@ impl Target {
     }
 
     /// The indexes in the `catalog` of the tables that this server has, and that [`Target::prepare`] would drop.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn replaced_tables(
         &mut self,
         catalog: &Catalog,
@@ -231,9 +214,6 @@ impl Target {
     }
 
     /// Makes the server read-only, and durably replaces its checkpoint with one that no applier accepts.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn mark(&mut self, member: &MemberName) -> Result<(), Error> {
         let session = &mut self.session;
         server::disable_semi_sync(session).await?;
@@ -346,9 +326,6 @@ impl Target {
     }
 
     /// Reverts the settings that an interrupted attempt has changed, and lets an applier in.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn close(mut self) -> Result<(), Error> {
         loaders::end_leftovers(&mut self.session).await?;
         overrides::revert(&mut self.session).await?;

@@ -16,11 +16,9 @@ const SINCE_MYSQL_8: [&str; 4] =
 /// The rows of one table of the database `mysql`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantTable {
-    /// Its name.
     pub name: String,
     /// Its columns, which differ between versions.
     pub columns: Vec<String>,
-    /// All rows.
     pub rows: Vec<Vec<Option<Blob>>>,
 }
 

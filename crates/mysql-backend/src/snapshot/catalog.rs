@@ -45,10 +45,8 @@ pub struct Catalog {
     pub is_mysql_5_7: bool,
 }
 
-/// A database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Database {
-    /// Its name.
     pub name: String,
     /// Its default collation.
     pub collation: String,

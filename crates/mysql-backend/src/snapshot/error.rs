@@ -23,19 +23,17 @@ pub enum Error {
         /// The server's error.
         source: server::Error,
     },
-    /// The checkpoint.
     #[error(transparent)]
     Checkpoint(#[from] apply::Error),
     /// The snapshot's position.
     #[error(transparent)]
     Position(#[from] plimsoll_node::Error),
-    /// The log.
     #[error("cannot read the log")]
     Log(#[from] wal::Error),
     /// Something that the snapshot does not version has changed since it was opened.
     #[error("{0}")]
     Changed(String),
-    /// That was a write to a non-transactional table.
+    /// A non-transactional table was written to since the snapshot was opened.
     #[error("{0}")]
     Written(String),
     /// The server holds data, and overwriting it was not confirmed.
@@ -65,7 +63,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         let of_server = |error: &server::Error| match error.class() {
             _ if error.is_denial() => Code::SEED_REFUSED,

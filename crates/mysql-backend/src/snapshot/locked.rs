@@ -33,9 +33,6 @@ const MAY_COMMIT: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE ID
     'Replica has read all relay log; waiting for more updates')";
 
 /// One attempt. Returns the snapshot's binlog position, or `None` if commits went on during the pause.
-///
-/// # Errors
-/// The server's.
 pub async fn open(
     session: &mut Session,
     config: &ServerConfig,
@@ -53,7 +50,7 @@ pub async fn open(
     );
     let (locked, is_locked) = oneshot::channel();
     let blocking = blocker.execute_observed(sql.as_bytes(), move || {
-        // Nobody listens only if this attempt was dropped.
+        // The receiver is gone only if this attempt was dropped.
         let _ = locked.send(());
     });
     let pausing = async {

@@ -28,9 +28,6 @@ impl Offsets {
     }
 
     /// Changes the session's time zone.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn of_default_zone(session: &mut Session) -> Result<Offsets, Error> {
         let unexpected = || Error::Failed("the server did not tell its time zone".to_owned());
         session.execute("SET time_zone=@@GLOBAL.time_zone").await?;

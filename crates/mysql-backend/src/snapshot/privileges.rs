@@ -46,9 +46,6 @@ fn lists(list: &str, privilege: &str) -> bool {
 }
 
 /// The schema and name of each view whose definition the account may not read. SELECT shows that they exist.
-///
-/// # Errors
-/// As [`Session::rows`].
 pub async fn unreadable_views(session: &mut Session) -> Result<BTreeSet<[String; 2]>, Error> {
     // Any other account is checked by `check_privileges`.
     if !session.is_external() {

@@ -17,9 +17,7 @@ use super::{Error, SYSTEM_DATABASES, quoted};
 pub enum ProgramKind {
     /// A procedure, function, package or package body.
     Routine,
-    /// A view.
     View,
-    /// A trigger.
     Trigger,
     /// A scheduled event.
     Event,
@@ -28,9 +26,7 @@ pub enum ProgramKind {
 /// A view or stored program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
-    /// Its kind.
     pub kind: ProgramKind,
-    /// Its database.
     pub database: String,
     /// Its kind and name, for messages.
     pub label: String,

@@ -54,7 +54,7 @@ pub struct Scan<'a> {
     batch_bytes: usize,
     /// The key of the last row.
     after: Option<Key>,
-    /// What is left to read. The first one goes on behind `after`.
+    /// The ranges left to read. The first one continues after the key `after`.
     ranges: VecDeque<Range>,
     rows: u64,
     /// Rows of the next range.
@@ -146,7 +146,7 @@ impl<'a> Scan<'a> {
         bytes
     }
 
-    /// Takes the pending rows, and moves the position behind them.
+    /// Takes the pending rows, and moves the position past them.
     fn batch(&mut self, last: bool) -> Batch {
         if let Some(row) = self.pending.last() {
             let value = |part: &crate::verify::KeyColumn| {
@@ -216,7 +216,7 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// Nobody takes the batches any more.
+/// The receiver of the batches has been dropped.
 pub fn receiver_gone() -> Error {
     Error::Unavailable("the receiver of the snapshot has gone".to_owned())
 }
@@ -235,9 +235,6 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// Takes over a session that is [settled](crate::verify::settle) and has a snapshot open.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn begin(mut session: Session, server: &ServerConfig) -> Result<Snapshot, Error> {
         session.execute(format!("{SETTINGS};SAVEPOINT plimsoll_snapshot")).await?;
         let second = Some(watchdog::beside(&mut session, server, DEADLINE).await?);
@@ -285,9 +282,6 @@ impl Snapshot {
     }
 
     /// The XA transactions that the server has prepared now, or that its applier had parked at the snapshot.
-    ///
-    /// # Errors
-    /// The server's.
     pub async fn listed_xids(&mut self) -> Result<Vec<String>, Error> {
         if self.session.is_external() {
             // MySQL needs XA_RECOVER_ADMIN. Without it, only those in the recent log are found.

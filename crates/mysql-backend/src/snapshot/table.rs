@@ -30,7 +30,6 @@ pub enum Storage {
 /// A column whose values are read. Generated columns are not.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Column {
-    /// Its name.
     pub name: String,
     /// Such as `int`.
     pub data_type: String,
@@ -48,9 +47,7 @@ pub struct Column {
 /// A table or sequence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Table {
-    /// Its database.
     pub database: String,
-    /// Its name.
     pub name: String,
     /// `CREATE TABLE` or `CREATE SEQUENCE`.
     pub definition: Blob,

@@ -14,9 +14,6 @@ const NO_WRITER: [u16; 3] = [1031, 1049, 1146];
 
 /// Takes a lock that waits for the table's writers only, and frees it at once. New writers wait behind the request
 /// for a second at most. `session` is outside any transaction.
-///
-/// # Errors
-/// The server's.
 pub async fn has_writer(session: &mut Session, table: &Table) -> Result<bool, server::Error> {
     let lock = match session.flavor() {
         // MariaDB's read lock does not wait for transactions. Unlike other flushes, this one does not wait for reads.

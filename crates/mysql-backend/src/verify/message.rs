@@ -1,4 +1,4 @@
-//! What the operator's verb and an agent say to each other: JSON over the agent's HTTP.
+//! The messages between `plimsoll verify` and an agent: JSON over the agent's HTTP API.
 
 use std::fmt;
 

@@ -101,7 +101,10 @@ pub async fn open_mysql(session: &mut Session, last: Option<&Gtid>) -> Result<bo
 const EXECUTED: &str = "SELECT @@GLOBAL.gtid_executed";
 
 /// Waits until the server has executed `last`, and returns its `gtid_executed`.
-async fn wait_until_executed(session: &mut Session, last: Option<&Gtid>) -> Result<Option<String>, Error> {
+async fn wait_until_executed(
+    session: &mut Session,
+    last: Option<&Gtid>,
+) -> Result<Option<String>, Error> {
     let until = tokio::time::Instant::now() + QUIESCE_TIMEOUT;
     loop {
         let has = match last {

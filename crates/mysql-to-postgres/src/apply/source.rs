@@ -21,10 +21,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Between two questions for the default time zone, and after one that got no answer.
 const ZONE_PAUSE: Duration = Duration::from_millis(100);
 const ZONE_RETRY: Duration = Duration::from_secs(10);
-/// The rules behind a zone's name are read again this often.
+/// A named time zone's rules are read again this often.
 const ZONE_RULES_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// What the source last said about its default time zone. `SET GLOBAL time_zone` is not logged.
+/// The source's default time zone, as last read. `SET GLOBAL time_zone` is not logged.
 #[derive(Default)]
 pub(super) struct ZoneCheck {
     /// When it may be asked again.

@@ -46,7 +46,7 @@ pub(super) async fn check(
     }
 }
 
-/// Finds objects of others that have the name of a replicated table, and schemas that are closed to the agent.
+/// Finds foreign objects that have the name of a replicated table, and schemas that the agent may not use.
 pub(super) async fn check_names(
     session: &Session,
     tables: &[Replicated],

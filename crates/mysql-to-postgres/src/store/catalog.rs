@@ -22,7 +22,7 @@ pub struct Catalog {
     /// Reading them again may spare a later copy.
     pub imprecise: bool,
     pub counter: Counter,
-    /// That of text columns. `None` is "C".
+    /// The collation of text columns. `None` is "C".
     pub collation: Option<String>,
     /// `schema_prefix`.
     pub prefix: String,
@@ -156,7 +156,7 @@ impl Catalog {
         all.filter(|(_, key)| key.cascades())
     }
 
-    /// Doubts a table's definition. [`Catalog::spread_staleness`] must follow.
+    /// Marks a table's definition as uncertain. [`Catalog::spread_staleness`] must follow.
     pub fn mark_stale(&mut self, name: &TableName, why: &str) {
         if let Some(table) = self.schema.tables.get_mut(name).filter(|table| table.stale.is_none())
         {

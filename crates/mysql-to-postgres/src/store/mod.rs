@@ -22,7 +22,7 @@ use crate::schema::Lost;
 const FORMAT: i32 = 2;
 /// The advisory lock that one applier holds in a database.
 const LOCK: [u8; 8] = *b"plimsoll";
-/// That of the session that copies tables.
+/// The advisory lock of the session that copies tables.
 const COPY_LOCK: [u8; 8] = *b"plimcopy";
 /// How the name of a table begins while it is loaded, after the `schema_prefix`.
 pub const STAGING: &str = "plimsoll$copy$";
@@ -32,7 +32,7 @@ const COLLATION: &str = "SELECT coalesce((SELECT collname::text FROM pg_collatio
     AND datcollate IN ('C','POSIX') AND lower(chr(201))=chr(233)), \
     (SELECT min(collname::text) FROM pg_collation WHERE collname IN ('C.utf8','C.UTF-8') AND collnamespace='pg_catalog'::regnamespace))";
 
-/// Whom a database belongs to.
+/// The cluster and member that a database belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
     pub member: String,

@@ -137,7 +137,7 @@ impl Form {
         Form { replaces, ..self }
     }
 
-    /// What stands for a value that PostgreSQL cannot hold.
+    /// The replacement for a value that PostgreSQL cannot hold.
     fn replaced<'a>(&self, value: Bytes<'a>) -> Bytes<'a> {
         let Some(text) = str::from_utf8(&value).ok().filter(|_| self.replaces) else {
             return value;

@@ -54,7 +54,7 @@ impl Known {
         !self.is_settled && self.tries < TRIES
     }
 
-    /// A difference that was found stays, whatever a later look at the table shows.
+    /// A difference that was found stays, whatever a later comparison of the table shows.
     fn learn(&mut self, outcome: Outcome, focus: Option<Focus>) {
         let was_different = matches!(self.outcome, Some(Outcome::Different { .. }));
         if !matches!(outcome, Outcome::Unproven { .. }) {

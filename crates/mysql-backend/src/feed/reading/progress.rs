@@ -65,7 +65,9 @@ impl Reading {
 
     /// Reports how far the log was read, if no line was sent for a while or a warning needs a line.
     pub(super) fn progress(&mut self) -> Result<(), Gone> {
-        if self.out.last_line_at.elapsed() < self.marks.progress_every && self.out.warnings.is_empty() {
+        if self.out.last_line_at.elapsed() < self.marks.progress_every
+            && self.out.warnings.is_empty()
+        {
             return Ok(());
         }
         let Some(passed) = self.passed.take() else { return Ok(()) };

@@ -62,7 +62,7 @@ impl Cursor {
     /// Splits a token into the text of its position and its cursor, if it has one.
     ///
     /// # Errors
-    /// The cursor is damaged.
+    /// The cursor is corrupt.
     pub fn split(text: &str) -> Result<(&str, Option<Cursor>), &'static str> {
         let parts = text.split_once('.').filter(|_| !plimsoll_node::token_list::is_list(text));
         let Some((position, rest)) = parts else { return Ok((text, None)) };

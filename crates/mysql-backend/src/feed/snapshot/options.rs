@@ -6,7 +6,7 @@ use crate::feed::unmatched::{ALLOW, hint};
 use crate::feed::{Definitions, Filters, Shape, Tables, Warning};
 use crate::snapshot::Catalog;
 
-/// What a consumer has asked for.
+/// A consumer's snapshot options.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub tables: Tables,
@@ -51,7 +51,7 @@ impl Options {
         })
     }
 
-    /// Those that the changes after the snapshot would start with. Blocks its thread.
+    /// The warnings that the feed after the snapshot would start with. Blocks its thread.
     pub fn warnings(&self, definitions: &Definitions, mariadb: bool) -> Vec<Warning> {
         let (tables, excluded) = (&self.tables, &self.shape.excluded);
         let mut warnings = Filters { tables, excluded, definitions }.warnings();

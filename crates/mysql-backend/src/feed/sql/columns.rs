@@ -1,4 +1,4 @@
-//! Columns that table maps do not tell apart from others, as a server's catalog has them.
+//! Columns that need special SQL. Table maps do not identify them, so they come from a server's catalog.
 
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -8,7 +8,7 @@ use plimsoll_mysql::server::quote;
 
 use super::Unsaid;
 
-/// Why a column is written otherwise.
+/// Why a column needs special SQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Special {
     /// The server computes it, and takes no value.
@@ -73,7 +73,7 @@ pub fn check(table: &Table, special: &HashMap<String, Special>) -> String {
         let _ = write!(same, " OR COLUMN_NAME={} AND KIND IN ({})", quote(name), special.kinds());
     }
     let (schema, name, count) = (quote(&table.database), quote(&table.name), special.len());
-    // Less than zero, and so out of range, where one is lacking or there is another.
+    // The value is negative, and so out of range, if a special column is missing or unexpected.
     format!(
         "SET @plimsoll_other_columns=CAST(0 AS UNSIGNED)-CAST((SELECT \
          {count}+COUNT(*)-2*COALESCE(SUM({same}),0) FROM \

@@ -8,12 +8,12 @@ const BIT: u8 = 16;
 const BIGINT: u8 = 8;
 const SET: u8 = 248;
 
-/// The value of a column; `None` where SQL has no words for it.
+/// A column's value as a SQL literal. `None` if SQL cannot express it.
 pub fn literal(column: &Column, special: Option<Special>, value: &Value) -> Option<String> {
     Some(match value {
         Value::Null => "NULL".to_owned(),
         Value::Integer(number) => number.to_string(),
-        // Every FLOAT is a DOUBLE, and comes back as the same.
+        // Every FLOAT converts to DOUBLE and back without loss.
         Value::Float(number) if number.is_finite() => format!("{:e}", f64::from(*number)),
         Value::Double(number) if number.is_finite() => format!("{number:e}"),
         Value::Text(text) => match column.kind.code {
@@ -49,8 +49,7 @@ pub fn literal(column: &Column, special: Option<Special>, value: &Value) -> Opti
     })
 }
 
-/// The digits of the bytes that HEX() of the column shows, where equality alone would take different
-/// values for the same: another case, another accent.
+/// The column's HEX(), for values that `=` could confuse with others that differ in case or accents.
 pub fn shown_as_hex(value: &Value) -> Option<String> {
     Some(match value {
         Value::Bytes { bytes, charset: Some(_) } => digits(bytes),
@@ -63,7 +62,7 @@ pub fn shown_as_hex(value: &Value) -> Option<String> {
     })
 }
 
-/// Two letters for each byte.
+/// Two hexadecimal digits for each byte.
 pub fn digits(bytes: &[u8]) -> String {
     // Values have up to 1 GiB, and `hex::encode_upper` builds its result one `char` at a time.
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
@@ -119,7 +118,7 @@ pub fn address(bytes: &[u8]) -> Option<String> {
     Some(std::net::Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string())
 }
 
-/// MySQL's JSON. What is typed beyond JSON is made by functions; text would lose its type.
+/// MySQL's JSON. Values of types that JSON lacks are built with functions, since text would lose the type.
 fn document(json: &Json) -> Option<String> {
     match json {
         Json::Typed(..) => Some(format!("CAST({} AS JSON)", part(json)?)),

@@ -1,15 +1,15 @@
-//! The changes as SQL: what a client runs to make the same of another server. Pure.
+//! Encodes changes as SQL that a client can run on another server. Pure.
 //!
 //! In: changes with their values as stored, and what is special about a table's columns ([`Special`]).
 //! Out: for each change the statements that make it, in the order of the feed, for one session that
 //! [`SESSION`] has prepared.
 //!
 //! Invariants: a value arrives as it is stored, byte for byte; a row is found by its primary key, or by
-//! all of its columns; what cannot be said is an error, never left out (I9). What special columns there
-//! are is only assumed here: the first statement on a table has the target compare, which knows its
-//! tables as they were at this very change.
+//! all of its columns; a change that SQL cannot express is an error, never left out (I9). The special columns are
+//! only assumed here: the first statement on a table makes the target check them against its own definition, which is
+//! the one as of that change.
 //!
-//! Does not: begin or commit, and keep places: that is the client's side (`cli/tail`).
+//! Does not: begin, commit or store positions. The client does (`cli/tail`).
 
 mod columns;
 mod literal;
@@ -27,53 +27,48 @@ use plimsoll_mysql::binlog::Event;
 use plimsoll_mysql::changes::statement::{excerpt, is_dml};
 use plimsoll_mysql::changes::{Change, Dialect, Numbered, RowChange, Table};
 
-/// What the statements are made for. Strict, so that a table that is not the source's refuses what does
-/// not fit; but nothing is refused that the source has accepted.
+/// The session settings that the statements assume. Strict, so that a table that differs from the source's refuses
+/// values that do not fit. Nothing that the source has accepted is refused.
 pub const SESSION: &str = "SET NAMES utf8mb4,sql_mode='STRICT_ALL_TABLES,ALLOW_INVALID_DATES,\
     NO_AUTO_VALUE_ON_ZERO',time_zone='+00:00',foreign_key_checks=1,unique_checks=1,\
     sql_auto_is_null=0,timestamp=DEFAULT,auto_increment_increment=1,auto_increment_offset=1,\
     lc_time_names='en_US'";
 
-/// What of a table's columns is special, by its database and name. Asked once for each table, and again
-/// behind each statement.
+/// Looks up a table's special columns. Called once for each table, and again after each statement.
 pub type Catalog = Arc<dyn Fn(&Table) -> Vec<(String, String)> + Send + Sync>;
 
-/// What cannot be said, for a person.
+/// Describes a change that cannot be expressed as SQL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0} cannot be expressed as SQL")]
 pub struct Unsaid(pub String);
 
 /// A change in SQL.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Said {
-    /// Statements as a `mysql` or `mariadb` client reads them, each with its end.
+pub struct EncodedChange {
+    /// Statements for a `mysql` or `mariadb` client, each with its delimiter.
     pub sql: Vec<u8>,
-    /// They belong into one server transaction with the changes beside them; else they commit by
-    /// themselves.
+    /// Whether the statements share a transaction with the adjacent changes. Otherwise they commit by themselves.
     pub joins: bool,
 }
 
-/// Says one change after another.
+/// Encodes changes as SQL statements.
 pub struct SqlEncoder {
     catalog: Catalog,
     /// Statements that make triggers and scheduled events are left out: the source's own come as rows.
     without_triggers: bool,
     known: HashMap<(String, String), Arc<HashMap<String, Special>>>,
-    /// Flags of the rows event that the session stands as.
+    /// The rows event flags that the session's settings currently reflect.
     flags: u16,
 }
 
 impl SqlEncoder {
-    /// For a session as [`SESSION`] makes it.
+    /// The target's session must have run [`SESSION`].
     pub fn new(catalog: Catalog, without_triggers: bool) -> SqlEncoder {
         SqlEncoder { catalog, without_triggers, known: HashMap::new(), flags: 0 }
     }
 
-    /// Says the next change.
-    ///
-    /// # Errors
-    /// [`Unsaid`].
-    pub fn say(&mut self, one: &Numbered, dialect: Dialect) -> Result<Said, Unsaid> {
+    /// Encodes the next change.
+    pub fn say(&mut self, one: &Numbered, dialect: Dialect) -> Result<EncodedChange, Unsaid> {
         match &one.change {
             Change::Row(row) => self.row(row, one.last),
             Change::Statement { event, text, .. } => self.statement(event, text, dialect),
@@ -81,10 +76,10 @@ impl SqlEncoder {
     }
 
     /// A comment in the place of a change. `text` has no line break.
-    pub(super) fn comment(&mut self, text: &str) -> Said {
+    pub(super) fn comment(&mut self, text: &str) -> EncodedChange {
         let mut sql = String::new();
         self.checks(0, &mut sql);
-        Said { sql: format!("{sql}-- {text}\n").into_bytes(), joins: true }
+        EncodedChange { sql: format!("{sql}-- {text}\n").into_bytes(), joins: true }
     }
 
     /// A comment in the place of DML in statement format. If that creates a temporary table, an empty one is created:
@@ -95,7 +90,7 @@ impl SqlEncoder {
         event: &Event,
         text: &str,
         dialect: Dialect,
-    ) -> Result<Said, Unsaid> {
+    ) -> Result<EncodedChange, Unsaid> {
         let mut encoded = self.comment(comment);
         if temporary::is_created_by(text)
             && let Some(sql) = statement::placeholder(event, dialect)?
@@ -106,20 +101,26 @@ impl SqlEncoder {
         Ok(encoded)
     }
 
-    fn statement(&mut self, event: &Event, text: &str, dialect: Dialect) -> Result<Said, Unsaid> {
+    fn statement(
+        &mut self,
+        event: &Event,
+        text: &str,
+        dialect: Dialect,
+    ) -> Result<EncodedChange, Unsaid> {
         if is_dml(text, event) {
             return Err(Unsaid(format!("a change in statement format ({})", excerpt(text))));
         }
-        let Said { sql, joins } = statement::say(event, dialect, self.without_triggers)?;
-        // It may have made any table another one.
+        let EncodedChange { sql, joins } =
+            statement::encode(event, dialect, self.without_triggers)?;
+        // The statement may have changed any table's definition.
         self.known.clear();
         let mut before = String::new();
         self.checks(0, &mut before);
         let sql = if joins { sql } else { temporary::in_connection(sql, event, text, dialect) };
-        Ok(Said { sql: [before.into_bytes(), sql].concat(), joins })
+        Ok(EncodedChange { sql: [before.into_bytes(), sql].concat(), joins })
     }
 
-    fn row(&mut self, row: &RowChange, last: bool) -> Result<Said, Unsaid> {
+    fn row(&mut self, row: &RowChange, last: bool) -> Result<EncodedChange, Unsaid> {
         let table = &row.table;
         let mut sql = String::new();
         let key = (table.database.clone(), table.name.clone());
@@ -133,12 +134,12 @@ impl SqlEncoder {
             }
         };
         self.checks(row.flags & row::CHECKS, &mut sql);
-        row::say(row, &special, &mut sql)?;
+        row::encode(row, &special, &mut sql)?;
         if last {
-            // Each transaction begins with the session as it was.
+            // Restore the session's settings for the next transaction.
             self.checks(0, &mut sql);
         }
-        Ok(Said { sql: sql.into_bytes(), joins: true })
+        Ok(EncodedChange { sql: sql.into_bytes(), joins: true })
     }
 
     fn checks(&mut self, flags: u16, sql: &mut String) {

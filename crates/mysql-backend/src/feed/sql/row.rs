@@ -11,12 +11,12 @@ use super::Unsaid;
 use super::columns::Special;
 use super::literal::{digits, literal, shown_as_hex};
 
-/// Flags of a rows event that the session has to be told.
+/// Flags of a rows event that must be set as session variables.
 pub const CHECKS: u16 = RowsEvent::NO_FOREIGN_KEY_CHECKS | RowsEvent::RELAXED_UNIQUE_CHECKS;
 
 const ENUM: u8 = 247;
 
-/// A strict server takes no ENUM without a word, which it has where the source was not.
+/// A strict server refuses an ENUM's empty error value, which a non-strict source may have stored.
 const LENIENT: [&str; 2] = [
     "SET @plimsoll_sql_mode=@@sql_mode,sql_mode='ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO';\n",
     "SET sql_mode=@plimsoll_sql_mode;\n",
@@ -24,7 +24,7 @@ const LENIENT: [&str; 2] = [
 
 type Columns = HashMap<String, Special>;
 
-/// The statement that checks what rows events of these flags were checked for.
+/// The statement that enables the same checks as a rows event with these flags had.
 pub fn checks(flags: u16) -> String {
     let on = |flag: u16| u8::from(flags & flag == 0);
     format!(
@@ -35,7 +35,7 @@ pub fn checks(flags: u16) -> String {
 }
 
 /// Appends the statement that makes the change.
-pub fn say(row: &RowChange, special: &Columns, out: &mut String) -> Result<(), Unsaid> {
+pub fn encode(row: &RowChange, special: &Columns, out: &mut String) -> Result<(), Unsaid> {
     let table = &row.table;
     let table_name = format!("{}.{}", sql::quoted(&table.database), sql::quoted(&table.name));
     let saying = Saying { table, special };
@@ -102,7 +102,7 @@ impl Saying<'_> {
         })
     }
 
-    /// Columns that take a value, and it.
+    /// The columns that can be assigned, with their values.
     fn assigned(&self, row: &Row) -> Result<Vec<(String, String)>, Unsaid> {
         let mut all = Vec::with_capacity(row.values.len());
         for (index, value) in &row.values {
@@ -114,7 +114,7 @@ impl Saying<'_> {
         Ok(all)
     }
 
-    /// What changes. A time that does not is said too: the server might set it to now.
+    /// Assigns the changed columns, and unchanged time columns too: the server might set those to the current time.
     fn set(&self, before: &Row, after: &Row) -> Result<Vec<String>, Unsaid> {
         fn value(row: &Row, wanted: usize) -> Option<&Value> {
             row.values.iter().find(|(index, _)| *index == wanted).map(|(_, value)| value)
@@ -135,14 +135,14 @@ impl Saying<'_> {
             }
         }
         if all.is_empty() {
-            // What changed is computed. Said all the same: it is a change of the feed.
+            // Only generated columns changed. Emit an UPDATE anyway, since the feed has this change.
             let own = self.table.columns.iter().find(|column| !self.is_generated(column));
             all.extend(own.map(|column| format!("{0}={0}", name(column))));
         }
         Ok(all)
     }
 
-    /// By the primary key, or by all columns that are there.
+    /// The condition that finds the row: by primary key, or else by all logged columns.
     fn found_by(&self, row: &Row) -> Result<String, Unsaid> {
         let has = |wanted: &usize| row.values.iter().any(|(index, _)| index == wanted);
         let key = Some(&self.table.key).filter(|key| !key.is_empty() && key.iter().all(has));
@@ -169,7 +169,7 @@ impl Saying<'_> {
             return Ok(format!("{name} IS NULL"));
         }
         let literal = self.literal(column, value)?;
-        // Of texts, letters of another case are equal too.
+        // A collation may treat strings that differ in case as equal.
         let hex = match value {
             Value::Text(text) if is_text(column) => Some(digits(text.as_bytes())),
             value => shown_as_hex(value),

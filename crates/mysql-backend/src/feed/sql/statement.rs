@@ -1,15 +1,15 @@
-//! Statements of the source, in the session that they ran in.
+//! Encodes the source's statements, with the session settings that they ran under.
 
 use plimsoll_mysql::binlog::{self, Event, QueryEvent, QueryRole, StatusVars};
 use plimsoll_mysql::changes::{Dialect, charset_of_collation, credentials};
 use plimsoll_mysql::server::{Flavor, quote_name};
 
-use super::{SESSION, Said, Unsaid};
+use super::{EncodedChange, SESSION, Unsaid};
 use crate::apply::ddl::rewrite::{self, Rewrite};
 use crate::apply::sql::context;
 use crate::apply::sql::statement::Statement;
 
-/// What MySQL puts behind a CREATE TABLE whose rows follow.
+/// MySQL appends this to a CREATE TABLE whose rows follow.
 const GROUP: &[u8] = b" START TRANSACTION";
 
 fn flavor(dialect: Dialect) -> Flavor {
@@ -20,12 +20,16 @@ fn unreadable(error: binlog::Error) -> Unsaid {
     Unsaid(format!("a statement ({error})"))
 }
 
-/// Says it as the source ran it.
-pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Said, Unsaid> {
+/// Encodes a statement as the source ran it.
+pub fn encode(
+    event: &Event,
+    dialect: Dialect,
+    without_triggers: bool,
+) -> Result<EncodedChange, Unsaid> {
     let flavor = flavor(dialect);
     let query = event.body(dialect.checksum).and_then(QueryEvent::decode).map_err(unreadable)?;
     if matches!(query.role(), QueryRole::Savepoint | QueryRole::RollbackTo) {
-        return Ok(Said { sql: [query.text, b";\n"].concat(), joins: true });
+        return Ok(EncodedChange { sql: [query.text, b";\n"].concat(), joins: true });
     }
     let vars = query.session().map_err(unreadable)?;
     let head = || {
@@ -37,7 +41,7 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
     if statement.is_about_triggers() {
         if without_triggers {
             let sql = format!("-- skipped: {}\n", head()).into_bytes();
-            return Ok(Said { sql, joins: false });
+            return Ok(EncodedChange { sql, joins: false });
         }
         let what =
             "its effects on the source are already logged as rows and would be applied twice";
@@ -48,12 +52,12 @@ pub fn say(event: &Event, dialect: Dialect, without_triggers: bool) -> Result<Sa
         return Err(Unsaid(format!("a statement that failed partway ({:?}: {error})", head())));
     }
     let invoker = vars.invoker.map(|invoker| rewrite::account(invoker, flavor));
-    // Objects that are not there were not there at the source either.
+    // An object that the target lacks was missing at the source too.
     let text = Rewrite { invoker, missing_database: None, if_exists: true }.apply(&statement);
     let text = text.strip_suffix(GROUP).unwrap_or(&text);
     let uses_database = statement.uses_database(event.header.flags.0);
     let database = if uses_database { query.database } else { Default::default() };
-    Ok(Said {
+    Ok(EncodedChange {
         sql: in_session(text, database, &vars, event.header.timestamp, flavor),
         joins: false,
     })
@@ -93,7 +97,7 @@ fn in_session(
     if let Some(after) = context::after_use(vars).filter(|_| uses_database) {
         add(&[after.as_bytes()]);
     }
-    // The client has to know where texts end.
+    // The client needs the character set to find where strings end.
     let client = vars.charset.and_then(|charset| charset_of_collation(u64::from(charset.client)));
     let client = client.filter(|client| !client.starts_with("utf8"));
     if let Some(client) = client {

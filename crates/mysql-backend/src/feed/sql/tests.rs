@@ -47,7 +47,9 @@ fn the_corpus_is_said() {
         let mut encoder = encoder(&[]);
         for one in rows(file, dialect) {
             // Some were written without names.
-            let Ok(Said { sql, joins: true }) = encoder.say(&one, dialect) else { continue };
+            let Ok(EncodedChange { sql, joins: true }) = encoder.say(&one, dialect) else {
+                continue;
+            };
             let sql = String::from_utf8(sql).unwrap();
             let last = sql.lines().rfind(|line| !line.starts_with("SET ")).unwrap();
             let verbs = ["INSERT INTO `", "UPDATE `", "DELETE FROM `"];
