@@ -154,8 +154,8 @@ async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
     let expected = [&[Topic::Applier][..], &OF_THE_PROCESS].concat();
     assert_eq!(alarms, expected, "its server is away; the log is as it was");
     assert_ne!(now.alarms[&Topic::Applier].text, "as it was");
-    assert_eq!((now.serving, now.waiting_for.len(), now.peers.len()), (false, 0, 0));
-    assert_eq!(now.protection_state, state::ProtectionState::default());
+    assert_eq!((now.serving, now.in_epoch.waiting_for.len(), now.in_epoch.peers.len()), (false, 0, 0));
+    assert_eq!(now.in_epoch.protection, state::ProtectionState::default());
     assert_eq!(*shared.ack_state(), state::AckState::default());
     assert_eq!(member.parts.applied.now(), None);
     stop.cancel();
@@ -176,7 +176,7 @@ async fn what_an_epoch_has_told_is_gone_while_none_follows() {
     expected.sort();
     assert_eq!(alarms, expected, "an epoch raises none");
     assert_eq!(now.protection().unwrap().0, Protection::Unprotected);
-    assert_eq!((now.serving, now.waiting_for.len(), now.peers.len()), (false, 0, 0));
+    assert_eq!((now.serving, now.in_epoch.waiting_for.len(), now.in_epoch.peers.len()), (false, 0, 0));
     assert_eq!(shared.ack_state().released, None, "no tokens");
     assert!(shared.ack_state().acknowledged.is_some(), "the same server's, of the same role");
 }

@@ -205,7 +205,7 @@ impl AgentState {
         self.eligibility
             .unreadable()
             .filter(|_| self.role == MemberRole::Replica)
-            .or(self.recovering.as_ref())
+            .or(self.in_epoch.recovering.as_ref())
     }
 
     /// Whether reads may be sent to the server.
@@ -219,7 +219,7 @@ impl AgentState {
         if self.role != MemberRole::Source {
             return None;
         }
-        let ProtectionState { attached, looked, reasons, .. } = &self.protection_state;
+        let ProtectionState { attached, looked, reasons, .. } = &self.in_epoch.protection;
         let mut reasons = reasons.clone();
         reasons.extend(self.alarms.get(&Topic::Filters).cloned());
         if self.external {
@@ -236,7 +236,7 @@ impl AgentState {
         } else if !looked {
             let text = "the server's synchronous replication settings have not been checked yet";
             reasons.push(Coded::new(Code::UNPROTECTED_UNKNOWN, text));
-        } else if reasons.is_empty() && self.commits == Some(Commits::Asynchronous) {
+        } else if reasons.is_empty() && self.in_role.commits == Some(Commits::Asynchronous) {
             let text = "the log is catching up with COMMITs that did not wait for the quorum";
             reasons.push(Coded::new(Code::UNPROTECTED_UNKNOWN, text));
         }

@@ -85,7 +85,7 @@ async fn watch(
         ended = sample(parts, &mut sampler, &switch, &mut sampled) => {
             ended.is_err_and(|error| error.cause().is_some_and(is_down))
         }
-        () = async { drop(state.wait_for(|now| !takes_writes(now) || now.observing).await) } => true,
+        () = async { drop(state.wait_for(|now| !takes_writes(now) || now.in_role.observing).await) } => true,
         () = stop.cancelled() => false,
     };
     let ended =

@@ -55,13 +55,13 @@ impl SourceMarker {
     /// Records that for [`SourceMarker::had_reset`], until it is dropped.
     pub async fn note_resets(config: Arc<AgentConfig>, shared: Shared) {
         let mut state = shared.watch();
-        while state.wait_for(|now| now.protection_state.was_reset).await.is_ok() {
+        while state.wait_for(|now| now.in_epoch.protection.was_reset).await.is_ok() {
             let path = config.data_dir.join(RESET);
             if matches!(
                 spawn_blocking(move || Disk::system().replace(&path, b"")).await,
                 Ok(Ok(()))
             ) {
-                drop(state.wait_for(|now| !now.protection_state.was_reset).await);
+                drop(state.wait_for(|now| !now.in_epoch.protection.was_reset).await);
             } else {
                 sleep(Duration::from_secs(1)).await;
             }

@@ -217,7 +217,7 @@ impl Watcher {
     async fn poll(&mut self, server: &ServerConfig) -> Result<Infallible, Error> {
         // A server that the agent refuses outright is left alone.
         let inspected =
-            self.parts.shared.watch().wait_for(|now| now.commits.is_some()).await.is_ok();
+            self.parts.shared.watch().wait_for(|now| now.in_role.commits.is_some()).await.is_ok();
         if !inspected {
             return Err(Error::task_failed());
         }

@@ -125,7 +125,7 @@ impl Rejoin {
         let log = logged(&self.parts).await?;
         if server.tail().is_none() {
             let streams = server.standby.borrow().timeline == Some(log.number);
-            self.parts.shared.change(|now| now.former = streams);
+            self.parts.shared.change(|now| now.in_role.is_former_source = streams);
             self.phase("replaying WAL; the standby accepts no logins yet");
             sleep(CLOSED_POLL).await;
             return Ok(());
@@ -140,7 +140,7 @@ impl Rejoin {
         let verdict = server.judge((control.timeline, control.reached), &log);
         self.parts
             .shared
-            .change(|now| now.former = matches!(verdict, Verdict::Latest | Verdict::Unlogged));
+            .change(|now| now.in_role.is_former_source = matches!(verdict, Verdict::Latest | Verdict::Unlogged));
         if self.is_due(verdict, &log).await? {
             return server.stop().await;
         }

@@ -221,7 +221,7 @@ impl Watcher {
                     // After a restart, only an epoch tells what is committed. If the source stays down, that takes a promotion.
                     let is_member =
                         server.tail().is_none() && state.primary_conninfo == server.conninfo();
-                    parts.shared.change(|now| now.former = is_member);
+                    parts.shared.change(|now| now.in_role.is_former_source = is_member);
                     self.show("waiting for the log", None);
                     continue;
                 };
@@ -275,7 +275,7 @@ impl Watcher {
         let verdict = if streams { Verdict::Follows } else { server.examine(session, log).await? };
         if verdict != Verdict::Follows {
             let former = matches!(verdict, Verdict::Latest | Verdict::Unlogged);
-            parts.shared.change(|now| (now.serving, now.former) = (false, former));
+            parts.shared.change(|now| (now.serving, now.in_role.is_former_source) = (false, former));
             // Before a rewind, because it may not have asked for WAL yet. Its commits are then saved first.
             if server.tail().is_none()
                 && matches!(server.check_origin(&parts.log).await?, Origin::Own(_))
@@ -294,7 +294,7 @@ impl Watcher {
             && native.is_none()
             && standby.error.is_none()
             && session.is_replay_blocked().await?;
-        parts.shared.change(|now| (now.serving, now.former) = (serving, blocked));
+        parts.shared.change(|now| (now.serving, now.in_role.is_former_source) = (serving, blocked));
         if let Some(missing) =
             standby.error.as_ref().filter(|error| error.kind == Kind::Missing && native.is_none())
         {

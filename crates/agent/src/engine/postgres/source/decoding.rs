@@ -22,7 +22,7 @@ const CAN_WAIT: u32 = 17;
 pub(super) async fn protect(protection: Protection) {
     let mut state = protection.parts.shared.watch();
     loop {
-        drop(state.wait_for(|now| now.writable).await);
+        drop(state.wait_for(|now| now.in_role.writable).await);
         match Box::pin(in_one_session(&protection)).await {
             Ok(()) => drop(state.wait_for(|now| !now.serving).await),
             Err(error) => tracing::debug!(%error, "cannot check the logical slots"),

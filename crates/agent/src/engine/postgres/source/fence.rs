@@ -101,7 +101,7 @@ pub(super) async fn close_other(protection: Protection, member: MemberName) {
             2 * POLL
         })
         .await;
-        drop(state.wait_for(|now| now.serving && now.peers.contains_key(&member)).await);
+        drop(state.wait_for(|now| now.serving && now.in_epoch.peers.contains_key(&member)).await);
     }
 }
 

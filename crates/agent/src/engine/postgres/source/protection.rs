@@ -93,8 +93,8 @@ impl Protection {
             self.mode() != Mode::Protect || parts.log.progress().borrow().flushed.is_none();
         let behind = recorded != Commits::Protected || shared.is_asynchronous();
         shared.change(|now| {
-            now.commits = Some(if behind { Commits::Asynchronous } else { Commits::Protected });
-            now.observing = behind && !state.names_agent() && (intended || now.observing);
+            now.in_role.commits = Some(if behind { Commits::Asynchronous } else { Commits::Protected });
+            now.in_role.observing = behind && !state.names_agent() && (intended || now.in_role.observing);
         });
         Ok(())
     }
@@ -112,14 +112,14 @@ impl Protection {
     async fn follow(&self, session: &Session) -> Result<State, Error> {
         let (shared, _switching) = (&self.parts.shared, self.parts.attachment.switches().await);
         let state = State::read(session).await?;
-        shared.change(|now| now.release_mark.clone_from(&state.in_role.release_mark));
+        shared.change(|now| now.in_role.release_mark.clone_from(&state.release_mark));
         let (mode, is_restored) = (self.mode(), self.is_restored(&state));
         shared.change(|now| {
-            let was_bypassed = std::mem::replace(&mut now.bypassed, state.is_bypassed());
-            now.writable = !state.in_recovery;
+            let was_bypassed = std::mem::replace(&mut now.in_role.bypassed, state.is_bypassed());
+            now.in_role.writable = !state.in_recovery;
             now.passive_stream = mode != Mode::Protect && state.has_wildcard();
             if mode == Mode::Observe || !state.names_agent() || was_bypassed || is_restored {
-                now.commits = Some(Commits::Asynchronous);
+                now.in_role.commits = Some(Commits::Asynchronous);
             }
         });
         if shared.server_may_be_ahead() {
@@ -138,7 +138,7 @@ impl Protection {
         let observes = mode == Mode::Observe && !state.names_agent();
         shared.change(|now| {
             now.in_role.reads_without_acks = observes;
-            now.observing |= observes;
+            now.in_role.observing |= observes;
         });
         Ok(state)
     }
@@ -164,7 +164,7 @@ impl Protection {
         {
             let _switching = self.parts.attachment.switches().await;
             let state = State::read(session).await?;
-            shared.change(|now| now.release_mark.clone_from(&state.in_role.release_mark));
+            shared.change(|now| now.in_role.release_mark.clone_from(&state.release_mark));
             if !shared.now().in_epoch.protection.attached
                 || shared.now().passive_stream
                 || !shared.ack_state().is_fresh()
@@ -200,8 +200,8 @@ impl Protection {
             }
             tracing::info!("protection is on: COMMITs wait for the quorum");
             shared.change(|now| {
-                (now.commits, now.observing) = (Some(Commits::Protected), false);
-                (now.protection_state.looked, now.cannot_start) = (false, false);
+                (now.in_role.commits, now.in_role.observing) = (Some(Commits::Protected), false);
+                (now.in_epoch.protection.looked, now.in_role.cannot_start) = (false, false);
             });
         }
         self.server.set_tail(self.tail())?;
@@ -233,7 +233,7 @@ impl Protection {
         let mut request = (self.parts.link.controls().protect_requests, None);
         loop {
             // A server that the agent refuses outright is left alone.
-            drop(self.parts.shared.watch().wait_for(|now| now.commits.is_some()).await);
+            drop(self.parts.shared.watch().wait_for(|now| now.in_role.commits.is_some()).await);
             let Err(error) = Box::pin(self.poll(&mut request)).await;
             tracing::debug!(%error, "cannot check the source's protection");
             self.parts.shared.protect(|protection_state| protection_state.looked = false);
@@ -293,7 +293,7 @@ impl Protection {
         let shared = &self.parts.shared;
         let now = shared.now();
         // Until protection has begun, the agent's name is missing for a good reason.
-        let begun = !now.observing || state.names_agent();
+        let begun = !now.in_role.observing || state.names_agent();
         let expected = self.mode() == Mode::Protect && begun && now.serving;
         let reasons = match expected {
             true if requested && !state.names_agent() => {
@@ -309,7 +309,7 @@ impl Protection {
             Topic::Protection,
             reasons.first().map(|first| Coded::new(first.code, texts.join(". ")).of("unprotected")),
         );
-        shared.change(|now| now.shuts_down = state.in_role.shuts_down);
+        shared.change(|now| now.in_role.shuts_down = state.shuts_down);
         let raised = now.alarms.get(&Topic::Binlog);
         let text = "the server is in a smart shutdown: it refuses logins, and waits for its clients to leave";
         let stopping = state.in_role.shuts_down.then(|| Coded::new(Code::POSTGRES_SERVER, text));

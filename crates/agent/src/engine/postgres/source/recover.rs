@@ -38,7 +38,7 @@ pub(super) struct Postmaster {
 
 /// A hot standby can accept reads before it has replayed all of its own WAL.
 pub(super) fn refuse_token_reads(shared: &Shared) {
-    shared.change(|now| now.recovering = Some(Coded::new(Code::POSTGRES_SERVER, RECOVERING)));
+    shared.change(|now| now.in_epoch.recovering = Some(Coded::new(Code::POSTGRES_SERVER, RECOVERING)));
 }
 
 impl Postmaster {
@@ -67,7 +67,7 @@ impl Postmaster {
         let Protection { parts, server } = protection;
         survives(server, &self.pid_file)?;
         self.recoveries.send_modify(|times| times.retain(|at| at.elapsed() < CRASHES.1));
-        parts.shared.change(|now| (now.serving, now.writable) = (false, false));
+        parts.shared.change(|now| (now.serving, now.in_role.writable) = (false, false));
         parts.shared.phase(MemberRole::Source, RECOVERING);
         let session = Box::pin(log_in(server, &self.pid_file)).await?;
         if session.in_recovery().await? {
@@ -82,7 +82,7 @@ impl Postmaster {
             }
             promote(protection, &session, end.timeline.number).await?;
         }
-        parts.shared.change(|now| now.recovering = None);
+        parts.shared.change(|now| now.in_epoch.recovering = None);
         self.control.send_replace(Arc::new(session));
         Ok(())
     }
@@ -92,10 +92,10 @@ impl Postmaster {
 async fn offer_failover(shared: &Shared) {
     tracing::info!("the server keeps crashing; asking for a failover");
     for _ in 0..OFFER_POLLS {
-        shared.change(|now| now.gone = true);
+        shared.change(|now| now.in_role.gone = true);
         sleep(POLL).await;
     }
-    shared.change(|now| now.gone = false);
+    shared.change(|now| now.in_role.gone = false);
 }
 
 fn survives(server: &Server, pid_file: &str) -> Result<(), Error> {

@@ -27,7 +27,7 @@ pub(super) async fn protect(protection: Protection) {
                 .parts
                 .shared
                 .watch()
-                .wait_for(|now| now.serving && !now.protection_state.reasons.is_empty())
+                .wait_for(|now| now.serving && !now.in_epoch.protection.reasons.is_empty())
                 .await,
         );
         if let Err(error) = Box::pin(in_one_session(&protection)).await {

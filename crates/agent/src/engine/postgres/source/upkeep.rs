@@ -27,7 +27,7 @@ const FEEDBACK_FOR: Duration = Duration::from_secs(10);
 /// Moves the rewind slot to each checkpoint that the quorum has. Runs until it is dropped with its role.
 pub(super) async fn follow_checkpoints(shared: Shared, server: Server) {
     loop {
-        drop(shared.watch().wait_for(|now| now.protection_state.attached).await);
+        drop(shared.watch().wait_for(|now| now.in_epoch.protection.attached).await);
         let Err(error) = in_one_session(&shared, &server).await;
         tracing::debug!(%error, "cannot advance the rewind slot");
         sleep(EVERY).await;
