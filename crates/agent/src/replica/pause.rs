@@ -7,22 +7,22 @@ use std::time::Duration;
 use tokio::sync::watch;
 use wal::Lsn;
 
-/// The feed answers at once, where an applier is fed at all; a busy machine takes seconds.
+/// A running feed answers at once, but a busy machine can take seconds.
 const SOON: Duration = Duration::from_secs(8);
 
 /// How far an applier may go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cap {
-    /// No further than what it has been told already.
+    /// No further than the last record released to the applier.
     Here,
-    /// To this record, unless it has been told more already.
+    /// To this record, unless a later one was released already.
     At(Lsn),
 }
 
-/// The cap in force, and what the applier has been told under it.
+/// The active cap, and the last record released to the applier under it.
 type Fed = Option<(Cap, Option<Lsn>)>;
 
-/// Hold and feed of one member.
+/// Shared by the feed and the code that holds the applier.
 #[derive(Debug, Clone)]
 pub(crate) struct Hold {
     cap: watch::Sender<Option<Cap>>,
@@ -41,10 +41,10 @@ impl Default for Hold {
 }
 
 impl Hold {
-    /// Stops the applier at what it has been told. Like [`Hold::up_to`] and [`Hold::release`], to be
-    /// called by whoever has the lease, under its lock: what is set behind a lease's end would stay.
+    /// Stops the applier at the last record released to it. Call this, [`Hold::up_to`] and [`Hold::release`] under
+    /// the lease's lock: a cap set after the lease has ended would never be removed.
     pub fn here(&self) {
-        // What an earlier feed said under a cap of its own is no answer.
+        // Discard the feed's answer to an earlier cap.
         self.fed.send_replace(None);
         self.cap.send_replace(Some(Cap::Here));
     }
@@ -55,12 +55,12 @@ impl Hold {
         self.here();
     }
 
-    /// What status and a switchover say during `plimsoll hold`.
+    /// The reason that status and a switchover report during `plimsoll hold`.
     pub fn by_operator(&self) -> Option<&'static str> {
         self.by_operator.load(Ordering::Relaxed).then_some("held by `plimsoll hold`")
     }
 
-    /// What it has been told, once it stands there. `None` if no applier is fed here.
+    /// The last record released to the applier, once the feed has seen the cap. `None` if no feed is running.
     pub async fn held_at(&self) -> Option<Option<Lsn>> {
         let mut fed = self.fed.subscribe();
         let told = fed.wait_for(|fed| matches!(fed, Some((Cap::Here, _))));
@@ -68,17 +68,16 @@ impl Hold {
         told.map(|(_, at)| at)
     }
 
-    /// What it has been told under the cap.
+    /// The last record released to the applier under the cap.
     pub fn told(&self) -> Option<Lsn> {
         self.fed.borrow().and_then(|(_, told)| told)
     }
 
-    /// Lets it go on up to `lsn`.
+    /// Lets the applier continue up to `lsn`.
     pub fn up_to(&self, lsn: Lsn) {
         self.cap.send_replace(Some(Cap::At(lsn)));
     }
 
-    /// Lets it go on.
     pub fn release(&self) {
         self.by_operator.store(false, Ordering::Relaxed);
         self.cap.send_replace(None);
@@ -89,8 +88,8 @@ impl Hold {
         HoldChanges(self.cap.subscribe())
     }
 
-    /// For the feed: what the applier may be told now that `visible` may be applied (I4), having been
-    /// told `told`.
+    /// For the feed: the last record to release to the applier. `visible` may be applied (I4), and `told` was
+    /// released before.
     pub fn allow(&self, told: Option<Lsn>, visible: Option<Lsn>) -> Option<Lsn> {
         let cap = *self.cap.borrow();
         let allowed = allowed(cap, told, visible);
@@ -111,7 +110,7 @@ impl HoldChanges {
     }
 }
 
-/// What was told is not taken back: the applier may have it already. [pure]
+/// A released record is never taken back: the applier may have it already.
 fn allowed(cap: Option<Cap>, told: Option<Lsn>, visible: Option<Lsn>) -> Option<Lsn> {
     match cap {
         None => visible,

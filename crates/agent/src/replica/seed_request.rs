@@ -63,16 +63,16 @@ impl SeedOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Request {
-    /// Tells it from the request that replaces it.
+    /// Distinguishes this request from one that replaces it.
     pub id: u32,
     pub options: SeedOptions,
     /// The server's checkpoint has been marked. If it is valid again, the copy is complete.
     pub started: bool,
-    /// The agent has made it, so it confirms only the donor's databases.
+    /// Made by the agent, so it confirms only the donor's databases.
     pub after_power_loss: bool,
     /// Rows that equal the donor's may stay. An operator's rebuild first drops every table, since one may be damaged.
     pub keeps_rows: bool,
-    /// The agent has made it, under `agent.auto_repair`.
+    /// Made by the agent under `agent.auto_repair`.
     pub repair: bool,
     /// The accounts with these user names are not dropped.
     pub kept_users: BTreeSet<String>,

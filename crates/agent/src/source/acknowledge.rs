@@ -68,7 +68,7 @@ pub(crate) enum ToAckTask {
 /// Waits for `lsn`. `when` is [`ToAckTask::WhenCommitted`] or [`ToAckTask::WhenReleased`].
 ///
 /// # Errors
-/// [`Error::RoleTask`]: the epoch ended first.
+/// The epoch ended first.
 pub(crate) async fn reaches(
     ack_task: &mpsc::Sender<ToAckTask>,
     when: fn(Lsn, oneshot::Sender<()>) -> ToAckTask,
@@ -145,7 +145,7 @@ impl AckTask {
     /// Runs until `stop`.
     ///
     /// # Errors
-    /// [`Error::Fenced`], or this agent's own log failed.
+    /// This source is fenced, or its own log failed.
     pub async fn run(
         mut self,
         mut stamper: mpsc::Receiver<ToAckTask>,

@@ -11,7 +11,7 @@ use super::acknowledge::{ToAckTask, reaches};
 /// How far the stream has been read, and the last record that was shipped.
 pub(crate) type Reached = Option<(BinlogPosition, Lsn)>;
 
-/// One epoch's progress. Each wait fails with [`Error::RoleTask`] if the epoch ends first.
+/// One epoch's progress. Each wait fails if the epoch ends first.
 #[derive(Clone)]
 pub(crate) struct Progress {
     pub(super) reached: watch::Sender<Reached>,

@@ -35,7 +35,7 @@ pub(crate) trait Writes: Sync {
 /// Closes the server and tells the coordinator, or opens it again. Returns whether it has handed over.
 ///
 /// # Errors
-/// [`Error::Fenced`]: somebody else is the source already.
+/// This source is fenced: another member is the source already.
 pub(crate) async fn hand_over(
     parts: &SourceParts,
     shipper: Shipper,

@@ -1,5 +1,4 @@
-//! A new member's log, made from the archive as far as that reaches: the other members have the less to
-//! send.
+//! Fills a new member's log from the archive, so that the other members have less to send.
 
 use std::time::{Duration, Instant};
 
@@ -14,16 +13,16 @@ use wal::{Log, Lsn};
 
 use super::recompression::give_way;
 
-/// A storage that does not say by then what it has is done without.
+/// The archive is skipped if it cannot be listed within this time.
 const ANSWER: Duration = Duration::from_secs(30);
-/// Between two words of how far it is.
+/// The interval between progress reports.
 const TELL: Duration = Duration::from_secs(10);
 
-/// Fills `log` from the archive, as far back as `keep` would let it. Where the archive fails, what is
-/// there is kept, and the rest comes from the source: a member that could serve does not wait for it.
+/// Fills `log` from the archive, as far back as `keep` allows. If the archive fails, the records restored so far are
+/// kept and the rest comes from the source, so the member does not wait for the archive.
 ///
 /// # Errors
-/// The log's own: what was to be written may be lost.
+/// Only if the log fails. Records that were being written may be lost.
 pub(crate) async fn fill(
     log: Log,
     archive: &Archive,
@@ -50,13 +49,13 @@ pub(crate) async fn fill(
     let Some(from) = from else { return Ok(log) };
     let (archive, stop) = (archive.clone(), stop.clone());
     let filling = move || run(log, &archive, from, &stop);
-    // The thread is not given back with its low priority.
+    // A dedicated thread, so that its low priority affects no other work.
     let (filled, done) = tokio::sync::oneshot::channel();
     let runtime = Handle::current();
     let thread = std::thread::Builder::new().name("restore".to_owned());
     let running = thread.spawn(move || {
         let _entered = runtime.enter();
-        // Nobody waits any more where the agent has stopped.
+        // The receiver is gone if the agent has stopped.
         let _ = filled.send(filling());
     });
     running.context("starting a thread")?;
@@ -81,7 +80,7 @@ fn run(
     let filled = archive::fill((&Handle::current(), archive), &mut log, from, None, go_on);
     match filled {
         Ok(()) => {}
-        // The log has stopped: what it holds is known when it is opened again.
+        // The log has stopped. Its contents are unknown until it is reopened.
         Err(error) if error.code() == Code::LOG_SYNC => {
             return Err(error).context("filling the log from the archive");
         }

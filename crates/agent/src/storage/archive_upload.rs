@@ -1,11 +1,9 @@
-//! Puts this member's log into the archive: in the background, giving way to everything else.
+//! Uploads this member's sealed, committed segments to the archive, in the background and at low priority.
 //!
-//! In: sealed segments, what of them is committed, the archive's own names. Out: archive objects there; up to
-//! where this log is known to be archived, on which `retention` rests. Any member may upload. They take
-//! turns by waiting: the first in line at once, each next one a while longer, the source last, since
-//! its machine has the most to do. Whoever is gone is so replaced by the next, without a word between
-//! them; two that upload the same are no matter (`archive`). Where it fails there is an alarm, and
-//! it is tried again: no COMMIT waits for it.
+//! `retention` relies on the LSN up to which the log is known to be archived. Any member may upload. The first in
+//! line does so at once, and each later one waits longer. The source is last, since its machine is the busiest. So
+//! the next member replaces a failed one without coordination, and duplicate uploads are harmless (`archive`). A
+//! failure raises an alarm and is retried. No COMMIT waits for an upload.
 
 use std::time::{Duration, Instant};
 
@@ -24,23 +22,23 @@ use super::archived::Archived;
 use super::recompression::{give_way, paced, sleep};
 use crate::state::Topic;
 
-/// How often it is looked for sealed segments: this costs the storage nothing.
+/// How often to check for sealed segments. This needs no request to the archive.
 const EVERY: Duration = Duration::from_secs(1);
-/// How often whoever is not the first in line looks whether others have done it: a request each time.
+/// How often a member that is not first in line checks for others' uploads. Each check is a request.
 const WAITING: Duration = Duration::from_secs(5);
 /// How much longer each next member waits.
 const TURN: Duration = Duration::from_secs(60);
-/// How often all names are read anew: what somebody removed by mistake is then put there again.
+/// How often the whole archive is listed, so that objects deleted by mistake are uploaded again.
 const LOOK_AT_ALL: Duration = Duration::from_secs(3600);
 /// Between attempts.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// Starts it, if there is an archive. `tasks` has it until it ends.
+/// Starts the uploader in `tasks`, if an archive is configured.
 pub(crate) fn start(parts: &StorageParts, tasks: &TaskTracker, stop: &CancellationToken) {
     let Some(archived) = parts.archived.clone() else { return };
     let (parts, stop) = (parts.clone(), stop.clone());
-    // Ends with the process, as the thread that compresses again.
+    // Ends with the process, like the recompression thread.
     tasks.spawn_blocking(move || {
         give_way();
         let runtime = Handle::current();
@@ -55,17 +53,17 @@ struct Uploading {
     stop: CancellationToken,
     runtime: Handle,
     catalog: Catalog,
-    /// When all names were read.
+    /// When the whole archive was last listed.
     looked: Option<Instant>,
     /// How many of them the manifest has.
     noted: usize,
-    /// Since when something is due that nobody has uploaded.
+    /// Since when a segment has been waiting for any member to upload it.
     since: Option<Instant>,
 }
 
-/// What a round has come to.
+/// The outcome of a round.
 enum Round {
-    /// All that is due is there.
+    /// Everything that is due is archived.
     Done,
     /// It is another member's turn.
     Waiting,
@@ -88,7 +86,7 @@ impl Uploading {
                     wait = WAITING;
                     None
                 }
-                // Removed, or cut off by an adoption, while it was read: the next round sees that.
+                // A segment was deleted, or truncated by log recovery, while it was read. The next round sees that.
                 Err(error)
                     if let Some(wal::Error::Gone { .. } | wal::Error::Cut(_)) = error.cause() =>
                 {
@@ -126,7 +124,7 @@ impl Uploading {
             let (archive, before) = (self.archived.archive.clone(), self.catalog.last());
             let Some(catalog) = self.wait_for(archive.look())? else { return Ok(Round::Stopped) };
             if catalog.last() > before {
-                // Somebody is at it.
+                // Another member is uploading.
                 self.since = None;
             }
             self.catalog = catalog;
@@ -146,7 +144,7 @@ impl Uploading {
         Ok(Round::Done)
     }
 
-    /// `None` where the agent stops meanwhile.
+    /// `None` if the agent stops meanwhile.
     fn wait_for<T>(
         &self,
         work: impl Future<Output = Result<T, Error>>,
@@ -159,10 +157,10 @@ impl Uploading {
         due_in(self.parts.log.reader(), &self.catalog, committed)
     }
 
-    /// What of the archive is this log's.
+    /// The part of the archive that matches this log.
     fn prove(&self) -> Result<(), Error> {
         let reader = self.parts.log.reader();
-        // What is not committed may still be cut. Before a shipper has said what is, the checksum decides.
+        // Uncommitted records may still be truncated. Until a shipper reports the commit point, the checksum decides.
         let written = reader.written().map(|written| written.lsn);
         let end = self.parts.log.progress().borrow().visible.or(written);
         if reached(reader, &self.catalog, end)
@@ -175,7 +173,7 @@ impl Uploading {
         proven.map(drop)
     }
 
-    /// `false` where the agent stops meanwhile.
+    /// `false` if the agent stops meanwhile.
     fn upload(&mut self, due: Due) -> Result<bool, Error> {
         let reader = self.parts.log.reader();
         self.tell_gap(due);
@@ -196,11 +194,11 @@ impl Uploading {
             }
             self.noted = count;
         }
-        // Half of the link at most.
+        // Use at most half of the link's bandwidth.
         Ok(sleep(began.elapsed(), &self.stop))
     }
 
-    /// What was removed here before it was there is lost to the archive.
+    /// Records deleted here before they were uploaded are missing from the archive.
     fn tell_gap(&self, due: Due) {
         if let Some(last) = self.catalog.last().filter(|last| last.next() < due.first) {
             tracing::warn!(code = %Code::ARCHIVE_GAP, last = %last, next = %due.first,
@@ -209,7 +207,7 @@ impl Uploading {
     }
 }
 
-/// How many members come before this one. [pure]
+/// How many members are in line before this one.
 fn place(view: &View, me: &MemberName) -> u32 {
     let is_source = |name: &MemberName| *name == view.source;
     let others = view.members.iter().map(|member| &member.member);

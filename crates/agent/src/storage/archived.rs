@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use plimsoll_replication::archive::Archive;
 use wal::Lsn;
 
-/// The archive, and up to where this log is in it.
+/// The archive, and how far this log is archived.
 #[derive(Debug, Clone)]
 pub(crate) struct Archived {
     pub archive: Archive,
@@ -17,7 +17,7 @@ impl Archived {
         Archived { archive, through: Arc::default() }
     }
 
-    /// The last record up to which all of this log is there; `None`: nothing is known to be.
+    /// The LSN up to which the whole log is archived; `None` if nothing is known to be.
     pub fn through(&self) -> Option<Lsn> {
         // No code that can panic runs under the lock.
         *self.through.lock().unwrap_or_else(PoisonError::into_inner)

@@ -6,7 +6,7 @@ use plimsoll_node::poll;
 use plimsoll_replication::log::{LogHandle, commit_point};
 use tokio_util::sync::CancellationToken;
 
-/// After a crash, the records of this long are in the log without being known as committed.
+/// After a crash, the saved commit point can be this much out of date.
 const PERIOD: Duration = Duration::from_millis(200);
 
 /// Runs until `stop`, and then writes once more.

@@ -1,4 +1,4 @@
-//! Who keeps old segments from being deleted.
+//! Reports what keeps old segments from being deleted.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -23,7 +23,7 @@ pub(crate) struct Held {
 pub(crate) struct HeldNow(Arc<Mutex<Held>>);
 
 impl HeldNow {
-    /// Looked at, never held.
+    /// The lock is held only briefly.
     pub fn lock(&self) -> MutexGuard<'_, Held> {
         // No code that can panic runs under the lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)

@@ -1,5 +1,5 @@
-//! Looks after the log's files, away from the log's thread: no COMMIT waits for it. Writes indexes,
-//! keeps the disk's reserve, warns of a filling disk, and removes what `retention` says may go.
+//! Maintains the log's files outside the log's thread, so no COMMIT waits for it. Writes indexes, keeps the disk
+//! reserve, warns of a filling disk, and deletes the segments that `retention` selects.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -19,7 +19,7 @@ use super::held::Held;
 use super::retention::{self, Decision, Facts, Holder, Kind, Sealed};
 use crate::state::Topic;
 
-/// How often. A segment takes longer to fill on most disks, and a quarter of a second to read.
+/// The interval between rounds. On most disks a segment takes longer to fill, and a quarter of a second to read.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// What retention must ask the engine, which alone understands the records.
@@ -35,8 +35,7 @@ pub(crate) trait LogUser {
     ) -> Result<T, wal::Error>;
 }
 
-/// Until stopped: writes the index of each sealed segment that has none, one at a time, and removes
-/// the segments that may go.
+/// Until stopped, writes the missing indexes of sealed segments, one at a time, and deletes expired segments.
 pub(crate) async fn keep(parts: StorageParts, mut user: impl LogUser, stop: CancellationToken) {
     let mut due = poll::interval(EVERY);
     let mut said = None;
@@ -48,7 +47,7 @@ pub(crate) async fn keep(parts: StorageParts, mut user: impl LogUser, stop: Canc
         let done = async {
             let (files, folder) = (recovery_files(&parts), parts.config.data_dir.clone());
             let reader = parts.log.reader().clone();
-            // Without its index, `find` reads a segment: nothing but time depends on it.
+            // A missing index only costs time: `find` then reads the segment.
             let work = move || prepare_for_full_disk(files, &folder).and(reader.index_sealed(1));
             blocking(work).await.and(trim(&parts, &mut user).await)
         };
@@ -56,7 +55,7 @@ pub(crate) async fn keep(parts: StorageParts, mut user: impl LogUser, stop: Canc
             () = stop.cancelled() => return,
             done = done => done.err(),
         };
-        // Once for each reason: it is tried again every second.
+        // Report each reason once, since this is retried every second.
         if let Some(failed) = failed.as_ref().filter(|_| said != failed) {
             tracing::warn!(code = %failed.code, error = failed.text, "log maintenance failed; retrying");
         }
@@ -80,7 +79,7 @@ fn prepare_for_full_disk(
     mark.advance()
 }
 
-/// File work, on a thread that may wait for it.
+/// Runs file operations on a thread that may block.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, wal::Error> + Send + 'static,
 ) -> Result<T, Coded> {
@@ -138,7 +137,8 @@ async fn trim<U: LogUser>(parts: &StorageParts, user: &mut U) -> Result<(), Code
     Ok(())
 }
 
-/// The log as its files are. Of binlog files that go whole, the one `in_use` stays, as at a server.
+/// Reads the log's state from its files. If binlog files are deleted whole, the one `in_use` is kept, as a server
+/// would.
 fn look(
     reader: &LogReader,
     limits: Keep,
@@ -170,14 +170,14 @@ fn look(
     Ok(Facts { first, sealed, newest_bytes, limits, holders: Vec::new(), free })
 }
 
-/// Since it was last written. A clock that was set back makes it young: it is kept longer.
+/// The time since the last write. If the clock was set back, the file seems younger and is kept longer.
 fn age(path: &Path) -> Duration {
     let written = std::fs::metadata(path).and_then(|file| file.modified()).ok();
     let age = written.and_then(|written| SystemTime::now().duration_since(written).ok());
     age.unwrap_or_default()
 }
 
-/// Who needs the log from where on, as far as this process knows it by itself.
+/// The holders that this process knows of locally, each with the first record that it needs.
 fn holders(parts: &StorageParts, committed: Option<Lsn>) -> Vec<Holder> {
     let me = parts.config.name.to_string();
     let mut holders = vec![Holder { kind: Kind::Visible, name: me.clone(), lsn: committed }];
@@ -194,8 +194,8 @@ fn holders(parts: &StorageParts, committed: Option<Lsn>) -> Vec<Holder> {
     }
 }
 
-/// The other members, connected to the coordinator or not. What it says is old where it cannot be
-/// reached, and they have more by now: that only keeps more.
+/// The other members, connected to the coordinator or not. If the coordinator is unreachable their positions are
+/// stale, which only keeps more records.
 fn members(parts: &StorageParts) -> Vec<Holder> {
     let unknown = |name: &str| Holder { kind: Kind::Member, name: name.to_owned(), lsn: None };
     let view = parts.view.borrow();
@@ -213,7 +213,7 @@ fn members(parts: &StorageParts) -> Vec<Holder> {
     others.map(holder).collect()
 }
 
-/// Named consumers, wherever they read: the next one may ask this member.
+/// Named consumers, whichever member they read from: their next request may come to this one.
 fn consumers(parts: &StorageParts) -> Vec<Holder> {
     let view = parts.view.borrow();
     let known = view.iter().flat_map(|view| &view.consumers);
@@ -225,7 +225,7 @@ fn consumers(parts: &StorageParts) -> Vec<Holder> {
     known.map(holder).collect()
 }
 
-/// To status, metrics and alarms.
+/// Publishes the result in status, metrics and alarms.
 fn tell(parts: &StorageParts, decision: &Decision, filling: bool) {
     *parts.held.lock() = Held {
         held_by: decision.held_by.clone(),

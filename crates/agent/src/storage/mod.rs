@@ -1,4 +1,4 @@
-//! Looks after the log's files: retention, repair, replacement, recompression and the archive.
+//! Maintains the log's files: retention, repair, replacement, recompression and the archive.
 //!
 //! No COMMIT waits for any of this.
 

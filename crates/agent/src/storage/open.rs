@@ -17,8 +17,8 @@ pub(crate) fn is_made(disk: &Disk, config: &AgentConfig) -> bool {
     disk.list(&config.log_dir()).is_ok_and(|entries| !entries.is_empty())
 }
 
-/// Opens the log, or makes it once the coordinator has said for which cluster (I16). One that has never
-/// met a shipper is filled from the archive first, if there is one.
+/// Opens the log, or creates it once the coordinator has named the cluster (I16). A log that no shipper has connected
+/// to is first filled from the archive, if there is one.
 pub(crate) async fn open(
     config: &AgentConfig,
     view: watch::Receiver<Option<View>>,
@@ -27,7 +27,7 @@ pub(crate) async fn open(
     let log = open_or_make(&Disk::system(), config, view).await?;
     let Some(archive) = &config.archive else { return Ok((log, None)) };
     let archive = Archive::new(archive, log.cluster());
-    // It holds nothing then but what the archive gave: all of that is committed.
+    // Such a log holds only records from the archive, and those are all committed.
     let log = match PromiseFile::new(log.disk(), &config.log_dir()).load()? {
         None => archive_restore::fill(log, &archive, config.keep, stop).await?,
         Some(_) => log,

@@ -1,8 +1,7 @@
-//! Old segments of this member's log, smaller: in the background, giving way to everything else.
+//! Recompresses old sealed segments in the background, at low priority, in the cluster's active format.
 //!
-//! In: the log's sealed segments, the cluster's format in force. Out: the same segments in fewer
-//! bytes, each under its own name. What a member does to its files concerns no other: the chain is
-//! over what is uncompressed. Nothing waits for this; where it fails the segment stays as it is.
+//! A segment keeps its name. Other members are unaffected, because the checksum chain covers uncompressed data.
+//! Nothing waits for this, and a failure leaves the segment unchanged.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,24 +20,23 @@ use wal::{Lsn, Recompressed};
 
 use super::StorageParts;
 
-/// Of Zstandard. 33,000 commits of 1 to 40 rows, 97 MB, frame by frame, as a share of LZ4's bytes and
-/// in ms per MB: level 1 0.69 and 7, 3 0.62 and 12, 6 0.62 and 31, 9 0.59 and 67, 12 0.58 and 159.
+/// The Zstandard level. Measured frame by frame on 33,000 commits of 1 to 40 rows (97 MB), as size relative to LZ4
+/// and ms per MB: level 1: 0.69, 7; level 3: 0.62, 12; level 6: 0.62, 31; level 9: 0.59, 67; level 12: 0.58, 159.
 const LEVEL: i32 = 3;
 
-/// How often it is looked for segments that have come of age.
+/// How often to check for segments that are old enough.
 const EVERY: Duration = Duration::from_secs(30);
 const EVERY_MIN: Duration = Duration::from_millis(100);
-/// What is done at a stretch, in uncompressed bytes. Then it sleeps as long as that has taken: half a
-/// core at most, of the lowest priority.
+/// Uncompressed bytes between pauses. Each pause lasts as long as the work did, so this uses at most half a core.
 const STRETCH: u64 = 1 << 20;
 /// The lowest priority of a thread.
 const NICE: i32 = 19;
 
-/// Starts it, if it is wanted. `tasks` has it until it ends.
+/// Starts recompression in `tasks`, if it is enabled.
 pub(crate) fn start(parts: &StorageParts, tasks: &TaskTracker, stop: &CancellationToken) {
     let Some(after) = parts.config.recompress_after else { return };
     let (parts, stop) = (parts.clone(), stop.clone());
-    // Ends with the process: the thread is given to nobody else with its low priority.
+    // Ends with the process, so that no other work gets this low-priority thread.
     tasks.spawn_blocking(move || {
         give_way();
         let mut failed = BTreeSet::new();
@@ -52,7 +50,7 @@ pub(crate) fn start(parts: &StorageParts, tasks: &TaskTracker, stop: &Cancellati
     });
 }
 
-/// Every segment that is old enough, but for those that `failed` since the start.
+/// Recompresses every segment that is old enough, except those that have `failed` since the start.
 fn all(
     parts: &StorageParts,
     after: Duration,
@@ -74,7 +72,7 @@ fn all(
                 metrics::counter!(names::LOG_RECOMPRESSION_SAVED).increment(saved);
             }
             Ok(Recompressed::NotOne | Recompressed::Stopped) => {}
-            // The next look tries again: there may be room by then.
+            // The next round retries: there may be space by then.
             Err(error @ wal::Error::Full { .. }) => {
                 tracing::debug!(%error, "no disk space to recompress a segment");
                 return;
@@ -96,13 +94,12 @@ fn one(
     parts.log.recompressor().recompress(base, LEVEL, paced(stop))
 }
 
-/// Gives this thread the lowest priority, for as long as it lives. Where the system does not allow it,
-/// it only costs the others more.
+/// Gives this thread the lowest priority permanently. A refusal by the system only slows other threads.
 pub(crate) fn give_way() {
     let _ = rustix::process::setpriority_process(None, NICE);
 }
 
-/// Told what was done, it rests behind each [`STRETCH`]; `false` once `stop` is cancelled.
+/// A progress callback that sleeps after each [`STRETCH`]. It returns `false` once `stop` is cancelled.
 pub(crate) fn paced(stop: &CancellationToken) -> impl FnMut(u64) -> bool {
     let (mut done, mut since) = (0, Instant::now());
     move |bytes| {
@@ -116,14 +113,14 @@ pub(crate) fn paced(stop: &CancellationToken) -> impl FnMut(u64) -> bool {
     }
 }
 
-/// By the file's own time: it is written last when it is sealed.
+/// Uses the file's modification time: a segment is last written when it is sealed.
 fn is_older(path: &Path, after: Duration) -> bool {
     let written = std::fs::metadata(path).and_then(|file| file.modified());
     let age = written.map(|at| SystemTime::now().duration_since(at).unwrap_or_default());
     age.is_ok_and(|age| age >= after)
 }
 
-/// `false` where it was broken off by `stop`.
+/// `false` if `stop` interrupted it.
 pub(crate) fn sleep(time: Duration, stop: &CancellationToken) -> bool {
     struct Unpark(Thread);
     impl Wake for Unpark {

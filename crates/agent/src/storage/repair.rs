@@ -1,9 +1,8 @@
-//! Reads the log for damage, and repairs what it finds from another member.
+//! Scans the log for corruption, and repairs it from another member or the archive.
 //!
-//! In: the log as it lies on the disk; a word from whoever met damage while it served, shipped or
-//! applied. Out: damaged segments written anew with the records of a member that has them whole; an
-//! alarm for as long as that takes. A log that cannot be opened is not its business: the agent does
-//! not start then, until `replacement` or `plimsoll log repair` has acted.
+//! Tasks that serve, ship or apply records also report the corruption that they find. A corrupt segment is rewritten
+//! from an intact copy, with an alarm until then. A log that cannot be opened is not handled here: the agent does not
+//! start until `replacement` or `plimsoll log repair` has acted.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -22,26 +21,26 @@ use wal::{Lsn, RepairedSegment};
 use super::StorageParts;
 use crate::state::Topic;
 
-/// An agent that has just started may have lost its machine: it looks soon, but not before it serves.
+/// An agent may be starting after a machine crash, so the first scan comes soon, but not before it serves.
 const FIRST: Duration = Duration::from_secs(5);
 
-/// Disks lose bits in years. Read less often, two members could have lost the same ones.
+/// Disks corrupt data over years. With rarer scans, two members could lose the same records.
 const EVERY: Duration = Duration::from_secs(24 * 3600);
 
-/// Pause behind each segment, in times of what its reading took: at most a tenth of a core.
+/// The pause after each segment, as a multiple of its read time: at most a tenth of a core.
 const REST: u32 = 9;
 
 /// Between attempts to find a member that has the records.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// Damaged segments that were found and are not looked at yet: reading waits for more.
+/// How many corrupt segments may be queued before the scan waits.
 const FOUND: usize = 16;
 
-/// A damaged segment: its file, and what is wrong with it.
+/// A corrupt segment's file, and what is wrong with it.
 type Found = (String, String);
 
-/// Reads all segments now and then, and at once when somebody met damage; repairs what that finds.
+/// Scans all segments periodically, and at once when corruption is reported. Repairs what it finds.
 pub(crate) async fn run(parts: StorageParts, stop: CancellationToken) {
     let (found, to_mend) = mpsc::channel(FOUND);
     let both = async { tokio::join!(read(&parts, &found), mend(&parts, to_mend)) };
@@ -77,12 +76,12 @@ async fn read(parts: &StorageParts, found: &mpsc::Sender<Found>) {
 
 async fn check(parts: &StorageParts, base: Lsn) -> Result<(), wal::Error> {
     let reader = parts.log.reader().clone();
-    // A panic there is told by the runtime.
+    // The runtime reports a panic of that task.
     spawn_blocking(move || reader.check(base)).await.unwrap_or(Ok(()))
 }
 
-/// Tries each damaged segment until a member has its records, or an adoption has cut them off. One that
-/// nobody has now holds no other up.
+/// Retries each corrupt segment until a member has its records, or log recovery has truncated them. A segment that no
+/// member can supply does not delay the others.
 async fn mend(parts: &StorageParts, mut found: mpsc::Receiver<Found>) {
     let mut damaged = BTreeMap::new();
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
@@ -110,7 +109,7 @@ async fn mend(parts: &StorageParts, mut found: mpsc::Receiver<Found>) {
                         "{what}; no other copy of its records is available ({reasons})"
                     ));
                 }
-                // The log has stopped, and says why.
+                // The log has stopped, and reports the reason itself.
                 Err(_) => return,
             }
         }
@@ -125,7 +124,7 @@ fn alarm(parts: &StorageParts, text: &str) {
     parts.shared.alarm(Topic::Log, Some(Coded::new(Code::LOG_DAMAGED, text)));
 }
 
-/// Asks each member once, and then the archive. `None`: the segment is whole again, or gone; else why it is not.
+/// Asks each member once, and then the archive. `None` if the segment is repaired or deleted; otherwise the reason.
 async fn attempt(parts: &StorageParts, file: &str) -> Result<Option<String>, log::Error> {
     let Some(damage) = parts.log.damage(file.to_owned()).await? else { return Ok(None) };
     let mut reasons = Vec::new();
@@ -164,7 +163,7 @@ fn others(parts: &StorageParts) -> Vec<MemberAddress> {
     others.map(MemberView::address).collect()
 }
 
-/// An applier that stopped at the damage begins anew.
+/// Restarts an applier that stopped at the corruption.
 fn applier_goes_on(parts: &StorageParts) {
     let state = parts.shared.now();
     let applier = state.alarms.get(&Topic::Applier);

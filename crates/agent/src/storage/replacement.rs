@@ -150,7 +150,7 @@ pub(crate) async fn watch(parts: StorageParts) -> Coded {
         let is_voter = view.config.iter().all(|config| config.voters.contains(&own));
         if is_voter && !is_shortened && !std::mem::replace(&mut voted, true) {
             let old = [LOG, TIMESTAMPS].map(|name| aside(&config.data_dir, name));
-            // What stays only takes space, until the next start.
+            // Leftover files only take space, until the next start.
             tokio::task::spawn_blocking(move || old.map(|path| remove(&path).ok()));
         }
         let end = log.written().map(|written| written.lsn);

@@ -1,14 +1,13 @@
-//! What of the log may go. [pure]
+//! Decides which log segments may be deleted. Pure.
 //!
-//! In: the sealed segments, the limits, who needs what, the room on the disk. Out: from which record on
-//! the log is kept, who holds back what the limits would let go, and who is given up.
+//! The limits in `Keep` are upper bounds: a segment is deleted when one is exceeded and no holder needs the segment.
+//! Disk space takes priority over holders. With less than `keep_free` left, unneeded segments are deleted early. Then
+//! consumers are given up, then the archive, then lagging members and replicas, each only as far as necessary.
+//! Consumers and other members do not hold records that the archive has.
 //!
-//! Keep are upper ones: a segment goes when one of them is passed and nobody needs it. The disk's
-//! room comes before those who need: when less than `keep_free` is left, first what nobody needs goes
-//! early, then consumers are given up, then the archive, then members and replicas that lag, each only as
-//! far as it takes. Consumers and other members need nothing here that the archive has.
-//! A member with a binlog port and no archive deletes that binlog's files whole, unless the disk is short of room.
-//! Never: what is not visible, this server's own applier, a prepared XA transaction, the source's place.
+//! A member with a binlog port and no archive deletes that binlog's files whole, unless the disk is short of space.
+//! Never deleted: records that are not visible, those that this server's applier needs, prepared XA transactions, and
+//! the source's resume position.
 
 use std::time::Duration;
 
@@ -20,12 +19,12 @@ use wal::Lsn;
 /// A sealed segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sealed {
-    /// Its last record.
     pub last: Lsn,
     pub bytes: u64,
-    /// Since it was sealed.
+    /// The time since it was sealed.
     pub age: Duration,
-    /// Where files go whole: the first record of the file that continues in the next segment, or of an older one in use.
+    /// If binlog files are deleted whole: the first record of the file that continues in the next segment, or of an
+    /// older file in use.
     pub open_file: Option<Lsn>,
 }
 
@@ -62,44 +61,43 @@ pub struct Holder {
     pub lsn: Option<Lsn>,
 }
 
-/// What there is to decide on.
+/// The input of a decision.
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
     /// The log's first record; `None` in an empty log.
     pub first: Option<Lsn>,
     /// Oldest first, without the newest segment of the log.
     pub sealed: Vec<Sealed>,
-    /// Of the newest one.
+    /// The size of the newest segment.
     pub newest_bytes: u64,
     pub limits: Keep,
     pub holders: Vec<Holder>,
-    /// Bytes that are free on the log's disk; `None`: not known.
+    /// Free bytes on the log's disk; `None` if unknown.
     pub free: Option<u64>,
 }
 
-/// What is to be done.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Decision {
-    /// How many of the sealed segments go, the oldest.
+    /// How many of the oldest sealed segments to delete.
     pub remove: usize,
-    /// Who keeps more from going.
+    /// The holders that prevent deleting more.
     pub held_by: Vec<Holder>,
-    /// Bytes that they keep, and since when the oldest of them should have gone at the latest.
+    /// The bytes that they keep, and the age of the oldest of those.
     pub held_bytes: u64,
     pub held_age: Duration,
-    /// Who needs what goes.
+    /// The holders that lose records they need.
     pub given_up: Vec<Holder>,
-    /// The disk is fuller than it should be, and nothing more may go.
+    /// The disk is too full, and nothing more may be deleted.
     pub too_full: bool,
 }
 
-/// How many of the oldest segments nobody in `holders` needs.
+/// How many of the oldest segments none of `holders` needs.
 fn unneeded<'a>(sealed: &[Sealed], holders: impl Iterator<Item = &'a Holder>) -> usize {
     let first = holders.map(|holder| holder.lsn).min();
     sealed.iter().take_while(|segment| first.is_none_or(|first| Some(segment.last) < first)).count()
 }
 
-/// How many of the oldest segments the limits of age and bytes let go.
+/// How many of the oldest segments exceed the age or size limit.
 fn over(facts: &Facts) -> usize {
     let Keep { age, bytes, .. } = facts.limits;
     let mut left = facts.newest_bytes + facts.sealed.iter().map(|one| one.bytes).sum::<u64>();
@@ -121,7 +119,7 @@ pub(crate) fn deletes_whole_files(config: &AgentConfig) -> bool {
     config.binlog.is_some() && config.archive.is_none()
 }
 
-/// How many of the `count` oldest segments can go while every binlog file after them keeps its start.
+/// How many of the `count` oldest segments can be deleted while every later binlog file keeps its start.
 fn whole_files(sealed: &[Sealed], count: usize) -> usize {
     match sealed[..count].last().and_then(|last| last.open_file) {
         Some(start) => sealed.partition_point(|segment| segment.last < start),
@@ -129,7 +127,7 @@ fn whole_files(sealed: &[Sealed], count: usize) -> usize {
     }
 }
 
-/// How many of the oldest segments make enough room.
+/// How many of the oldest segments must be deleted to free enough space.
 fn for_room(facts: &Facts) -> usize {
     let lacking = facts.limits.free.zip(facts.free);
     let lacking = lacking.map_or(0, |(wanted, free)| wanted.saturating_sub(free));
@@ -142,7 +140,7 @@ fn for_room(facts: &Facts) -> usize {
     facts.sealed.iter().take_while(enough).count()
 }
 
-/// With an archive that has the log through `through`. Others get from there what is not here any more.
+/// For an archive that has the log through `through`. Others read deleted records from the archive.
 pub fn with_archive(mut holders: Vec<Holder>, through: Option<Lsn>) -> Vec<Holder> {
     let next = through.map(Lsn::next);
     for holder in &mut holders {
@@ -154,9 +152,9 @@ pub fn with_archive(mut holders: Vec<Holder>, through: Option<Lsn>) -> Vec<Holde
     holders
 }
 
-/// Decides. What goes was needed by nobody, or by those in `given_up`.
+/// Only the holders in `given_up` need any of the segments selected for deletion.
 pub fn decide(facts: &Facts) -> Decision {
-    // What was removed already is not kept by keeping more.
+    // Keeping more does not help a holder whose records are already deleted.
     let lost = |holder: &Holder| holder.lsn.is_some_and(|lsn| Some(lsn) < facts.first);
     let holders: Vec<&Holder> =
         facts.holders.iter().filter(|one| one.kind >= Kind::Visible || !lost(one)).collect();
@@ -257,7 +255,8 @@ mod tests {
         holders.iter().map(|holder| holder.kind).collect()
     }
 
-    /// Keep, who needs what, free bytes; how many go, who holds, who is given up, too full.
+    /// Limits, holders, free bytes; then segments deleted, blocking holders, holders given up, and whether the disk
+    /// is too full.
     type Case = (Keep, &'static [(Kind, u64)], u64, usize, &'static [Kind], &'static [Kind], bool);
 
     #[test]
@@ -274,22 +273,22 @@ mod tests {
             (age, &[(Visible, 101)], 0, 4, &[], &[], false),
             (bytes, &[(Visible, 101)], 0, 6, &[], &[], false),
             (both, &[(Visible, 101)], 0, 8, &[], &[], false),
-            // A record in the third segment is needed: two go.
+            // A record in the third segment is needed: two are deleted.
             (bytes, &[(Member, 25), (Visible, 101)], 0, 2, &[Member], &[], false),
             (bytes, &[(Member, 21), (Consumer, 25)], 0, 2, &[Member, Consumer], &[], false),
-            // The first record of the fourth: three go, all of the third.
+            // The first record of the fourth is needed: three are deleted.
             (bytes, &[(Member, 31), (Visible, 101)], 0, 3, &[Member], &[], false),
-            // Nothing is known of one: it may need everything.
+            // A holder with an unknown position may need everything.
             (bytes, &[(Member, 0), (Visible, 101)], 0, 0, &[Member], &[], false),
             (bytes, &[(Applier, 11)], 0, 1, &[Applier], &[], false),
-            // Enough room; the disk is nearly full, and nobody needs what makes room.
+            // Enough space; then a nearly full disk, where unneeded segments free enough.
             (free, &[(Member, 91)], 1000, 0, &[], &[], false),
             (free, &[(Member, 91)], 750, 3, &[], &[], false),
             // Consumers first, and members only if that is not enough; as little as possible.
             (free, &[(Consumer, 11), (Member, 91)], 750, 3, &[], &[Consumer], false),
             (free, &[(Consumer, 11), (Member, 21)], 750, 3, &[], &[Consumer, Member], false),
             (free, &[(Consumer, 51), (Member, 21)], 750, 3, &[], &[Member], false),
-            // What is not archived yet is kept, but not at the price of a member.
+            // Unarchived records are kept, but are given up before a member is.
             (bytes, &[(Archive, 31), (Visible, 101)], 0, 3, &[Archive], &[], false),
             (
                 free,
@@ -301,7 +300,7 @@ mod tests {
                 false,
             ),
             (free, &[(Archive, 41), (Member, 11)], 750, 3, &[], &[Member], false),
-            // The own applier, and what is not committed, never.
+            // The local applier and uncommitted records are never given up.
             (free, &[(Applier, 21), (Member, 11)], 750, 2, &[Applier], &[Member], true),
             (free, &[(Visible, 1)], 0, 0, &[Visible], &[], true),
         ];
@@ -412,8 +411,8 @@ mod tests {
     }
 
     proptest! {
-        /// Nothing goes that somebody needs who is never given up; nobody is given up while there is
-        /// room; and whoever loses something is named.
+        /// Records of a holder that is never given up are kept, no holder is given up while there is space, and every
+        /// holder that loses records is reported.
         #[test]
         fn nobody_loses_what_may_not_go(
             age in prop::option::of(0u64..12), bytes in prop::option::of(0u64..1200),
@@ -429,7 +428,7 @@ mod tests {
                 prop_assert_eq!(loses, decision.given_up.contains(holder));
                 prop_assert!(!loses || holder.kind < Kind::Visible);
                 prop_assert!(!loses || free.is_some_and(|free| room < free));
-                // A member goes only where giving up all consumers was not enough.
+                // A member is given up only if giving up all consumers was not enough.
                 let member = loses && holder.kind == Kind::Member;
                 let others = facts.holders.iter().filter(|one| one.kind > Kind::Consumer);
                 prop_assert!(!member || unneeded(&facts.sealed, others) < decision.remove);

@@ -1,7 +1,7 @@
-//! Attaches as the semi-synchronous replica, and not a moment too early (I3).
+//! Attaches as the semi-synchronous replica, but only once that is safe (I3).
 //!
-//! A task of its own: it waits until everything before is released, which may need what the epoch does
-//! meanwhile (heartbeats, a change of members).
+//! This is a separate task: it waits until all earlier transactions are acknowledged, which may depend on other work
+//! of the epoch (heartbeats, a membership change).
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ use crate::error;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Opens the tail when it may be opened, and tries until it is. A restarted server is a new shipper
-/// start (I17): that the session of before still answers proves that this one is the same process.
+/// Opens the tail once that is allowed, and retries until it succeeds. A restarted server needs a new shipper start
+/// (I17). An answer on the earlier session proves that the server is still the same process.
 pub(crate) async fn open_tail(
     control: &mut Session,
     reader: &mut Reader,

@@ -1,4 +1,4 @@
-//! Opens the tail where the log ends, and proves that the binlog goes on from there (I17).
+//! Opens the tail where the log ends, and verifies that the binlog continues from there (I17).
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,17 +18,17 @@ use super::purge::{Refusal, ShippedLog};
 use super::resume::{Known, Resume, file_start};
 use crate::error;
 
-/// Reading the last logged transaction once more, or a piece of it.
+/// The timeout for rereading the last logged transaction, or a chunk of it.
 const VERIFY: Duration = Duration::from_secs(60);
 
 /// A server opens its binlog at a position within milliseconds.
 const ANSWER_BEGINS: Duration = Duration::from_secs(1);
 
-/// The least that servers take for a heartbeat is shorter.
+/// Longer than the shortest heartbeat period that servers accept.
 const END_SAID_WITHIN: Duration = Duration::from_millis(100);
 
-/// The most that is read of what a former source has beyond the log (I14). It is what was on its way to the
-/// quorum; an hour of writes without one is for a backup.
+/// The most that is read of a former source's binlog beyond the log (I14). That is enough for transactions in flight
+/// to the quorum; an hour of writes without a quorum needs a backup.
 const REST_MAX: usize = 64 << 20;
 
 /// Where a dump starts, and what must come first.
@@ -40,7 +40,7 @@ pub(crate) struct From {
 }
 
 impl From {
-    /// Behind `last`.
+    /// After `last`.
     pub fn behind(last: &Transaction) -> From {
         let known = Known::of(last);
         From { start: StartAt::Position(last.start.clone()), known: Some(known) }
@@ -64,18 +64,18 @@ fn crc_of(event: &[u8]) -> u32 {
     event.last_chunk().map_or(0, |crc| u32::from_le_bytes(*crc))
 }
 
-/// What a binlog has behind a place.
+/// The contents of a binlog after a position.
 pub(crate) struct Rest {
-    /// The raw event in force there.
+    /// The raw format description that applies there.
     pub format: Bytes,
-    /// In order; whole unless there is an obstacle.
+    /// In order, and complete unless there is an obstacle.
     pub transactions: Vec<Transaction>,
-    /// Why not all was read.
+    /// Why reading stopped early.
     pub obstacle: Option<Obstacle>,
 }
 
 impl Rest {
-    /// Nothing at all comes behind?
+    /// Whether the binlog has nothing after the position.
     pub fn is_empty(&self) -> bool {
         self.transactions.is_empty() && self.obstacle.is_none()
     }
@@ -95,16 +95,16 @@ impl std::fmt::Display for Rest {
     }
 }
 
-/// A server whose binlog goes on where the log ends.
+/// A server whose binlog continues where the log ends.
 pub(crate) struct Proved {
     pub from: From,
     /// Where the log ends in this binlog.
     pub position: BinlogPosition,
-    /// The raw event in force there.
+    /// The raw format description that applies there.
     pub format_description: Bytes,
 }
 
-/// This agent's name to its server as a replica: no two log folders have the same.
+/// This agent's replica name at its server, unique to the log folder.
 pub(crate) fn replica_uuid(log: &LogHandle) -> String {
     Uuid::from_bytes(*log.incarnation().bytes()).to_string()
 }
@@ -145,14 +145,14 @@ impl Reader {
         Reader { log: Some(ShippedLog::of(log, data_dir)), ..self }
     }
 
-    /// Looks, as an ordinary replica, whether the binlog goes on where the log ends.
+    /// Checks, as an ordinary replica, whether the binlog continues where the log ends.
     ///
-    /// Not as a semi-synchronous one: both flavors take the position that such a replica asks for as
-    /// an ACK of everything before it ("let's assume this replica has already received all binlog
-    /// events before"), and nothing of this epoch is committed yet (I3; seen on both).
+    /// It must not connect as a semi-synchronous replica: both flavors take the position that such a replica requests
+    /// as an ACK of everything before it ("let's assume this replica has already received all binlog events before"),
+    /// and nothing of this epoch is committed yet (I3; seen on both).
     ///
     /// # Errors
-    /// The server cannot be reached, or its binlog does not go on there.
+    /// The server cannot be reached, or its binlog does not continue there.
     pub async fn prove(
         &mut self,
         session: &mut Session,
@@ -187,8 +187,8 @@ impl Reader {
         Ok(Proved { from, position, format_description: tail.format_description().clone() })
     }
 
-    /// Connects as the semi-synchronous replica, if COMMITs wait for one. Only when everything before `from` is
-    /// released: the server takes this as its ACK.
+    /// Connects as the semi-synchronous replica, if COMMITs wait for one. Call it only when everything before `from`
+    /// is acknowledged: the server takes the connection as an ACK.
     ///
     /// # Errors
     /// As [`Reader::prove`].
@@ -196,12 +196,12 @@ impl Reader {
         self.connect_past_purged(&mut from.clone(), self.acknowledges).await
     }
 
-    /// Everything behind `from`, read as an ordinary replica.
+    /// Everything after `from`, read as an ordinary replica.
     ///
     /// # Errors
     /// As [`Reader::prove`].
     pub async fn rest(&mut self, from: &From) -> Result<Rest, Error> {
-        // The server says with a heartbeat that there is nothing more.
+        // A heartbeat means that the server has nothing more.
         self.server.heartbeat = END_SAID_WITHIN;
         let (mut tail, _) = self.connect_past_purged(&mut from.clone(), false).await?;
         let format = tail.format_description().clone();
@@ -275,8 +275,8 @@ impl Reader {
         }
     }
 
-    /// What was written behind `end` since that was undone up to there. `None`: nothing, or the binlog was
-    /// reset after that.
+    /// What was written after `end` since the binlog was undone up to there. `None` if nothing was, or the binlog was
+    /// reset afterwards.
     ///
     /// # Errors
     /// As [`Reader::prove`].
@@ -374,8 +374,8 @@ impl Reader {
         }
     }
 
-    /// Connects under the configured `server_id`; where the server does not begin to answer, under
-    /// another one from then on.
+    /// Connects under the configured `server_id`. If the server does not begin to answer, uses another id from then
+    /// on.
     ///
     /// MariaDB first ends the dump that an id had before, and waits for that. A dump that ended right
     /// after it had begun never ends there (10.11: its `Ack_receiver` overlooks a replica that came
@@ -431,7 +431,7 @@ fn is_stuck<T>(connected: &Result<T, tail::Error>) -> bool {
     matches!(connected, Err(tail::Error::Deadline { after, .. }) if *after == ANSWER_BEGINS)
 }
 
-/// The server has no binlog at the place where the log ends.
+/// The server has no binlog at the position where the log ends.
 fn is_gone(error: &tail::Error) -> bool {
     matches!(
         error.refusal(),
@@ -452,8 +452,7 @@ async fn difference(tail: &mut Tail, known: &Known) -> Result<Option<String>, ta
     })
 }
 
-/// The first transaction that comes; `None` if the server says first that there is nothing more, or
-/// says nothing for long.
+/// The dump's first transaction; `None` if the server first reports that there is none, or stays silent too long.
 async fn first_transaction(tail: &mut Tail) -> Result<Option<Transaction>, tail::Error> {
     loop {
         match tokio::time::timeout(VERIFY, tail.next()).await {

@@ -1,8 +1,8 @@
-//! Where a shipper goes on in its server's binlog. [pure]
+//! Decides where a shipper resumes in its server's binlog. Pure.
 //!
-//! Home of I17's first half: it resumes at *this server's* last position in the log, and the last
-//! logged transaction is read once more and compared, because a RESET reuses names. Where the
-//! binlog has rotated since, the header of the new file is compared instead: the old one may be purged.
+//! This is the first half of I17. The shipper resumes at *this server's* last position in the log. The last logged
+//! transaction is reread and compared, because a RESET reuses file names. If the binlog has rotated since, the new
+//! file's header is compared instead: the old file may be purged.
 
 use plimsoll_node::Error;
 use plimsoll_node::explain::Code;
@@ -13,11 +13,11 @@ use crate::error;
 /// Where to start, and what must be found there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Resume {
-    /// Nothing of any server is in the log: as the configuration says.
+    /// The log has nothing from any server: start where the configuration says.
     First,
     /// At the end of the binlog of a server that becomes the source.
     At(BinlogPosition),
-    /// Behind what the log has of this server.
+    /// After this server's last record in the log.
     Behind {
         /// Start the dump here.
         from: BinlogPosition,
@@ -28,7 +28,7 @@ pub(crate) enum Resume {
     },
 }
 
-/// The last logged transaction or file header, as it must stand in the binlog.
+/// The last logged transaction or file header, which the binlog must match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Known {
     pub end: BinlogPosition,
@@ -41,10 +41,10 @@ pub(crate) struct Known {
     pub header: bool,
 }
 
-/// Decides from the adopted log's context, its last transaction of that server, and who is here.
+/// Decides from the recovered log's context, its last transaction from that server, and the local server's identity.
 ///
 /// # Errors
-/// [`Error::OtherServer`]: the log follows another server.
+/// The log follows another server.
 pub(crate) fn resume(
     context: Option<&SourceContext>,
     last: Option<&Transaction>,
@@ -79,7 +79,7 @@ pub(crate) fn file_start(position: &BinlogPosition) -> BinlogPosition {
 }
 
 impl Known {
-    /// How `last` must stand there.
+    /// What the binlog must contain for `last`.
     pub(crate) fn of(last: &Transaction) -> Known {
         let (end, gtid) = (last.end.clone(), last.gtid.clone());
         Known { end, gtid, end_crc: last.end_crc, header: false }
@@ -99,7 +99,7 @@ impl Known {
         }
     }
 
-    /// Compares what the server has there; `Some` says what is different.
+    /// Compares with the server's binlog; `Some` describes the difference.
     pub(crate) fn differs(&self, found: &Transaction) -> Option<String> {
         if found.gtid != self.gtid {
             let name = found.gtid.as_ref().map_or("no GTID".to_owned(), ToString::to_string);
@@ -116,7 +116,7 @@ impl Known {
         })
     }
 
-    /// As the error that refuses the server.
+    /// The error that refuses the server.
     pub(crate) fn lost(&self, server: &str, found: String) -> Error {
         let gtid = self.gtid.as_ref().map_or(String::new(), |gtid| format!(" ({gtid})"));
         error::LostTransactions {

@@ -57,7 +57,7 @@ pub(super) async fn run(parts: MysqlParts, server: AgentServer, stop: Cancellati
 struct Keeper {
     parts: MysqlParts,
     server: AgentServer,
-    /// What the coordinator is told. It errs towards `relaxed` and `marked`.
+    /// The state reported to the coordinator. It errs towards `relaxed` and `marked`.
     now: Flushing,
     /// The monitor's login in which the server was last seen relaxed.
     relaxed_in: Option<u64>,
@@ -202,7 +202,7 @@ impl Keeper {
         let Ok(_switching) = timeout(TICK, parts.attachment.switches()).await else {
             return Ok(false);
         };
-        // The agent hears of `plimsoll release` only a moment later.
+        // The agent learns of `plimsoll release` only a moment later.
         let is_source = parts.shared.now().role == MemberRole::Source;
         let is_open = is_source && !CommitGate::read(&mut session).await?.holds();
         if is_open || self.wanted() != level || session.login() != login {

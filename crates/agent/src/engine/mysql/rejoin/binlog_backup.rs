@@ -41,7 +41,7 @@ impl BinlogBackup {
     /// For the folder `binlogs-NAME` in `data_dir`. The server keeps its binlog from `needed` on.
     ///
     /// # Errors
-    /// [`Error::StateFile`] if the copy would take more than half of the space that the log has left.
+    /// The copy would take more than half of the space that the log has left.
     pub async fn plan(
         parts: &RejoinParts,
         (server, session): (&AgentServer, &mut Session),

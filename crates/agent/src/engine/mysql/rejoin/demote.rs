@@ -1,9 +1,9 @@
-//! Rejoin: a server that was the source follows again, with nothing that the log lacks (I8).
+//! Rejoin: turns a former source into a replica that has nothing the log lacks (I8).
 //!
-//! Its checkpoint says "source of E from P0". The log says where the last epoch of that server ended in
-//! its binlog, once the start of the next one is committed; where its binlog ends there too, everything up
-//! to that record is in it, and nothing else. What is beyond, its tail, is on no other server: `undo` removes
-//! it or holds it for an operator, unless `plimsoll rewind` cut it before the server started.
+//! Its checkpoint says "source of E from P0". Once the next epoch's start is committed, the log gives the binlog
+//! position at which that server's last epoch ended. If its binlog ends there too, the server has exactly the log up
+//! to that record. Anything later is its tail, which no other server has: `undo` removes it or holds it for an
+//! operator, unless `plimsoll rewind` truncated it before the server started.
 
 use std::sync::atomic::Ordering;
 
@@ -49,12 +49,11 @@ pub(crate) enum Rejoined {
     },
 }
 
-/// Makes the server a replica if it was the source, once `decided`, up to where the log is committed, tells
-/// how its epoch ended. Done at once where it is one, or was never placed.
+/// Makes a former source a replica, once the commit point `decided` shows how its epoch ended. Returns at once if the
+/// server is a replica already, or has no checkpoint.
 ///
 /// # Errors
-/// [`Error::StillOpen`]: clients may still write there. [`Error::Ahead`]: it has more than the log, and that
-/// cannot be undone.
+/// The server is still writable, or it has more than the log and that cannot be undone.
 pub(crate) async fn rejoin(
     parts: &RejoinParts,
     server: &AgentServer,
@@ -69,7 +68,7 @@ pub(crate) async fn rejoin(
     let applied = found.as_ref().and_then(|found| found.applied);
     let Some(Role::Source { epoch, position }) = found.map(|found| found.role) else {
         parts.held_tail.send_replace(None);
-        // It may have been rebuilt since it was the source, or never been opened.
+        // It may have been rebuilt since it was the source, or never been made writable.
         SourceMarker::end(&parts.config).map_err(error::state_file)?;
         if !lost_power {
             return Ok(Rejoined::Unchanged);
@@ -93,7 +92,7 @@ pub(crate) async fn rejoin(
     parts.shared.change(|state| state.in_role.is_former_source = false);
     let end = end?.ok_or_else(unknown)?;
     let position = &end.context.position;
-    // It may have been opened while that was decided; and its own events must not write any more.
+    // It may have become writable meanwhile, and its scheduled events must not write any more.
     closed(&mut session).await?;
     // While semi-sync still holds their COMMITs.
     let before = parts.closed_by.load(Ordering::Relaxed);
@@ -155,8 +154,9 @@ async fn remove_tail(
     Ok(if undone.is_some() { Rejoined::Undone } else { Rejoined::Unchanged })
 }
 
-/// A source that was given up as stuck may not tell its checkpoint any more; whether it is open it still does.
-/// Gives [`Error::StillOpen`] where this agent has opened it and it is; else `error`, with which [`rejoin`] has ended.
+/// A source that was replaced as stuck may fail to return its checkpoint, but still reports whether it is writable.
+/// Returns the "still writable" error if this agent made it writable and it still is; otherwise `error`, with which
+/// [`rejoin`] failed.
 pub(crate) async fn or_still_open(
     parts: &RejoinParts,
     server: &AgentServer,
@@ -185,8 +185,8 @@ pub(crate) async fn closed(session: &mut Session) -> Result<(), Error> {
     }
 }
 
-/// Waits until the next source's start is visible here: only then is it decided what of this server's
-/// binlog is in the log for good. `None` where the log does not hold that epoch (any more).
+/// Waits until the next source's start is visible here: only then is it final which part of this server's binlog is
+/// in the log. `None` if the log does not hold that epoch (any more).
 async fn ended(
     parts: &RejoinParts,
     epoch: Epoch,
@@ -209,7 +209,7 @@ async fn ended(
 pub(crate) enum SourceHistory {
     /// No other server's start is known to be committed.
     GoOn,
-    /// Over; `None` where the log does not hold their end.
+    /// The epochs have ended; `None` if the log does not hold their end.
     Over(Option<Box<End>>),
 }
 
@@ -233,7 +233,7 @@ pub(crate) fn end_of(
             break;
         }
         let record = reader.record_at(first).map_err(Error::from)?;
-        // A log that begins behind it does not say whose it was.
+        // A log that begins after the epoch's start does not name its server.
         let Some(record) = record else { return Ok(SourceHistory::Over(None)) };
         let Body::EpochStart(EpochStart { server_uuid, .. }) = record.body else { continue };
         if server_uuid == uuid {
@@ -249,7 +249,7 @@ pub(crate) fn end_of(
     Ok(SourceHistory::GoOn)
 }
 
-/// Where to read the binlog, and what must stand there first.
+/// Where to read the binlog, and what must come first there.
 fn behind(reader: &LogReader, context: &SourceContext) -> Result<From, Error> {
     let here = || From { start: StartAt::Position(context.position.clone()), known: None };
     let Some((lsn, _)) = &context.last_transaction else { return Ok(here()) };
@@ -292,7 +292,7 @@ mod tests {
         log
     }
 
-    /// Were it taken for the source that goes on, it would lack what the other one committed.
+    /// If it were taken for the continuing source, it would lack what the other server committed.
     #[test]
     fn an_epoch_that_another_followed_is_over_also_when_this_server_has_begun_again() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The evidence that no client heard OK for a former source's tail, and the decision drawn from it.
+//! The evidence that no client received OK for a former source's tail, and the decision drawn from it.
 //!
 //! The tail is what the server's binlog has after the end of its last epoch in the log. `commit_watch` and
 //! `fence` gather the evidence; rejoin and `plimsoll rewind` judge it. `docs/operate/rejoin.md` says what it proves.
@@ -49,7 +49,7 @@ pub struct Findings<'a> {
 }
 
 impl Evidence {
-    /// Why a client may have heard OK for a transaction of the tail; `None` if it may be removed.
+    /// Why a client may have received OK for a transaction of the tail; `None` if it may be removed.
     pub fn objection(&self, found: &Findings) -> Option<&str> {
         let last = found.tail.last().map(|last| &last.end);
         let any_in = |bound: &Committed| found.tail.iter().any(|commit| bound.includes(commit));

@@ -1,6 +1,6 @@
 //! Undoes a former source's tail, or holds it for an operator. Either way it is first saved in files.
 //!
-//! It is undone if no client heard OK for it (`evidence`) and its binlog says enough to undo it (`apply/undo`).
+//! It is undone if no client received OK for it (`evidence`) and its binlog has enough to undo it (`apply/undo`).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,13 +27,14 @@ use crate::engine::mysql::capture::reader::Rest;
 use crate::engine::mysql::session::{listed, prepared};
 use crate::error;
 
-/// A question about foreign keys goes through all tables of a MariaDB.
+/// On MariaDB, a query about foreign keys scans all tables.
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// Undoes what the server's binlog has after `end`, where its `epoch` ended in the log.
 ///
 /// # Errors
-/// [`Error::Ahead`]: the tail is held. Others may pass; then nothing has changed, or all of it.
+/// Fatal if the tail is held for an operator. Other errors may be transient, and leave the tail intact or fully
+/// undone.
 pub(crate) async fn undo(
     parts: &RejoinParts,
     server: &AgentServer,
@@ -112,7 +113,7 @@ impl<'a> FormerTail<'a> {
         self.rest.transactions.iter().filter_map(|one| one.gtid.clone()).collect()
     }
 
-    /// Why a client may have heard OK for it.
+    /// Why a client may have received OK for the tail.
     async fn doubt(&mut self) -> Result<Option<String>, Error> {
         if self.rest.obstacle.is_some() {
             return Ok(Some("only its beginning was read; the binlog has the rest".to_owned()));
@@ -167,7 +168,7 @@ impl<'a> FormerTail<'a> {
         Ok(())
     }
 
-    /// Offers it to `plimsoll rejoin`, and returns the error that says so.
+    /// Offers the tail to `plimsoll rejoin`, and returns the error that reports this.
     async fn hold(
         &mut self,
         doubt: Option<String>,

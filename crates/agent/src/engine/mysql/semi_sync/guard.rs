@@ -1,4 +1,4 @@
-//! Watches that only our quorum can let COMMITs go (I3), once a second.
+//! Checks once a second that only our quorum can release COMMITs (I3).
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ const BYPASSES: [Code; 2] = [Code::UNPROTECTED_ROLLOVER, Code::UNPROTECTED_FOREI
 const OF_RESET: [Code; 3] =
     [Code::UNPROTECTED_RESET, Code::UNPROTECTED_PASSED, Code::UNPROTECTED_FALLEN_BACK];
 
-/// What was seen so far. Kept from epoch to epoch.
+/// The guard's state, kept across epochs.
 pub(crate) struct Guard {
     monitor: Monitor,
     memory: Memory,
@@ -29,7 +29,7 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    /// Makes sure of the monitor's connection, before waiting COMMITs can fill the server.
+    /// Opens the monitor's connection before waiting COMMITs can use up the server's connections.
     pub async fn connect(monitor: &Monitor, server: &ServerConfig) -> Result<Guard, Error> {
         // A connection from before a restart of the server fails here, and is opened again below.
         let _ = monitor.quick.lock_on_any_port(server).await?.ping().await;
@@ -40,7 +40,7 @@ impl Guard {
         Ok(Guard { monitor: monitor.clone(), memory: Memory::default(), rollover })
     }
 
-    /// Watches until `stop`; gives itself back, for the next epoch.
+    /// Runs until `stop`, and returns the guard for the next epoch.
     pub async fn run(
         mut self,
         server: ServerConfig,

@@ -1,4 +1,4 @@
-//! What the guard makes of one look at the server after another. Pure: the clock is handed in.
+//! Evaluates the guard's successive checks of the server. Pure: the time is an argument.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,10 @@ use plimsoll_mysql::server::{Flavor, SemiSync, Variables};
 use plimsoll_mysql_backend::doctor;
 use plimsoll_node::explain::{Code, Coded};
 
-/// So long a COMMIT that returned without an ACK is told of at least: nobody looks each second.
+/// A COMMIT that returned without an ACK is reported for at least this long, so that monitoring sees it.
 const TOLD: Duration = Duration::from_secs(30);
 
-/// One look.
+/// The input of one check.
 pub(crate) struct Look<'a> {
     pub flavor: Flavor,
     pub variables: &'a Variables,
@@ -20,23 +20,23 @@ pub(crate) struct Look<'a> {
     pub observing: bool,
 }
 
-/// What is to be told after a look.
+/// The result of one check.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Told {
     /// Why COMMITs do not depend on our quorum alone.
     pub reasons: Vec<Coded>,
-    /// COMMITs that have returned without an ACK since the last look.
+    /// COMMITs that have returned without an ACK since the last check.
     pub passed: u64,
 }
 
-/// What is remembered between looks, also from one epoch to the next.
+/// State kept between checks, and across epochs.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
-    /// COMMITs without an ACK, as the server counted them at the last look.
+    /// The server's count of COMMITs without an ACK, at the last check.
     passed: Option<u64>,
-    /// When that grew last, and by how much since it was last quiet.
+    /// When that count last grew, and by how much since the last quiet period.
     grew: Option<(Instant, u64)>,
-    /// Everything that its binlog has held.
+    /// Every GTID that the server's binlog has held.
     executed: Option<GtidSet>,
 }
 
@@ -72,13 +72,13 @@ impl Memory {
         told
     }
 
-    /// COMMITs that passed so far are no reason for an alarm.
+    /// COMMITs that have returned without an ACK so far raise no alarm.
     pub fn forget_commits(&mut self) {
         (self.passed, self.grew) = (None, None);
     }
 
-    /// COMMITs that passed our last ACK (I3). The first look, and one after the counter began anew,
-    /// only remember it.
+    /// Counts COMMITs that returned without our ACK (I3). The first check, and the first after a counter reset, only
+    /// record the counter.
     fn count(&mut self, passed: u64, now: Instant) -> u64 {
         let more = passed.saturating_sub(self.passed.unwrap_or(passed));
         self.passed = Some(passed);
@@ -240,7 +240,7 @@ mod tests {
             rig.look(0);
             rig.set("gtid_binlog_pos", now);
             assert!(rig.look(1).reasons[0].text.contains("RESET"), "{now}");
-            // It stays so until what was there is there again.
+            // The reason remains until the binlog has its former GTIDs again.
             assert_eq!(rig.look(2).reasons.len(), 1, "{now}");
         }
         let mut rig = Rig::new();

@@ -35,7 +35,7 @@ pub(crate) fn mode(parts: &SemiSyncParts) -> Mode {
     )
 }
 
-/// Before an epoch: reads how COMMITs stand. Never makes them wait.
+/// Before an epoch: reads whether COMMITs wait for an ACK. Never makes them wait.
 pub(crate) async fn inspect(
     parts: &SemiSyncParts,
     session: &mut Session,
@@ -80,7 +80,7 @@ async fn switch_to(
     Ok(())
 }
 
-/// Whether clients may have heard OK for transactions that the log lacks.
+/// Whether clients may have received OK for transactions that the log lacks.
 fn log_may_be_behind(mode: Mode, gate: &CommitGate, recorded: Commits) -> bool {
     let before = match recorded {
         Commits::Protected => false,
@@ -207,9 +207,9 @@ struct Watcher {
     requested: Option<Instant>,
     /// The flavor, if the server has answered since the last error.
     answered: Option<Flavor>,
-    /// What was stored in the server since the last error, and whether the source was open then.
+    /// The startup setting stored in the server since the last error, and whether the source was writable then.
     startup: Option<(Startup, bool)>,
-    /// That could not be stored.
+    /// The startup setting could not be stored.
     has_alarm: bool,
 }
 

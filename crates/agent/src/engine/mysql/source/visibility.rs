@@ -1,12 +1,11 @@
-//! Finds out what the source's server shows, for a router that wants to read there.
+//! Finds out which transactions the source's server has made visible, for a router that wants to read there.
 //!
-//! A transaction is seen at the source only after our ACK has reached it, and a group that was acknowledged
-//! in part not before the next one: replicas may show it earlier. So the server itself is asked, through a
-//! session of its own, whether it shows the last transaction that this epoch has released. MariaDB says
-//! where a new snapshot stands in the binlog, MySQL which GTIDs it has executed, or how many transactions
-//! without one are committing; neither waits for a COMMIT.
+//! A transaction is visible at the source only after our ACK has arrived, and a partly acknowledged group only after
+//! the next ACK, so replicas may make it visible earlier. A dedicated session therefore asks the server whether the
+//! last transaction that this epoch acknowledged is visible. MariaDB reports a new snapshot's binlog position. MySQL
+//! reports its executed GTIDs, or how many anonymous transactions are committing. Neither waits for a COMMIT.
 //!
-//! Nobody asks while nobody wants to read there.
+//! The server is queried only while a router wants to read there.
 
 use std::time::Duration;
 
@@ -22,11 +21,11 @@ use wal::{Gtid, Timestamp};
 use crate::engine::mysql::parts::MysqlParts;
 use crate::state::Released;
 
-/// A server that does not answer within this shows nothing to anybody else either.
+/// A server that does not answer within this time serves no other reader either.
 const ANSWER: Duration = Duration::from_secs(5);
-/// A session that nobody needed for so long is closed.
+/// A session that is unused for this long is closed.
 const IDLE: Duration = Duration::from_secs(10);
-/// Between looks: the ACK is on its way.
+/// The interval between checks while the ACK is in transit.
 const LOOK: Duration = Duration::from_millis(1);
 /// After a session was lost.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -63,7 +62,7 @@ async fn find_out(
     goal: Option<Timestamp>,
     session: &mut Option<Session>,
 ) -> Result<(), plimsoll_node::Error> {
-    // Released by this epoch's quorum: an old source that is cut off waits here.
+    // Wait for this epoch's quorum. A former source that is partitioned blocks here.
     let mut applied = parts.applied.watch();
     let released = applied.wait_for(|applied| applied.map(|(_, timestamp)| timestamp) >= goal);
     if released.await.is_err() {
@@ -92,7 +91,7 @@ async fn find_out(
     Ok(())
 }
 
-/// Whether whoever reads now sees `last`, and with it everything before it.
+/// Whether a read that starts now sees `last`, and so everything before it.
 async fn shows(
     session: &mut Session,
     parts: &MysqlParts,

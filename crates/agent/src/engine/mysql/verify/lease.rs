@@ -1,7 +1,7 @@
 //! The agent's side of `plimsoll verify`: a lease, and what is held under it.
 //!
-//! One verification at a time. Whatever is held for it (an applier, a session with its snapshot) goes
-//! with the lease, which each request renews: a verb that was killed leaves nothing behind.
+//! Only one verification runs at a time. Its resources (a paused applier, a session with its snapshot) are released
+//! when the lease ends. Each request renews the lease, so a killed subcommand leaves nothing behind.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::replica::pause::Hold;
 
-/// Nobody asks for so long: everything is given back.
+/// Everything is released after this long without a request.
 const LEASE: Duration = Duration::from_secs(15);
 
 /// The verification that is under way here, if one is.
@@ -26,11 +26,11 @@ struct Active {
     reading: Slot,
 }
 
-/// The open snapshot; taken out while it is read, so that a request that broke off leaves none.
+/// The open snapshot. It is taken out while it is read, so an interrupted request leaves none.
 pub(crate) type Slot = Arc<tokio::sync::Mutex<Option<Reading>>>;
 
 impl Verifications {
-    /// Begins, or goes on with, the verification `id`; its lease runs from now.
+    /// Begins or continues the verification `id`, and renews its lease.
     pub fn begin(&self, id: &str, member: &str, hold: &Hold) -> Result<Slot, Error> {
         let mut active = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -62,8 +62,7 @@ impl Verifications {
         self.renew_and(id, member, || {})
     }
 
-    /// Renews the lease and changes what is held under it: never behind its end, which takes the same
-    /// lock.
+    /// Renews the lease and changes what is held under it. Expiry takes the same lock, so no change can follow it.
     pub fn renew_and(&self, id: &str, member: &str, change: impl FnOnce()) -> Result<Slot, Error> {
         let mut active = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -82,7 +81,7 @@ impl Verifications {
         }
     }
 
-    /// Gives everything back.
+    /// Releases everything that is held.
     pub fn end(&self, id: &str, hold: &Hold) {
         let mut active = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if active.take_if(|active| active.id == id).is_some() {
@@ -90,7 +89,7 @@ impl Verifications {
         }
     }
 
-    /// Ends whatever is under way: what is held belongs to a role that is over.
+    /// Ends any running verification, because its resources belong to a role that has ended.
     pub fn end_all(&self, hold: &Hold) {
         let mut active = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *active = None;
@@ -158,7 +157,7 @@ mod tests {
     async fn nothing_is_held_behind_the_end() {
         let (verifications, hold) = (Verifications::default(), Hold::default());
         verifications.begin("a", "s2", &hold).unwrap();
-        // The verb gives up while its request is carried out.
+        // The subcommand gives up while its request is being carried out.
         verifications.end("a", &hold);
         let late = verifications.renew_and("a", "s2", || hold.here());
         assert!(matches!(&late, Err(error) if error.code() == Code::VERIFY_LEASE_OVER));

@@ -20,11 +20,11 @@ use super::VerifyParts;
 use crate::engine::mysql::eligibility::handle::Event;
 use crate::engine::mysql::session::check_server;
 
-/// One statement: a digest of a large table without a key.
+/// The timeout of one statement, which may digest a large table without a key.
 const STATEMENT_MAX: Duration = Duration::from_secs(3600);
 
-/// How long a snapshot is tried at the source, and the pause between: under load MySQL rests at
-/// some ACKs only, and a replica may be told of a commit before its source shows it.
+/// How long to retry a snapshot at the source, and the pause between attempts. Under load MySQL is quiescent only at
+/// some ACKs, and a replica may receive a commit before its source has made it visible.
 const SEARCH_MAX: Duration = Duration::from_secs(60);
 /// Attempts that may hold ACKs back; later ones never do.
 const HELD_TRIES: u32 = 100;
@@ -44,7 +44,7 @@ pub(crate) async fn hold(parts: &VerifyParts, id: &str) -> Result<Option<Lsn>, E
     held.ok_or_else(|| not_in_order(parts, "its applier must be running"))
 }
 
-/// Opens the source's snapshot at a record at or behind `behind`.
+/// Opens the source's snapshot at the record `behind` or a later one.
 pub(crate) async fn source_snapshot(
     parts: &VerifyParts,
     id: &str,
@@ -163,14 +163,14 @@ async fn mysql_unheld(parts: &VerifyParts, session: &mut Session) -> Result<Opti
 }
 
 async fn mysql(parts: &VerifyParts, session: &mut Session) -> Result<Option<Place>, Error> {
-    // A commit needs no flush here: this log may be behind what its quorum has released.
+    // A commit needs no flush here: this log may lag what its quorum has acknowledged.
     let released = || {
         let (released, written) =
             (parts.shared.ack_state().released?, parts.log.reader().written()?);
         let here = written.epoch == released.epoch && written.lsn >= released.lsn;
         here.then_some(released.lsn)
     };
-    // The long search first: what is searched while COMMITs are held up is short then.
+    // Do the long search first, so that the search while COMMITs are held is short.
     let Some(before) = released() else { return Ok(None) };
     let Some(near) = find(parts, UpTo::Lsn(before), None).await? else { return Ok(None) };
     let resting = async {
@@ -223,7 +223,7 @@ pub(crate) async fn replica_snapshot(
     shown?;
     let mut session = reading_session(&server.connection).await?;
     snapshot::open(&mut session).await?;
-    // Held until here: what is applied now is what the snapshot shows, if the hold still stands.
+    // The snapshot shows what is applied now, provided that the hold is still active.
     parts.verifications.renew(id, member)?;
     if let Some(applied) = stands().filter(|applied| *applied > at) {
         return Err(Error::fatal(
@@ -240,8 +240,8 @@ pub(crate) async fn replica_snapshot(
     Ok(at)
 }
 
-/// Waits until the server shows what the log holds up to `at`. A transaction in pieces that goes on behind
-/// `at` holds nothing up: its beginning is applied, and shown to nobody.
+/// Waits until the server has made the log visible up to `at`. A chunked transaction that continues after `at` causes
+/// no wait: its beginning is applied but invisible.
 async fn shows(parts: &VerifyParts, at: Lsn) -> Result<(), Error> {
     // A log that ends before `at` cannot tell what is still to come.
     if parts.log.visible().wait_for(|visible| *visible >= Some(at)).await.is_err() {
