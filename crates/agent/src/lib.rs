@@ -8,8 +8,8 @@
 //! other logs, and through `replica` and `engine` into the other servers. `storage` looks after the log's files. All of
 //! them write to `state`, which `http` and `coordinator` report.
 //!
-//! Decides nothing about data: who may append is `log`'s, what is committed `quorum`'s, what is
-//! acknowledged `ack`'s.
+//! The agent makes no decisions about data: `log` decides which shipper may append, `quorum` what is committed, and
+//! `ack` what is acknowledged.
 
 use plimsoll_node::Error;
 

@@ -50,12 +50,12 @@ pub(crate) struct Parts {
     pub held: HeldNow,
     /// Where the log goes on backwards; `None` where it does not.
     pub archived: Option<Archived>,
-    /// Somebody has declared where the replica stands: a stopped applier begins anew.
+    /// The replica's position was set by `plimsoll adopt`: a stopped applier restarts.
     pub adopted: Arc<Notify>,
     pub seed_requests: Requests,
     /// Whether the server is ours, or its own replication's.
     pub attachment: AttachmentState,
-    /// Who holds it, holds the ACKs back: for milliseconds only.
+    /// Holding this lock delays ACKs, so hold it for milliseconds only.
     pub acks: Arc<Mutex<()>>,
     /// Holds the applier back.
     pub hold: Hold,
@@ -67,7 +67,7 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// As an agent begins: nothing is told yet.
+    /// The state of an agent that has just started.
     pub fn new(
         config: Arc<AgentConfig>,
         (identity, process_credentials, exporter): (Identity, ProcessCredentials, Exporter),
@@ -102,8 +102,8 @@ impl Parts {
         }
     }
 
-    /// Nothing that a role has told or held outlives it: as source, this member would hand out tokens
-    /// for what a successor has never released; as replica, an alarm would stay that nobody clears.
+    /// Clears all that a role has reported or held. Otherwise a former source would issue tokens for transactions
+    /// that its successor never acknowledged, and a former replica would keep an alarm that nothing clears.
     pub fn clear_role(&self) {
         self.shared.clear_role();
         self.applied.set(None);

@@ -56,7 +56,7 @@ pub(crate) async fn play_role(
             ended = &mut playing => return ended.unwrap_or(Err(Error::task_failed())),
         };
         term.cancel();
-        // With its thread every task of it has ended: nobody tells anything of it any more.
+        // All of the role's tasks have ended with its thread, so none can change the state any more.
         playing.await.unwrap_or(Err(Error::task_failed()))?;
         engine.clear_role(source_changed).await;
         parts.clear_role();

@@ -181,8 +181,7 @@ async fn what_an_epoch_has_told_is_gone_while_none_follows() {
     assert!(shared.ack_state().acknowledged.is_some(), "the same server's, of the same role");
 }
 
-/// The log's thread waits for its disk, or is kept busy: whoever knocks meanwhile is answered, and takes
-/// nothing from it.
+/// While the log's thread is blocked or busy, new connections are still answered, and use none of its time.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_proves_itself_while_the_log_is_busy() {
     let member = member();

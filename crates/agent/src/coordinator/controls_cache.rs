@@ -1,5 +1,5 @@
-//! The last controls that this member has heard, on disk. A store that is rebuilt after all agents have restarted must
-//! still know of observe mode, a pause and an unprotected source (I19).
+//! Keeps on disk the last controls that this member received. A store that is rebuilt after all agents have restarted
+//! must still know of observe mode, a pause and an unprotected source (I19).
 
 use std::path::{Path, PathBuf};
 

@@ -26,8 +26,8 @@ const TRIP: Duration = Duration::from_secs(1);
 /// every member alike.
 const TRIPS: u32 = 2;
 
-/// Measures until `stop`. A trip is a connection that is made and closed again: through whatever stands between two
-/// members, and to an agent that has to be given its processor like for a commit.
+/// Measures until `stop`. A round trip opens and closes a connection, so like a commit it includes the network path
+/// and the time until the other agent is scheduled.
 pub(crate) async fn watch(parts: CoordinatorParts, stop: CancellationToken) {
     if pressure_now().is_none_or(|known| known.disk.is_none()) {
         tracing::info!(

@@ -1,4 +1,4 @@
-//! The timestamp server that every agent hosts, appointed or not, and who the appointed ones are.
+//! The timestamp server that every agent hosts, appointed or not, and the list of appointed servers.
 
 use plimsoll_replication::report::{Handle, View};
 use plimsoll_replication::timestamp::{Roster, Server};
@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 /// What the other parts see of it.
 #[derive(Debug, Clone)]
 pub(crate) struct Timekeeping {
-    /// At the member port, for whoever comes as a timestamp client.
+    /// Serves timestamp clients at the member port.
     pub server: Server,
     /// Whom to ask for timestamps.
     pub rosters: watch::Receiver<Option<Roster>>,

@@ -1,9 +1,9 @@
-//! What this member last heard of the cluster, on disk: a coordinator's store that is lost is rebuilt from
-//! it (`coordinator/recover`).
+//! Keeps this member's last view of the cluster on disk. A lost coordinator store is rebuilt from it
+//! (`coordinator/recover`).
 //!
-//! A new rule, or other voters, are on disk before any other part of the agent hears of them: what a shipper
-//! may have committed under is then never forgotten. All else is told at once, whatever the disk does: an
-//! agent whose disk hangs still hears that it is to hand over. Older views never come here (`report/link.rs`).
+//! A new quorum policy or voter set is written before the rest of the agent sees it, so a policy under which a
+//! shipper may have committed is never forgotten. Any other change is passed on at once, so an agent whose disk hangs
+//! still learns that it must hand over. Older views never get here (`report/link.rs`).
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,7 +21,7 @@ const FILE: &str = "cluster.json";
 /// Between two tries to write it.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// What was kept in `folder`. A file that cannot be read is as good as none: it is written anew.
+/// The view saved in `folder`. An unreadable file counts as missing, and will be rewritten.
 pub fn load(disk: &Disk, folder: &Path) -> Option<View> {
     let text = disk.read(&folder.join(FILE)).ok()??;
     serde_json::from_slice(&text).ok()

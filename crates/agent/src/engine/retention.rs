@@ -49,8 +49,8 @@ impl LogUser for Needs {
     }
 }
 
-/// Of what would go, the XA transactions that the consumer that is furthest behind has yet to see
-/// committed. What the others need of that kind is among these, or behind where this one stands.
+/// Among the records to be deleted, the XA transactions whose commit the slowest consumer has not seen. Those that
+/// other consumers need are among them, or come after this consumer's offset.
 async fn prepared_for_consumers(
     parts: &Parts,
     facts: &Facts,
@@ -64,7 +64,7 @@ async fn prepared_for_consumers(
     let slowest = parts.view.borrow().as_ref().and_then(|view| {
         view.consumers.iter().min_by_key(|consumer| consumer.acknowledged).cloned()
     });
-    // Who has acknowledged nothing, or less than that, is given up if it goes.
+    // A consumer that has acknowledged nothing, or less than that, is given up if those records are deleted.
     let Some((slowest, acknowledged)) = slowest
         .and_then(|one| one.acknowledged.map(|acknowledged| (one, acknowledged)))
         .filter(|(_, acknowledged)| *acknowledged >= last)

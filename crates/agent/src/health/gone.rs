@@ -10,25 +10,25 @@ use crate::state::Shared;
 const AGAIN: Duration = Duration::from_millis(50);
 /// For the server's last transactions to reach the quorum.
 const FLUSH: Duration = Duration::from_secs(1);
-/// A server that has greeted nobody for so long is given up: its process is stopped.
+/// A server that sends no greeting for this long is given up: its process is stopped.
 const SILENT_FOR: Duration = Duration::from_secs(10);
 /// A server that starts again as the source has so long: what it had on its way to the quorum it commits
 /// while it recovers, so a successor now would mean that it must be rebuilt.
 const STARTS_WITHIN: Duration = Duration::from_secs(60);
 
-/// What a server says to whoever connects.
+/// How a server responds to a new connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Port {
     /// Something: also that it is full.
     Answers,
-    /// Its port refuses: no process is behind it.
+    /// The connection is refused: no process listens.
     Refuses,
-    /// The kernel has taken the connection, or nobody has.
+    /// At most the kernel has accepted the connection.
     Silent,
 }
 
-/// Tells when the source's server is gone, and when it is back. Looks only when a connection was lost: each
-/// look is a refused login. A server that is full, slow or locked still greets; one that has not for
+/// Reports when the source's server is gone, and when it is back. Probes only after a connection was lost, since each
+/// probe is a refused login. A full, slow or locked server still sends its greeting; one that has not for
 /// [`SILENT_FOR`] hangs.
 pub(crate) async fn watch<F: Future<Output = Port>>(shared: &Shared, check_port: impl Fn() -> F) {
     loop {
@@ -46,7 +46,7 @@ pub(crate) async fn watch<F: Future<Output = Port>>(shared: &Shared, check_port:
                     .in_role
                     .restarted_at
                     .filter(|since| refused && since.elapsed() < STARTS_WITHIN);
-                // One that hangs may go on. Where its COMMITs wait for nobody, there would be two sources.
+                // A hung server may resume. If its COMMITs wait for no ACK, there would then be two sources.
                 state.in_role.gone = refused && state.in_role.restarted_at.is_none()
                     || hangs && !state.in_role.migrating;
             });
@@ -58,7 +58,8 @@ pub(crate) async fn watch<F: Future<Output = Port>>(shared: &Shared, check_port:
     }
 }
 
-/// Gives what the server sent last a moment to reach the quorum: at a shutdown, clients may have heard OK for it.
+/// Gives the server's last transactions a moment to reach the quorum: at a shutdown, clients may have received OK for
+/// them.
 async fn flushed_to_quorum(shared: &Shared) {
     let began = Instant::now();
     let in_flight = || {

@@ -11,7 +11,7 @@ use plimsoll_node::http::{BoundedListener, HttpAuth};
 use plimsoll_node::wire;
 use tokio_util::sync::CancellationToken;
 
-/// No wait is finished at the stop: whoever waits asks again.
+/// Long polls are not completed at shutdown: their clients retry.
 const LAST_ANSWERS: Duration = Duration::ZERO;
 
 /// Binds the HTTP port.

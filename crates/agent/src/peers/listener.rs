@@ -19,7 +19,7 @@ use crate::state::AppliedWatch;
 /// Connections of members that have proved the secret, at once: each costs a task and its buffers.
 const CONNECTIONS: usize = 256;
 
-/// Connections of routers at once; each costs a task, and is told of every change.
+/// The most router connections at once. Each costs a task, and is sent every change.
 const ROUTERS: usize = 128;
 
 /// Binds the member port.

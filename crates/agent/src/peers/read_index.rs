@@ -1,4 +1,4 @@
-//! Gives this source's read index, and has the other members confirm it for whoever cannot ask them itself.
+//! Serves this source's read index, and has the other members confirm it for clients that cannot ask them directly.
 //!
 //! That takes one round trip, no timestamp, and no fsync of its own. `quorum::read_index` has the rule.
 
@@ -24,7 +24,7 @@ const QUORUM_WITHIN: Duration = Duration::from_millis(50);
 const PAUSE: Duration = Duration::from_secs(1);
 /// A member that takes longer gets a new connection.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// A connection that nobody needed for so long is closed.
+/// A connection that is unused for this long is closed.
 const IDLE: Duration = Duration::from_secs(10);
 
 /// The last round that each member has answered with its promise.
@@ -158,7 +158,8 @@ impl Probe {
         }
     }
 
-    /// Who keeps the promise. Repeating a promise only flushes pending appends, and members of every release answer it.
+    /// The voter that keeps the promise. Repeating a promise only flushes pending appends, and members of every
+    /// release answer it.
     async fn ask(&mut self) -> Option<Voter> {
         let (mut to, mut from) = match self.connection.take() {
             Some(connection) => connection,

@@ -65,13 +65,13 @@ pub(super) async fn serve(
         read_index,
         visibility: VisibilityRequests::default(),
     };
-    // Reads wait for a standing, so one is held back only in a flood of them.
+    // Reads wait for a freshness message, so those are delayed only in a flood.
     let mut throttle = Throttle::default();
     let mut answers: JoinSet<Answer> = JoinSet::new();
     loop {
         shows.borrow_and_update();
         let source = state.borrow_and_update().role == MemberRole::Source;
-        // Before the standing, which must not be older than the end of a pause.
+        // Before the freshness message, which must not be older than the end of a pause.
         let number = *pause.borrow_and_update();
         telling.changes(&parts, number).await?;
         let (held, alive) = (throttle.sent(Instant::now()), Instant::now() + ALIVE);
@@ -143,7 +143,7 @@ impl Telling {
         }
     }
 
-    /// The standing comes last: the router interprets it by the other two.
+    /// The freshness message comes last: the router needs the other two to interpret it.
     async fn changes(&mut self, parts: &PeerParts, pause: u64) -> Result<(), Error> {
         let standing = standing(parts, 0);
         let binlog = parts.shared.watch().borrow().binlog_port.clone();
@@ -159,7 +159,7 @@ impl Telling {
         Ok(())
     }
 
-    /// Call it between taking a standing and sending it, so that the router knows of each view that this shows.
+    /// Call it between reading the freshness and sending it, so that the router knows each view that it reflects.
     async fn announce(
         &mut self,
         parts: &PeerParts,

@@ -24,7 +24,7 @@ impl Server {
         loop {
             let (stream, _) = listener.accept().await?;
             let (reader, writer) = stream.into_split();
-            // Whoever breaks off a connection needs no more words.
+            // Errors on a connection that the client broke off are ignored.
             let dump = Dump { server: self.clone(), reader, writer };
             tokio::spawn(async move { dump.run().await.ok() });
         }

@@ -6,7 +6,7 @@ use wal::{BinlogPosition, Body, Record};
 
 const CORPUS: &[u8] = include_bytes!("mysql-9.7.bin");
 
-/// A transaction of rows in it: its first event and the one behind its last.
+/// A row transaction in it, as a range of events.
 const TRANSACTION: std::ops::Range<usize> = 8..14;
 
 /// Where the GTID event has the transaction's number.
@@ -58,7 +58,7 @@ pub(super) fn rotate(position: &BinlogPosition) -> Bytes {
     artificial(EventKind::ROTATE, &body, 0)
 }
 
-/// Nothing is written behind `end`.
+/// Nothing is written after `end`.
 pub(super) fn heartbeat(end: u64) -> Bytes {
     artificial(EventKind::HEARTBEAT, FILE.as_bytes(), end)
 }

@@ -128,8 +128,8 @@ async fn play(parts: Parts, server: Option<Server>, stop: CancellationToken) -> 
     }
 }
 
-/// Applies what is visible. A former source follows once a later epoch has said what of its own counts; one
-/// that still takes writes is fenced first.
+/// Applies what is visible. A former source follows once a later epoch has decided which of its transactions are
+/// committed. It is fenced first if it still takes writes.
 async fn follow(parts: Parts, server: Server, stop: CancellationToken) -> Result<(), Error> {
     if server.is_open() {
         server.fence();

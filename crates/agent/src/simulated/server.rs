@@ -38,7 +38,7 @@ pub struct Server {
     /// Where the binlog ends.
     pub(super) end: watch::Sender<u64>,
     pub uuid: Arc<str>,
-    /// A planted fault: COMMITs wait for nobody.
+    /// An injected fault: COMMITs wait for no ACK.
     pub hasty: bool,
     /// A planted fault: rejoin undoes every tail.
     pub blind_rejoin: bool,
@@ -132,8 +132,7 @@ impl Server {
         released.await.map_err(|_| Refused::Unknown)
     }
 
-    /// Its process died, and another one has recovered: what is in the binlog is committed, whoever has
-    /// acknowledged it.
+    /// A crash and recovery: everything in the binlog is committed, acknowledged or not.
     fn restart(&self) {
         let mut state = self.state();
         state.waiting.clear();

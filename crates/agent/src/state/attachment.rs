@@ -76,7 +76,7 @@ impl AttachmentState {
         self.current.subscribe()
     }
 
-    /// Until it is dropped nobody else switches the source's semi-sync.
+    /// Excludes other switches of the source's semi-sync until the guard is dropped.
     pub async fn switches(&self) -> MutexGuard<'_, ()> {
         self.switch.lock().await
     }

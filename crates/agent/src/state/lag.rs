@@ -12,8 +12,8 @@ use wal::Lsn;
 
 use super::applied::AppliedWatch;
 
-/// A source writes a heartbeat each second, and others see it one append later: a commit point that
-/// stands still for longer has not been heard from, and what was committed since is not known here.
+/// A source writes a heartbeat each second, and others see it one append later. If the commit point does not move for
+/// longer than this, the member has lost contact and does not know what was committed since.
 const SILENCE: Duration = Duration::from_secs(3);
 
 /// When this member learned that records are committed.
@@ -55,9 +55,9 @@ impl Committed {
         self.silence() <= SILENCE
     }
 
-    /// How long this replica lacks the oldest committed record that it has not applied, counted from when
-    /// its agent learned of it; where nothing is lacking but nothing was heard either, the silence. `None`
-    /// before the first word of a shipper.
+    /// The age of the oldest committed record that this replica has not applied, counted from when its agent learned
+    /// of it. If it has applied everything but lost contact, the length of that silence. `None` before a shipper's
+    /// first message.
     pub fn lag(&self, applied: &AppliedWatch) -> Option<Duration> {
         let applied = applied.now().map(|(lsn, _)| lsn);
         let history = self.0.lock().unwrap_or_else(PoisonError::into_inner);

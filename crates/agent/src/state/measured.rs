@@ -11,7 +11,7 @@ use wal::Lsn;
 
 use super::acknowledged::FRESH_FOR;
 
-/// Shared between who measures and who reports.
+/// Shared by the measuring task and the reporting task.
 #[derive(Clone, Default)]
 pub(crate) struct Measured {
     meter: Arc<Mutex<Meter>>,

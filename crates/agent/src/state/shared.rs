@@ -217,8 +217,8 @@ mod tests {
 
     use super::*;
 
-    /// Somebody else may have attached meanwhile: only a look of the guard at this very attachment says
-    /// that COMMITs depend on the quorum alone.
+    /// Another replica may have attached meanwhile. Only a guard check during this attachment shows that COMMITs
+    /// depend on the quorum alone.
     #[test]
     fn an_attached_source_is_protected_only_once_the_guard_has_looked() {
         let shared = Shared::of("s1");

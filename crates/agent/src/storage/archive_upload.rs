@@ -55,7 +55,7 @@ struct Uploading {
     catalog: Catalog,
     /// When the whole archive was last listed.
     looked: Option<Instant>,
-    /// How many of them the manifest has.
+    /// How many archive objects the manifest lists.
     noted: usize,
     /// Since when a segment has been waiting for any member to upload it.
     since: Option<Instant>,

@@ -1,14 +1,14 @@
 //! `plimsoll detach` and `plimsoll attach`: servers go over to native replication, and come back from it.
 //!
-//! In: what the verb asks, one server after another. Out: a replica that replicates natively from exactly where its
-//! applier stood, and the reverse; a source whose COMMITs wait for nobody. Writes go on.
+//! The subcommand handles one server after another, while writes continue. A detached replica replicates natively
+//! from exactly its applier's position, and attach does the reverse.
 //!
-//! While replicas go or come, the source is shipped and its COMMITs wait for nobody (`Attachment::Migrating`): no quorum of
-//! appliers is missed, no backlog is waited for, and whatever was acknowledged before is in every server that goes.
+//! Meanwhile the source is shipped, but its COMMITs wait for no ACK (`Attachment::Migrating`). So they need no quorum
+//! of appliers and wait for no backlog, and every server that leaves has all that was acknowledged before.
 //!
-//! Invariants: a server has one master of its rows. Whoever applies sees native replication at the server, and
-//! keeps off (`apply/session.rs`): so that alone says whose a replica is, also after a crash at any point. How the
-//! source is held stands in a file beside the log: nothing at the server would tell a restarted agent.
+//! Invariant: a server's rows have one writer. An applier that sees native replication at the server does not start
+//! (`apply/session.rs`), so that alone decides which of them feeds a replica, even after a crash. The source's
+//! attachment state is in a file beside the log, because a restarted agent could not read it from the server.
 
 pub(crate) mod request;
 pub(crate) mod source;

@@ -46,7 +46,7 @@ pub(crate) async fn is_shipped(parts: &NativeParts) -> Result<(), Error> {
     }
 }
 
-/// The next epoch begins, with another attachment. Whoever waits for a server that is shipped waits for that one.
+/// Begins the next epoch with another attachment state. Callers that wait for a shipped server wait for that epoch.
 pub(crate) fn begin_anew(parts: &NativeParts, attachment: Attachment) -> Result<(), Error> {
     parts.attachment.write(attachment)?;
     parts.shared.change(|state| state.serving = false);

@@ -142,7 +142,7 @@ impl Checker {
                 pause = RETRY;
             }
             let handled = Box::pin(self.handle(event.unwrap_or(Event::Check))).await;
-            // Whoever sees a finding may rely on it after a restart.
+            // A reported finding must survive a restart.
             let stored = self.store().await;
             self.announce();
             // The caller may have given up.

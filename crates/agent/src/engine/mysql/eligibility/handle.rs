@@ -15,7 +15,7 @@ use super::inventory::Inventory;
 /// The checker may be waiting for a server that does not answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the checker is told. It checks the server before it handles each.
+/// Input to the checker, which checks the server before it handles each event.
 pub(crate) enum Event {
     /// Nothing changed, but the caller needs a current decision.
     Check,

@@ -1,4 +1,4 @@
-//! The source's side: where it stands, and for whom its COMMITs wait.
+//! The source's side of attach and detach: its position, and which replicas its COMMITs wait for.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 const IN_LOG: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(20);
 const TRIES: u32 = 5;
-/// Whoever asks waits for 10 minutes; what the log still lacks then may take as long again.
+/// The caller waits for 10 minutes; what the log still lacks then may take as long again.
 const CATCHES_UP: Duration = Duration::from_secs(540);
 
 /// Writes a transaction that changes nothing, so that the binlog ends with one.
@@ -75,8 +75,8 @@ async fn record_at(parts: &NativeParts, end: &BinlogPosition) -> Result<Option<w
     Ok(None)
 }
 
-/// Switches semi-sync off while no COMMIT waits: none is told OK that its quorum does not have (I3). The note comes
-/// first: an agent that dies in between ships on, and holds COMMITs until it is asked again.
+/// Switches semi-sync off while no COMMIT waits, so none returns OK without its quorum (I3). The attachment state is
+/// saved first: an agent that dies in between keeps shipping, and holds COMMITs until it is asked again.
 pub(crate) async fn release(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
     let before = parts.attachment.now();
@@ -97,7 +97,7 @@ pub(crate) async fn release(parts: &NativeParts, server: &AgentServer) -> Result
             done = done.and(server::let_write(&mut session).await);
         }
         if held || before == Attachment::Attached {
-            // It looks for itself whether COMMITs wait.
+            // The new epoch checks for itself whether COMMITs wait.
             begin_anew(parts, Attachment::Migrating)?;
         }
         done?;

@@ -32,7 +32,7 @@ const WATCHED: Duration = Duration::from_secs(600);
 #[serde(default)]
 struct Stored {
     gtids: GtidState,
-    /// Who has read the server's binlog lately.
+    /// Recent readers of the server's binlog.
     readers: BTreeSet<String>,
     /// `readers` was not empty when the server was last the source, or it had an account for one.
     had_readers: bool,

@@ -5,7 +5,7 @@
 //!
 //! 1. Request the global read lock. While the request waits, no new write statement starts.
 //! 2. `KILL CONNECTION` all clients but the one that waits for the ACK, or for disk space. The others are queued behind it.
-//! 3. Note what the engine has committed: clients can have heard OK for that and nothing else.
+//! 3. Note what the engine has committed: clients can have received OK for that and nothing else.
 //! 4. Kill the waiting one. MariaDB releases the queue now, MySQL when semi-sync is switched off.
 //! 5. The lock is granted; set `read_only`.
 //!

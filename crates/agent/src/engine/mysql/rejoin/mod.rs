@@ -1,7 +1,7 @@
 //! Makes a former source a replica again (I8, I20).
 //!
 //! `fence` disconnects its clients, or after a switchover the `privileged` ones, and `demote` compares its binlog with the log. `undo` removes extra
-//! transactions if the `evidence` shows that no client heard OK for them; otherwise they wait for an
+//! transactions if the `evidence` shows that no client received OK for them; otherwise they wait for an
 //! operator in `held_tail`, or after an automatic repair in `saved_tail`.
 //! `discarded` remembers their GTIDs, and which of the `binlog_readers` may hold them.
 

@@ -35,7 +35,8 @@ impl SourceMarker {
         Disk::system().replace(&config.data_dir.join(FILE), &text)
     }
 
-    /// It is over; said before the server's checkpoint says so: a binlog that grows again is never cut.
+    /// Ends the marker. Call it before changing the server's checkpoint, so that a binlog that grows again is never
+    /// truncated.
     pub fn end(config: &AgentConfig) -> std::io::Result<()> {
         Evidence::remove(&config.data_dir)?;
         for name in [RESET, FILE] {

@@ -53,7 +53,7 @@ pub(crate) fn encoder(special: Special) -> SqlEncoder {
     SqlEncoder::new(Arc::new(special), true)
 }
 
-/// What can be said in SQL. What cannot is a comment: the events have it.
+/// The tail as SQL. Anything that SQL cannot express becomes a comment, and remains in the saved events.
 fn script(rest: &Rest, special: Special) -> Vec<u8> {
     let mut text = format!(
         "-- Transactions of a former source that are not in the cluster's log. Review them before you run\n\

@@ -14,13 +14,13 @@ use tokio::time::{Instant, sleep};
 use crate::engine::mysql::health::disks::full_disk;
 use crate::engine::mysql::parts::MysqlParts;
 
-/// Settings change seldom; a look asks for all of them.
+/// Settings seldom change, and each check reads all of them.
 const EVERY: Duration = Duration::from_secs(10);
 const PING_EVERY: Duration = Duration::from_millis(200);
 /// After a lost session.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Looks again and again. A server that does not answer is told of by the applier.
+/// Checks periodically. The applier reports a server that does not answer.
 pub(crate) async fn look(parts: MysqlParts, server: ServerConfig) {
     loop {
         let Err(error) = poll(&parts, &server).await;

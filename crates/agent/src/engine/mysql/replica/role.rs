@@ -208,7 +208,8 @@ fn seed_after_power_loss(parts: &MysqlParts, may_have_more: bool) {
     parts.shared.alarm(Topic::Applier, Some(Coded::new(Code::POWER_LOSS, text)));
 }
 
-/// Tells how far the applier is, and whether it goes on: the second changes rarely, and is `told` once.
+/// Reports the applier's position and state. The state rarely changes, so it is reported only if it differs from
+/// `told`.
 fn tell(parts: &MysqlParts, applied: &Applied, told: &mut Option<(ApplierState, bool)>) {
     parts.applied.set(applied.lsn.zip(applied.timestamp));
     parts.freshness.shown.set(Shows { life: applied.life, up_to: applied.timestamp });

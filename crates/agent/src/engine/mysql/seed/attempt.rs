@@ -273,7 +273,7 @@ impl Attempt<'_, '_> {
         parts.rejoin.discarded.add(&lost, tail, found != Found::Replica).await
     }
 
-    /// Clients of a former source may still write there, or wait for a COMMIT that must not hear OK (I3).
+    /// Clients of a former source may still write there, or wait for a COMMIT that must not return OK (I3).
     async fn fence_former_source(&mut self, target: &mut Target) -> Result<(), Coded> {
         let was_source = matches!(SourceMarker::load(&self.parts.config.data_dir), Ok(Some(_)));
         if was_source && closed(target.session()).await.is_err() {

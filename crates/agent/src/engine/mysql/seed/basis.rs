@@ -1,4 +1,4 @@
-//! What the agent knew of its server when it requested a repair. It is not stored: a restarted agent looks again.
+//! What the agent knew of its server when it requested a repair. It is not stored: a restarted agent checks again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -15,7 +15,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Each of these attempts may have copied nearly everything. An unreachable server or donor does not count.
 const ATTEMPTS: u32 = 3;
-/// One passing fault can fail them all. So a copy that nobody watches gets another after each of these pauses.
+/// One transient fault can fail them all, so an unattended copy is retried after each of these pauses.
 const LATE_ATTEMPTS: [Duration; 3] =
     [Duration::from_secs(60), Duration::from_secs(600), Duration::from_secs(3600)];
 

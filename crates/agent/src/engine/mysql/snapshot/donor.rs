@@ -27,7 +27,7 @@ const BATCH_BYTES: usize = 4 << 20;
 const BATCH_BYTES_MIN: usize = 4 << 10;
 /// Well above the ranges that a target asks for at once.
 const WANT_BYTES_MAX: usize = 64 << 20;
-/// The target hears something this often.
+/// The keepalive interval towards the target.
 const ALIVE: Duration = Duration::from_secs(5);
 /// The snapshot is given up if the target takes nothing for so long. The server's `net_write_timeout` is as long.
 const SEND_MAX: Duration = Duration::from_secs(600);

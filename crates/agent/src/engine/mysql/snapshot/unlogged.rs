@@ -47,7 +47,7 @@ impl<'a> Unlogged<'a> {
         Ok(watched)
     }
 
-    /// Pauses if another look is needed.
+    /// Pauses if another check is needed.
     pub async fn wait(&self, is_external: bool, since: Instant) -> Result<bool, Error> {
         let Some(table) = self.tables.last().filter(|_| !is_external) else { return Ok(false) };
         if since.elapsed() > WAIT_MAX {

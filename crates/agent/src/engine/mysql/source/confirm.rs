@@ -16,7 +16,7 @@ use wal::{Gtid, Timestamp};
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::session::CONNECT;
 
-/// A session that nobody needed for so long is closed.
+/// A session that is unused for this long is closed.
 const IDLE: Duration = Duration::from_secs(10);
 
 /// One for all routers.

@@ -1,7 +1,7 @@
 //! Drain: a server that is to become the source gets everything that is committed, and the names of it.
 //!
-//! Only behind the new epoch's start: with that the adopted tail is committed (I2), and not before may any
-//! of it be applied (I4).
+//! This runs only after the new epoch's start, which commits the recovered tail (I2). None of that tail may be
+//! applied earlier (I4).
 
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::{apply, gtids};
@@ -65,7 +65,7 @@ pub(crate) async fn drain(
     parts.applier.stop().await;
     let mut session = Session::open(&server.connection, CONNECT).await?;
     locks::wait_for_global_read_lock(&mut session).await?;
-    // It is a replica's still: nobody's COMMIT waits there, and none of ours may.
+    // The server is still a replica: no client's COMMIT waits there, and ours must not.
     server::disable_semi_sync(&mut session).await?;
     gtids::mode::follow_source(&mut session, &server.connection).await?;
     Box::pin(apply::prepare_for_promotion(&mut session, parts.log.reader(), &server.connection))

@@ -248,8 +248,8 @@ async fn refuse_other_clusters_server(
 
 /// Checks that the server can be a source. Does not enable semi-sync: that comes last (I18).
 ///
-/// Gives the binlog's end, if COMMITs did not wait for ACKs yet: later, on MariaDB, the question for
-/// it waits behind COMMITs that nobody acknowledges before the answer is there.
+/// Returns the binlog's end, if COMMITs did not wait for ACKs yet. Later, on MariaDB, that query would block behind
+/// COMMITs whose ACK depends on its answer.
 async fn check(
     parts: &MysqlParts,
     control: &mut Session,
