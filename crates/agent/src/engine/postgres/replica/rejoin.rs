@@ -58,7 +58,7 @@ impl Rejoin {
                 // It was promoted by hand. Unless that is meant to last, its COMMITs wait for an agent that never answers.
                 let waits = state.names_agent()
                     && !state.is_bypassed()
-                    && state.in_role.release_mark.is_none();
+                    && state.release_mark.is_none();
                 let link = &self.parts.link;
                 let is_mistake =
                     waits && !self.was_released && link.is_registered() && !link.controls().paused;
@@ -66,7 +66,7 @@ impl Rejoin {
                 server.store(|stored| stored.wrote = Some(Wrote { first_timeline, tail }))?;
             }
             Some(Tail::GivenUp | Tail::TakenOver) => {}
-            Some(_) if state.in_role.release_mark.is_some() => server.set_tail(Tail::TakenOver)?,
+            Some(_) if state.release_mark.is_some() => server.set_tail(Tail::TakenOver)?,
             Some(_) if !state.names_agent() || state.is_bypassed() => {
                 server.set_tail(Tail::Unprotected)?
             }

@@ -211,7 +211,7 @@ impl Watcher {
             let asked = Instant::now();
             let state = State::read(&session).await?;
             parts.measured.answered(asked.elapsed());
-            if state.in_role.shuts_down {
+            if state.shuts_down {
                 return Err(session.end_for_shutdown().await);
             }
             backlog::report(&parts.shared, &server.directory);
@@ -263,10 +263,10 @@ impl Watcher {
         log: &Timeline,
     ) -> Result<bool, Error> {
         self.rejoin.preserve_wal(log).await?;
-        self.rejoin.was_released |= state.in_role.release_mark.is_some();
+        self.rejoin.was_released |= state.release_mark.is_some();
         let Rejoin { parts, server, .. } = &self.rejoin;
         if server.tail() == Some(Tail::Unacknowledged)
-            && (!state.names_agent() || state.is_bypassed() || state.in_role.release_mark.is_some())
+            && (!state.names_agent() || state.is_bypassed() || state.release_mark.is_some())
         {
             // Its settings were changed while the agent was away.
             server.set_tail(Tail::Unprotected)?;
@@ -355,7 +355,7 @@ impl Watcher {
         if state.slots > 0 {
             session.drop_slots().await?;
         }
-        if state.in_role.release_mark.is_some() {
+        if state.release_mark.is_some() {
             session.alter_system(&[(RELEASE_MARK, None)]).await?;
         }
         Ok(None)

@@ -27,7 +27,7 @@ const CUT_OFF_POLLS: u32 = 20;
 
 /// A primary that an operator has released, or that is in observe mode, is never closed from here.
 fn is_waiting_primary(state: &State) -> bool {
-    !state.in_recovery && state.names_agent() && state.in_role.release_mark.is_none()
+    !state.in_recovery && state.names_agent() && state.release_mark.is_none()
 }
 
 /// Closes this member's server when it reaches neither a quorum nor a coordinator. Runs until it is dropped with its role.
@@ -112,7 +112,7 @@ async fn watch(protection: &Protection, member: &MemberName) -> Result<Infallibl
     loop {
         let state = State::read(&session).await?;
         if is_waiting_primary(&state)
-            && !state.in_role.shuts_down
+            && !state.shuts_down
             && must_close(protection, member, &session).await?
         {
             tracing::warn!(code = %Code::PRIMARY_CLOSED, %member, "closing another member's server, which runs as a primary");
@@ -121,7 +121,7 @@ async fn watch(protection: &Protection, member: &MemberName) -> Result<Infallibl
                 .inspect_err(|error| tracing::info!(%member, %error, "cannot close the primary"))?;
         }
         // This session would hold up a smart shutdown.
-        if state.in_role.shuts_down || !parts.shared.now().in_epoch.peers.contains_key(member) {
+        if state.shuts_down || !parts.shared.now().in_epoch.peers.contains_key(member) {
             return Err(Error::new(Kind::Down, "it shuts down, or its agent is back"));
         }
         sleep(POLL).await;

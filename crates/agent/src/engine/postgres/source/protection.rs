@@ -250,7 +250,7 @@ impl Protection {
         let (mut facts, mut read) = (Facts::read(&session).await?, Instant::now());
         loop {
             let (state, controls) = (self.follow(&session).await?, self.parts.link.controls());
-            if state.in_role.shuts_down && !session.has_clients().await? {
+            if state.shuts_down && !session.has_clients().await? {
                 return Err(session.end_for_shutdown().await);
             }
             if read.elapsed() > FACTS_EVERY {
@@ -279,8 +279,8 @@ impl Protection {
                     request.1 = None;
                 }
             }
-            if state.in_role.release_mark.is_some()
-                && state.in_role.release_mark == controls.released
+            if state.release_mark.is_some()
+                && state.release_mark == controls.released
             {
                 session.alter_system(&[(RELEASE_MARK, None)]).await?;
             }
@@ -312,7 +312,7 @@ impl Protection {
         shared.change(|now| now.in_role.shuts_down = state.shuts_down);
         let raised = now.alarms.get(&Topic::Binlog);
         let text = "the server is in a smart shutdown: it refuses logins, and waits for its clients to leave";
-        let stopping = state.in_role.shuts_down.then(|| Coded::new(Code::POSTGRES_SERVER, text));
+        let stopping = state.shuts_down.then(|| Coded::new(Code::POSTGRES_SERVER, text));
         let alarm = stopping.or_else(|| checks::retention(facts, state));
         // The figure in the text grows all the time.
         if raised.map(|raised| raised.code) != alarm.as_ref().map(|alarm| alarm.code) {
