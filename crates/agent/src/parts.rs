@@ -50,7 +50,7 @@ pub(crate) struct Parts {
     pub held: HeldNow,
     /// Where the log goes on backwards; `None` where it does not.
     pub archived: Option<Archived>,
-    /// The replica's position was set by `plimsoll adopt`: a stopped applier restarts.
+    /// Restarts a stopped applier, for example after `plimsoll adopt`, a retry or a log repair.
     pub adopted: Arc<Notify>,
     pub seed_requests: Requests,
     /// Whether the server is ours, or its own replication's.

@@ -27,10 +27,9 @@ pub(crate) async fn bind(listen: &str, identity: Identity) -> anyhow::Result<Lis
     Listener::bind(listen, identity).await.context("agent.listen")
 }
 
-/// Answers other members until stopped. Strangers prove themselves on the process's common threads:
-/// whoever knocks, and however often, takes no time of the log's. Only a member that has done so goes
-/// over to the log's thread, and a timestamp client to that of the
-/// timestamp server.
+/// Serves other members until stopped. New connections authenticate on the process's shared threads, so
+/// unauthenticated clients cannot take time from the log's thread. Only an authenticated member moves to the log's
+/// thread, and a timestamp client to the timestamp server's.
 pub(crate) async fn serve(listener: Listener, parts: PeerParts, stop: CancellationToken) {
     let room = Arc::new(Semaphore::new(CONNECTIONS));
     let routers = Arc::new(Semaphore::new(ROUTERS));

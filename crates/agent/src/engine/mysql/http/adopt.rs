@@ -27,7 +27,7 @@ use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::replica_binlog::logs_applied;
 use crate::http::bodies::Adopted;
 
-/// How long an adoption waits to hear from the epoch's shipper what is committed.
+/// How long an adoption waits for the epoch's shipper to report the commit point.
 const KNOWN_SOON: Duration = Duration::from_secs(10);
 /// For each statement.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -71,7 +71,7 @@ pub(crate) async fn adopt(
         Ok(at) => at.as_ref().map(Backup::at).or(adopt.backup),
         Err(error) => return refuse(StatusCode::BAD_REQUEST, error.code(), causes(&error)),
     };
-    // A member that has just started learns with the shipper's first word what is committed.
+    // A member that has just started learns the commit point from the shipper's first message.
     let mut progress = parts.log.progress();
     let known = progress.wait_for(|progress| progress.visible.is_some());
     let visible = match timeout(KNOWN_SOON, known).await {

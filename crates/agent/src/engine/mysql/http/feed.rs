@@ -39,7 +39,7 @@ use crate::engine::mysql::parts::MysqlParts;
 
 /// Between the feed and the socket.
 const BUFFER: usize = 64 << 10;
-/// A piece of that size that is not taken within so long ends the feed.
+/// The feed ends if the client does not read a chunk of that size within this time.
 const TAKEN_WITHIN: Duration = Duration::from_secs(30);
 
 /// Lines from a consumer's place on, or from `from` on.
@@ -149,7 +149,7 @@ async fn store(
     Ok(())
 }
 
-/// The record behind which a feed begins.
+/// The record after which a feed begins.
 async fn behind(parts: &MysqlParts, from: &str) -> Result<Option<Lsn>, Refused> {
     match from {
         "earliest" => earliest(parts).await.map(|first| first.and_then(Lsn::previous)),
@@ -182,8 +182,8 @@ fn not_archived(error: plimsoll_node::Error) -> Refused {
     Refused::new(StatusCode::SERVICE_UNAVAILABLE, error.code(), causes(&error))
 }
 
-/// A place is a number. Where a person had the cluster go on without some records, others have their numbers: the token
-/// that was acknowledged says whether that is so. Returns the consumer's unfinished snapshot.
+/// An offset is an LSN. If an operator made the cluster continue without some records, their LSNs were reused; the
+/// acknowledged token detects that. Returns the consumer's unfinished snapshot.
 fn goes_on(parts: &MysqlParts, known: &Consumer) -> Result<Option<Cursor>, Refused> {
     let Some(text) = &known.token else { return Ok(None) };
     if text == UNFINISHED {

@@ -1,4 +1,4 @@
-//! A replica's side: from our applier to native replication, and back, each at the exact place.
+//! Switches a replica from our applier to native replication and back, at the exact position.
 
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// One statement; stopping has no limit.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Ends our applier between two transactions, and begins native replication there. Can be asked again wherever it
-/// was cut short: until it is set up at the server, our applier goes on.
+/// Stops our applier between two transactions, and starts native replication there. It can be repeated after any
+/// interruption: our applier continues until native replication is configured.
 pub(crate) async fn follow(
     parts: &NativeParts,
     server: &AgentServer,
@@ -90,7 +90,7 @@ pub(crate) async fn follow(
     Ok(format!("{name} replicates natively from {}, from {at} on", upstream.address()))
 }
 
-/// Keeps our applier off once nothing of it is half done. What was applied last.
+/// Keeps our applier stopped once it has no partial transaction. Returns the last applied position.
 async fn end_applier<'a>(
     parts: &'a NativeParts,
     server: &AgentServer,
@@ -120,7 +120,7 @@ async fn end_applier<'a>(
     }
 }
 
-/// What the source had at record `lsn`, from what it had `from` there on.
+/// The source's position at record `lsn`, computed forward from `from`.
 fn at(reader: &LogReader, from: Place, lsn: Option<Lsn>) -> Result<Place, Error> {
     let Some(lsn) = lsn.filter(|lsn| *lsn > from.lsn) else { return Ok(from) };
     let unread = |error| Error::from(Error::from(error));
@@ -179,8 +179,8 @@ fn is_whole(name: &MemberName, native: &Native) -> Result<(), Error> {
     ))
 }
 
-/// Stops native replication between two transactions, finds that place in the log, and lets our applier go on there.
-/// Where it is not found, native replication goes on.
+/// Stops native replication between two transactions, finds that position in the log, and resumes our applier there.
+/// If the position is not found, native replication continues.
 pub(super) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
     let mut session = Session::open(&server.connection, DEADLINE).await?;
@@ -231,7 +231,7 @@ pub(super) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
     }
 }
 
-/// Finds the place where native replication has stopped, and writes it down for our applier.
+/// Finds the position where native replication stopped, and stores it for our applier.
 async fn adopt(
     parts: &NativeParts,
     server: &AgentServer,
@@ -251,7 +251,7 @@ async fn adopt(
     Ok((lsn, place))
 }
 
-/// Whether our applier knows where to go on.
+/// Whether our applier knows where to resume.
 async fn is_placed(session: &mut Session) -> Result<bool, Error> {
     server::create_schema(session).await?;
     Ok(apply::read_checkpoint(session).await?.is_some())

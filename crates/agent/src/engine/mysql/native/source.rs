@@ -20,8 +20,8 @@ use crate::state::Attachment;
 /// One statement.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// The log has what the binlog has within a commit's time. Where a new binlog file began in between, its end is no
-/// transaction's, and another moment is taken.
+/// The log catches up with the binlog within one commit. If a new binlog file began meanwhile, its end is not a
+/// transaction's end, and another attempt is needed.
 const IN_LOG: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(20);
 const TRIES: u32 = 5;
@@ -31,8 +31,8 @@ const CATCHES_UP: Duration = Duration::from_secs(540);
 /// Writes a transaction that changes nothing, so that the binlog ends with one.
 const MARK: &str = "CREATE DATABASE IF NOT EXISTS plimsoll";
 
-/// What the server has executed at one moment, in which writers wait, and the record of that. `None`: it was handed
-/// back.
+/// What the server has executed at one moment, while writers are blocked, and the matching record. `None` if the
+/// server was handed back.
 pub(crate) async fn place(
     parts: &NativeParts,
     server: &AgentServer,
@@ -122,8 +122,8 @@ pub(crate) async fn leave(parts: &NativeParts, server: &AgentServer) -> Result<S
     Ok(format!("{} is detached", parts.config.name))
 }
 
-/// A server that was handed back is shipped again, from where the log ends, if it is the source still and its binlog
-/// goes back to there. No COMMIT waits for that, however much there is to ship.
+/// Resumes shipping a server that was handed back, from the log's end, if it is still the source and its binlog
+/// reaches back that far. No COMMIT waits for that, however large the backlog.
 pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<String, Error> {
     let name = &parts.config.name;
     if parts.attachment.now() == Attachment::Attached {

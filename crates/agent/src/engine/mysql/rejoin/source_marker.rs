@@ -1,9 +1,9 @@
 //! Where the binlog of a source that died must end, before it starts again.
 //!
-//! A server that starts after a crash commits whatever its binlog holds, also what was on its way to the
-//! quorum and is on no other server. Cut in front of that while it is down, its binlog makes the engine roll
-//! back what was only prepared, and the server follows at once (`plimsoll rewind`). That its server was opened is noted
-//! beside the log until it follows again: nobody can ask a server that is down.
+//! A server that starts after a crash commits everything in its binlog, including transactions that never reached the
+//! quorum. If the binlog is truncated before those while the server is down, the engine rolls them back as merely
+//! prepared, and the server can follow at once (`plimsoll rewind`). A server that is down cannot be queried, so a
+//! marker beside the log records that it was made writable, until it follows again.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::state::Shared;
 const FILE: &str = "source.json";
 const RESET: &str = "binlog-was-reset";
 
-/// The server was opened as source, and has not followed since.
+/// The server was made writable as the source, and has not followed since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SourceMarker {
     pub epoch: Epoch,
@@ -29,7 +29,7 @@ pub(crate) struct SourceMarker {
 }
 
 impl SourceMarker {
-    /// Notes it, durably; before the server is opened.
+    /// Writes the marker durably. Call it before making the server writable.
     pub fn begin(&self, config: &AgentConfig) -> Result<(), wal::Error> {
         let text = serde_json::to_vec(self).expect("plain data");
         Disk::system().replace(&config.data_dir.join(FILE), &text)
@@ -69,10 +69,10 @@ impl SourceMarker {
         }
     }
 
-    /// What is noted in an agent's folder.
+    /// The marker in an agent's data directory.
     pub fn load(folder: &Path) -> Result<Option<SourceMarker>, wal::Error> {
         let text = Disk::system().read(&folder.join(FILE))?;
-        // One that cannot be read was never finished: then the server was not opened.
+        // An unreadable marker was never completed, so the server was not made writable.
         Ok(text.and_then(|text| serde_json::from_slice(&text).ok()))
     }
 }

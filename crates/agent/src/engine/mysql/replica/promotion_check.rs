@@ -1,4 +1,4 @@
-//! Whether a replica's server could be the source, and how fast it answers: looked at before one is needed.
+//! Checks ahead of a failover whether a replica's server could be the source, and how fast it answers.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The replica's agent: the applier, and what it tells.
+//! The replica role: runs the applier and reports its state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,8 +38,8 @@ const RETRY: Duration = Duration::from_millis(250);
 /// The remedy for a hanging server. A clean shutdown can answer OK to waiting COMMITs.
 const RESTART: &str = "stop the server with SIGKILL and start it again";
 
-/// Applies what is visible until `stop`. An applier that stopped by an error stays stopped, with its
-/// reason as an alarm, until an operator retries, skips or adopts, or until a repair: the log goes on.
+/// Applies visible records until `stop`. After an error the applier stays stopped, with an alarm, until an operator
+/// retries, skips or adopts, or until a repair. The log keeps receiving records.
 pub(crate) async fn run(
     parts: MysqlParts,
     server: AgentServer,
@@ -141,8 +141,8 @@ async fn follow(
     Ok(())
 }
 
-/// Waits until the server may be applied to, if it was the source before; `false` where it may not. One
-/// that is down is the applier's to wait for.
+/// If the server was the source before, waits until it may be applied to; `false` if it may not. Waiting for a server
+/// that is down is left to the applier.
 async fn follows_again(parts: &MysqlParts, server: &AgentServer) -> bool {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let (mut hook, mut unfenced) = (server.on_fenced.clone(), None);

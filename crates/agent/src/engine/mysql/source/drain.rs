@@ -1,4 +1,4 @@
-//! Drain: a server that is to become the source gets everything that is committed, and the names of it.
+//! Drain: applies all committed transactions, with their GTIDs, to a server that is to become the source.
 //!
 //! This runs only after the new epoch's start, which commits the recovered tail (I2). None of that tail may be
 //! applied earlier (I4).
@@ -22,7 +22,7 @@ use crate::source::progress::begun;
 /// Applies up to the record `start`, the EpochStart, once that is committed.
 ///
 /// # Errors
-/// The server takes no rows, or the names of them.
+/// The server refuses the rows or their GTIDs.
 pub(crate) async fn drain(
     parts: MysqlParts,
     server: AgentServer,
@@ -30,8 +30,8 @@ pub(crate) async fn drain(
     committed: oneshot::Receiver<()>,
 ) -> Result<BinlogPosition, Error> {
     begun(&parts.log, start, committed).await?;
-    // One that was the source before another was, and has not followed since: this epoch's start has decided
-    // what of its binlog counts.
+    // For an earlier source that has not followed since, this epoch's start has decided which part of its binlog is
+    // committed.
     let (_decided, decided) = watch::channel(Some(start));
     if rejoin(&parts.rejoin, &server, decided).await? != Rejoined::Unchanged {
         return Err(Error::reconnect(

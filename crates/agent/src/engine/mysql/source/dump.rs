@@ -49,12 +49,12 @@ impl Ack for AckSender {
     }
 }
 
-/// One epoch's place in the binlog.
+/// One epoch's position in the binlog.
 pub(crate) struct Dump {
     pub reader: Reader,
     /// Where a new connection would continue.
     pub from: From,
-    /// The event in force when the epoch began.
+    /// The format description that applied when the epoch began.
     format_description: Bytes,
     shared: Shared,
     pub repeats: Option<Repeats>,

@@ -1,9 +1,9 @@
-//! Opens the source for writing, once what its binlog held is committed.
+//! Makes the source writable, once everything in its binlog is committed.
 //!
-//! A server that restarts has *committed* its unacknowledged tail before anybody could vouch for it,
-//! so it starts read-only. It is opened when the new epoch has committed everything that its binlog
-//! held then. A task and a session of its own: MariaDB's SHOW MASTER STATUS waits behind COMMITs that
-//! wait for our ACK, so nothing that an ACK depends on may wait for it.
+//! A restarted server has *committed* its unacknowledged tail without a quorum, so it starts read-only. It becomes
+//! writable when the new epoch has committed everything that its binlog held then. This has its own task and session:
+//! MariaDB's SHOW MASTER STATUS blocks behind COMMITs that wait for our ACK, so nothing that an ACK depends on may
+//! wait for it.
 
 use std::time::Duration;
 
@@ -31,8 +31,8 @@ const CONNECT: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Opens the server in the epoch that started at `from`; tries until it is done or the epoch ends.
-/// Then keeps its checkpoint right.
+/// Makes the server writable in the epoch that started at `from`, retrying until the epoch ends. Then keeps its
+/// checkpoint correct.
 ///
 /// # Errors
 /// Of class `Fatal` only.
@@ -84,7 +84,7 @@ async fn once(
         let found = reached.wait_for(read).await.map_err(|_| Error::task_failed())?;
         found.as_ref().map(|(_, last)| *last)
     } else {
-        // It is open already: a new agent beside a server that went on.
+        // Already writable: the agent has restarted, but the server has not.
         reached.borrow().as_ref().map(|(_, last)| *last)
     };
     reaches(counter, ToAckTask::WhenCommitted, last.unwrap_or(Lsn::FIRST)).await?;
@@ -94,7 +94,7 @@ async fn once(
     noted.map_err(plimsoll_replication::log::Error::Log)?;
     event_scheduler::take_over(&mut session, &parts.config.data_dir).await?;
     own_read_only::before_promotion(parts, &mut session).await?;
-    // I8: before it is opened, its checkpoint says what it is.
+    // I8: the checkpoint records the source role before the server becomes writable.
     let (cluster, me) = (parts.log.cluster(), &parts.config.name);
     apply::mark_source(&mut session, cluster, me, *epoch, from).await?;
     // Of the time when it was a replica: their XA COMMIT comes from its own clients from now on.

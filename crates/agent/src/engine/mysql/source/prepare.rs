@@ -200,7 +200,7 @@ async fn is_applying(control: &mut Session) -> Result<bool, Error> {
     Ok(control.value(apply::APPLIER_IS_FREE).await?.as_deref() == Some("0"))
 }
 
-/// A closed server is opened by the epoch. Not one that another server writes to: that one takes writes, too.
+/// The epoch makes a read-only server writable, except one that replicates from another, which takes writes too.
 async fn takes_writes_itself(control: &mut Session) -> Result<(), Error> {
     if !server::is_read_only(control).await? {
         return Ok(());
@@ -270,9 +270,8 @@ async fn check(
     if acknowledges && server.connection.manage_settings {
         flushes::switch_on(control).await?;
     }
-    // One acknowledging replica may be this agent's own: of a life that was killed, and the server has
-    // not noticed yet. A foreign one is the second as soon as the tail is attached, and the guard raises
-    // the alarm.
+    // One acknowledging replica may be this agent's killed predecessor, which the server has not noticed yet. A
+    // foreign one shows as a second replica once the tail is attached, and the guard then raises the alarm.
     let facts = doctor::facts(control, &server.connection, Role::Source).await?;
     let (refused, told): (Vec<Finding>, Vec<Finding>) = doctor::quick(&facts)
         .into_iter()

@@ -1,7 +1,7 @@
-//! Stops writes for a switchover, and lets those under way end.
+//! Stops writes for a switchover, and lets running ones finish.
 //!
-//! Here `read_only` may be asked for, as nowhere else at a source: the quorum is there, so every COMMIT
-//! that the server waits for returns. Where one does not in time, the request is taken back.
+//! This is the only place that may set `read_only` at a source: the quorum is available, so every COMMIT that the
+//! server waits for returns. If one does not return in time, the request is canceled.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::engine::mysql::session::{CONNECT, prepared};
 use crate::source::progress::Progress;
 use crate::source::switchover::Writes;
 
-/// Clients may be held up so long by a statement that does not end; then they go on here.
+/// How long a long-running statement may block clients before writes resume at this server.
 const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 const REOPENED_POLL: Duration = Duration::from_millis(50);
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -62,7 +62,7 @@ impl Writes for ReadOnly {
         // Setting it again would clear someone else's super_read_only.
         let is_set = session.value("SELECT @@GLOBAL.read_only").await?.is_some_and(|on| on == "1");
         if !is_set && let Err(error) = server::set_read_only(&mut session, true).await {
-            // Our own statement, which no COMMIT stands behind: it would close the server later.
+            // Kill our own statement, which has no COMMIT: it would make the server read-only later.
             if let Ok(mut other) = Session::open(server, CONNECT).await {
                 // Ended by itself meanwhile.
                 let _ = other.execute(format!("KILL QUERY {id}")).await;
@@ -76,7 +76,7 @@ impl Writes for ReadOnly {
         }
         // Events with a privileged definer ignore read_only.
         event_scheduler::switch(&mut session, false).await;
-        // Closed, it could not end it, nor follow with it.
+        // A read-only server could neither finish it nor follow with it.
         if let Some(what) = prepared(&mut session).await? {
             return Err(Error::retry(
                 Code::SWITCHOVER,
