@@ -128,12 +128,12 @@ fn tell_as_source(parts: &Parts) {
         state.serving = true;
         state.in_epoch.waiting_for = vec![MemberName::new("s2").unwrap()];
         state.in_epoch.peers.insert(MemberName::new("s2").unwrap(), "away".to_owned());
-        (state.in_epoch.protection.attached, state.in_epoch.protection.looked) = (true, true);
+        (state.in_epoch.protection.attached, state.in_epoch.protection.checked) = (true, true);
     });
 }
 
 #[tokio::test]
-async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
+async fn source_state_is_cleared_when_it_becomes_a_replica() {
     let member = member();
     let stop = CancellationToken::new();
     // A test that fails must not wait for the role's thread.
@@ -154,7 +154,10 @@ async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
     let expected = [&[Topic::Applier][..], &OF_THE_PROCESS].concat();
     assert_eq!(alarms, expected, "its server is away; the log is as it was");
     assert_ne!(now.alarms[&Topic::Applier].text, "as it was");
-    assert_eq!((now.serving, now.in_epoch.waiting_for.len(), now.in_epoch.peers.len()), (false, 0, 0));
+    assert_eq!(
+        (now.serving, now.in_epoch.waiting_for.len(), now.in_epoch.peers.len()),
+        (false, 0, 0)
+    );
     assert_eq!(now.in_epoch.protection, state::ProtectionState::default());
     assert_eq!(*shared.ack_state(), state::AckState::default());
     assert_eq!(member.parts.applied.now(), None);
@@ -163,7 +166,7 @@ async fn what_a_source_has_told_is_gone_when_it_is_a_replica() {
 }
 
 #[tokio::test]
-async fn what_an_epoch_has_told_is_gone_while_none_follows() {
+async fn epoch_state_is_cleared_even_if_no_epoch_follows() {
     let member = member();
     let shared = &member.parts.shared;
     shared.phase(MemberRole::Source, "shipping");
@@ -176,7 +179,10 @@ async fn what_an_epoch_has_told_is_gone_while_none_follows() {
     expected.sort();
     assert_eq!(alarms, expected, "an epoch raises none");
     assert_eq!(now.protection().unwrap().0, Protection::Unprotected);
-    assert_eq!((now.serving, now.in_epoch.waiting_for.len(), now.in_epoch.peers.len()), (false, 0, 0));
+    assert_eq!(
+        (now.serving, now.in_epoch.waiting_for.len(), now.in_epoch.peers.len()),
+        (false, 0, 0)
+    );
     assert_eq!(shared.ack_state().released, None, "no tokens");
     assert!(shared.ack_state().acknowledged.is_some(), "the same server's, of the same role");
 }

@@ -57,7 +57,7 @@ pub(crate) fn link(
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) -> (Handle, watch::Receiver<Option<View>>) {
-    let (mut link, handle, heard) = CoordinatorLink::new(
+    let (mut link, handle, received) = CoordinatorLink::new(
         saved_coordinators::after(&config.coordinators, disk, &config.data_dir),
         identity.clone(),
         registration(config, None, None),
@@ -72,7 +72,7 @@ pub(crate) fn link(
     }
     let (shown, view) = watch::channel(None);
     let place = (disk.clone(), config.data_dir.clone());
-    tasks.spawn(view_cache::keep(heard, shown, place, known, stop.clone()));
+    tasks.spawn(view_cache::keep(received, shown, place, known, stop.clone()));
     let saving =
         saved_coordinators::save(handle.watch_controls(), disk.clone(), config.data_dir.clone());
     tasks.spawn(stop.clone().run_until_cancelled_owned(saving));

@@ -29,7 +29,7 @@ pub fn load(disk: &Disk, folder: &Path) -> Option<View> {
 
 /// Hands views on and keeps them, until `stop`. `known`: what is on disk.
 pub(crate) async fn keep(
-    heard: watch::Receiver<Option<View>>,
+    received: watch::Receiver<Option<View>>,
     shown: watch::Sender<Option<View>>,
     (disk, folder): (Disk, PathBuf),
     known: Option<View>,
@@ -37,26 +37,29 @@ pub(crate) async fn keep(
 ) {
     let (kept, on_disk) = watch::channel(known);
     let both = async {
-        tokio::join!(hand_on(heard.clone(), on_disk, shown), write(heard, kept, &disk, folder))
+        tokio::join!(
+            hand_on(received.clone(), on_disk, shown),
+            write(received, kept, &disk, folder)
+        )
     };
     stop.run_until_cancelled(both).await;
 }
 
 /// Returns when no more views can come.
 async fn hand_on(
-    mut heard: watch::Receiver<Option<View>>,
+    mut received: watch::Receiver<Option<View>>,
     mut on_disk: watch::Receiver<Option<View>>,
     shown: watch::Sender<Option<View>>,
 ) {
     loop {
         let ended = tokio::select! {
-            changed = heard.changed() => changed.is_err(),
+            changed = received.changed() => changed.is_err(),
             changed = on_disk.changed() => changed.is_err(),
         };
         if ended {
             return;
         }
-        let Some(view) = heard.borrow_and_update().clone() else { continue };
+        let Some(view) = received.borrow_and_update().clone() else { continue };
         let rule = on_disk.borrow_and_update().as_ref().map(|known| known.config.clone());
         if rule.as_ref() == Some(&view.config) {
             shown.send_if_modified(|shown| {
@@ -70,27 +73,27 @@ async fn hand_on(
 
 /// Writes the newest view, one after the other.
 async fn write(
-    mut heard: watch::Receiver<Option<View>>,
+    mut received: watch::Receiver<Option<View>>,
     kept: watch::Sender<Option<View>>,
     disk: &Disk,
     folder: PathBuf,
 ) {
-    let mut told = false;
-    while heard.changed().await.is_ok() {
+    let mut warned = false;
+    while received.changed().await.is_ok() {
         loop {
-            let Some(view) = heard.borrow_and_update().clone() else { break };
+            let Some(view) = received.borrow_and_update().clone() else { break };
             if kept.borrow().as_ref().map(lasting) == Some(lasting(&view)) {
                 break;
             }
             let (disk, folder, next) = (disk.clone(), folder.clone(), view.clone());
             match blocking(move || store(&disk, &folder, &next)).await {
                 Ok(Ok(())) => {
-                    told = false;
+                    warned = false;
                     kept.send_replace(Some(view));
                     break;
                 }
-                Ok(Err(error)) if !told => {
-                    told = true;
+                Ok(Err(error)) if !warned => {
+                    warned = true;
                     tracing::warn!(code = %Code::RECOVER, error = causes(&error),
                         "cannot save the cluster view to disk");
                 }

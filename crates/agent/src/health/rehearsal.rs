@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_restarted_replica_is_looked_at_at_once() {
+    async fn a_restarted_replica_is_checked_at_once() {
         let (shared, began) = (Shared::of("s2"), Instant::now());
         shared.change(|state| (state.role, state.serving) = (MemberRole::Replica, true));
         until_due(&shared).await;

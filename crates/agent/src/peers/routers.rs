@@ -54,14 +54,14 @@ pub(super) async fn serve(
     let mut acknowledged = parts.applied.watch();
     let mut state = parts.shared.watch();
     let mut pause = parts.shared.router_pause.watch();
-    let mut telling = Telling {
+    let mut session = RouterSession {
         paused: parts.shared.router_pause.router(peer.clone()),
         to,
         peer,
         at,
         announced: None,
         named: 0,
-        said: None,
+        last_sent: None,
         read_index,
         visibility: VisibilityRequests::default(),
     };
@@ -73,7 +73,7 @@ pub(super) async fn serve(
         let source = state.borrow_and_update().role == MemberRole::Source;
         // Before the freshness message, which must not be older than the end of a pause.
         let number = *pause.borrow_and_update();
-        telling.changes(&parts, number).await?;
+        session.changes(&parts, number).await?;
         let (held, alive) = (throttle.sent(Instant::now()), Instant::now() + ALIVE);
         loop {
             let changed = async {
@@ -88,28 +88,28 @@ pub(super) async fn serve(
             };
             tokio::select! {
                 () = changed => break,
-                Ok(()) = acknowledged.changed(), if source => telling.advanced(&parts).await?,
+                Ok(()) = acknowledged.changed(), if source => session.advanced(&parts).await?,
                 () = sleep_until(alive) => {
-                    telling.said = None;
+                    session.last_sent = None;
                     break;
                 }
                 message = from.next(), if answers.len() < ASKS_MAX => match message? {
-                    Some(message) => telling.hear(&message, &parts, &mut answers).await?,
+                    Some(message) => session.handle_message(&message, &parts, &mut answers).await?,
                     None => return Ok(()),
                 },
-                Some(Ok((kind, body))) = answers.join_next() => telling.to.send(kind, &[&body]).await?,
+                Some(Ok((kind, body))) = answers.join_next() => session.to.send(kind, &[&body]).await?,
             }
         }
     }
 }
 
-struct Telling {
+struct RouterSession {
     to: Sender,
     /// For errors.
     peer: String,
     /// How many transactions were named.
     named: u64,
-    said: Option<ServerFreshness>,
+    last_sent: Option<ServerFreshness>,
     at: Server,
     announced: Option<Announcement>,
     paused: PausedRouter,
@@ -117,7 +117,7 @@ struct Telling {
     visibility: VisibilityRequests,
 }
 
-impl Telling {
+impl RouterSession {
     /// The source's commit point has advanced.
     async fn advanced(&mut self, parts: &PeerParts) -> Result<(), Error> {
         if let Some(goal) = self.visibility.advanced(committed(parts), Instant::now()) {
@@ -145,16 +145,16 @@ impl Telling {
 
     /// The freshness message comes last: the router needs the other two to interpret it.
     async fn changes(&mut self, parts: &PeerParts, pause: u64) -> Result<(), Error> {
-        let standing = standing(parts, 0);
+        let server_freshness = server_freshness(parts, 0);
         let binlog = parts.shared.watch().borrow().binlog_port.clone();
         let description =
             Description { server: self.at.clone(), commits: commit_mode(parts), binlog };
         let announcement = Announcement { description, pause, votes: true, views: None };
         self.announce(parts, announcement).await?;
         self.commits(parts).await?;
-        if self.said != Some(standing) {
-            self.said = Some(standing);
-            self.to.send(kind::STANDING, &[&standing.encode()]).await?;
+        if self.last_sent != Some(server_freshness) {
+            self.last_sent = Some(server_freshness);
+            self.to.send(kind::STANDING, &[&server_freshness.encode()]).await?;
         }
         Ok(())
     }
@@ -169,12 +169,12 @@ impl Telling {
         let announcement = Announcement { views, ..announcement };
         if self.announced.as_ref() != Some(&announcement) {
             self.to.send_json(kind::SERVER, &announcement).await?;
-            (self.announced, self.said) = (Some(announcement), None);
+            (self.announced, self.last_sent) = (Some(announcement), None);
         }
         Ok(())
     }
 
-    async fn hear(
+    async fn handle_message(
         &mut self,
         message: &Message,
         parts: &PeerParts,
@@ -184,11 +184,11 @@ impl Telling {
         let (which, number) = (message.kind, decode_number(&message.body));
         match (which, number, decode_find(&message.body)) {
             (kind::ASK, Some(number), _) => {
-                let standing = standing(parts, number).encode();
+                let server_freshness = server_freshness(parts, number).encode();
                 if let Some(last) = self.announced.clone() {
                     self.announce(parts, last).await?;
                 }
-                return self.to.send(kind::STANDING, &[&standing]).await;
+                return self.to.send(kind::STANDING, &[&server_freshness]).await;
             }
             (kind::CLOSE, Some(number), _) if source => {
                 let (parts, read_index) = (parts.clone(), self.read_index.clone());
@@ -264,7 +264,7 @@ fn commit_mode(parts: &PeerParts) -> CommitMode {
 }
 
 /// What this member's server is and shows now.
-fn standing(parts: &PeerParts, answers: u64) -> ServerFreshness {
+fn server_freshness(parts: &PeerParts, answers: u64) -> ServerFreshness {
     let (source, serving, granted) = {
         let state = parts.shared.watch();
         let state = state.borrow();

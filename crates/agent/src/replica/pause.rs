@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use wal::Lsn;
 
 /// A running feed answers at once, but a busy machine can take seconds.
-const SOON: Duration = Duration::from_secs(8);
+const FEED_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How far an applier may go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,14 +63,14 @@ impl Hold {
     /// The last record released to the applier, once the feed has seen the cap. `None` if no feed is running.
     pub async fn held_at(&self) -> Option<Option<Lsn>> {
         let mut fed = self.fed.subscribe();
-        let told = fed.wait_for(|fed| matches!(fed, Some((Cap::Here, _))));
-        let told = tokio::time::timeout(SOON, told).await.ok()?.ok()?;
-        told.map(|(_, at)| at)
+        let released = fed.wait_for(|fed| matches!(fed, Some((Cap::Here, _))));
+        let released = tokio::time::timeout(FEED_TIMEOUT, released).await.ok()?.ok()?;
+        released.map(|(_, at)| at)
     }
 
     /// The last record released to the applier under the cap.
-    pub fn told(&self) -> Option<Lsn> {
-        self.fed.borrow().and_then(|(_, told)| told)
+    pub fn released(&self) -> Option<Lsn> {
+        self.fed.borrow().and_then(|(_, released)| released)
     }
 
     /// Lets the applier continue up to `lsn`.
@@ -88,11 +88,11 @@ impl Hold {
         HoldChanges(self.cap.subscribe())
     }
 
-    /// For the feed: the last record to release to the applier. `visible` may be applied (I4), and `told` was
+    /// For the feed: the last record to release to the applier. `visible` may be applied (I4), and `released` was
     /// released before.
-    pub fn allow(&self, told: Option<Lsn>, visible: Option<Lsn>) -> Option<Lsn> {
+    pub fn allow(&self, released: Option<Lsn>, visible: Option<Lsn>) -> Option<Lsn> {
         let cap = *self.cap.borrow();
-        let allowed = allowed(cap, told, visible);
+        let allowed = allowed(cap, released, visible);
         self.fed.send_replace(cap.map(|cap| (cap, allowed)));
         allowed
     }
@@ -111,11 +111,11 @@ impl HoldChanges {
 }
 
 /// A released record is never taken back: the applier may have it already.
-fn allowed(cap: Option<Cap>, told: Option<Lsn>, visible: Option<Lsn>) -> Option<Lsn> {
+fn allowed(cap: Option<Cap>, released: Option<Lsn>, visible: Option<Lsn>) -> Option<Lsn> {
     match cap {
         None => visible,
-        Some(Cap::Here) => told,
-        Some(Cap::At(lsn)) => visible.min(Some(lsn)).max(told),
+        Some(Cap::Here) => released,
+        Some(Cap::At(lsn)) => visible.min(Some(lsn)).max(released),
     }
 }
 
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_applier_is_told_no_more_and_never_less() {
+    fn a_hold_releases_nothing_new_and_takes_nothing_back() {
         let at = |number| lsn(number).map(Cap::At);
         let table = [
             (None, lsn(5), lsn(9), lsn(9)),
@@ -139,8 +139,12 @@ mod tests {
             (at(4), lsn(5), lsn(9), lsn(5)),
             (at(7), None, None, None),
         ];
-        for (cap, told, visible, expected) in table {
-            assert_eq!(allowed(cap, told, visible), expected, "{cap:?} {told:?} {visible:?}");
+        for (cap, released, visible, expected) in table {
+            assert_eq!(
+                allowed(cap, released, visible),
+                expected,
+                "{cap:?} {released:?} {visible:?}"
+            );
         }
     }
 

@@ -75,7 +75,7 @@ impl Relay {
             }
             // A held applier must not lock rows by executing them early.
             let written = *self.log.written.borrow_and_update();
-            set(&self.written, self.hold.told().or(written));
+            set(&self.written, self.hold.released().or(written));
             tokio::select! {
                 changed = self.log.visible.changed() => if changed.is_err() { return },
                 Ok(()) = self.log.written.changed() => {}

@@ -220,12 +220,12 @@ mod tests {
     /// Another replica may have attached meanwhile. Only a guard check during this attachment shows that COMMITs
     /// depend on the quorum alone.
     #[test]
-    fn an_attached_source_is_protected_only_once_the_guard_has_looked() {
+    fn an_attached_source_is_protected_only_after_a_guard_check() {
         let shared = Shared::of("s1");
         assert_eq!(shared.now().protection(), None, "a replica takes no writes");
         shared.phase(MemberRole::Source, "shipping");
         let foreign = Coded::new(Code::UNPROTECTED_OFF, "semi-sync is off");
-        for (attached, looked, reasons, expected) in [
+        for (attached, checked, reasons, expected) in [
             (false, false, vec![], Some(Code::UNPROTECTED_UNKNOWN)),
             (false, true, vec![], Some(Code::UNPROTECTED_UNKNOWN)),
             (true, false, vec![], Some(Code::UNPROTECTED_UNKNOWN)),
@@ -234,11 +234,11 @@ mod tests {
         ] {
             shared.protect(|protection_state| {
                 *protection_state =
-                    ProtectionState { attached, looked, reasons, ..ProtectionState::default() }
+                    ProtectionState { attached, checked, reasons, ..ProtectionState::default() }
             });
             let (protection, reasons) = shared.now().protection().unwrap();
             let first = reasons.first().map(|reason| reason.code);
-            assert_eq!(first, expected, "attached {attached}, looked {looked}");
+            assert_eq!(first, expected, "attached {attached}, looked {checked}");
             assert_eq!(protection == Protection::Protected, expected.is_none());
         }
     }

@@ -152,7 +152,7 @@ pub(crate) struct ProtectionState {
     /// We are attached as the semi-synchronous replica.
     pub attached: bool,
     /// The guard has checked the server.
-    pub looked: bool,
+    pub checked: bool,
     /// What the guard found.
     pub reasons: Vec<Coded>,
     /// At the last check that the server answered, COMMITs could return without the quorum.
@@ -171,7 +171,7 @@ impl ProtectionState {
 
     /// The guard has not seen the server since: somebody else may have attached meanwhile.
     pub fn attach(&mut self) {
-        (self.attached, self.looked) = (true, false);
+        (self.attached, self.checked) = (true, false);
     }
 }
 
@@ -219,7 +219,7 @@ impl AgentState {
         if self.role != MemberRole::Source {
             return None;
         }
-        let ProtectionState { attached, looked, reasons, .. } = &self.in_epoch.protection;
+        let ProtectionState { attached, checked, reasons, .. } = &self.in_epoch.protection;
         let mut reasons = reasons.clone();
         reasons.extend(self.alarms.get(&Topic::Filters).cloned());
         if self.external {
@@ -233,7 +233,7 @@ impl AgentState {
             let text = "the agent is not attached to the server as its synchronous replica yet";
             let text = format!("{text}: {}", self.phase);
             reasons.insert(0, Coded::new(Code::UNPROTECTED_UNKNOWN, text));
-        } else if !looked {
+        } else if !checked {
             let text = "the server's synchronous replication settings have not been checked yet";
             reasons.push(Coded::new(Code::UNPROTECTED_UNKNOWN, text));
         } else if reasons.is_empty() && self.in_role.commits == Some(Commits::Asynchronous) {

@@ -11,12 +11,12 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use wal::{Log, Lsn};
 
-use super::recompression::give_way;
+use super::recompression::lower_thread_priority;
 
 /// The archive is skipped if it cannot be listed within this time.
 const ANSWER: Duration = Duration::from_secs(30);
 /// The interval between progress reports.
-const TELL: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Fills `log` from the archive, as far back as `keep` allows. If the archive fails, the records restored so far are
 /// kept and the rest comes from the source, so the member does not wait for the archive.
@@ -34,11 +34,11 @@ pub(crate) async fn fill(
         None => match tokio::time::timeout(ANSWER, archive.beginning_for(keep)).await {
             Ok(Ok(from)) => from,
             Ok(Err(error)) => {
-                tell(&error);
+                report_failure(&error);
                 None
             }
             Err(_) => {
-                tell(&Error::retry(
+                report_failure(&Error::retry(
                     Code::ARCHIVE_AWAY,
                     format!("the archive {} is not responding", archive.url()),
                 ));
@@ -68,12 +68,12 @@ fn run(
     from: Lsn,
     stop: &CancellationToken,
 ) -> anyhow::Result<Log> {
-    give_way();
-    let (began, mut told) = (log.tail(), Instant::now());
+    lower_thread_priority();
+    let (began, mut reported_at) = (log.tail(), Instant::now());
     let go_on = |last: Lsn| {
-        if told.elapsed() > TELL {
+        if reported_at.elapsed() > PROGRESS_INTERVAL {
             tracing::info!(%last, "filling the log from the archive");
-            told = Instant::now();
+            reported_at = Instant::now();
         }
         !stop.is_cancelled()
     };
@@ -84,7 +84,7 @@ fn run(
         Err(error) if error.code() == Code::LOG_SYNC => {
             return Err(error).context("filling the log from the archive");
         }
-        Err(error) => tell(&error),
+        Err(error) => report_failure(&error),
     }
     if log.tail() != began {
         tracing::info!(first = ?log.reader().first_lsn(), last = ?log.tail(), "the log is filled from the archive");
@@ -92,7 +92,7 @@ fn run(
     Ok(log)
 }
 
-fn tell(error: &plimsoll_node::Error) {
+fn report_failure(error: &plimsoll_node::Error) {
     tracing::warn!(code = %error.code(), error = causes(error),
         "cannot fill the new log from the archive; the source sends the rest");
 }

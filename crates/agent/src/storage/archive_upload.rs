@@ -19,7 +19,7 @@ use tokio_util::task::TaskTracker;
 
 use super::StorageParts;
 use super::archived::Archived;
-use super::recompression::{give_way, paced, sleep};
+use super::recompression::{lower_thread_priority, paced, sleep};
 use crate::state::Topic;
 
 /// How often to check for sealed segments. This needs no request to the archive.
@@ -29,7 +29,7 @@ const WAITING: Duration = Duration::from_secs(5);
 /// How much longer each next member waits.
 const TURN: Duration = Duration::from_secs(60);
 /// How often the whole archive is listed, so that objects deleted by mistake are uploaded again.
-const LOOK_AT_ALL: Duration = Duration::from_secs(3600);
+const FULL_LISTING_INTERVAL: Duration = Duration::from_secs(3600);
 /// Between attempts.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -40,10 +40,10 @@ pub(crate) fn start(parts: &StorageParts, tasks: &TaskTracker, stop: &Cancellati
     let (parts, stop) = (parts.clone(), stop.clone());
     // Ends with the process, like the recompression thread.
     tasks.spawn_blocking(move || {
-        give_way();
+        lower_thread_priority();
         let runtime = Handle::current();
-        let (catalog, looked, noted, since) = (Catalog::default(), None, 0, None);
-        Uploading { parts, archived, stop, runtime, catalog, looked, noted, since }.run();
+        let (catalog, listed_at, noted, since) = (Catalog::default(), None, 0, None);
+        Uploading { parts, archived, stop, runtime, catalog, listed_at, noted, since }.run();
     });
 }
 
@@ -54,7 +54,7 @@ struct Uploading {
     runtime: Handle,
     catalog: Catalog,
     /// When the whole archive was last listed.
-    looked: Option<Instant>,
+    listed_at: Option<Instant>,
     /// How many archive objects the manifest lists.
     noted: usize,
     /// Since when a segment has been waiting for any member to upload it.
@@ -111,12 +111,12 @@ impl Uploading {
         if format < Some(LogFormat::ZSTD) {
             return Ok(Round::Done);
         }
-        if self.looked.is_none_or(|looked| looked.elapsed() > LOOK_AT_ALL) {
+        if self.listed_at.is_none_or(|listed_at| listed_at.elapsed() > FULL_LISTING_INTERVAL) {
             let archive = self.archived.archive.clone();
             let Some(catalog) = self.wait_for(archive.look_at_all())? else {
                 return Ok(Round::Stopped);
             };
-            self.looked = Some(Instant::now());
+            self.listed_at = Some(Instant::now());
             self.catalog = catalog;
         }
         self.prove()?;
@@ -132,8 +132,8 @@ impl Uploading {
             let Some(due) = self.due() else { break };
             let since = *self.since.get_or_insert_with(Instant::now);
             let view = self.parts.view.borrow().clone();
-            let place = view.map_or(0, |view| place(&view, &self.parts.config.name));
-            if since.elapsed() < TURN * place {
+            let rank = view.map_or(0, |view| rank(&view, &self.parts.config.name));
+            if since.elapsed() < TURN * rank {
                 return Ok(Round::Waiting);
             }
             if !self.upload(due)? {
@@ -176,7 +176,7 @@ impl Uploading {
     /// `false` if the agent stops meanwhile.
     fn upload(&mut self, due: Due) -> Result<bool, Error> {
         let reader = self.parts.log.reader();
-        self.tell_gap(due);
+        self.report_gap(due);
         let packed = reader.parcel(due.first, due.through, PARCEL_RAW, LEVEL, paced(&self.stop))?;
         let Some(parcel) = packed else { return Ok(false) };
         let (archive, began) = (self.archived.archive.clone(), Instant::now());
@@ -199,7 +199,7 @@ impl Uploading {
     }
 
     /// Records deleted here before they were uploaded are missing from the archive.
-    fn tell_gap(&self, due: Due) {
+    fn report_gap(&self, due: Due) {
         if let Some(last) = self.catalog.last().filter(|last| last.next() < due.first) {
             tracing::warn!(code = %Code::ARCHIVE_GAP, last = %last, next = %due.first,
                 "the archive has a gap: records were removed before they were archived");
@@ -208,7 +208,7 @@ impl Uploading {
 }
 
 /// How many members are in line before this one.
-fn place(view: &View, me: &MemberName) -> u32 {
+fn rank(view: &View, me: &MemberName) -> u32 {
     let is_source = |name: &MemberName| *name == view.source;
     let others = view.members.iter().map(|member| &member.member);
     let before = match is_source(me) {

@@ -38,7 +38,7 @@ pub(crate) trait LogUser {
 /// Until stopped, writes the missing indexes of sealed segments, one at a time, and deletes expired segments.
 pub(crate) async fn keep(parts: StorageParts, mut user: impl LogUser, stop: CancellationToken) {
     let mut due = poll::interval(EVERY);
-    let mut said = None;
+    let mut reported = None;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -56,10 +56,10 @@ pub(crate) async fn keep(parts: StorageParts, mut user: impl LogUser, stop: Canc
             done = done => done.err(),
         };
         // Report each reason once, since this is retried every second.
-        if let Some(failed) = failed.as_ref().filter(|_| said != failed) {
+        if let Some(failed) = failed.as_ref().filter(|_| reported != failed) {
             tracing::warn!(code = %failed.code, error = failed.text, "log maintenance failed; retrying");
         }
-        said = failed;
+        reported = failed;
     }
 }
 
@@ -101,7 +101,7 @@ async fn trim<U: LogUser>(parts: &StorageParts, user: &mut U) -> Result<(), Code
     let whole_files = retention::deletes_whole_files(&parts.config) && !no_room;
     let in_use = *parts.shared.file_in_use.borrow();
     let (mut facts, committed) = blocking(move || {
-        look(&reader, limits, whole_files, in_use).map(|facts| (facts, known.committed()))
+        read_facts(&reader, limits, whole_files, in_use).map(|facts| (facts, known.committed()))
     })
     .await?;
     if let Some(free) = facts.free {
@@ -114,7 +114,7 @@ async fn trim<U: LogUser>(parts: &StorageParts, user: &mut U) -> Result<(), Code
         user.add_holders(&mut facts).await?;
     }
     let decision = retention::decide(&facts);
-    tell(parts, &decision, retention::is_filling(&facts, &decision, segment_bytes));
+    publish(parts, &decision, retention::is_filling(&facts, &decision, segment_bytes));
     let Some(last) = decision.remove.checked_sub(1).and_then(|index| facts.sealed.get(index))
     else {
         return Ok(());
@@ -139,7 +139,7 @@ async fn trim<U: LogUser>(parts: &StorageParts, user: &mut U) -> Result<(), Code
 
 /// Reads the log's state from its files. If binlog files are deleted whole, the one `in_use` is kept, as a server
 /// would.
-fn look(
+fn read_facts(
     reader: &LogReader,
     limits: Keep,
     whole_files: bool,
@@ -226,7 +226,7 @@ fn consumers(parts: &StorageParts) -> Vec<Holder> {
 }
 
 /// Publishes the result in status, metrics and alarms.
-fn tell(parts: &StorageParts, decision: &Decision, filling: bool) {
+fn publish(parts: &StorageParts, decision: &Decision, filling: bool) {
     *parts.held.lock() = Held {
         held_by: decision.held_by.clone(),
         held_bytes: decision.held_bytes,

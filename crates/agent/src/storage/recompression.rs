@@ -38,7 +38,7 @@ pub(crate) fn start(parts: &StorageParts, tasks: &TaskTracker, stop: &Cancellati
     let (parts, stop) = (parts.clone(), stop.clone());
     // Ends with the process, so that no other work gets this low-priority thread.
     tasks.spawn_blocking(move || {
-        give_way();
+        lower_thread_priority();
         let mut failed = BTreeSet::new();
         let every = EVERY.min(after).max(EVERY_MIN);
         while sleep(every, &stop) {
@@ -95,7 +95,7 @@ fn one(
 }
 
 /// Gives this thread the lowest priority permanently. A refusal by the system only slows other threads.
-pub(crate) fn give_way() {
+pub(crate) fn lower_thread_priority() {
     let _ = rustix::process::setpriority_process(None, NICE);
 }
 

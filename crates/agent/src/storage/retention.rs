@@ -260,7 +260,7 @@ mod tests {
     type Case = (Keep, &'static [(Kind, u64)], u64, usize, &'static [Kind], &'static [Kind], bool);
 
     #[test]
-    fn what_goes_and_who_holds_it() {
+    fn limits_holders_and_free_space_decide_what_is_deleted() {
         use Kind::{Applier, Archive, Consumer, Member, Visible};
         let none = Keep::default();
         let age = Keep { age: Some(Duration::from_secs(3600 * 6)), ..none };
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn binlog_files_go_whole_unless_the_disk_is_full() {
+    fn binlog_files_are_deleted_whole_unless_the_disk_is_full() {
         let limits = Keep { bytes: Some(500), free: Some(1000), ..Keep::default() };
         // The limit alone would delete six segments.
         for (starts, needed, room, remove, is_held) in [
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_given_up_holds_nothing_any_more() {
+    fn a_holder_that_was_given_up_keeps_nothing() {
         let limits = Keep { bytes: Some(500), ..Keep::default() };
         let mut facts = facts(limits, &[(Kind::Member, 1), (Kind::Consumer, 41)], 0);
         facts.sealed.drain(..3);

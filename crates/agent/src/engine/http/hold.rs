@@ -156,9 +156,9 @@ impl Holding<'_> {
         let begun = parts.verifications.begin(&self.id, parts.config.name.as_str(), &parts.hold);
         begun.map_err(|_| self.refused("another hold or a verification is running there"))?;
         self.renew(|| parts.hold.here_for_operator())?;
-        let told = parts.hold.held_at().await.flatten();
-        let told = told.ok_or_else(|| self.refused("its applier is not running"))?;
-        let at = self.read_log(move |log| cut_at(log, told)).await?;
+        let released = parts.hold.held_at().await.flatten();
+        let released = released.ok_or_else(|| self.refused("its applier is not running"))?;
+        let at = self.read_log(move |log| cut_at(log, released)).await?;
         Ok(HoldAnswer { at: Some(at), ..HoldAnswer::default() })
     }
 
@@ -174,7 +174,7 @@ impl Holding<'_> {
         let reached = watched.wait_for(|now| now.is_some_and(|(lsn, _)| lsn >= last));
         drop(tokio::time::timeout(APPLY_WITHIN, reached).await);
         let applied = parts.applied.now().map(|(lsn, _)| lsn);
-        if applied.max(parts.hold.told()) > Some(last) {
+        if applied.max(parts.hold.released()) > Some(last) {
             return Err(self.refused(format!("it is already past {cut}; choose a later time")));
         }
         let Some(applied) = applied.filter(|_| parts.shared.now().serves_reads()) else {

@@ -13,7 +13,7 @@ use super::NativeParts;
 use super::request::refused;
 use crate::state::{Attachment, Mode, Topic};
 
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// An epoch begins within seconds where it can.
 const BEGINS: Duration = Duration::from_secs(30);
 
@@ -42,12 +42,12 @@ pub(crate) async fn is_shipped(parts: &NativeParts) -> Result<(), Error> {
             let (phase, alarms) = (&now.phase, alarms.join(". "));
             return refused(format!("the source is not being replicated ({phase}): {alarms}"));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Begins the next epoch with another attachment state. Callers that wait for a shipped server wait for that epoch.
-pub(crate) fn begin_anew(parts: &NativeParts, attachment: Attachment) -> Result<(), Error> {
+pub(crate) fn restart_epoch(parts: &NativeParts, attachment: Attachment) -> Result<(), Error> {
     parts.attachment.write(attachment)?;
     parts.shared.change(|state| state.serving = false);
     parts.attachment.current.send_replace(attachment);

@@ -64,7 +64,7 @@ mod tests {
     fn a_source_relaxes_only_while_every_commit_waits_for_the_quorum() {
         let (mut source, controls) = permitted();
         (source.role, source.in_role.commits) = (MemberRole::Source, Some(Commits::Protected));
-        (source.in_epoch.protection.attached, source.in_epoch.protection.looked) = (true, true);
+        (source.in_epoch.protection.attached, source.in_epoch.protection.checked) = (true, true);
         assert_eq!(wanted(&source, Some(&controls), false), Level::Marked);
         let faults: [fn(&mut AgentState); 6] = [
             |state| state.serving = false,

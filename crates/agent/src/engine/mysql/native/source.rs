@@ -14,7 +14,7 @@ use wal::BinlogPosition;
 use crate::engine::mysql::startup;
 use crate::engine::native::NativeParts;
 use crate::engine::native::request::{Place, refused};
-use crate::engine::native::source::{appliers, begin_anew, held, is_shipped};
+use crate::engine::native::source::{appliers, held, is_shipped, restart_epoch};
 use crate::state::Attachment;
 
 /// One statement.
@@ -23,7 +23,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 /// The log catches up with the binlog within one commit. If a new binlog file began meanwhile, its end is not a
 /// transaction's end, and another attempt is needed.
 const IN_LOG: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const TRIES: u32 = 5;
 /// The caller waits for 10 minutes; what the log still lacks then may take as long again.
 const CATCHES_UP: Duration = Duration::from_secs(540);
@@ -70,7 +70,7 @@ async fn record_at(parts: &NativeParts, end: &BinlogPosition) -> Result<Option<w
         if let Some(found) = found.filter(|found| found.end == *end) {
             return Ok(Some(found.lsn));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(None)
 }
@@ -98,7 +98,7 @@ pub(crate) async fn release(parts: &NativeParts, server: &AgentServer) -> Result
         }
         if held || before == Attachment::Attached {
             // The new epoch checks for itself whether COMMITs wait.
-            begin_anew(parts, Attachment::Migrating)?;
+            restart_epoch(parts, Attachment::Migrating)?;
         }
         done?;
         session.close().await;
@@ -147,7 +147,7 @@ pub(crate) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
                  on it, then retry"
             ));
         }
-        begin_anew(parts, Attachment::Migrating)?;
+        restart_epoch(parts, Attachment::Migrating)?;
         if let Err(error) = is_shipped(parts).await {
             parts.attachment.take(Attachment::Detached)?;
             return refused(format!(
@@ -182,7 +182,7 @@ pub(crate) async fn hold(parts: &NativeParts, server: &AgentServer) -> Result<St
         Attachment::Attached => {}
         Attachment::Migrating => {
             catch_up(parts, &mut session).await?;
-            begin_anew(parts, Attachment::Attached)?;
+            restart_epoch(parts, Attachment::Attached)?;
             is_shipped(parts).await?;
         }
         Attachment::Detached => return refused(format!("{name} was detached meanwhile: retry")),

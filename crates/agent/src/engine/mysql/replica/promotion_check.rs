@@ -21,7 +21,7 @@ const PING_EVERY: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Checks periodically. The applier reports a server that does not answer.
-pub(crate) async fn look(parts: MysqlParts, server: ServerConfig) {
+pub(crate) async fn check_periodically(parts: MysqlParts, server: ServerConfig) {
     loop {
         let Err(error) = poll(&parts, &server).await;
         tracing::debug!(

@@ -48,7 +48,7 @@ pub(crate) async fn run(
     parts.shared.phase(MemberRole::Replica, "following");
     // They end with this role's thread.
     tokio::spawn(stop_at_former_source(parts.clone(), server.connection.clone()));
-    tokio::spawn(promotion_check::look(parts.clone(), server.connection.clone()));
+    tokio::spawn(promotion_check::check_periodically(parts.clone(), server.connection.clone()));
     tokio::spawn(load::watch(parts.clone()));
     tokio::spawn(blocked::watch(parts.clone(), server.connection.clone()));
     let mut stopped_readers = BTreeSet::new();
@@ -102,9 +102,9 @@ async fn follow(
             else {
                 break;
             };
-            let (own, mut told) = (parts.clone(), None);
+            let (own, mut reported) = (parts.clone(), None);
             let exit = applier
-                .report(Box::new(move |applied| tell(&own, applied, &mut told)), stop)
+                .report(Box::new(move |applied| report_applied(&own, applied, &mut reported)), stop)
                 .await?;
             if matches!(exit, Exit::Failed(apply::Error::FormerSource { .. }))
                 || matches!(&exit, Exit::Failed(error) if parts.power.explains(error))
@@ -209,15 +209,19 @@ fn seed_after_power_loss(parts: &MysqlParts, may_have_more: bool) {
 }
 
 /// Reports the applier's position and state. The state rarely changes, so it is reported only if it differs from
-/// `told`.
-fn tell(parts: &MysqlParts, applied: &Applied, told: &mut Option<(ApplierState, bool)>) {
+/// `reported`.
+fn report_applied(
+    parts: &MysqlParts,
+    applied: &Applied,
+    reported: &mut Option<(ApplierState, bool)>,
+) {
     parts.applied.set(applied.lsn.zip(applied.timestamp));
     parts.freshness.shown.set(Shows { life: applied.life, up_to: applied.timestamp });
     let serving = applied.state == ApplierState::Running && applied.lsn.is_some();
-    if told.as_ref().is_some_and(|told| *told == (applied.state.clone(), serving)) {
+    if reported.as_ref().is_some_and(|reported| *reported == (applied.state.clone(), serving)) {
         return;
     }
-    *told = Some((applied.state.clone(), serving));
+    *reported = Some((applied.state.clone(), serving));
     let (phase, alarm) = match &applied.state {
         ApplierState::Running => ("following", None),
         ApplierState::Retrying(why) => (

@@ -8,7 +8,7 @@ use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::Commits;
 use tokio_util::sync::CancellationToken;
 
-use super::protection::{Look, Memory};
+use super::protection::{Memory, Observation};
 use super::rollover::{Detector, Sample};
 use crate::engine::mysql::monitor::Monitor;
 use crate::engine::mysql::startup;
@@ -53,7 +53,7 @@ impl Guard {
                 () = stop.cancelled() => return self,
                 () = tokio::time::sleep(PERIOD) => {}
             }
-            let Err(error) = self.look(&server, &shared, &stop).await else { continue };
+            let Err(error) = self.observe(&server, &shared, &stop).await else { continue };
             tracing::debug!(error = %error, "the session for the semi-sync check was lost");
             let text = format!("the server does not answer the semi-sync check: {error}");
             let unknown = Coded::new(Code::UNPROTECTED_UNKNOWN, text);
@@ -61,7 +61,7 @@ impl Guard {
         }
     }
 
-    async fn look(
+    async fn observe(
         &mut self,
         server: &ServerConfig,
         shared: &Shared,
@@ -78,14 +78,14 @@ impl Guard {
             return Ok(());
         }
         let ack_state = shared.ack_state().clone();
-        let mut told = self.memory.look(&Look {
+        let mut assessment = self.memory.observe(&Observation {
             flavor: session.flavor(),
             variables: &variables,
             status: &variables,
             now: Instant::now(),
             observing,
         });
-        let off = told.reasons.iter().any(|reason| reason.code == Code::UNPROTECTED_OFF);
+        let off = assessment.reasons.iter().any(|reason| reason.code == Code::UNPROTECTED_OFF);
         if off && !serving && variables.is_on("read_only") {
             // A new source gets semi-sync before it takes writes.
             return Ok(());
@@ -95,16 +95,17 @@ impl Guard {
         match observing || file.switched_off {
             // Switching semi-sync off is the fix for a rollover.
             true => self.rollover = Detector::new(sample),
-            false => told.reasons.extend(self.rollover.check(&file, sample)),
+            false => assessment.reasons.extend(self.rollover.check(&file, sample)),
         }
-        metrics::counter!(plimsoll_node::metrics::UNACKNOWLEDGED_COMMITS).increment(told.passed);
+        metrics::counter!(plimsoll_node::metrics::UNACKNOWLEDGED_COMMITS)
+            .increment(assessment.passed);
         let flavor = session.flavor();
         drop(session);
         // No COMMIT has passed the quorum for that, so it does not prevent a failover.
         let at_restart = if observing { None } else { startup::check(server, flavor).await };
-        let reasons: Vec<Coded> = told.reasons.iter().cloned().chain(at_restart).collect();
+        let reasons: Vec<Coded> = assessment.reasons.iter().cloned().chain(at_restart).collect();
         shared.alarm(Topic::Protection, alarm(&reasons));
-        let bypassed = told.reasons.iter().any(|reason| BYPASSES.contains(&reason.code));
+        let bypassed = assessment.reasons.iter().any(|reason| BYPASSES.contains(&reason.code));
         shared.change(|state| {
             if std::mem::replace(&mut state.in_role.bypassed, bypassed) && !bypassed {
                 // Until `switch` has seen the log catch up.
@@ -112,7 +113,7 @@ impl Guard {
             }
         });
         shared.protect(|protection_state| {
-            record(protection_state, told.reasons);
+            record(protection_state, assessment.reasons);
             protection_state.reasons = reasons;
         });
         Ok(())
@@ -128,7 +129,7 @@ fn record(protection_state: &mut ProtectionState, reasons: Vec<Coded>) {
             protection_state.bypassed_at().filter(|_| !was_reset || protection_state.was_reset);
     }
     protection_state.found_unprotected = unprotected;
-    (protection_state.looked, protection_state.was_reset, protection_state.reasons) =
+    (protection_state.checked, protection_state.was_reset, protection_state.reasons) =
         (true, was_reset, reasons);
 }
 

@@ -8,10 +8,10 @@ use plimsoll_mysql_backend::doctor;
 use plimsoll_node::explain::{Code, Coded};
 
 /// A COMMIT that returned without an ACK is reported for at least this long, so that monitoring sees it.
-const TOLD: Duration = Duration::from_secs(30);
+const REPORT_FOR: Duration = Duration::from_secs(30);
 
 /// The input of one check.
-pub(crate) struct Look<'a> {
+pub(crate) struct Observation<'a> {
     pub flavor: Flavor,
     pub variables: &'a Variables,
     pub status: &'a Variables,
@@ -22,7 +22,7 @@ pub(crate) struct Look<'a> {
 
 /// The result of one check.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct Assessment {
     /// Why COMMITs do not depend on our quorum alone.
     pub reasons: Vec<Coded>,
     /// COMMITs that have returned without an ACK since the last check.
@@ -41,14 +41,14 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    pub fn look(&mut self, look: &Look) -> Told {
-        let mut told = Told {
-            reasons: doctor::unprotected(look.flavor, look.variables, look.status),
-            ..Told::default()
+    pub fn observe(&mut self, seen: &Observation) -> Assessment {
+        let mut assessment = Assessment {
+            reasons: doctor::unprotected(seen.flavor, seen.variables, seen.status),
+            ..Assessment::default()
         };
-        let semi_sync = SemiSync::of(look.variables, look.status);
+        let semi_sync = SemiSync::of(seen.variables, seen.status);
         if let Some(now) = &semi_sync {
-            told.passed = self.count(now.passed, look.now);
+            assessment.passed = self.count(now.passed, seen.now);
         }
         if let Some((_, commits)) = self.grew {
             let text = format!(
@@ -56,20 +56,20 @@ impl Memory {
                  off): they are replicated as usual, but until then exist only on the source's \
                  disk"
             );
-            told.reasons.push(Coded::new(Code::UNPROTECTED_PASSED, text));
+            assessment.reasons.push(Coded::new(Code::UNPROTECTED_PASSED, text));
         }
-        if self.was_reset(look.flavor, look.variables) {
+        if self.was_reset(seen.flavor, seen.variables) {
             let text = "the server's binlog was RESET while the agent was reading it: new \
                         transactions are not replicated, and protected COMMITs wait until a replica is \
                         promoted; then rebuild this member";
-            told.reasons.push(Coded::new(Code::UNPROTECTED_RESET, text));
+            assessment.reasons.push(Coded::new(Code::UNPROTECTED_RESET, text));
         }
-        if look.observing {
+        if seen.observing {
             self.forget_commits();
-            told.reasons.retain(|reason| reason.code == Code::UNPROTECTED_RESET);
-            return Told { reasons: told.reasons, ..Told::default() };
+            assessment.reasons.retain(|reason| reason.code == Code::UNPROTECTED_RESET);
+            return Assessment { reasons: assessment.reasons, ..Assessment::default() };
         }
-        told
+        assessment
     }
 
     /// COMMITs that have returned without an ACK so far raise no alarm.
@@ -82,9 +82,9 @@ impl Memory {
     fn count(&mut self, passed: u64, now: Instant) -> u64 {
         let more = passed.saturating_sub(self.passed.unwrap_or(passed));
         self.passed = Some(passed);
-        let told = self.grew.filter(|(since, _)| now.duration_since(*since) < TOLD);
-        let before = told.map_or(0, |(_, commits)| commits);
-        self.grew = if more > 0 { Some((now, before + more)) } else { told };
+        let recent = self.grew.filter(|(since, _)| now.duration_since(*since) < REPORT_FOR);
+        let before = recent.map_or(0, |(_, commits)| commits);
+        self.grew = if more > 0 { Some((now, before + more)) } else { recent };
         more
     }
 
@@ -158,10 +158,10 @@ mod tests {
             at.push((name, value.to_owned()));
         }
 
-        fn look(&mut self, seconds: u64) -> Told {
+        fn observe(&mut self, seconds: u64) -> Assessment {
             let variables = self.variables.iter().cloned().collect();
             let status = self.status.iter().cloned().collect();
-            self.memory.look(&Look {
+            self.memory.observe(&Observation {
                 flavor: Flavor::Mariadb,
                 variables: &variables,
                 status: &status,
@@ -175,7 +175,7 @@ mod tests {
     fn a_quiet_source_is_protected() {
         let mut rig = Rig::new();
         for second in 0..20 {
-            assert_eq!(rig.look(second), Told::default());
+            assert_eq!(rig.observe(second), Assessment::default());
         }
     }
 
@@ -195,57 +195,57 @@ mod tests {
             ("binlog_checksum", "NONE", "CRC32"),
         ] {
             let mut rig = Rig::new();
-            assert_eq!(rig.look(0).reasons, [], "{name}");
+            assert_eq!(rig.observe(0).reasons, [], "{name}");
             rig.set(name, bad);
-            assert_eq!(rig.look(1).reasons.len(), 1, "{name}");
+            assert_eq!(rig.observe(1).reasons.len(), 1, "{name}");
             rig.set(name, good);
-            assert_eq!(rig.look(2).reasons, [], "{name}");
+            assert_eq!(rig.observe(2).reasons, [], "{name}");
         }
     }
 
     #[test]
-    fn a_commit_without_our_ack_is_told_of_for_a_while() {
+    fn a_commit_without_our_ack_is_reported_for_a_while() {
         let mut rig = Rig::new();
-        rig.look(0);
+        rig.observe(0);
         rig.set("rpl_semi_sync_master_no_tx", "5");
-        let told = rig.look(1);
-        assert_eq!(told.passed, 2);
-        assert!(told.reasons[0].text.starts_with("2 COMMITs returned"), "{told:?}");
-        assert_eq!(rig.look(2).reasons.len(), 1);
-        assert_eq!(rig.look(40), Told::default());
+        let assessment = rig.observe(1);
+        assert_eq!(assessment.passed, 2);
+        assert!(assessment.reasons[0].text.starts_with("2 COMMITs returned"), "{assessment:?}");
+        assert_eq!(rig.observe(2).reasons.len(), 1);
+        assert_eq!(rig.observe(40), Assessment::default());
         // A restarted server counts from 0.
         rig.set("rpl_semi_sync_master_no_tx", "0");
-        assert_eq!(rig.look(41), Told::default());
+        assert_eq!(rig.observe(41), Assessment::default());
     }
 
     #[test]
     fn observe_mode_reports_only_a_reset() {
         let mut rig = Rig::new();
-        rig.look(0);
+        rig.observe(0);
         for (observing, enabled, passed) in [(true, "OFF", "5"), (false, "ON", "9")] {
             rig.observing = observing;
             rig.set("rpl_semi_sync_master_enabled", enabled);
             rig.set("rpl_semi_sync_master_no_tx", passed);
-            assert_eq!(rig.look(1), Told::default());
+            assert_eq!(rig.observe(1), Assessment::default());
         }
         rig.observing = true;
         rig.set("gtid_binlog_pos", "");
-        assert_eq!(rig.look(2).reasons[0].code, Code::UNPROTECTED_RESET);
+        assert_eq!(rig.observe(2).reasons[0].code, Code::UNPROTECTED_RESET);
     }
 
     #[test]
     fn a_binlog_that_shrinks_was_reset() {
         for now in ["", "0-1-1", "0-2-2"] {
             let mut rig = Rig::new();
-            rig.look(0);
+            rig.observe(0);
             rig.set("gtid_binlog_pos", now);
-            assert!(rig.look(1).reasons[0].text.contains("RESET"), "{now}");
+            assert!(rig.observe(1).reasons[0].text.contains("RESET"), "{now}");
             // The reason remains until the binlog has its former GTIDs again.
-            assert_eq!(rig.look(2).reasons.len(), 1, "{now}");
+            assert_eq!(rig.observe(2).reasons.len(), 1, "{now}");
         }
         let mut rig = Rig::new();
-        rig.look(0);
+        rig.observe(0);
         rig.set("gtid_binlog_pos", "0-1-9,3-1-1");
-        assert_eq!(rig.look(1), Told::default());
+        assert_eq!(rig.observe(1), Assessment::default());
     }
 }

@@ -160,7 +160,7 @@ async fn confirm(parts: &SemiSyncParts) -> bool {
         tracing::info!("protection is on: COMMITs wait for the quorum");
         parts.shared.change(|state| {
             (state.in_role.commits, state.in_role.observing) = (Some(Commits::Protected), false);
-            (state.in_epoch.protection.looked, state.in_role.cannot_start) = (false, false);
+            (state.in_epoch.protection.checked, state.in_role.cannot_start) = (false, false);
         });
     }
     protected

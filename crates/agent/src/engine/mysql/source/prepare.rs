@@ -32,7 +32,7 @@ use crate::error;
 use crate::source::interface::Resumed;
 
 /// Between checks whether the server's applier has ended.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// What is read before the epoch is asked for.
 pub(super) struct Prepared {
@@ -65,14 +65,14 @@ pub(super) async fn resume_at(
     control: &mut Session,
     server: &AgentServer,
     Prepared { end, identity }: Prepared,
-    (standing, logged): (&LogState, Option<ExecutedSet>),
+    (log_state, logged): (&LogState, Option<ExecutedSet>),
 ) -> Result<(Resumed, Dump), Error> {
-    let (context, data_dir) = (standing.context.as_ref(), &parts.config.data_dir);
+    let (context, data_dir) = (log_state.context.as_ref(), &parts.config.data_dir);
     let last = last_transaction(&parts.source(), context)?;
     let mut was_replica = false;
     if !server.connection.external {
         was_replica =
-            context.is_some() && is_replica(parts, control, &identity.uuid, standing.tail).await?;
+            context.is_some() && is_replica(parts, control, &identity.uuid, log_state.tail).await?;
         if !was_replica {
             end_applier(parts, control).await?;
         }
@@ -191,7 +191,7 @@ async fn end_applier(parts: &MysqlParts, control: &mut Session) -> Result<(), Er
     parts.applier.stop().await;
     while is_applying(control).await? {
         parts.shared.phase(MemberRole::Source, "waiting for the applier to end");
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

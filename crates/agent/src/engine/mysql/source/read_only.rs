@@ -76,7 +76,7 @@ impl Writes for ReadOnly {
         }
         // Events with a privileged definer ignore read_only.
         event_scheduler::switch(&mut session, false).await;
-        // A read-only server could neither finish it nor follow with it.
+        // A read-only server could neither end a prepared XA transaction nor follow with one.
         if let Some(what) = prepared(&mut session).await? {
             return Err(Error::retry(
                 Code::SWITCHOVER,

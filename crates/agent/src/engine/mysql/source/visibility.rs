@@ -26,7 +26,7 @@ const ANSWER: Duration = Duration::from_secs(5);
 /// A session that is unused for this long is closed.
 const IDLE: Duration = Duration::from_secs(10);
 /// The interval between checks while the ACK is in transit.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// After a session was lost.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -70,11 +70,11 @@ async fn find_out(
     }
     let released = || parts.shared.ack_state().released;
     let Some(Released { epoch, lsn, timestamp }) = released() else {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         return Ok(());
     };
     let Some(last) = parts.freshness.names.last(lsn) else {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         return Ok(());
     };
     let session = match session {
@@ -82,7 +82,7 @@ async fn find_out(
         None => session.insert(Session::open(server, ANSWER).await?),
     };
     while !shows(session, parts, &last).await? {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     if released().is_some_and(|now| now.epoch == epoch) {
         let life = u64::from(epoch.get());

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_held_behind_the_end() {
+    async fn nothing_is_held_after_the_lease_ends() {
         let (verifications, hold) = (Verifications::default(), Hold::default());
         verifications.begin("a", "s2", &hold).unwrap();
         // The subcommand gives up while its request is being carried out.

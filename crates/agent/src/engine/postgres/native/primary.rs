@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::engine::native::NativeParts;
 use crate::engine::native::request::{Place, refused};
-use crate::engine::native::source::{HANDED_BACK, appliers, begin_anew, held, is_shipped};
+use crate::engine::native::source::{HANDED_BACK, appliers, held, is_shipped, restart_epoch};
 use crate::engine::postgres::former_settings::{self as settings, NAMES};
 use crate::engine::postgres::server::Server;
 use crate::state::Attachment;
@@ -57,7 +57,7 @@ pub(crate) async fn release(parts: &NativeParts, server: &Server) -> Result<Stri
         is_shipped(parts).await?;
         if parts.attachment.now() == Attachment::Attached {
             // First, so that the coordinator hears of it and promotes no standby from here on (I19).
-            begin_anew(parts, Attachment::Migrating)?;
+            restart_epoch(parts, Attachment::Migrating)?;
             is_shipped(parts).await?;
         }
         let (session, _switching) =
@@ -131,7 +131,7 @@ pub(crate) async fn take(parts: &NativeParts, server: &Server) -> Result<String,
                      there, with new data directories for the agents (docs/start/postgresql.md)"
                 ))?;
             }
-            begin_anew(parts, Attachment::Migrating)?;
+            restart_epoch(parts, Attachment::Migrating)?;
             if let Err(error) = is_shipped(parts).await {
                 ack_state(parts, server).await?;
                 refused::<()>(format!("{error}. {name} stays detached"))?;
@@ -148,7 +148,7 @@ pub(crate) async fn hold(parts: &NativeParts, server: &Server) -> Result<String,
         Attachment::Attached => {}
         Attachment::Migrating => {
             catch_up(parts, server).await?;
-            begin_anew(parts, Attachment::Attached)?;
+            restart_epoch(parts, Attachment::Attached)?;
             is_shipped(parts).await?;
         }
         Attachment::Detached => {

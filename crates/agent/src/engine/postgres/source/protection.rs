@@ -93,8 +93,10 @@ impl Protection {
             self.mode() != Mode::Protect || parts.log.progress().borrow().flushed.is_none();
         let behind = recorded != Commits::Protected || shared.is_asynchronous();
         shared.change(|now| {
-            now.in_role.commits = Some(if behind { Commits::Asynchronous } else { Commits::Protected });
-            now.in_role.observing = behind && !state.names_agent() && (intended || now.in_role.observing);
+            now.in_role.commits =
+                Some(if behind { Commits::Asynchronous } else { Commits::Protected });
+            now.in_role.observing =
+                behind && !state.names_agent() && (intended || now.in_role.observing);
         });
         Ok(())
     }
@@ -201,7 +203,7 @@ impl Protection {
             tracing::info!("protection is on: COMMITs wait for the quorum");
             shared.change(|now| {
                 (now.in_role.commits, now.in_role.observing) = (Some(Commits::Protected), false);
-                (now.in_epoch.protection.looked, now.in_role.cannot_start) = (false, false);
+                (now.in_epoch.protection.checked, now.in_role.cannot_start) = (false, false);
             });
         }
         self.server.set_tail(self.tail())?;
@@ -236,7 +238,7 @@ impl Protection {
             drop(self.parts.shared.watch().wait_for(|now| now.in_role.commits.is_some()).await);
             let Err(error) = Box::pin(self.poll(&mut request)).await;
             tracing::debug!(%error, "cannot check the source's protection");
-            self.parts.shared.protect(|protection_state| protection_state.looked = false);
+            self.parts.shared.protect(|protection_state| protection_state.checked = false);
             // Only this session ends the agent's others for a smart shutdown, which refuses logins.
             // So it connects as soon as the source role has, not up to a poll later.
             let (mut state, phase) = (self.parts.shared.watch(), self.parts.shared.now().phase);
@@ -279,9 +281,7 @@ impl Protection {
                     request.1 = None;
                 }
             }
-            if state.release_mark.is_some()
-                && state.release_mark == controls.released
-            {
+            if state.release_mark.is_some() && state.release_mark == controls.released {
                 session.alter_system(&[(RELEASE_MARK, None)]).await?;
             }
             sleep(POLL).await;
@@ -319,7 +319,7 @@ impl Protection {
             shared.alarm(Topic::Binlog, alarm);
         }
         shared.protect(|protection_state| {
-            (protection_state.looked, protection_state.reasons) = (now.serving, reasons)
+            (protection_state.checked, protection_state.reasons) = (now.serving, reasons)
         });
     }
 }
