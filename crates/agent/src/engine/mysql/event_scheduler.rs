@@ -35,7 +35,8 @@ pub fn scheduler_ran(data_dir: &Path) -> Option<bool> {
 pub(crate) async fn save_changes(shared: Shared, data_dir: PathBuf) {
     let (mut state, mut saved) = (shared.watch(), None);
     loop {
-        let changed = state.wait_for(|now| now.in_role.event_scheduler.is_some_and(|on| Some(on) != saved));
+        let changed =
+            state.wait_for(|now| now.in_role.event_scheduler.is_some_and(|on| Some(on) != saved));
         let Ok(Some(on)) = changed.await.map(|now| now.in_role.event_scheduler) else { return };
         saved = Some(on);
         let path = data_dir.join(FILE);

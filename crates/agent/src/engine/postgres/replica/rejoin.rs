@@ -56,9 +56,8 @@ impl Rejoin {
             None => {
                 let first_timeline = server.timeline(system).await?.number;
                 // It was promoted by hand. Unless that is meant to last, its COMMITs wait for an agent that never answers.
-                let waits = state.names_agent()
-                    && !state.is_bypassed()
-                    && state.release_mark.is_none();
+                let waits =
+                    state.names_agent() && !state.is_bypassed() && state.release_mark.is_none();
                 let link = &self.parts.link;
                 let is_mistake =
                     waits && !self.was_released && link.is_registered() && !link.controls().paused;
@@ -138,9 +137,9 @@ impl Rejoin {
         // Its replay can be further, so it is judged again when it has stopped.
         let control = server.directory.control().await?;
         let verdict = server.judge((control.timeline, control.reached), &log);
-        self.parts
-            .shared
-            .change(|now| now.in_role.is_former_source = matches!(verdict, Verdict::Latest | Verdict::Unlogged));
+        self.parts.shared.change(|now| {
+            now.in_role.is_former_source = matches!(verdict, Verdict::Latest | Verdict::Unlogged)
+        });
         if self.is_due(verdict, &log).await? {
             return server.stop().await;
         }

@@ -275,7 +275,9 @@ impl Watcher {
         let verdict = if streams { Verdict::Follows } else { server.examine(session, log).await? };
         if verdict != Verdict::Follows {
             let former = matches!(verdict, Verdict::Latest | Verdict::Unlogged);
-            parts.shared.change(|now| (now.serving, now.in_role.is_former_source) = (false, former));
+            parts
+                .shared
+                .change(|now| (now.serving, now.in_role.is_former_source) = (false, former));
             // Before a rewind, because it may not have asked for WAL yet. Its commits are then saved first.
             if server.tail().is_none()
                 && matches!(server.check_origin(&parts.log).await?, Origin::Own(_))

@@ -38,7 +38,9 @@ pub(super) struct Postmaster {
 
 /// A hot standby can accept reads before it has replayed all of its own WAL.
 pub(super) fn refuse_token_reads(shared: &Shared) {
-    shared.change(|now| now.in_epoch.recovering = Some(Coded::new(Code::POSTGRES_SERVER, RECOVERING)));
+    shared.change(|now| {
+        now.in_epoch.recovering = Some(Coded::new(Code::POSTGRES_SERVER, RECOVERING))
+    });
 }
 
 impl Postmaster {
