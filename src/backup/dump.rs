@@ -87,7 +87,7 @@ fn read_piece(input: &mut impl BufRead, piece: &mut Vec<u8>) -> io::Result<bool>
 }
 
 impl Scanner {
-    /// Looks at the start of a line. True if it has dealt with the line, and with those that continue it.
+    /// Examines the start of a line. Returns true if it has handled the line and its continuation lines.
     fn line(&mut self, piece: &mut Vec<u8>, input: &mut impl BufRead) -> io::Result<bool> {
         let head = String::from_utf8_lossy(&piece[..piece.len().min(HEAD)]).to_ascii_uppercase();
         let head = head.trim_end();

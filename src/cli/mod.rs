@@ -1,11 +1,11 @@
-//! The command line: which verbs there are, and how their ends are told.
+//! The command line: the subcommands, and how their results are reported.
 //!
-//! In: arguments. Out: an exit code (0 done, 1 failed, 2 usage) and, for a failure, one readable text
-//! with its code on standard error. A verb is a module with `Args` and `run(args) -> anyhow::Result<ExitCode>`; a
-//! role is an async function that ends when its token is cancelled (SIGINT, SIGTERM). No password or
-//! lasting secret is ever an argument.
+//! The exit code is 0 for success, 1 for failure and 2 for a usage error. A failure prints one message with its code
+//! on standard error. A subcommand is a module with `Args` and `run(args) -> anyhow::Result<ExitCode>`; a role is an
+//! async function that ends when its token is cancelled (SIGINT, SIGTERM). No password or lasting secret is ever an
+//! argument.
 //!
-//! Does not: decide anything. What a verb does stands in its part.
+//! This module only dispatches: a subcommand's logic is in its own module.
 
 pub(crate) mod daemon;
 mod inspect;
@@ -114,10 +114,7 @@ enum Command {
     Reference(reference::Args),
 }
 
-/// Runs what the command line says.
-///
-/// # Errors
-/// Whatever the verb or role ended with, in one line.
+/// Runs the subcommand or role, and turns its failure into one coded message.
 pub fn run(cli: Cli) -> Result<ExitCode, Coded> {
     let otherwise = match cli.command {
         Command::Playground(_) => Code::PLAYGROUND,

@@ -16,7 +16,7 @@ use crate::explain::{Code, Coded};
 use crate::http::Refusal;
 use crate::http::{Answer, Client};
 
-/// Who they are, as the coordinator says.
+/// The cluster's agents, as the coordinator lists them.
 pub(crate) struct Agents {
     client: Client,
     pub status: Status,
@@ -26,9 +26,6 @@ pub(crate) struct Agents {
 
 impl Agents {
     /// Each request may take `within`.
-    ///
-    /// # Errors
-    /// The coordinator does not answer.
     pub fn of(coordinator: CoordinatorAddress, within: Duration) -> anyhow::Result<Agents> {
         let api = Api::new(coordinator)?;
         Agents::known(&api.discovery, api.get_json("/v1/status")?, within)
@@ -43,10 +40,7 @@ impl Agents {
         Ok(Agents { client: discovery.client(within)?, status, file: discovery.file().cloned() })
     }
 
-    /// As [`Agents::of`], for a subcommand that a PostgreSQL source does not offer.
-    ///
-    /// # Errors
-    /// The coordinator does not answer, or the source is PostgreSQL.
+    /// As [`Agents::of`], but fails if the source is PostgreSQL.
     pub fn of_mysql(
         feature: MysqlOnly,
         coordinator: CoordinatorAddress,
@@ -57,10 +51,7 @@ impl Agents {
         Ok(agents)
     }
 
-    /// The member of that name, which has a MySQL or MariaDB server.
-    ///
-    /// # Errors
-    /// There is none.
+    /// The member of that name, which must have a MySQL or MariaDB server.
     pub fn with_server(&self, name: &str) -> anyhow::Result<&MemberStatus> {
         let member = self.with_database(name)?;
         if member.is_postgres_replica() {
@@ -72,10 +63,7 @@ impl Agents {
         Ok(member)
     }
 
-    /// The member of that name, which has a server of any engine.
-    ///
-    /// # Errors
-    /// There is none.
+    /// The member of that name, which must have a server of any engine.
     pub fn with_database(&self, name: &str) -> anyhow::Result<&MemberStatus> {
         let wrong = |text: String| Coded::new(Code::WRONG_MEMBER, text);
         let member = self.status.members.iter().find(|member| member.name == name);
@@ -88,10 +76,6 @@ impl Agents {
         Ok(member)
     }
 
-    /// Posts `body`, and decodes the answer.
-    ///
-    /// # Errors
-    /// The agent does not answer, or refuses.
     pub fn post<T: DeserializeOwned>(
         &self,
         member: &MemberStatus,
@@ -101,10 +85,6 @@ impl Agents {
         Agents::request(member, |http| self.client.post(http, path, Some(body)))
     }
 
-    /// Gets `path`, and decodes the answer.
-    ///
-    /// # Errors
-    /// The agent does not answer, or refuses.
     pub fn get<T: DeserializeOwned>(&self, member: &MemberStatus, path: &str) -> anyhow::Result<T> {
         Agents::request(member, |http| self.client.get(http, path))
     }

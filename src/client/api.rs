@@ -64,8 +64,6 @@ impl Api {
         self.get_json("/v1/status")
     }
 
-    /// # Errors
-    /// The configuration or the credentials cannot be read, or they name no coordinator.
     pub(crate) fn new(coordinator: CoordinatorAddress) -> anyhow::Result<Api> {
         let CoordinatorAddress { address, credentials } = coordinator;
         Api::with(Discovery::new(&credentials, "--coordinator", address.as_slice())?, address)

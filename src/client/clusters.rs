@@ -202,7 +202,7 @@ pub(crate) fn clock_alarms(measured: &[(&Cluster, Offset)]) -> Vec<Coded> {
     measured.iter().filter_map(alarm).collect()
 }
 
-/// Everything that is known to spoil the order between these clusters.
+/// A warning for each known condition that breaks the ordering between these clusters.
 pub(crate) fn order_warnings(clusters: &[Cluster]) -> Vec<String> {
     if clusters.len() < 2 {
         return Vec::new();

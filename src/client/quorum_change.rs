@@ -1,4 +1,4 @@
-//! Asks for a joint change, of who counts or of the rule, and waits for it.
+//! Requests a joint change of the voters or the quorum policy, and waits for it.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -30,17 +30,13 @@ impl ChangeOptions {
         ChangeOptions { coordinator, wait: WAIT_SECONDS }
     }
 
-    /// Whom to ask.
     pub(crate) fn coordinator(&self) -> CoordinatorAddress {
         self.coordinator.clone()
     }
 }
 
-/// Asks for the change at `path`, and waits until it is committed under the old rule and the new. `what`
-/// names it.
-///
-/// # Errors
-/// The coordinator does not answer or refuses, or the change is not committed in time.
+/// Requests the change at `path`, and waits until it is committed under both the old and the new quorum policy. `what`
+/// names the change in messages.
 pub(crate) fn change(what: &str, path: &str, options: ChangeOptions) -> anyhow::Result<ExitCode> {
     let api = Api::new(options.coordinator)?;
     let until = Instant::now() + Duration::from_secs(options.wait);

@@ -1,12 +1,11 @@
-//! What the fuzz targets run, and what replays their corpora: hostile bytes in, a panic is a finding.
+//! The fuzz targets, and the replay of their corpora. A panic is a finding. Not part of the API.
 //!
-//! No part of the API. One function per target, each a reader of bytes that come from outside: from
-//! a disk (`wal::fuzzing`), a server, another process of the cluster, a client, an operator. Bytes are
-//! taken as they are, and again with lengths and checksums made right, as a liar would, so that what
-//! stands behind those is reached. Beside not panicking and not allocating what the input does not
-//! explain, readers of one thing must agree, and what was read must come back when it is written.
+//! Each target is a function that parses external bytes: from a disk (`wal::fuzzing`), a server, another process of
+//! the cluster, a client or an operator. The input is parsed as is, and again with corrected lengths and checksums, to
+//! reach the code after those checks. A parser must not panic or allocate out of proportion to its input, parsers of
+//! the same format must agree, and parsed values must survive a round trip.
 //!
-//! Does not: generate bytes (the fuzzer does), or touch a network or a server.
+//! The targets use no network or server.
 
 mod ddl;
 mod peers;

@@ -1,5 +1,4 @@
-//! What the other end of a connection sends: a server before and beside its binlog, and the
-//! processes of the cluster.
+//! Network input: a server's packets other than binlog events, and messages from the cluster's processes.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -22,7 +21,7 @@ use crate::{agent, freshness, log, report, ship, verify};
 /// The largest packet taken here.
 const PACKET_MAX: usize = 1 << 16;
 
-/// What a server sends over a replication connection: packets, cut as they are received.
+/// A server's packets on a replication connection, split as they are received.
 pub fn packet(bytes: &[u8]) {
     let Some((&cut, bytes)) = bytes.split_first() else { return };
     let mut buffer = PacketBuffer::new(PACKET_MAX);
@@ -54,7 +53,7 @@ fn read_packet(packet: &[u8]) {
     }
 }
 
-/// What a process of the cluster sends: a hello, then messages.
+/// Input from a process of the cluster: a hello, then messages.
 pub fn message(bytes: &[u8]) {
     let _ = Hello::decode(bytes).map(|hello| {
         assert_eq!(Hello::decode(&hello.encode()).as_ref(), Some(&hello));
@@ -186,7 +185,7 @@ fn append(body: &Bytes) {
     }
 }
 
-/// What was read comes back from what it is written as.
+/// Checks that a parsed value survives a round trip.
 fn json<T: DeserializeOwned + Serialize + PartialEq + Debug>(message: &Message) {
     if let Ok(value) = message.json::<T>() {
         let body = Bytes::from(serde_json::to_vec(&value).expect("it came from JSON"));

@@ -1,4 +1,4 @@
-//! What a PostgreSQL source, its standbys and PostgreSQL's programs send.
+//! Input from a PostgreSQL source, its standbys and PostgreSQL's programs.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What the router's two sides send: clients their logins and commands, servers their answers.
+//! The router's input: clients' logins and commands, and servers' responses.
 
 use bytes::{Bytes, BytesMut};
 use plimsoll_mysql::protocol::server::compressed::Compression;
@@ -10,8 +10,8 @@ use crate::router::mysql::login;
 use crate::router::mysql::prepared::parameters;
 use crate::router::mysql::prepared::statements::{ConnectionNumber, Statements};
 
-/// What a client sends, without the heads of its packets: a login, another one on the same connection, a
-/// query with attributes, the execution of a prepared statement.
+/// A client's packets without their headers: a login, a change of user, a query with attributes, or the execution of a
+/// prepared statement.
 pub fn command(bytes: &[u8]) {
     let _ = handshake::read_login(bytes);
     for compression in [Compression::Zlib, Compression::Zstd] {
@@ -43,7 +43,7 @@ pub fn command(bytes: &[u8]) {
     }
 }
 
-/// What a server answers: packets one after another, each behind a byte with its length.
+/// A server's response: a sequence of packets, each preceded by a length byte.
 pub fn answer(bytes: &[u8]) {
     use Expected::{Columns, One, Prepared, Results, Rows};
     for expected in [One, Results, Prepared, Columns, Rows] {
@@ -73,7 +73,7 @@ fn packets(bytes: &[u8], mut answer: Answer) {
     }
 }
 
-/// What is written for a client that wants everything says the same.
+/// Checks that the packet survives a round trip for a client with all capabilities.
 fn written_again(ok: &OkPacket<'_>) {
     let (mut packet, mut again) = (BytesMut::new(), BytesMut::new());
     ok.write(&mut packet, Wants::ALL, &[]);

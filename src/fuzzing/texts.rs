@@ -1,4 +1,4 @@
-//! What is text: handed in by clients and operators, or kept beside the log.
+//! Text input: from clients and operators, or from files beside the log.
 
 use std::path::Path;
 
@@ -135,7 +135,7 @@ pub fn statement(bytes: &[u8]) {
     }
 }
 
-/// A member's promise as it lies on its disk; and the shipper in one, with the checksum made right.
+/// A member's promise as stored on disk; and the bytes as the shipper in a promise, with a correct checksum.
 pub fn promise(bytes: &[u8]) {
     let promised = [decode(bytes).ok(), serde_json::from_slice::<Shipper>(bytes).ok()];
     for promised in promised.into_iter().flatten() {

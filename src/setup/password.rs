@@ -57,7 +57,7 @@ impl GivenPassword<'_> {
         Ok((given.unwrap_or(Secret::new("")), prompts))
     }
 
-    /// What to do about a refused password.
+    /// Advice for a refused password.
     pub fn hint(&self, prompted: bool) -> String {
         match prompted {
             true => "Check the user name and the password".to_owned(),

@@ -1,10 +1,10 @@
-//! What must hold, compared with what servers have. Pure.
+//! Checks the invariants against the servers' contents. Pure.
 
 use std::collections::BTreeMap;
 
 use super::clients::Acknowledged;
 
-/// Two servers that follow have the same transactions, as far as both have any (I4).
+/// Any two replicating servers have the same transactions, up to the shorter history (I4).
 pub(super) fn agree(followers: &[(String, Vec<u64>)]) -> Result<(), String> {
     for (name, rows) in followers {
         for (other, theirs) in followers {
@@ -20,7 +20,7 @@ pub(super) fn agree(followers: &[(String, Vec<u64>)]) -> Result<(), String> {
     Ok(())
 }
 
-/// Every acknowledged transaction is there once, and behind every one that had returned before it began.
+/// Every acknowledged transaction appears once, and after every one that had returned before it began.
 pub(super) fn kept(acknowledged: &[Acknowledged], rows: &[u64]) -> Result<(), String> {
     let mut places = BTreeMap::new();
     for (place, number) in rows.iter().enumerate() {
@@ -28,7 +28,7 @@ pub(super) fn kept(acknowledged: &[Acknowledged], rows: &[u64]) -> Result<(), St
             return Err(format!("transaction {number} is there twice, at {before} and {place}"));
         }
     }
-    // By their return; the greatest place so far of those that had returned when one began.
+    // Sorted by return time, to track the greatest position among those that had returned when one began.
     let mut returned: Vec<&Acknowledged> = acknowledged.iter().collect();
     returned.sort_by_key(|one| one.to);
     let mut began = returned.clone();

@@ -1,4 +1,4 @@
-//! Clients that write one transaction after the other, wherever a server takes it, and remember what returned.
+//! Clients that write transactions in sequence to any writable server, and record which COMMITs returned.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) struct Acknowledged {
     pub to: Duration,
 }
 
-/// Shared by all clients. Clones are the same.
+/// Shared by all clients. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Ledger(Arc<Mutex<Pages>>);
 
@@ -85,7 +85,7 @@ pub(super) async fn write_through_router(ledger: Ledger, layout: Layout) {
     }
 }
 
-/// Returns where a COMMIT does not.
+/// Returns when a COMMIT fails or times out.
 async fn session(ledger: &Ledger, mut stream: TcpStream) -> std::io::Result<()> {
     loop {
         let (number, from) = (ledger.next(), now());

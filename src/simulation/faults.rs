@@ -1,4 +1,4 @@
-//! What fails, and when it is repaired: decided by the seed.
+//! The faults and their durations, derived from the seed.
 
 use std::time::Duration;
 
@@ -30,27 +30,27 @@ impl Random {
     }
 }
 
-/// Machines by their place in the world: members first, then coordinators.
+/// Machines are identified by index: members first, then coordinators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
     /// The machine loses power, and with it what was not fsynced.
     Power(usize),
-    /// The agent, or the coordinator, is killed; what it wrote stays, and its server lives on.
+    /// The agent or coordinator is killed. Its writes survive, and its server keeps running.
     Process(usize),
-    /// Nothing gets from the one to the other or back, until it is repaired: then all of it, as TCP sends it again.
+    /// Traffic is held in both directions. After the repair all of it arrives, as with TCP retransmission.
     Parted(usize, usize),
-    /// The same from the one to the other only.
+    /// Traffic is held from the first machine to the second only.
     OneWay(usize, usize),
-    /// The same between a member and everybody but the clients, which go on writing at a source that is cut off.
+    /// A member is cut off from all machines except the clients, which keep writing to an isolated source.
     Alone(usize),
-    /// What is sent between them is late by so many milliseconds.
+    /// Traffic between the two is delayed by this many milliseconds.
     Slow(usize, usize, u64),
     /// Fsyncs fail: the process ends.
     Sync(usize),
     /// The disk is full.
     Full(usize),
-    /// The log's disk is lost for good, and an operator has the member replaced. One in a world: nobody promises
-    /// to survive two.
+    /// The log's disk is lost permanently, and an operator replaces the member. At most once per run: surviving two is
+    /// not guaranteed.
     Disk(usize),
     /// An operator wants COMMITs to survive the loss of so many members.
     QuorumPolicy(usize),
@@ -58,7 +58,7 @@ pub(super) enum Fault {
     Shutdown(usize),
     /// Waiting queries are killed at every server, which answers OK as MariaDB does.
     KillQuery,
-    /// Somebody switches semi-sync off at this member's server.
+    /// Semi-sync is switched off on this member's server.
     SemiSyncOff(usize),
     /// This member's wall clock is wrong.
     HostClock(usize, Wrong),

@@ -1,4 +1,4 @@
-//! Who is in a world, and how each of them is configured.
+//! The machines of a simulation run, and their configuration.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,11 +10,11 @@ use crate::config::{
     MemberConfig, Secret, ServerConfig, StoreConfig, TlsMode,
 };
 
-/// How many there are of each.
+/// The number of machines in each role.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Layout {
     pub members: usize,
-    /// The first so many members have one; the others are witnesses.
+    /// This many members, from the first, have a server. The others are witnesses.
     pub servers: usize,
     /// Timestamp servers.
     pub timestamps: usize,
@@ -39,7 +39,7 @@ fn defaults() -> Config {
 }
 
 impl Layout {
-    /// Mostly three members; every other world has witnesses in it.
+    /// Usually three members. Half of the runs have witnesses.
     pub fn new(random: &mut Random) -> Layout {
         let members = if random.below(8) == 0 { 5 } else { 3 };
         let servers = members - random.below(2) * (members / 2);

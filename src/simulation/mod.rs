@@ -1,14 +1,14 @@
-//! The whole cluster in one process, under a network, disks and clocks that a seed decides.
+//! The whole cluster in one process, with a network, disks and clocks driven by a seed.
 //!
-//! In: a seed. Out: what clients saw, or what was broken. Everything between members and coordinators is the
-//! product's own code: log, promises, shipping, quorum, timestamps, epochs, engine, failover. Network and time are
-//! `turmoil`'s; disks lose what was not fsynced (`wal::sim`); the database servers are simulated
-//! (`agent/simulated`), and so is the coordinators' store (`coordinator/simulated`).
+//! Everything between members and coordinators is the product's own code: log, promises, shipping, quorum, timestamps,
+//! epochs, engine, failover. Network and time are `turmoil`'s; disks lose data that was not fsynced (`wal::sim`); the
+//! database servers are simulated (`agent/simulated`), and so is the coordinators' store (`coordinator/simulated`).
 //!
-//! `layout` says who is in it, `world` builds and drives it, `faults` says what fails, `clients` write and keep a ledger, `check` compares it with what is there
-//! at the end. A seed runs the same each time; a planted fault must be found, else the simulation sees nothing.
+//! `layout` chooses the machines, `world` builds and drives them, `faults` chooses the failures, `clients` write and
+//! keep a ledger, and `check` compares the ledger with the final data. A seed always gives the same run. Planted bugs
+//! must be detected, which shows that the checks work.
 //!
-//! Does not: run a database, or wait for anything real.
+//! No database runs, and no real time is waited for.
 
 mod check;
 mod clients;
@@ -24,7 +24,7 @@ use std::time::Duration;
 use clocks::Wrong;
 use world::{Planted, Seen, World};
 
-/// Worlds in an ordinary run; `cargo xtask sim` asks for more.
+/// The default number of runs; `cargo xtask sim` asks for more.
 const SEEDS: u64 = 60;
 
 /// `PLIMSOLL_TEST_LOG=plimsoll=debug` shows what every process says, with the simulation's time.
@@ -32,7 +32,7 @@ fn show_log() {
     if let Ok(filter) = std::env::var("PLIMSOLL_TEST_LOG") {
         let shown =
             tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).without_time();
-        // Another test's already.
+        // Another test may have installed the subscriber already.
         let _ = shown.with_test_writer().try_init();
     }
 }
@@ -41,11 +41,11 @@ fn from_environment(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// Before the line in which a world's process tells what came of it.
+/// Precedes the result in the output of a run's process.
 const TOLD: &str = "the world has ended: ";
 
-/// Runs a world in a process of its own. tokio numbers the tasks of a whole process, and drops those of a machine that
-/// dies in an order that follows from their numbers: beside another world, or behind one, a seed would go another way.
+/// Runs one seed in its own process. tokio numbers tasks per process, and drops a dead machine's tasks in an order
+/// that depends on those numbers. During or after another run in the same process, a seed would behave differently.
 fn run(seed: u64) -> Result<Seen, String> {
     let mut command = Command::new(std::env::current_exe().expect("this program"));
     command.args([

@@ -24,34 +24,34 @@ use crate::quorum::weights::Weighing;
 const CLIENTS: usize = 2;
 pub(super) const CLIENTS_MACHINE: &str = "clients";
 
-/// Packets arrive at multiples of this. Most of what a world costs is to give each machine its turn.
+/// Packets arrive at multiples of this. Most of a run's cost is giving each machine its turn.
 const TICK: Duration = Duration::from_millis(5);
 
-/// For how long faults happen, and how many milliseconds are between two at most. Mostly they come thick and fast, each
-/// in the midst of what the last one has set off; one world in [`LONG_ONE_IN`] outlasts every deadline.
+/// The duration of the fault phase, and the longest gap between faults in milliseconds. In most runs each fault hits
+/// during the recovery from the previous one; one run in [`LONG_ONE_IN`] outlasts every deadline.
 const SHORT: (Duration, u64) = (Duration::from_millis(2500), 800);
 const LONG: (Duration, u64) = (Duration::from_secs(10), 2000);
 const LONG_ONE_IN: usize = 16;
-/// Then all is repaired, and within so long everything must be in order.
+/// After all faults are repaired, the cluster must recover within this time.
 const REST: Duration = Duration::from_secs(15);
-/// So many writes show that they return.
+/// This many acknowledged writes prove that the cluster has recovered.
 const RETURNED: usize = 4;
 
-/// What is wrong on purpose, to see that it is found.
+/// A deliberate bug, which the checks must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Planted {
     Nothing,
-    /// COMMITs return before anybody has acknowledged them.
+    /// COMMITs return before any ACK.
     HastyServer,
     /// Disks say that they have fsynced, and have not.
     LyingDisk,
-    /// Rejoin undoes every tail, also one that clients heard OK for.
+    /// Rejoin undoes every tail, even one whose COMMITs returned OK to clients.
     BlindRejoin,
     /// A source answers strong reads without its quorum.
     ReadWithoutQuorum,
 }
 
-/// What happened in a world without a violation.
+/// The outcome of a run without a violation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Seen {
     pub acknowledged: usize,
@@ -62,11 +62,11 @@ pub(super) struct Seen {
     pub held: usize,
     /// Such writes that were undone, because the server crashed before the agent's next sample.
     pub unnoticed: usize,
-    /// Of all rows, and of the ledger with every time in it: the same seed gives the same.
+    /// Covers all rows and the ledger with its times. The same seed gives the same checksum.
     checksum: u32,
 }
 
-/// A member's machine. Its disk is another one after a crash.
+/// A member's machine. A crash replaces its disk object.
 #[derive(Debug, Clone)]
 struct Machine {
     disk: Arc<Mutex<SimDisk>>,
@@ -90,13 +90,14 @@ pub(super) struct World {
     machines: Vec<Machine>,
     pub shelf: Shelf,
     desk: Desk,
-    /// In this world a log's disk is lost, but for the rule: with a weak one its last transactions would be, too.
+    /// Whether this run may lose a log's disk. A weak quorum policy prevents that: it would lose the last
+    /// transactions.
     may_lose_disk: bool,
     pub ledger: Ledger,
     reads: StrongReads,
     random: Random,
     planted: Planted,
-    /// What is to be repaired, and when.
+    /// The active faults, each with its repair time.
     open: Vec<(Duration, Fault)>,
     faults: usize,
 }
@@ -179,7 +180,7 @@ impl World {
                 let (disk, clock) = (Disk::simulated(&here.disk()), here.clock.reader());
                 let host = Host { config, disk, clock, server, reads };
                 async move {
-                    // Whoever cannot go on is started again.
+                    // An agent that fails is restarted.
                     if let Err(error) = agent::run(host).await {
                         tracing::info!(%error, "an agent has ended");
                     }
@@ -206,7 +207,7 @@ impl World {
         }
     }
 
-    /// What was broken, if anything.
+    /// Returns the violation as the error, if there is one.
     pub fn run(mut self) -> Result<Seen, String> {
         self.recover()?;
         let (trouble, apart) = if self.random.below(LONG_ONE_IN) == 0 { LONG } else { SHORT };
@@ -282,7 +283,7 @@ impl World {
         Ok(last.counter() as i64 / 1000 - (BEGIN + self.sim.elapsed()).as_millis() as i64)
     }
 
-    /// Nothing is broken, yet or any more: soon writes return.
+    /// Checks that writes soon succeed while no fault is active.
     pub fn recover(&mut self) -> Result<(), String> {
         let (mended, before) = (self.sim.elapsed(), self.ledger.pages().acknowledged.len());
         while self.sim.elapsed() < mended + REST {
@@ -295,7 +296,7 @@ impl World {
         Err(format!("writes do not return within {REST:?} after all was mended at {mended:?}"))
     }
 
-    /// Clients stop; soon every server has the same.
+    /// Stops the clients, and checks that the servers soon have the same data.
     pub fn end(mut self) -> Result<Seen, String> {
         self.sim.crash(CLIENTS_MACHINE);
         let quiet = self.sim.elapsed();
@@ -304,7 +305,7 @@ impl World {
             let all = self.rows(|_| true);
             let least = all.iter().map(|(_, rows)| rows.len()).min();
             let most = all.iter().map(|(_, rows)| rows.len()).max();
-            // What the last COMMITs wrote is on its way everywhere for a moment.
+            // The last COMMITs need a moment to reach every server.
             let waited = self.sim.elapsed() - quiet;
             if least == most && waited > Duration::from_millis(500) {
                 break all;
@@ -442,7 +443,7 @@ impl World {
             Fault::Slow(one, other, _) => {
                 self.sim.set_link_latency(name(one), name(other), Duration::from_millis(1));
             }
-            // What the kernel had of the file is not to be trusted after a failed fsync.
+            // After a failed fsync, the kernel's cached pages of the file cannot be trusted.
             Fault::Sync(one) => {
                 self.sim.crash(name(one));
                 self.lose_power(one);

@@ -1,4 +1,4 @@
-//! How a verb or role ended, as one text with its code.
+//! Turns the failure of a subcommand or role into one message with its code.
 
 use std::error::Error;
 use std::io;
@@ -25,7 +25,7 @@ impl Error for Usage {}
 
 /// The failure with the code of the first of its causes that has one, or `otherwise`.
 pub(crate) fn coded(error: &anyhow::Error, otherwise: Code) -> Coded {
-    // A context's type is found by asking the whole, never along the chain.
+    // A context's type is found only by downcasting the whole error, not the errors of its chain.
     let said = error.downcast_ref::<Coded>().map(|coded| coded.code);
     let code = said.or_else(|| error.chain().find_map(code)).unwrap_or(otherwise);
     Coded { code, text: causes(error.as_ref()) }
@@ -57,7 +57,7 @@ fn code(error: &(dyn Error + 'static)) -> Option<Code> {
     ]
 }
 
-/// A verb that only prints: whoever reads may have seen enough (`| head`).
+/// For a subcommand that only prints: a broken pipe is no failure, because the reader may have seen enough (`| head`).
 pub(crate) fn printed(done: anyhow::Result<ExitCode>) -> anyhow::Result<ExitCode> {
     match done {
         Err(error) if is_broken_pipe(&error) => Ok(ExitCode::SUCCESS),

@@ -56,10 +56,6 @@ enum Verb {
     Enable,
 }
 
-/// Runs the role, or the verb.
-///
-/// # Errors
-/// The configuration's, the role's, or why the store cannot be rebuilt.
 pub fn run(args: CoordinatorArgs) -> anyhow::Result<ExitCode> {
     let CoordinatorArgs { verb, role, lost, to, coordinator_port, all } = args;
     let file = || default_config::or(role.config.clone());

@@ -43,10 +43,10 @@ pub(in crate::cli) struct Options {
 
 pub(in crate::cli) struct Embedded {
     pub state: StateDir,
-    /// What the user can do about a gap.
+    /// Advice to the user about a gap.
     past_gap: String,
     api: Api,
-    /// What ends the command.
+    /// Sending a result ends the command.
     pub end: Sender<anyhow::Result<()>>,
     ended: Receiver<anyhow::Result<()>>,
     /// The current alarms, each with the time since which it has not been shown.
@@ -97,7 +97,7 @@ impl Embedded {
         })
     }
 
-    /// Shows the members' alarms, and calls `look` with each new status, until that fails or the command ends.
+    /// Shows the members' alarms, and calls `on_status` with each new status, until that fails or the command ends.
     pub fn watch(
         mut self,
         mut look: impl FnMut(&mut Embedded, &Status) -> anyhow::Result<()>,

@@ -33,11 +33,8 @@ pub struct Args {
     pub(super) log_json: bool,
 }
 
-/// Loads the role's configuration and runs `role` until it ends or a signal cancels
-/// its token. `table` is the role's in the file.
-///
-/// # Errors
-/// The configuration's, or the role's.
+/// Loads the role's configuration and runs `role` until it ends or a signal cancels its token. `table` names the
+/// role's table in the file.
 pub fn run<C, R, F>(
     args: Args,
     table: &'static str,
@@ -116,7 +113,7 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     }
 }
 
-/// At each SIGHUP the file is read again; one that cannot be used changes nothing.
+/// Reloads the file at each SIGHUP. An invalid file changes nothing.
 fn renew_on_hangup(
     file: PathBuf,
     table: &'static str,

@@ -1,4 +1,4 @@
-//! `plimsoll config`: look at a configuration without starting anything.
+//! `plimsoll config`: inspects a configuration without starting anything.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -40,10 +40,6 @@ enum What {
     Schema,
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// The configuration's [`plimsoll_node::config::Error`], or standard output is closed.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let text = match args.what {
         What::Check { file, config } => {

@@ -65,7 +65,7 @@ pub struct Args {
     json: bool,
 }
 
-/// What was found at one server.
+/// The findings for one server.
 #[derive(Serialize)]
 struct Report {
     member: String,
@@ -88,10 +88,6 @@ struct Reports {
     members: Vec<Finding>,
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// A configuration cannot be read, a server not be asked, a statement of `--fix` was refused.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("cannot start the runtime")?;

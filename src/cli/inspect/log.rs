@@ -1,9 +1,9 @@
-//! `plimsoll log`: looks at a log folder, also beside the agent that writes it.
+//! `plimsoll log`: inspects a log directory, even while an agent writes it.
 //!
-//! In: a folder. Out: text or JSON lines. Opens without the writer's lock and changes nothing;
-//! `repair` and `fetch` alone take the lock, and other members' or archived records.
-//! Exit codes: 0, what was asked for is there and sound; 1, it is not; 2, the question is none.
-//! Does not follow a growing log.
+//! Reads without the writer's lock. Only `repair` and `fetch` take the lock, to write records from other members or
+//! the archive. Does not follow a growing log.
+//!
+//! Exit codes: 0 if the requested data exists and is intact, 1 if not, 2 for a usage error.
 
 pub(crate) mod archive;
 mod cut;
@@ -146,10 +146,7 @@ struct What {
     statement: Option<String>,
 }
 
-/// Runs a verb. Damage, and a record that is not found, are failures.
-///
-/// # Errors
-/// What could not be read, and what to do.
+/// Corruption, and a record that is not found, count as failures.
 pub fn run(args: LogArgs) -> anyhow::Result<ExitCode> {
     let mut out = BufWriter::new(io::stdout().lock());
     let done = match args.verb {
@@ -173,7 +170,7 @@ pub fn run(args: LogArgs) -> anyhow::Result<ExitCode> {
         Verb::Cut(args) => cut::run(&mut out, &args),
         Verb::Find { dir, what, json } => find(&mut out, &dir, &what, json),
     };
-    // What was printed before an error comes out before it.
+    // Flush first, so that earlier output appears before an error.
     let flushed = out.flush().map_err(anyhow::Error::from);
     done.and_then(|code| flushed.map(|()| code))
 }
@@ -225,7 +222,7 @@ fn dump(
             left -= 1;
         }
     }
-    // What could not be told is named in its place.
+    // Each decoding error was already printed in place of its rows.
     Ok(if printer.untold == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

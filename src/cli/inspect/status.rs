@@ -24,7 +24,7 @@ use crate::terminal::escape::clean;
 use crate::terminal::failure::coded;
 use crate::terminal::output::note;
 
-/// Exits with 1 if nobody could follow.
+/// Exits with 1 if no member could be promoted.
 fn successors(api: &Api) -> anyhow::Result<ExitCode> {
     let ranking: Vec<Candidate> = api.get_json("/v1/successors")?;
     let status = api.status()?;
@@ -39,7 +39,7 @@ fn successors(api: &Api) -> anyhow::Result<ExitCode> {
     Ok(if any { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// How often `--watch` looks.
+/// How often `--watch` polls.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// Show the cluster's health, alarms and members.
@@ -66,10 +66,6 @@ pub struct Args {
     json: bool,
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// The coordinator does not answer, or standard output is closed.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = args.clusters.is_empty().then(|| Api::new(args.coordinator.clone())).transpose()?;
     if let Some(api) = api.as_ref().filter(|_| args.if_source_died) {

@@ -127,10 +127,7 @@ fn consumer(text: &str) -> Result<ConsumerName, String> {
     ConsumerName::new(text).map_err(|error| error.to_string())
 }
 
-/// Runs the verb; ends when standard output is closed or the feed is refused.
-///
-/// # Errors
-/// What the agents say.
+/// Runs until standard output is closed or the feed is refused.
 pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let script = match args.format {
         Format::Json if args.place.is_some() || args.without_triggers => {

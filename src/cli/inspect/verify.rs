@@ -1,12 +1,12 @@
 //! `plimsoll verify`: proves that replicas equal their source at one record of the log.
 //!
-//! In: a coordinator's address. Out: a verdict for each table and replica; exit code 0 only where each
-//! of them is proven equal. The agents read, each with its own session; this asks them, compares, and
-//! narrows down. `member` speaks to one agent, `session` opens the snapshots and keeps them, `table`
-//! walks one table, `ledger` collects what is known, `report` and `progress` tell it.
+//! Prints a verdict for each table and replica, and exits with 0 only if all are proven equal. The agents read the
+//! data, each in its own session; this command compares their answers and narrows differences down. `member` is the
+//! client of one agent, `session` opens and renews the snapshots, `table` compares one table, `ledger` collects the
+//! results, and `report` and `progress` print them.
 //!
-//! What changed behind a snapshot (a DDL) is read again at a new one, a few times. A difference of
-//! definition counts when two rounds show the same one.
+//! A table that DDL changed after the snapshot is read again in a new snapshot, up to a few times. A difference in
+//! definitions counts only when two rounds show it.
 
 mod ledger;
 mod member;
@@ -102,10 +102,6 @@ pub(super) fn table_name(text: &str) -> Result<TableName, String> {
     }
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// Nothing can be verified: the coordinator or the source does not answer or refuses.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(args.coordinator.clone())?;
     let client = Arc::new(api.discovery.client(member::WITHIN)?);
@@ -156,7 +152,7 @@ fn compare(args: &Args, source: Member, replicas: &[Member]) -> anyhow::Result<R
     Ok(ledger.report(source.name))
 }
 
-/// Tells each replica's agent its result.
+/// Sends each replica's result to its agent.
 fn record(replicas: &[Member], ledger: &Ledger, whole: bool) {
     for replica in replicas {
         let Some(run) = ledger.verified(&replica.name, whole) else { continue };
@@ -177,7 +173,7 @@ fn record(replicas: &[Member], ledger: &Ledger, whole: bool) {
     }
 }
 
-/// One snapshot at each, and everything compared in it that is not known yet.
+/// Opens a snapshot on each server, and compares everything that has no verdict yet.
 fn one_round(
     args: &Args,
     source: &Member,
@@ -236,7 +232,7 @@ fn wrong(text: String) -> anyhow::Error {
     Coded::new(Code::WRONG_MEMBER, text).into()
 }
 
-/// The source and the replicas that are meant.
+/// The source and the selected replicas.
 fn members(
     status: &Status,
     names: &[String],

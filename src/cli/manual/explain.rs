@@ -13,10 +13,6 @@ pub struct Args {
     code: Option<Code>,
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// Standard output is closed.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let text = match args.code {
         None => list(),

@@ -1,4 +1,4 @@
-//! `plimsoll member`: who counts.
+//! `plimsoll member`: changes which members are voters.
 
 use std::process::ExitCode;
 
@@ -66,10 +66,6 @@ enum What {
     Rebuild(crate::cli::recovery::rebuild::Args),
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// The coordinator does not answer or refuses, or the change is not committed in time.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (name, path, options) = match args.what {
         What::Add { name, listen, witness, domain, options } => {

@@ -65,10 +65,6 @@ enum What {
     },
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// The coordinator does not answer or refuses, has no rule yet, or the change is not committed in time.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     match args.what {
         What::Explain { coordinator, json } => explain(coordinator, json),

@@ -75,11 +75,6 @@ struct Replace {
     wait: u64,
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// The coordinator does not answer or refuses, or the change is not in force in time; what `measure`
-/// meets.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     match args.what {
         What::Replace(args) => replace(args),

@@ -20,7 +20,7 @@ use crate::wire::{Identity, PeerRole};
 
 /// Servers that are away or just being started are waited for.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often the coordinator is asked who the timestamp servers are.
+/// How often the list of timestamp servers is fetched from the coordinator.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// Benchmark the timestamp servers: throughput and latency.
@@ -87,10 +87,6 @@ struct Taken {
     run: RunOfTimestamps,
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// No configuration with the cluster's secret; the coordinator does not answer; no timestamps at all.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let api = Api::new(args.coordinator.clone())?;
     let file = api.discovery.file().with_context(|| {
@@ -103,7 +99,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let me = Identity::new(&cluster, PeerRole::Client, &name)?;
     let (rosters, roster) = watch::channel(Some(api.get_json::<Roster>("/v1/timestamps")?));
     let failed = |path: &Path| format!("cannot write {}", path.display());
-    // Before anything is taken: whoever sees the file knows that it begins.
+    // Created before the first request, so that the file's existence signals the start.
     let record = args.record.as_deref();
     let file = record.map(|path| File::create(path).with_context(|| failed(path))).transpose()?;
     // A thread of its own, which ends with the process.
@@ -144,7 +140,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What all clients took, how many questions failed, and how long it lasted.
+/// Returns all clients' results, the number of failed requests, and the elapsed time.
 async fn take_all(
     clients: u32,
     run: u32,

@@ -30,10 +30,7 @@ enum What {
     },
 }
 
-/// Runs the verb. Asked again, it changes nothing.
-///
-/// # Errors
-/// The coordinator does not answer, or refuses and names the members that are in the way.
+/// Idempotent. A refusal names the members that prevent the upgrade.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let What::Finalize { coordinator, yes } = args.what;
     let api = Api::new(coordinator)?;

@@ -26,10 +26,7 @@ pub struct Args {
     coordinator: CoordinatorAddress,
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// An agent does not answer or refuses: what was taken until then stays so, the rest replicates on.
+/// If an agent fails, the members already attached stay attached, and the rest keep replicating natively.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let agents = Agents::of(args.coordinator, WITHIN)?;
     let source = agents.with_server(&agents.status.source)?;
@@ -39,7 +36,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             .with_context(|| format!("cannot attach {}", member.name))?;
         Ok(say(done.done)?)
     };
-    // What it ships is where the replicas find their places. Where it is gone, one of them may be able to follow it.
+    // The replicas find their positions in the source's log. If the source is gone, one of them may be promoted.
     let shipped = ask(source, Ask::Take);
     if let Err(error) = &shipped
         && error.downcast_ref::<Coded>().is_none_or(|why| why.code != Code::PEER_UNREACHABLE)

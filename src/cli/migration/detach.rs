@@ -62,10 +62,7 @@ pub struct Args {
     postgres: postgres::Options,
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// An agent does not answer or refuses: what was handed back until then stays so.
+/// If an agent fails, the members already detached stay detached.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (Some(user), Some(password_file)) = (args.user, args.password_file) else {
         return postgres::run(args.coordinator, &args.name.unwrap_or_default(), &args.postgres);

@@ -27,10 +27,6 @@ pub struct Args {
     replica: String,
 }
 
-/// Runs the subcommand.
-///
-/// # Errors
-/// The coordinator or the agent does not answer, or the member is not a replica.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let agents = Agents::of_mysql(MysqlOnly::Accept, args.coordinator, TIMEOUT)?;
     let member = agents.with_server(&args.replica)?;

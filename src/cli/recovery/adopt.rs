@@ -47,10 +47,6 @@ pub struct Args {
     no_verify: bool,
 }
 
-/// Runs the subcommand.
-///
-/// # Errors
-/// The backup has no position, or the log lacks it; an agent does not answer; the applier stops.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let request = match (&args.position.at, args.position.origin()?) {
         (Some(at), _) => json!({ "at": at.to_string() }),

@@ -59,8 +59,6 @@ pub struct Args {
     coordinator: CoordinatorAddress,
 }
 
-/// # Errors
-/// The coordinator or the agent does not answer or refuses, or seeding has stopped.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let agents = Agents::of(args.coordinator.clone(), WITHIN)?;
     let (member, name) = (agents.with_database(&args.name)?, &args.name);

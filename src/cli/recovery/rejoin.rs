@@ -50,10 +50,6 @@ pub struct Args {
     login: replay::Login,
 }
 
-/// Runs the subcommand.
-///
-/// # Errors
-/// The agent or the source does not answer; the transactions cannot be replayed or undone.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let agents = Agents::of_mysql(MysqlOnly::Rejoin, args.coordinator, WITHIN)?;
     let (member, name) = (agents.with_server(&args.replica)?, &args.replica);

@@ -83,10 +83,6 @@ fn lsn(text: &str) -> Result<Lsn, &'static str> {
     text.parse().ok().and_then(Lsn::new).ok_or("an LSN is a number from 1")
 }
 
-/// Runs the subcommand.
-///
-/// # Errors
-/// The coordinator or the agent does not answer, the member is not a replica, or the skip is refused.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (Command::Show(target) | Command::Retry(target) | Command::Skip { target, .. }) =
         &args.command;

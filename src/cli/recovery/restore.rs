@@ -61,10 +61,6 @@ pub struct Args {
     dry_run: bool,
 }
 
-/// Runs the subcommand.
-///
-/// # Errors
-/// The server or the target is refused, the log is unreadable, or a transaction cannot be applied.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let point = args.until.clone().or(args.before.clone()).context("pass --until or --before")?;
     let target = Target { point, inclusive: args.until.is_some() };

@@ -1,4 +1,4 @@
-//! `plimsoll rewind`: cuts the binlog of a dead source where the log says that it counts.
+//! `plimsoll rewind`: truncates a crashed source's binlog after the last transaction that the log has kept.
 
 mod postgres;
 
@@ -29,9 +29,9 @@ use crate::terminal::failure::Usage;
 const WITHIN: Duration = Duration::from_secs(5);
 /// How often the agent is asked.
 const EVERY: Duration = Duration::from_millis(100);
-/// What a binlog file begins with, unless MySQL has encrypted it.
+/// The first bytes of a binlog file, unless MySQL has encrypted it.
 const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
-/// Where the flags of its first event lie, the format description: never encrypted.
+/// The offset of the flags of the first event, the format description, which is never encrypted.
 const FLAGS: usize = MAGIC.len() + 17;
 /// `LOG_EVENT_BINLOG_IN_USE_F`: set until the server has closed the file.
 const IN_USE: u8 = 1;
@@ -69,10 +69,6 @@ pub struct Args {
     credentials: Credentials,
 }
 
-/// Runs the verb.
-///
-/// # Errors
-/// The agent does not answer, or not in time; the binlog is not as a crash of the source left it.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let discovery = Discovery::new(&args.credentials, "--agent", args.agent.as_slice())?;
     // Never another member: only this server's agent knows where its binlog must end.
@@ -136,8 +132,8 @@ fn answer_of<T: DeserializeOwned>(
     .into())
 }
 
-/// Cuts the newest file where a crash has left more in it; says what became of it. Left alone it is always
-/// safe: then the agent finds what the server has beyond the log. `record` gets the GTIDs first (I24).
+/// Truncates the newest file if a crash has left transactions after `end`, and describes the outcome. Not truncating
+/// is always safe: the agent then detects the server's extra transactions. `record` gets the GTIDs first (I24).
 fn cut(
     index: &Path,
     end: &BinlogPosition,
@@ -170,7 +166,7 @@ fn cut(
     if length == end.offset {
         return Ok(format!("the binlog already ends at {end}"));
     }
-    // The engine has committed all that is in it, and would not look there again.
+    // The storage engine has committed everything in a closed file, and does not recover from it.
     if start.get(FLAGS).is_some_and(|flags| flags & IN_USE == 0) {
         return Ok(format!(
             "the server was shut down cleanly, so the transactions after {end} are already in \
@@ -278,7 +274,7 @@ mod tests {
         all.windows(2).map(crash).collect()
     }
 
-    /// What `cut` says, and whether it has cut. Checks that no byte is lost.
+    /// Returns the message of `cut`, and whether it truncated. Checks that no byte is lost.
     fn rewind(file: &[u8], end: &BinlogPosition, evidence: Option<&Evidence>) -> (String, bool) {
         let folder = tempfile::tempdir().unwrap();
         let (index, newest) = (folder.path().join("binlog.index"), folder.path().join(NEWEST));

@@ -1,4 +1,4 @@
-//! What an agent, coordinator or router does on its host for one step of a change.
+//! One step of a secret change, as an agent, coordinator or router performs it on its host.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

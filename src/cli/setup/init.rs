@@ -235,7 +235,7 @@ async fn init_postgres(
     write_config(ports, host, layout, table)
 }
 
-/// Checks the directories and ports, and prints who this member is.
+/// Checks the directories and ports, and prints this member's identity.
 fn check_host(args: &Args, host: &Host<'_>, layout: &Layout) -> anyhow::Result<Ports> {
     let Host { cluster, name, address, .. } = host;
     layout.check_unused(false)?;

@@ -43,10 +43,7 @@ pub struct Args {
 #[derive(Deserialize)]
 struct Begun {}
 
-/// Runs the verb.
-///
-/// # Errors
-/// The coordinator does not answer, or refuses: nothing would be lost without force, or nobody can take over.
+/// The coordinator refuses if force is not needed, or if no member can take over.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let to = args.to.map(MemberName::new).transpose()?;
     let api = Api::new(args.coordinator)?;

@@ -20,7 +20,7 @@ use crate::terminal::output::{note, say};
 const POLL: Duration = Duration::from_millis(50);
 /// How long members that have just joined get to become voters, before protection begins.
 const GROWTH: Duration = Duration::from_secs(20);
-/// What was corrected just before a command is still reported for a moment.
+/// A problem that was corrected just before a command may still be reported for this long.
 const REPORT_LAG: Duration = Duration::from_secs(3);
 /// Reasons that only an operator can remove.
 const LASTING: [Code; 3] =

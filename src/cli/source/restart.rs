@@ -53,8 +53,6 @@ impl Server {
     }
 }
 
-/// # Errors
-/// A server would not start or has not returned, or the coordinator or an agent does not answer.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let restarter = Restarter::new(args.coordinator, args.wait)?;
     let (agents, status) = (&restarter.agents, &restarter.agents.status);
@@ -199,7 +197,7 @@ impl Restarter {
         restarted
     }
 
-    /// Returns when the coordinator has heard of it too, so that the next step is not refused.
+    /// Returns only when the coordinator has the new state too, so that the next step is not refused.
     fn until(
         &self,
         member: &MemberStatus,

@@ -36,11 +36,6 @@ pub struct Args {
     wait: u64,
 }
 
-/// Runs the subcommand.
-///
-/// # Errors
-/// The coordinator does not answer or refuses; the old source cannot be closed; the new one is not open in
-/// time.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let to = args.to.map(MemberName::new).transpose()?;
     let api = Api::new(args.coordinator.clone())?;

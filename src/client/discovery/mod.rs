@@ -178,7 +178,7 @@ impl Discovery {
     }
 }
 
-/// The wire ports of the coordinators that `file` names, and of those that its agent or router has been told of.
+/// The wire ports of the coordinators that `file` names, and of those that its agent or router has discovered.
 pub(crate) fn wire_addresses(file: &ConfigFile) -> anyhow::Result<Vec<String>> {
     let Addresses { coordinators_wire: mut all, coordinator, router_data_dir, .. } =
         file.addresses()?;

@@ -36,7 +36,7 @@ pub(crate) struct Source {
     pub address: String,
     /// Such as `MySQL 8.4.2 at db.example:3306`.
     pub description: String,
-    /// What would keep a PostgreSQL replica from working.
+    /// Missing settings that would keep a PostgreSQL replica from working.
     pub missing_settings: Vec<String>,
     /// It has `binlog_row_metadata=FULL`.
     pub logs_column_names: bool,
@@ -131,7 +131,7 @@ pub(crate) fn server_id(cluster_secret: &str) -> u32 {
     u32::from_be_bytes([a, b, c, d]) | 1 << 31
 }
 
-/// What a joining MySQL or MariaDB replica gets in place of the account at the external source.
+/// The login that a joining MySQL or MariaDB replica gets instead of the external source's account.
 pub(crate) fn replica_login(config: &Config) -> anyhow::Result<ServerConfig> {
     let file = config.path.with_file_name(REPLICA_PASSWORD);
     let password = Secret::from_password_file(&file).with_context(|| cannot("read", &file))?;

@@ -22,7 +22,7 @@ pub(crate) struct Record {
     pub expires: i64,
     /// A witness is not given the database password.
     pub witness: bool,
-    /// Who has used it. Only the same host may repeat that.
+    /// The host that has used the invitation. Only that host may use it again.
     pub used_by: Option<Joiner>,
 }
 

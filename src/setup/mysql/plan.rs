@@ -97,7 +97,7 @@ impl SourceSettings {
     }
 }
 
-/// What the server cannot tell.
+/// Requirements that cannot be read from the server.
 pub(crate) struct Needs<'a> {
     /// Unique in the cluster. A source keeps its own, unless that is 0.
     pub server_id: u32,
@@ -228,7 +228,7 @@ impl Plan {
         }
     }
 
-    /// What is left different shows in `plimsoll status`.
+    /// `plimsoll status` shows any remaining differences.
     fn defaults(&mut self, facts: &Facts, source: &SourceSettings) {
         let series = |version: &str| numbers(version).map(|(major, minor, _)| (major, minor));
         for (name, option) in copied() {

@@ -37,7 +37,7 @@ pub(crate) struct Tables {
     pub schema_prefix: Option<String>,
 }
 
-/// What the coordinator tells a joining PostgreSQL replica.
+/// The information that the coordinator sends a joining PostgreSQL replica.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ClusterFacts {
     /// In hexadecimal.

@@ -1,4 +1,4 @@
-//! What set-up has changed with ALTER SYSTEM, kept beside the configuration for `plimsoll leave`.
+//! The settings that set-up has changed with ALTER SYSTEM, kept beside the configuration for `plimsoll leave`.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ impl Altered {
         self.0.keys().map(String::as_str).collect()
     }
 
-    /// Puts back those that nobody has changed since.
+    /// Restores the settings that have not been changed since.
     pub async fn restore(&self, session: &Session) -> anyhow::Result<()> {
         let now = session.altered().await?;
         let has_slots = session.holds("SELECT EXISTS(SELECT FROM pg_replication_slots)").await?;

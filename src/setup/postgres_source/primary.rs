@@ -1,4 +1,4 @@
-//! What the coordinator sends a joining standby.
+//! The information that the coordinator sends a joining standby.
 
 use anyhow::Context;
 use plimsoll_coordinator::{MemberStatus, Status};

@@ -19,7 +19,7 @@ const BYTES_MAX: usize = 16 << 10;
 /// Stands for an absent host. libpq allows a user or a port without one, and the URL standard does not.
 const NO_HOST: &str = "no-host.invalid";
 
-/// What a URL says, decoded. An empty part is absent.
+/// A URL's decoded parts. An empty part is absent.
 struct Parts {
     scheme: String,
     user: Option<String>,

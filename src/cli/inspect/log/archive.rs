@@ -20,7 +20,7 @@ use crate::log::PromiseFile;
 use crate::terminal::default_config;
 use crate::terminal::output::note;
 
-/// An agent answers at once, or does not run.
+/// A running agent answers at once.
 const STATUS: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
@@ -142,7 +142,7 @@ pub(super) fn upload(out: &mut impl Write, args: &Upload) -> anyhow::Result<Exit
     Ok(ExitCode::SUCCESS)
 }
 
-/// Makes a log folder, or brings one up to date that never was a member's.
+/// Creates a log directory, or updates one that never belonged to a member.
 pub(super) fn fetch(args: &Fetch) -> anyhow::Result<()> {
     let file = match (&args.config, &args.archive) {
         (Some(file), _) => Some(file.clone()),
@@ -194,7 +194,7 @@ pub(in crate::cli) fn runtime() -> anyhow::Result<Runtime> {
     runtime.context("cannot start the runtime")
 }
 
-/// The place that was named, or else the configured one.
+/// The archive location from the command line, or else the configured one.
 pub(in crate::cli) fn place(
     named: Option<&str>,
     configured: Option<&ArchiveConfig>,
@@ -235,7 +235,7 @@ pub(in crate::cli) fn only_one(
     Err(Coded::new(Code::ARCHIVE_GAP, text).into())
 }
 
-/// What of the log its running agent knows to be committed: the folder itself does not say.
+/// Asks the log's running agent for the commit point, which the directory does not record.
 fn committed(file: ConfigFile, reader: &LogReader) -> anyhow::Result<Lsn> {
     let unproven = |why: &str| {
         let text = format!(

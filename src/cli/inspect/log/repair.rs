@@ -1,4 +1,4 @@
-//! `plimsoll log repair`: writes damaged segments of a stopped member's log anew.
+//! `plimsoll log repair`: rewrites corrupt segments of a stopped member's log.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::terminal::default_config;
 use crate::terminal::owner::KeepOwner;
 use crate::wire::{self, Identity, PeerRole};
 
-/// Reaching a member.
+/// Timeout for connecting to a member.
 const CONNECT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
@@ -78,7 +78,7 @@ fn find(
     })
 }
 
-/// Damage that no records can make good.
+/// The error for corruption that fetching records cannot repair.
 fn beyond(dir: &Path, error: &wal::Error) -> anyhow::Error {
     let text = format!(
         "{}: this cannot be repaired segment by segment; rebuild this member from the others (move \
@@ -89,7 +89,7 @@ fn beyond(dir: &Path, error: &wal::Error) -> anyhow::Error {
     Coded::new(Code::LOG_DAMAGED, text).into()
 }
 
-/// From the first one that has the records: the members, then the archive.
+/// Fetches the records from the first member that has them, or else from the archive.
 async fn fetch(
     from: &[String],
     archive: Option<&Archive>,

@@ -34,19 +34,16 @@ pub(super) struct Printer {
     reader: LogReader,
     /// The source is PostgreSQL, so there are no events to decode.
     is_wal: bool,
-    /// Of the events to come, as the records before say; `None` where they do not.
+    /// The dialect of the next events, if earlier records have defined it.
     dialect: Option<Dialect>,
-    /// What the log's DDL says about columns.
+    /// Column definitions from the log's DDL.
     definitions: Arc<Definitions>,
-    /// Transactions whose rows could not be told.
+    /// The number of transactions whose rows could not be decoded.
     pub untold: u64,
 }
 
 impl Printer {
-    /// For records from `from` on.
-    ///
-    /// # Errors
-    /// What the log says.
+    /// A printer for the records starting at `from`.
     pub fn new(reader: &LogReader, from: Lsn, look: Look) -> anyhow::Result<Printer> {
         let format = match reader.format_at(from) {
             Ok((_, event)) => Some(event),

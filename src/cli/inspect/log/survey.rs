@@ -1,4 +1,4 @@
-//! What a log holds: `ls` by segment, `stat` in all.
+//! A log's contents: per segment for `ls`, in total for `stat`.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -88,7 +88,7 @@ fn survey_json(survey: &Survey) -> Value {
     })
 }
 
-/// Whose log it is, its epochs, and what all of it holds.
+/// Prints the log's cluster, epochs and totals.
 pub(super) fn stat(
     out: &mut impl Write,
     reader: &LogReader,

@@ -9,7 +9,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fdatasync, fstat};
 use rustix::io::Errno;
 
-/// What a pipe (up to 1 MiB) and its reader may have buffered together.
+/// The most that a pipe (up to 1 MiB) and its reader may have buffered together.
 const PIPE_BYTES: u64 = 4 << 20;
 /// The kernel's buffers of a TCP connection grow to 10 MiB.
 const SOCKET_BYTES: u64 = 16 << 20;

@@ -21,9 +21,9 @@ use crate::explain::{Code, Coded};
 use crate::http::{Answer, Client};
 use crate::terminal::output::note;
 
-/// While lines come without a pause, they are acknowledged so often.
+/// The interval between acknowledgements while lines arrive continuously.
 const ACK_EVERY: Duration = Duration::from_millis(100);
-/// While the stored position trails, the coordinator is told so often that the consumer runs.
+/// While the stored position lags, the interval between keep-alives to the coordinator.
 pub(super) const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(60);
 /// Between attempts, at the next agent each time.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -32,7 +32,7 @@ const SNAPSHOT_ATTEMPTS: u32 = 10;
 /// A row of 1 GiB, its bytes in base64, before and after.
 const LINE_MAX: u64 = 4 << 30;
 
-/// What is looked at in a line.
+/// The fields of a feed line that the follower reads.
 #[derive(Deserialize)]
 struct Head {
     lsn: Option<u64>,
@@ -99,7 +99,7 @@ pub(super) fn run(
         stalled: Default::default(),
     };
     if let Some(script) = &mut tail.script {
-        // The target has it: the log may go up to there.
+        // The target has applied up to this token, so the log need not be kept before it.
         tail.owed = tail.args.from.clone().filter(|from| is_token(from));
         let mut out = io::stdout().lock();
         script.begin(&mut out)?;
@@ -141,7 +141,7 @@ fn is_token(from: &str) -> bool {
 struct Tail {
     client: Client,
     args: Args,
-    /// Of a feed in SQL.
+    /// Set for a feed in SQL.
     script: Option<Script>,
     inlet: Option<Inlet>,
     snapshot: Snapshot,
@@ -152,10 +152,10 @@ struct Tail {
     /// Token of the last whole transaction, or progress.
     whole: Option<String>,
     delivery: Delivery<String>,
-    /// The one that is to be acknowledged.
+    /// The token to acknowledge next.
     owed: Option<String>,
     acked_at: Instant,
-    /// With a silent agent.
+    /// How long an agent may stay silent. Doubles after each timeout.
     patience: Duration,
     /// The highest LSN of any line.
     reached: Option<u64>,
@@ -188,7 +188,7 @@ impl Tail {
             return Ok(refusal(status, &mut lines));
         }
         if self.whole.is_none() && self.acknowledges() {
-            // The reader has handled what lies before a token that it names.
+            // Passing a token with `--from` means that the reader has handled everything before it.
             self.owed = self.args.from.clone().filter(|from| is_token(from));
         }
         let mut out: Box<dyn Write> =
@@ -218,7 +218,7 @@ impl Tail {
                 });
             }
             self.take(head, &line, &mut out)?;
-            // Whoever waits for the next line has acknowledged the one before.
+            // Acknowledge before blocking on the next line.
             let more = lines.buffer().contains(&b'\n');
             if !more || delivered_at.elapsed() >= ACK_EVERY {
                 delivered_at = Instant::now();
@@ -227,7 +227,7 @@ impl Tail {
                 self.args.flushed.store(self.reached.unwrap_or(0), Ordering::Relaxed);
                 self.inlet.as_mut().map_or(Ok(()), Inlet::flush)?;
                 if let Err(why) = self.acknowledge(agent) {
-                    // The feed itself goes on; it is tried again behind the next line.
+                    // The feed continues. The acknowledgement is retried after the next line.
                     self.complain(&format!("{agent}: cannot acknowledge: {why}"));
                 }
             }
@@ -273,7 +273,7 @@ impl Tail {
             path = format!("{path}{separator}{name}={}", encoded(value));
         };
         let from = self.whole.as_ref().or(self.args.from.as_ref());
-        // The stored position may lie before what this process has printed, or what a script's target has.
+        // The stored position may be older than this process's output, or than a script's target.
         let placed = self.script.is_some() && from.is_some_and(|from| is_token(from)) && !self.new;
         let placed = placed || self.script.is_none() && self.whole.is_some();
         if let Some(consumer) = self.args.consumer.as_ref().filter(|_| !placed) {
@@ -388,7 +388,7 @@ impl Tail {
                 Ok(())
             }
             Ok(Answer { status: 409, .. }) if self.script.is_some() => {
-                // It is made with the feed, at this place.
+                // Opening the feed creates the consumer, at this position.
                 (self.owed, self.new) = (None, true);
                 Ok(())
             }
@@ -402,7 +402,7 @@ impl Tail {
         note(format!("plimsoll tail: {}{text}", cluster.unwrap_or_default()));
     }
 
-    /// Once, until it goes well again.
+    /// Prints only the first of consecutive failures.
     fn complain(&mut self, why: &str) {
         if !self.complained {
             self.note(why);
@@ -413,7 +413,7 @@ impl Tail {
 
 fn refusal(status: u16, lines: &mut impl Read) -> End {
     let mut text = String::new();
-    // A refusal is short; what cannot be read is said by its status alone.
+    // A refusal is short. If the body cannot be read, only the status is reported.
     let _ = lines.take(64 << 10).read_to_string(&mut text);
     let said = serde_json::from_str::<Head>(&text).ok();
     let said = said.and_then(|head| Some(Coded::new(head.code?, head.error?)));

@@ -27,7 +27,7 @@ const ACK_WITHIN: Duration = Duration::from_secs(5);
 /// Some lines, or why there are no more.
 pub(super) type Batch = anyhow::Result<Vec<Item>>;
 
-/// What a cluster's threads and the merge share.
+/// State shared by a cluster's threads and the merge.
 #[derive(Default)]
 pub(super) struct Shared {
     /// The timestamp of its latest line.
@@ -103,7 +103,7 @@ pub(super) fn start(
 ) -> anyhow::Result<(Receiver<Batch>, Arc<Shared>)> {
     let shared = Arc::new(Shared { wanted: wanted.clone(), ..Shared::default() });
     let ((lines, read), label) = (sync_channel(BATCHES_AHEAD), cluster.label.clone());
-    // The source has the least time to spare.
+    // Try the source last, because it is the busiest.
     let agents: Vec<String> =
         cluster.members().into_iter().rev().filter_map(http_address).collect();
     let attendant = Attendant {

@@ -1,4 +1,4 @@
-//! `plimsoll tail --clusters`: prints the merged feed, marks where it is consistent, and names what holds it back.
+//! `plimsoll tail --clusters`: prints the merged feed, marks its consistent points, and reports stalls.
 
 use std::io::{self, BufWriter, Write};
 use std::process::ExitCode;
@@ -25,7 +25,7 @@ use crate::terminal::output::note;
 const RESOLVE_EVERY: Duration = Duration::from_millis(100);
 /// Without changes, so that offsets advance and a reader knows that the feed is alive.
 const IDLE_RESOLVE_EVERY: Duration = Duration::from_secs(5);
-/// What holds the feed back for so long is named.
+/// After a stall this long, a warning names its cause.
 const STALL_WARNING: Duration = Duration::from_secs(2);
 
 pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {

@@ -1,10 +1,9 @@
-//! The feed as a script for a `mysql` or `mariadb` client, and the target's own note of its place.
+//! The feed as a script for a `mysql` or `mariadb` client, which can store its position in the target.
 //!
-//! With a place, each transaction of the source and the note of its token are one transaction at the
-//! target: whatever is killed when, the next run goes on behind what is there. A statement that commits
-//! by itself is noted before and behind. Where the target has a transaction already, or was left in the
-//! middle of a statement, a number falls below zero: the client ends with error 1690, and nothing is done
-//! twice.
+//! With a position row, each source transaction and the update of its token commit together at the target, so after
+//! any crash the next run resumes after the last applied transaction. A statement that commits implicitly updates the
+//! row before and after it runs. If the target already has a transaction, or was interrupted during such a statement,
+//! an unsigned column underflows: the client ends with error 1690, and nothing is applied twice.
 
 use std::io::{self, Write};
 
@@ -20,7 +19,7 @@ use crate::server::session_state;
 use crate::terminal::output::note;
 use crate::verify::TableName;
 
-/// What is looked at in a line of a feed in SQL.
+/// The fields of an SQL feed line that the script reads.
 #[derive(Deserialize)]
 pub struct Line {
     token: String,
@@ -44,21 +43,19 @@ enum Sql {
     Bytes { base64: String },
 }
 
-/// Writes the script.
 pub struct Script {
     place: Option<Place>,
     begun: bool,
     open: bool,
 }
 
-/// A row of a table at the target.
+/// The row at the target that stores a consumer's position.
 pub struct Place {
     table: String,
     consumer: ConsumerName,
 }
 
 impl Place {
-    /// That of `consumer` in `table`.
     pub fn new(table: &TableName, consumer: ConsumerName) -> Place {
         Place { table: format!("{}.{}", quoted(&table.schema), quoted(&table.name)), consumer }
     }
@@ -76,7 +73,7 @@ impl Place {
         )
     }
 
-    /// In the transaction `lsn`, or behind its statement.
+    /// Stores the position, inside the transaction `lsn` or after its implicitly committed statement.
     fn advance(&self, lsn: u64, token: &str, out: &mut impl Write) -> io::Result<()> {
         let Place { table, consumer } = self;
         let before = lsn.saturating_sub(1);
@@ -104,7 +101,7 @@ impl Script {
         Script { place, begun: false, open: false }
     }
 
-    /// What comes before all statements.
+    /// Writes the session's preamble, once.
     pub fn begin(&mut self, out: &mut impl Write) -> io::Result<()> {
         if !self.begun {
             self.begun = true;

@@ -12,7 +12,7 @@ pub(super) enum Snapshot {
     /// None was asked for, none has started, it is resumable, or the consumer had one already.
     #[default]
     None,
-    /// Its first line is held back, so that it can still start again unnoticed.
+    /// The first line is held back, so that the snapshot can still restart unnoticed.
     Started(Vec<u8>),
     Printing,
     Complete,

@@ -1,4 +1,4 @@
-//! What is known after each round. [pure]
+//! The results accumulated over the rounds. [pure]
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use super::report::{DefinitionReport, Report, TableReport};
 use crate::agent::Verified;
 use crate::verify::{ObjectDifference, ObjectKind, Table, TableName};
 
-/// What is known of a table at a replica.
+/// The result for one table on one replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "verdict", rename_all = "snake_case")]
 pub(super) enum Verdict {
@@ -66,11 +66,11 @@ impl Verdict {
     }
 }
 
-/// Everything known of a verification.
+/// All results of a verification.
 pub(super) struct Ledger {
     at: Vec<Lsn>,
     replicas: BTreeMap<String, AtReplica>,
-    /// A round that came to nothing, and why.
+    /// The reason why a round failed.
     broken: Option<String>,
     /// The kinds of objects that the source's account may not see.
     pub unseen: Vec<ObjectKind>,
@@ -78,7 +78,7 @@ pub(super) struct Ledger {
 
 #[derive(Default)]
 struct AtReplica {
-    /// Why nothing more can be known of it.
+    /// Why this replica can no longer be verified.
     lost: Option<String>,
     /// Differences of definition in the last round, and in the one before.
     now: Vec<ObjectDifference>,
@@ -106,19 +106,19 @@ impl Ledger {
         self.broken = None;
     }
 
-    /// The round came to nothing.
+    /// Records that the round failed.
     pub fn broken(&mut self, failure: Failure) {
         self.broken = Some(failure.error);
     }
 
-    /// Nothing more can be known of a replica.
+    /// Records that a replica can no longer be verified.
     pub fn lost(&mut self, replica: &str, failure: &Failure) {
         if let Some(at) = self.replicas.get_mut(replica) {
             at.lost = Some(failure.error.clone());
         }
     }
 
-    /// What a round found of the definitions; `tables` are all there are now.
+    /// Records a round's comparison of definitions. `tables` lists all tables that exist now.
     pub fn definitions(
         &mut self,
         replica: &str,
@@ -144,13 +144,13 @@ impl Ledger {
         matches!(known, Some(None | Some(Verdict::Unproven { again: true, .. })))
     }
 
-    /// Whether something is still to be known of a replica.
+    /// Whether a replica still has anything to verify.
     pub fn wants(&self, replica: &str) -> bool {
         let found = self.replicas.get(replica);
         found.is_some_and(|at| at.lost.is_none() && (self.at.is_empty() || !self.done(at)))
     }
 
-    /// Whether another round can tell nothing more.
+    /// Whether another round would add nothing.
     pub fn settled(&self) -> bool {
         self.replicas.values().all(|at| self.done(at))
     }
@@ -159,7 +159,7 @@ impl Ledger {
         at.lost.is_some() || (self.broken.is_none() && at.settled())
     }
 
-    /// What the replica's agent is to remember. `whole`: the run was not limited to some tables.
+    /// The result for the replica's agent to store. `whole`: the run was not limited to some tables.
     pub fn verified(&self, replica: &str, whole: bool) -> Option<Verified> {
         let at = self.replicas.get(replica)?;
         let complete = whole && at.lost.is_none() && self.done(at);

@@ -1,4 +1,4 @@
-//! One agent, as a verification speaks to it.
+//! The verification's client for one agent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use crate::verify::{
 /// A digest of a large table without a key is one request.
 pub(super) const WITHIN: Duration = Duration::from_secs(3600 + 60);
 
-/// What an agent answers out of its memory: one that does not hangs. Far less than a lease, so that
-/// nobody else's runs out meanwhile.
+/// For requests that an agent answers from memory. Far shorter than a lease, so that a hung agent does not make the
+/// other agents' leases expire.
 const AT_ONCE: Duration = Duration::from_secs(4);
 
-/// To hold an applier, it stops within seconds; to find a source's moment, it tries for some minutes
-/// at most. Beyond what the question itself says.
+/// Pausing an applier takes seconds; finding a source's snapshot point takes some minutes at most. Added to the time
+/// that the request itself specifies.
 const SOON: Duration = Duration::from_secs(30);
 const MOMENT: Duration = Duration::from_secs(300);
 /// All tables of a PostgreSQL replica are one request.
@@ -38,7 +38,7 @@ pub(super) struct Member {
     client: Arc<Client>,
 }
 
-/// Why it did not do what was asked.
+/// Why an agent failed a request.
 pub(super) type Failure = Refusal;
 
 impl Member {
@@ -104,25 +104,24 @@ impl Member {
         serde_json::from_str(&text).map_err(|error| not_understood(error.to_string()))
     }
 
-    /// Keeps what it holds for this verification.
+    /// Renews the agent's lease for this verification.
     pub fn renew(&self) {
-        // If that is over, the next question says so.
+        // If the lease has expired, the next request reports it.
         let _ = self.ask::<Nothing>(Ask::Renew);
     }
 
-    /// Has it give everything back.
+    /// Has the agent release everything that it holds for this verification.
     pub fn end(&self) {
-        // Its lease ends by itself too.
+        // If this fails, the lease expires anyway.
         let _ = self.ask::<Nothing>(Ask::End);
     }
 
-    /// One of its tables.
     pub fn table<'a>(&'a self, table: &'a TableName) -> TableAt<'a> {
         TableAt { member: self, table }
     }
 }
 
-/// An agent that has not answered by then hangs.
+/// The timeout after which an agent counts as hung.
 fn within(ask: &Ask) -> Duration {
     match ask {
         Ask::Renew | Ask::End => AT_ONCE,

@@ -14,10 +14,7 @@ use crate::terminal::escape::clean;
 use crate::terminal::output::note;
 use crate::verify::{ObjectDifference, ObjectKind, Presence};
 
-/// Adds what is found at `replica` to `report`.
-///
-/// # Errors
-/// The source lacks a table of `--table`.
+/// Adds the results for `replica` to `report`. Fails if the source lacks a table of `--table`.
 pub(super) fn verify(args: &Args, replica: &Member, report: &mut Report) -> Result<(), Coded> {
     let name = &replica.name;
     if !args.json {

@@ -11,7 +11,7 @@ use crate::explain::Code;
 use crate::terminal::escape;
 use crate::verify::{ObjectDifference, ObjectKind, Presence};
 
-/// What all of it comes to.
+/// The overall result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Outcome {
@@ -40,13 +40,12 @@ pub(super) struct DefinitionReport {
     pub difference: ObjectDifference,
 }
 
-/// Everything.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Report {
     pub outcome: Outcome,
     pub source: String,
     pub replicas: Vec<String>,
-    /// Of each round, the record that source and replicas showed.
+    /// For each round, the LSN of the snapshots.
     pub records: Vec<Lsn>,
     pub definitions: Vec<DefinitionReport>,
     pub tables: Vec<TableReport>,

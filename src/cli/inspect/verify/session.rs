@@ -1,4 +1,4 @@
-//! The snapshots of one round: opened at one record, kept, given back.
+//! Opens, renews and releases one round's snapshots, which are all at the same record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -24,25 +24,25 @@ const READY_PAUSE: Duration = Duration::from_millis(200);
 pub(super) struct Opened {
     source: Member,
     pub replicas: Vec<Member>,
-    /// What every one of them shows.
+    /// The LSN of all the snapshots.
     pub at: Lsn,
     /// Replicas that could not be brought there, and why.
     pub left_out: Vec<(String, Failure)>,
-    /// Dropped last: gives everything back.
+    /// Dropped last: releases the leases.
     _kept: Keeper,
 }
 
-/// What exists, and what of it is the same.
+/// The servers' objects, and how their definitions differ.
 pub(super) struct Catalogs {
-    /// What the source's account may not see.
+    /// The kinds of objects that the source's account may not see.
     pub unseen: Vec<ObjectKind>,
-    /// The source's tables that are meant.
+    /// The source's selected tables.
     pub tables: Vec<Table>,
-    /// By replica, what is defined otherwise.
+    /// By replica, the definitions that differ.
     pub differences: Vec<(String, Vec<ObjectDifference>)>,
     /// Replicas whose catalog could not be read.
     pub failed: Vec<(String, Failure)>,
-    /// By replica: tables that are not there, or otherwise.
+    /// By replica, the tables that are missing or defined differently.
     unlike: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -170,8 +170,8 @@ fn those_that_did<A>(answers: Answers<A>, others: &mut Vec<(String, Failure)>) -
     did
 }
 
-/// Renews the leases while a long request runs elsewhere; gives everything back at its end. All at the
-/// same time: one agent that hangs takes nobody else's lease.
+/// Renews the leases while a long request runs elsewhere, and releases them when dropped. Calls all agents
+/// concurrently, so that a hung agent does not make another's lease expire.
 pub(super) struct Keeper {
     members: Vec<Member>,
     stop: Option<Sender<()>>,

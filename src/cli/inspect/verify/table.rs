@@ -13,7 +13,7 @@ use super::progress::Progress;
 use crate::explain::Code;
 use crate::verify::{Chunk, Difference, Range, Reader, RowDifference, Shown, Table, locate, shown};
 
-/// Chunks that the source may be ahead: enough that nobody waits for a request to travel.
+/// How many chunks the source may read ahead: enough to hide the requests' latency.
 const AHEAD: usize = 4;
 
 /// Differing rows that are named.
@@ -28,7 +28,7 @@ pub(super) struct Pace {
     pub pause: Duration,
 }
 
-/// What one replica found.
+/// The result for one replica.
 enum Compared {
     Equal,
     /// In this chunk.
@@ -94,7 +94,7 @@ fn walk(
         progress.rows(chunk.rows);
         let through = chunk.through.clone();
         let range = Range { through: through.clone(), ..from };
-        // Who has found a difference has gone.
+        // A replica that has found a difference has dropped its receiver.
         to.retain(|sender| sender.send((range.clone(), chunk.clone())).is_ok());
         after = through;
         if after.is_none() || to.is_empty() {

@@ -248,7 +248,7 @@ fn warn_of_prepared(branches: &Branches, cut: Cut) -> Cut {
 
 impl Drop for Replicas {
     fn drop(&mut self) {
-        // An agent that does not hear this ends the lease by itself.
+        // If an agent misses this request, its lease expires anyway.
         drop(self.ask_all(|_| (HoldStep::End, None)));
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct HostFiles {
     kept_log: Option<PathBuf>,
     /// The configuration, and then those that it names.
     files: Vec<PathBuf>,
-    /// What lets the service run a PostgreSQL server.
+    /// The files that let the service run a PostgreSQL server.
     for_systemd: Vec<PathBuf>,
 }
 

@@ -35,7 +35,7 @@ pub(super) fn enable(api: &Api) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What the source's agent cannot see for itself.
+/// An obstacle that the source's agent cannot detect by itself.
 fn obstacle(status: &Status) -> Option<String> {
     if let Some(absent) = status.members.iter().find(|one| one.server.is_some() && !one.live) {
         return Some(format!("{} is not connected, and may have native replicas", absent.name));

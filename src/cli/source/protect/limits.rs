@@ -1,4 +1,4 @@
-//! What protection does not cover in this cluster, for `plimsoll protect on` to say.
+//! The limits of protection in this cluster, which `plimsoll protect on` prints.
 
 use std::net::ToSocketAddrs;
 

@@ -66,7 +66,7 @@ pub(super) fn selinux(facts: &Facts) -> Option<Finding> {
     is_confined.then(|| Finding::new("selinux", Verdict::Warning, what).by_hand(fix))
 }
 
-/// What this standby lacks of the source's configuration, which is not replicated.
+/// Finds the parts of the source's configuration that this standby lacks. Configuration is not replicated.
 async fn differences(
     own: &PostgresServerConfig,
     facts: &Facts,

@@ -56,7 +56,7 @@ pub(super) async fn settings(
     Ok(findings)
 }
 
-/// What lets a COMMIT return without the quorum, now or after `plimsoll protect on`.
+/// Checks for anything that lets a COMMIT return without the quorum, now or after `plimsoll protect on`.
 pub(super) async fn commits(
     session: &Session,
     facts: &Facts,
