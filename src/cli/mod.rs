@@ -281,18 +281,18 @@ mod tests {
     }
 
     #[test]
-    fn causes_are_told_once() {
-        let told = |error| coded(&error, Code::SYSTEM).text;
+    fn causes_are_printed_once() {
+        let message_of = |error| coded(&error, Code::SYSTEM).text;
         let cause = std::io::Error::other("no route");
         let error =
             anyhow::Error::new(cause).context("connect a:1").context("connect a:1: no route");
-        assert_eq!(told(error), "connect a:1: no route");
+        assert_eq!(message_of(error), "connect a:1: no route");
         let error = anyhow::anyhow!("no route").context("reach the coordinator");
-        assert_eq!(told(error), "reach the coordinator: no route");
+        assert_eq!(message_of(error), "reach the coordinator: no route");
     }
 
     #[test]
-    fn usage_is_told_from_failure() {
+    fn usage_errors_differ_from_failures() {
         for bad in [&["plimsoll"][..], &["plimsoll", "timestamp"], &["plimsoll", "nonsense"]] {
             assert_eq!(Cli::try_parse_from(bad).unwrap_err().exit_code(), 2, "{bad:?}");
         }

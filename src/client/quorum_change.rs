@@ -40,7 +40,7 @@ impl ChangeOptions {
 pub(crate) fn change(what: &str, path: &str, options: ChangeOptions) -> anyhow::Result<ExitCode> {
     let api = Api::new(options.coordinator)?;
     let until = Instant::now() + Duration::from_secs(options.wait);
-    let mut waiting = Waiting { until, told: String::new() };
+    let mut waiting = Waiting { until, last_printed: String::new() };
     let generation = loop {
         match api.post_json(path)? {
             Change::Joining { generation } => break generation,
@@ -83,15 +83,15 @@ pub(crate) fn change(what: &str, path: &str, options: ChangeOptions) -> anyhow::
 
 struct Waiting {
     until: Instant,
-    told: String,
+    last_printed: String,
 }
 
 impl Waiting {
     /// Says `why`, once, and waits a little; `false`: it has been long enough.
     fn goes_on(&mut self, why: &str) -> std::io::Result<bool> {
-        if why != self.told {
+        if why != self.last_printed {
             say(format!("waiting: {why}"))?;
-            why.clone_into(&mut self.told);
+            why.clone_into(&mut self.last_printed);
         }
         let goes_on = Instant::now() < self.until;
         if goes_on {

@@ -42,7 +42,7 @@ fn from_environment(name: &str, default: u64) -> u64 {
 }
 
 /// Precedes the result in the output of a run's process.
-const TOLD: &str = "the world has ended: ";
+const RESULT_PREFIX: &str = "the world has ended: ";
 
 /// Runs one seed in its own process. tokio numbers tasks per process, and drops a dead machine's tasks in an order
 /// that depends on those numbers. During or after another run in the same process, a seed would behave differently.
@@ -55,9 +55,9 @@ fn run(seed: u64) -> Result<Seen, String> {
     ]);
     command.env("PLIMSOLL_TEST_SEED", seed.to_string()).env("PLIMSOLL_TEST_SEEDS", "1");
     let done = command.output().expect("this program starts");
-    let said = String::from_utf8_lossy(&done.stdout);
-    match said.lines().find_map(|line| line.split_once(TOLD)) {
-        Some((_, told)) => serde_json::from_str(told).expect("what this program has written"),
+    let stdout = String::from_utf8_lossy(&done.stdout);
+    match stdout.lines().find_map(|line| line.split_once(RESULT_PREFIX)) {
+        Some((_, json)) => serde_json::from_str(json).expect("what this program has written"),
         None => Err(format!("{}: {}", done.status, String::from_utf8_lossy(&done.stderr))),
     }
 }
@@ -69,7 +69,7 @@ fn nothing_acknowledged_is_lost_whatever_fails() {
     if count == 1 {
         show_log();
         let seen = World::new(first, Planted::Nothing).run();
-        println!("{TOLD}{}", serde_json::to_string(&seen).expect("plain data"));
+        println!("{RESULT_PREFIX}{}", serde_json::to_string(&seen).expect("plain data"));
         return assert!(seen.is_ok());
     }
     let threads = std::thread::available_parallelism().map_or(1, usize::from);

@@ -224,7 +224,7 @@ impl World {
         // The end of a shutdown is another fault.
         while !self.open.is_empty() {
             for (_, fault) in std::mem::take(&mut self.open) {
-                self.mend(fault);
+                self.repair(fault);
             }
         }
         clock::jump(0);
@@ -370,7 +370,7 @@ impl World {
         }
         while let Some(index) = self.open.iter().position(|(until, _)| *until <= now) {
             let (_, fault) = self.open.remove(index);
-            self.mend(fault);
+            self.repair(fault);
         }
         Ok(())
     }
@@ -424,7 +424,7 @@ impl World {
         self.open.push((self.sim.elapsed() + stays, fault));
     }
 
-    fn mend(&mut self, fault: Fault) {
+    fn repair(&mut self, fault: Fault) {
         let layout = self.layout;
         let name = |index| layout.machine(index);
         match fault {

@@ -26,8 +26,8 @@ impl Error for Usage {}
 /// The failure with the code of the first of its causes that has one, or `otherwise`.
 pub(crate) fn coded(error: &anyhow::Error, otherwise: Code) -> Coded {
     // A context's type is found only by downcasting the whole error, not the errors of its chain.
-    let said = error.downcast_ref::<Coded>().map(|coded| coded.code);
-    let code = said.or_else(|| error.chain().find_map(code)).unwrap_or(otherwise);
+    let explicit = error.downcast_ref::<Coded>().map(|coded| coded.code);
+    let code = explicit.or_else(|| error.chain().find_map(code)).unwrap_or(otherwise);
     Coded { code, text: causes(error.as_ref()) }
 }
 

@@ -100,7 +100,7 @@ impl Embedded {
     /// Shows the members' alarms, and calls `on_status` with each new status, until that fails or the command ends.
     pub fn watch(
         mut self,
-        mut look: impl FnMut(&mut Embedded, &Status) -> anyhow::Result<()>,
+        mut on_status: impl FnMut(&mut Embedded, &Status) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         loop {
             if let Ok(end) =
@@ -111,7 +111,7 @@ impl Embedded {
             // The coordinator may still be starting. If it fails, that ends the command.
             let Ok(status) = self.api.status() else { continue };
             self.is_capturing |= status.complete;
-            look(&mut self, &status)?;
+            on_status(&mut self, &status)?;
             self.show_alarms(&status);
         }
     }

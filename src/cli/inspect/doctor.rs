@@ -129,7 +129,7 @@ fn client_addresses(path: &Path, admits_any: bool) -> Finding {
 async fn before_setup(args: &Args, url: &str) -> anyhow::Result<ExitCode> {
     let subject = Box::pin(Subject::at(url, args.password_file.as_deref())).await?;
     let mut report = Box::pin(subject.examine(args.role)).await?;
-    if args.fix && report.findings.iter().any(has_mend) {
+    if args.fix && report.findings.iter().any(has_fix) {
         Box::pin(subject.fix(args, &report)).await?;
         report = Box::pin(subject.examine(args.role)).await?;
     }
@@ -161,7 +161,7 @@ async fn doctor(
     routers: Vec<Finding>,
 ) -> anyhow::Result<ExitCode> {
     let mut found = examine(args, configs).await?;
-    let mends = found.servers.iter().any(|report| report.findings.iter().any(has_mend));
+    let mends = found.servers.iter().any(|report| report.findings.iter().any(has_fix));
     if args.fix && mends {
         if !args.json {
             show(&found)?;
@@ -170,7 +170,7 @@ async fn doctor(
             .servers
             .iter()
             .zip(configs)
-            .filter(|(report, _)| report.findings.iter().any(has_mend))
+            .filter(|(report, _)| report.findings.iter().any(has_fix))
         {
             let fixed = match Subject::of(config) {
                 Some(subject) => Box::pin(subject.fix(args, report)).await,
@@ -194,7 +194,7 @@ fn conclude(args: &Args, found: &Reports) -> anyhow::Result<ExitCode> {
     Ok(if found.sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn has_mend(finding: &Finding) -> bool {
+fn has_fix(finding: &Finding) -> bool {
     finding.option.is_some() || matches!(finding.mend, Some(Fix::Run(_)))
 }
 
@@ -376,7 +376,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_is_a_line_and_its_mend_another() {
+    fn a_finding_and_its_fix_are_separate_lines() {
         let findings = [
             Finding::good("a", "a is 1"),
             Finding::new("b", Verdict::Wrong, "b is\x1b 0").run(["SET GLOBAL b=1", "SET c=2"]),

@@ -25,7 +25,7 @@ use plimsoll_postgres::timeline::Timeline;
 use wal::postgres::{self, holds_wal};
 use wal::{BinlogPosition, Find, Gtid, LogReader, Lsn, Timestamp};
 
-use self::rows::{Look, Printer};
+use self::rows::{PrintOptions, Printer};
 use crate::explain::{Code, Coded};
 use crate::terminal::output::note;
 use crate::wall_clock::Time;
@@ -155,7 +155,7 @@ pub fn run(args: LogArgs) -> anyhow::Result<ExitCode> {
             &dir,
             from,
             limit,
-            Look { json, heads, convert_charsets, report_statements },
+            PrintOptions { json, heads, convert_charsets, report_statements },
         ),
         Verb::Ls { dir, json } => survey::ls(&mut out, &open(&dir)?, json),
         Verb::Stat { dir, json } => survey::stat(&mut out, &open(&dir)?, json),
@@ -203,7 +203,7 @@ fn dump(
     dir: &Path,
     from: Option<Lsn>,
     limit: Option<u64>,
-    look: Look,
+    options: PrintOptions,
 ) -> anyhow::Result<ExitCode> {
     let reader = open(dir)?;
     let (Some(first), Some(last)) = (reader.first_lsn(), reader.written()) else {
@@ -212,7 +212,7 @@ fn dump(
     let from = from.unwrap_or(first);
     let mut left = limit.unwrap_or(u64::MAX);
     let mut cursor = reader.cursor(from)?;
-    let mut printer = Printer::new(&reader, from, look)?;
+    let mut printer = Printer::new(&reader, from, options)?;
     while left > 0
         && let Some(frame) = cursor.next_frame(last.lsn)?
     {
@@ -223,7 +223,7 @@ fn dump(
         }
     }
     // Each decoding error was already printed in place of its rows.
-    Ok(if printer.untold == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if printer.undecoded == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn verify(out: &mut impl Write, dir: &Path, json: bool) -> anyhow::Result<ExitCode> {

@@ -31,7 +31,7 @@ use crate::explain::{Code, Coded};
 use crate::http::Credentials;
 use crate::verify::TableName;
 use content::Content;
-use script::{Place, Script};
+use script::{PositionRow, Script};
 
 /// An acknowledgement, and how long a feed may take to begin: its place may have to be sought.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -153,7 +153,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         }
         Format::Sql => {
             let place = args.place.as_ref().zip(args.consumer.clone());
-            Some(Script::new(place.map(|(table, consumer)| Place::new(table, consumer))))
+            Some(Script::new(place.map(|(table, consumer)| PositionRow::new(table, consumer))))
         }
     };
     if let Some(url) = args.source.take() {

@@ -181,7 +181,7 @@ fn one_round(
     ledger: &mut Ledger,
     progress: &Progress,
 ) -> anyhow::Result<()> {
-    let opened = Opened::open(source, replicas, args.wait).map_err(told)?;
+    let opened = Opened::open(source, replicas, args.wait).map_err(to_coded)?;
     ledger.round(opened.at);
     let catalogs =
         match progress.during("reading the definitions", || opened.catalogs(&args.tables)) {
@@ -190,7 +190,7 @@ fn one_round(
                 ledger.broken(why);
                 return Ok(());
             }
-            Err(why) => return Err(told(why).into()),
+            Err(why) => return Err(to_coded(why).into()),
         };
     for (replica, why) in opened.left_out.iter().chain(&catalogs.failed) {
         ledger.lost(replica, why);
@@ -224,7 +224,7 @@ fn one_round(
     Ok(())
 }
 
-fn told(why: Failure) -> Coded {
+fn to_coded(why: Failure) -> Coded {
     Coded::new(why.code, why.error)
 }
 

@@ -98,7 +98,7 @@ fn replace(args: Replace) -> anyhow::Result<ExitCode> {
     };
     say(format!("the change to configuration {generation} of the timestamp servers has begun"))?;
     let until = Instant::now() + Duration::from_secs(args.wait);
-    let mut told = String::new();
+    let mut last_printed = String::new();
     loop {
         // The coordinator may be away for a moment; the change is in its store.
         let now = match api.status().map(|status| status.timestamps) {
@@ -112,14 +112,14 @@ fn replace(args: Replace) -> anyhow::Result<ExitCode> {
             Ok(now) => format!("for {} to acknowledge the change", now.waiting_for.join(", ")),
             Err(_) => format!("{} does not answer", api.name()),
         };
-        if now != told {
+        if now != last_printed {
             say(format!("waiting: {now}"))?;
-            told = now;
+            last_printed = now;
         }
         if Instant::now() >= until {
             let text = format!(
                 "configuration {generation} of the timestamp servers is not active after {} s: \
-                 {told}. The change continues in the background; timestamps may be unavailable \
+                 {last_printed}. The change continues in the background; timestamps may be unavailable \
                  until it is done",
                 args.wait
             );

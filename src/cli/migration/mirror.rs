@@ -112,7 +112,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let mut mirror = Mirror { may_resync: args.resync, has_resynced: false, phase: String::new() };
     let past_gap = "pass --resync, which copies the tables again in place".to_owned();
     Embedded::start(state, configs, past_gap)?
-        .watch(|cluster, status| mirror.look(cluster, status))?;
+        .watch(|cluster, status| mirror.on_status(cluster, status))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -139,7 +139,7 @@ struct Mirror {
 }
 
 impl Mirror {
-    fn look(&mut self, cluster: &mut Embedded, status: &Status) -> anyhow::Result<()> {
+    fn on_status(&mut self, cluster: &mut Embedded, status: &Status) -> anyhow::Result<()> {
         let member = |name| status.members.iter().find(|one| one.name == name && one.live);
         let (Some(source), Some(target)) = (member(SOURCE), member(TARGET)) else { return Ok(()) };
         let gap = resync::cause(source);

@@ -106,11 +106,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
                 "the binlog is unchanged, because the agent has not recorded the GTIDs to remove",
             )
     };
-    let said = match rewind.end {
+    let outcome = match rewind.end {
         None => "the binlog is unchanged".to_owned(),
         Some(end) => cut(&binlog_index, &end, evidence.as_ref(), record)?,
     };
-    writeln!(io::stdout(), "{said}")?;
+    writeln!(io::stdout(), "{outcome}")?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -280,13 +280,13 @@ mod tests {
         let (index, newest) = (folder.path().join("binlog.index"), folder.path().join(NEWEST));
         fs::write(&index, "./binlog.000001\n./binlog.000002\n").unwrap();
         fs::write(&newest, file).unwrap();
-        let said = cut(&index, end, evidence, |_| Ok(()))
+        let outcome = cut(&index, end, evidence, |_| Ok(()))
             .unwrap_or_else(|error| format!("error: {error}"));
         let kept = fs::read(folder.path().join(format!("{NEWEST}.cut-at-{}", end.offset)));
         let (left, kept) = (fs::read(newest).unwrap(), kept.unwrap_or_default());
         assert_eq!([&left[..], &kept].concat(), file);
         assert!(kept.is_empty() || left.len() as u64 == end.offset);
-        (said, !kept.is_empty())
+        (outcome, !kept.is_empty())
     }
 
     #[test]
@@ -297,8 +297,8 @@ mod tests {
                 let tail = Bytes::copy_from_slice(&file[start..]);
                 let last = binlog::events(&tail).last().unwrap().unwrap().header.kind;
                 let creates = String::from_utf8_lossy(&tail).contains("CREATE TABLE");
-                let (said, is_cut) = rewind(&file, &at(start), Some(&watched(start)));
-                assert!(!is_cut || last == EventKind::XID && !creates, "{start}: {said}");
+                let (outcome, is_cut) = rewind(&file, &at(start), Some(&watched(start)));
+                assert!(!is_cut || last == EventKind::XID && !creates, "{start}: {outcome}");
                 outcomes.push(is_cut);
             }
             assert!(outcomes.contains(&true) && outcomes.contains(&false), "{outcomes:?}");
@@ -324,8 +324,8 @@ mod tests {
             (&file, at(file.len() + 1), Some(&seen), "error: "),
             (&[b'x'; 40], at(31), Some(&seen), "error: "),
         ] {
-            let (said, is_cut) = rewind(file, &end, evidence);
-            assert!(!is_cut && said.contains(why), "{why}: {said}");
+            let (outcome, is_cut) = rewind(file, &end, evidence);
+            assert!(!is_cut && outcome.contains(why), "{why}: {outcome}");
         }
     }
 }

@@ -42,14 +42,14 @@ pub(crate) fn start(file: &Path, agent: &AgentConfig) -> std::io::Result<()> {
 }
 
 fn complete(file: &Path, name: &MemberName, marker: PathBuf) {
-    let (mut confirmed, mut told) = (0, String::new());
+    let (mut confirmed, mut last_printed) = (0, String::new());
     while confirmed < POLLS_TO_CONFIRM {
         std::thread::sleep(POLL);
         let done = step(file, name).unwrap_or_else(|error| {
             let reason = causes(error.as_ref());
-            if reason != told {
+            if reason != last_printed {
                 warn!(code = %Code::LOG_NEW, reason, "this host cannot replace the lost member yet");
-                told = reason;
+                last_printed = reason;
             }
             false
         });

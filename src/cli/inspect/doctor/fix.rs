@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use plimsoll_node::config::Config;
 
-use super::{Args, Report, SERVER_TIMEOUT, examine_one, has_mend, server_of};
+use super::{Args, Report, SERVER_TIMEOUT, examine_one, has_fix, server_of};
 use crate::doctor::{self, Facts, Finding, FormatChange, Role};
 use crate::explain::{Code, Coded};
 use crate::server::Session;
@@ -70,7 +70,7 @@ fn is_readable_by_all(file: &Path) -> bool {
 }
 
 fn announce_read_only(report: &Report) -> std::io::Result<()> {
-    let persists = |finding: &Finding| finding.topic == "read_only" && has_mend(finding);
+    let persists = |finding: &Finding| finding.topic == "read_only" && has_fix(finding);
     if report.role != Role::Source || !report.findings.iter().any(persists) {
         return Ok(());
     }

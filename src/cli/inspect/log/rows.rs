@@ -17,7 +17,7 @@ use crate::token::Token;
 
 /// How records are printed.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Look {
+pub(super) struct PrintOptions {
     /// JSON lines.
     pub json: bool,
     /// Records only, without what they changed.
@@ -30,7 +30,7 @@ pub(super) struct Look {
 
 /// Prints records in their order.
 pub(super) struct Printer {
-    look: Look,
+    options: PrintOptions,
     reader: LogReader,
     /// The source is PostgreSQL, so there are no events to decode.
     is_wal: bool,
@@ -39,12 +39,12 @@ pub(super) struct Printer {
     /// Column definitions from the log's DDL.
     definitions: Arc<Definitions>,
     /// The number of transactions whose rows could not be decoded.
-    pub untold: u64,
+    pub undecoded: u64,
 }
 
 impl Printer {
     /// A printer for the records starting at `from`.
-    pub fn new(reader: &LogReader, from: Lsn, look: Look) -> anyhow::Result<Printer> {
+    pub fn new(reader: &LogReader, from: Lsn, options: PrintOptions) -> anyhow::Result<Printer> {
         let format = match reader.format_at(from) {
             Ok((_, event)) => Some(event),
             Err(wal::Error::NoFormat(_)) => None,
@@ -55,7 +55,7 @@ impl Printer {
         let dialect = dialect
             .context("cannot decode the format description event before the first record")?;
         let definitions = Arc::new(Definitions::new(reader.clone(), None));
-        Ok(Printer { look, reader: reader.clone(), is_wal, dialect, definitions, untold: 0 })
+        Ok(Printer { options, reader: reader.clone(), is_wal, dialect, definitions, undecoded: 0 })
     }
 
     pub fn record(
@@ -64,7 +64,7 @@ impl Printer {
         epoch: Epoch,
         record: &Record,
     ) -> anyhow::Result<()> {
-        let Look { json, heads, convert_charsets, report_statements } = self.look;
+        let PrintOptions { json, heads, convert_charsets, report_statements } = self.options;
         let one = match &record.body {
             _ if self.is_wal => return Ok(line::write(out, epoch, record, json)?),
             Body::Transaction(one) | Body::ChunkEnd(one) if !heads => one,
@@ -86,17 +86,17 @@ impl Printer {
             let all = all.with_declared_columns(self.definitions.clone());
             Ok(all.report_statements(report_statements || !json))
         });
-        let told = match changes {
+        let decoded = match changes {
             Some(Ok(changes)) if json => self.lines(out, epoch, record, one, changes)?,
             Some(Ok(changes)) => texts(out, changes, &self.definitions)?,
             Some(Err(feed::Error::Changes { source, .. })) => Err(source),
             Some(Err(error)) => return Err(error.into()),
             None => Ok(()),
         };
-        match told {
+        match decoded {
             Ok(()) => Ok(()),
             Err(error) => {
-                self.untold += 1;
+                self.undecoded += 1;
                 let (code, lsn) = (error.code(), record.lsn);
                 let error = error.to_string();
                 let wrong = serde_json::json!({ "lsn": lsn, "code": code, "error": error });

@@ -44,7 +44,7 @@ fn dumped(dir: &Path, from: u64, limit: Option<u64>, json: bool) -> String {
         dir,
         Lsn::new(from),
         limit,
-        Look { json, heads: true, convert_charsets: false, report_statements: false },
+        PrintOptions { json, heads: true, convert_charsets: false, report_statements: false },
     )
     .unwrap();
     assert_eq!(code, ExitCode::SUCCESS);

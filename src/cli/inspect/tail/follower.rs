@@ -67,9 +67,9 @@ struct Acknowledge<'a> {
 
 /// Why one feed is over.
 enum End {
-    /// Another attempt may go well.
+    /// A temporary failure: retry.
     Lost(String),
-    /// None will.
+    /// A permanent failure.
     Refused(Coded),
 }
 
@@ -92,7 +92,7 @@ pub(super) fn run(
         owed: None,
         args,
         acked_at: Instant::now(),
-        patience: SILENCE_MAX,
+        read_timeout: SILENCE_MAX,
         reached: None,
         complained: false,
         warned: HashSet::new(),
@@ -156,7 +156,7 @@ struct Tail {
     owed: Option<String>,
     acked_at: Instant,
     /// How long an agent may stay silent. Doubles after each timeout.
-    patience: Duration,
+    read_timeout: Duration,
     /// The highest LSN of any line.
     reached: Option<u64>,
     complained: bool,
@@ -182,7 +182,7 @@ impl Tail {
         // A snapshot, and a large transaction in SQL, have no progress lines.
         let may_pause =
             self.script.is_some() || self.args.snapshot || self.args.snapshot_tables.is_some();
-        let body = if may_pause { body } else { Box::new(Watched::new(body, self.patience)?) };
+        let body = if may_pause { body } else { Box::new(Watched::new(body, self.read_timeout)?) };
         let mut lines = BufReader::with_capacity(64 << 10, body);
         if status != 200 {
             return Ok(refusal(status, &mut lines));
@@ -202,7 +202,7 @@ impl Tail {
                 Err(error) => {
                     // The agent may need longer, to read the archive or its whole log.
                     if error.kind() == io::ErrorKind::TimedOut {
-                        self.patience = self.patience.saturating_mul(2);
+                        self.read_timeout = self.read_timeout.saturating_mul(2);
                     }
                     return Ok(End::Lost(error.to_string()));
                 }
@@ -312,7 +312,7 @@ impl Tail {
         let place = head.lsn.map(|lsn| (lsn, head.index));
         let progress = head.op.as_deref() == Some("progress");
         if head.lsn > self.reached {
-            (self.reached, self.patience) = (head.lsn, SILENCE_MAX);
+            (self.reached, self.read_timeout) = (head.lsn, SILENCE_MAX);
         }
         for warning in head.warnings {
             if !self.warned.contains(&warning) {
@@ -415,9 +415,9 @@ fn refusal(status: u16, lines: &mut impl Read) -> End {
     let mut text = String::new();
     // A refusal is short. If the body cannot be read, only the status is reported.
     let _ = lines.take(64 << 10).read_to_string(&mut text);
-    let said = serde_json::from_str::<Head>(&text).ok();
-    let said = said.and_then(|head| Some(Coded::new(head.code?, head.error?)));
-    match (status, said) {
+    let reported = serde_json::from_str::<Head>(&text).ok();
+    let reported = reported.and_then(|head| Some(Coded::new(head.code?, head.error?)));
+    match (status, reported) {
         (500.., Some(why)) => End::Lost(format!("{} ({})", why.text, why.code)),
         (_, Some(why)) => End::Refused(why),
         (_, None) => End::Lost(format!(

@@ -44,24 +44,27 @@ enum Sql {
 }
 
 pub struct Script {
-    place: Option<Place>,
+    place: Option<PositionRow>,
     begun: bool,
     open: bool,
 }
 
 /// The row at the target that stores a consumer's position.
-pub struct Place {
+pub struct PositionRow {
     table: String,
     consumer: ConsumerName,
 }
 
-impl Place {
-    pub fn new(table: &TableName, consumer: ConsumerName) -> Place {
-        Place { table: format!("{}.{}", quoted(&table.schema), quoted(&table.name)), consumer }
+impl PositionRow {
+    pub fn new(table: &TableName, consumer: ConsumerName) -> PositionRow {
+        PositionRow {
+            table: format!("{}.{}", quoted(&table.schema), quoted(&table.name)),
+            consumer,
+        }
     }
 
     fn create(&self, out: &mut impl Write) -> io::Result<()> {
-        let Place { table, consumer } = self;
+        let PositionRow { table, consumer } = self;
         let database = table.split_once("`.`").map_or("", |(database, _)| database);
         writeln!(
             out,
@@ -75,7 +78,7 @@ impl Place {
 
     /// Stores the position, inside the transaction `lsn` or after its implicitly committed statement.
     fn advance(&self, lsn: u64, token: &str, out: &mut impl Write) -> io::Result<()> {
-        let Place { table, consumer } = self;
+        let PositionRow { table, consumer } = self;
         let before = lsn.saturating_sub(1);
         writeln!(
             out,
@@ -85,7 +88,7 @@ impl Place {
     }
 
     fn begin_statement(&self, lsn: u64, out: &mut impl Write) -> io::Result<()> {
-        let Place { table, consumer } = self;
+        let PositionRow { table, consumer } = self;
         let before = lsn.saturating_sub(1);
         writeln!(
             out,
@@ -97,7 +100,7 @@ impl Place {
 
 impl Script {
     /// For one session.
-    pub fn new(place: Option<Place>) -> Script {
+    pub fn new(place: Option<PositionRow>) -> Script {
         Script { place, begun: false, open: false }
     }
 
@@ -113,7 +116,7 @@ impl Script {
 
     /// Stops the client if the target has a position already: a snapshot would insert its rows again.
     pub fn require_new_target(&self, out: &mut impl Write) -> io::Result<()> {
-        self.place.iter().try_for_each(|Place { table, consumer }| {
+        self.place.iter().try_for_each(|PositionRow { table, consumer }| {
             writeln!(out, "UPDATE {table} SET passed_over=0-lsn WHERE consumer='{consumer}';")
         })
     }
@@ -172,7 +175,7 @@ mod tests {
         json!({ "token": "abc", "lsn": lsn, "index": index, "last": last, "joins": joins, "sql": sql })
     }
 
-    fn script(place: Option<Place>, lines: &[Value]) -> String {
+    fn script(place: Option<PositionRow>, lines: &[Value]) -> String {
         let (mut script, mut out) = (Script::new(place), Vec::new());
         script.begin(&mut out).unwrap();
         out.clear();
@@ -195,7 +198,7 @@ mod tests {
         let plain = "BEGIN;\nONE;\nTWO;\nCOMMIT;\nCREATE;\nBEGIN;\nROW;\nCOMMIT;\n";
         assert_eq!(script(None, &lines), plain);
         let table = TableName { schema: "a`b".to_owned(), name: "p".to_owned() };
-        let place = Place::new(&table, ConsumerName::new("copy").unwrap());
+        let place = PositionRow::new(&table, ConsumerName::new("copy").unwrap());
         let noted = script(Some(place), &lines);
         let notes = noted.lines().filter(|line| line.starts_with("UPDATE `a``b`.`p` SET"));
         assert_eq!(notes.count(), 4, "{noted}");

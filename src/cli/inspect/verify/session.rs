@@ -125,8 +125,8 @@ fn meant(mut catalog: Catalog, only: &[TableName]) -> Catalog {
 type Answers<A> = Vec<(Member, Result<A, Failure>)>;
 
 /// Pauses the replicas' appliers. While one is not ready, the others keep applying.
-fn hold(replicas: &[Member], patience: Duration) -> Answers<Held> {
-    let deadline = Instant::now() + patience;
+fn hold(replicas: &[Member], timeout: Duration) -> Answers<Held> {
+    let deadline = Instant::now() + timeout;
     loop {
         let held = at_once(replicas.to_vec(), |replica| replica.ask::<Held>(Ask::Hold));
         let mut failures = held.iter().filter_map(|(_, answer)| answer.as_ref().err());

@@ -25,7 +25,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         "Applications then connect to port {port}, with their accounts on the servers. Those accounts must admit this host."
     );
     let config = layout.is_configured()?.then(|| Config::load(&layout.config)).transpose()?;
-    let said = match config {
+    let summary = match config {
         None => {
             let join =
                 Join { invitation: super::invitation(&args)?, layout, role: Role::Witness, args };
@@ -46,7 +46,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
             Some(_) => repeat(args, layout, &config)?,
         },
     };
-    say_lines(said)?;
+    say_lines(summary)?;
     Ok(ExitCode::SUCCESS)
 }
 

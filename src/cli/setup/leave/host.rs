@@ -144,12 +144,12 @@ pub(super) fn stop(config: &Config) -> anyhow::Result<()> {
     let is_taken = |address: &&&String| {
         TcpListener::bind(address.as_str()).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     };
-    let (began, mut is_told) = (Instant::now(), false);
+    let (began, mut is_announced) = (Instant::now(), false);
     while let Some(address) = ports.iter().flatten().find(is_taken) {
         let text =
             format!("Plimsoll still listens at {address}; stop it, and run this command again");
         anyhow::ensure!(began.elapsed() < STOPS_WITHIN, refused(text));
-        if !std::mem::replace(&mut is_told, true) {
+        if !std::mem::replace(&mut is_announced, true) {
             note("Stop `plimsoll up` on this host now. Waiting for that.");
         }
         std::thread::sleep(POLL);
