@@ -1,4 +1,4 @@
-//! `plimsoll`: parse the arguments, run a verb or a role, give its exit code.
+//! `plimsoll`: parses the arguments, runs a subcommand or a role, and returns its exit code.
 
 use std::io::Write;
 use std::process::ExitCode;

@@ -34,7 +34,7 @@ const FILES: [(&str, Parser); 6] = [
 ];
 const COMPRESSED: [&str; 3] = ["", ".zst", ".gz"];
 
-/// What a parser has found.
+/// A parser's result.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Found {
     pub backup: Backup,

@@ -1,4 +1,4 @@
-//! The members' agents, as the verbs that ask them one by one use them.
+//! A client for the subcommands that call the members' agents one by one.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl Agents {
         Agents::known(&api.discovery, api.get_json("/v1/status")?, within)
     }
 
-    /// Those of `status`.
+    /// The agents listed in `status`.
     pub fn known(
         discovery: &Discovery,
         status: Status,

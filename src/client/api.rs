@@ -1,4 +1,4 @@
-//! A coordinator's HTTP API, as the operators' verbs use it.
+//! The subcommands' client for a coordinator's HTTP API.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use crate::http::Refusal;
 use crate::http::{Answer, Client, Credentials};
 use crate::terminal::output::note;
 
-/// One request, connecting included.
+/// The timeout of one request, including connecting.
 const WITHIN: Duration = Duration::from_secs(5);
 /// For the coordinators to agree on a new leader.
 const ELECTION: Duration = Duration::from_secs(10);

@@ -101,7 +101,7 @@ impl Waiting {
     }
 }
 
-/// For what the change waits.
+/// Describes what the change is waiting for.
 fn why(status: &Status) -> String {
     if !status.complete {
         format!(

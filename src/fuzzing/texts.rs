@@ -22,7 +22,8 @@ use crate::token::Token;
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 
-/// A token's text or a feed's filter; and the bytes as what a token or a snapshot's cursor is made of, with a right checksum.
+/// A token's text or a feed's filter; and the bytes as the content of a token or a snapshot's cursor, with a correct
+/// checksum.
 pub fn token(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
         read_token(text);

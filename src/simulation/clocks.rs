@@ -6,13 +6,13 @@ use std::time::Duration;
 use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::timestamp::WallClock;
 
-/// The time at which every world begins, so that a seed gives the same timestamps.
+/// The start time of every run, so that a seed gives the same timestamps.
 pub(super) const BEGIN: Duration = Duration::from_secs(1_800_000_000);
 const YEAR: i64 = 365 * 86_400_000_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wrong {
-    /// By so many microseconds.
+    /// In microseconds.
     Ahead(i64),
     Frozen,
 }
@@ -22,7 +22,7 @@ impl Wrong {
         [Wrong::Ahead(YEAR), Wrong::Ahead(-YEAR), Wrong::Ahead(3_000_000), Wrong::Frozen];
 }
 
-/// Right until it is set.
+/// Correct until a fault sets it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct HostClock(Arc<Mutex<Option<Wrong>>>);
 

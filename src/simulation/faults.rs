@@ -8,7 +8,7 @@ use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use super::clocks::Wrong;
 use super::layout::Layout;
 
-/// Numbers from a seed.
+/// A seeded random number generator.
 #[derive(Debug, Clone)]
 pub(super) struct Random(SplitMix64);
 
@@ -33,7 +33,7 @@ impl Random {
 /// Machines are identified by index: members first, then coordinators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// The machine loses power, and with it what was not fsynced.
+    /// The machine loses power, and with it the data that was not fsynced.
     Power(usize),
     /// The agent or coordinator is killed. Its writes survive, and its server keeps running.
     Process(usize),
@@ -52,7 +52,7 @@ pub(super) enum Fault {
     /// The log's disk is lost permanently, and an operator replaces the member. At most once per run: surviving two is
     /// not guaranteed.
     Disk(usize),
-    /// An operator wants COMMITs to survive the loss of so many members.
+    /// An operator sets the quorum policy to tolerate the loss of this many members.
     QuorumPolicy(usize),
     /// The machine reboots: its server answers OK to the COMMITs that wait, as MySQL does, then the agent ends.
     Shutdown(usize),
@@ -62,7 +62,7 @@ pub(super) enum Fault {
     SemiSyncOff(usize),
     /// This member's wall clock is wrong.
     HostClock(usize, Wrong),
-    /// All wall clocks are wrong by so many seconds.
+    /// All wall clocks are off by this many seconds.
     Clock(i64),
 }
 

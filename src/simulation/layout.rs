@@ -52,7 +52,7 @@ impl Layout {
         }
     }
 
-    /// Of members and coordinators.
+    /// The number of members and coordinators.
     pub fn machines(self) -> usize {
         self.members + self.coordinators
     }

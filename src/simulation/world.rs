@@ -43,7 +43,7 @@ pub(super) enum Planted {
     Nothing,
     /// COMMITs return before any ACK.
     HastyServer,
-    /// Disks say that they have fsynced, and have not.
+    /// Disks report an fsync without performing it.
     LyingDisk,
     /// Rejoin undoes every tail, even one whose COMMITs returned OK to clients.
     BlindRejoin,
@@ -90,8 +90,8 @@ pub(super) struct World {
     machines: Vec<Machine>,
     pub shelf: Shelf,
     desk: Desk,
-    /// Whether this run may lose a log's disk. A weak quorum policy prevents that: it would lose the last
-    /// transactions.
+    /// Whether this run may still lose a log's disk. Until then the quorum policy is not changed: with a weak one, the
+    /// last transactions would be lost too.
     may_lose_disk: bool,
     pub ledger: Ledger,
     reads: StrongReads,
@@ -461,7 +461,7 @@ impl World {
         }
     }
 
-    /// Of what was not fsynced, anything may have reached the disk.
+    /// Any part of the data that was not fsynced may have reached the disk.
     fn lose_power(&mut self, one: usize) {
         let machine = &self.machines[one];
         let platter = machine.disk().platter();

@@ -1,4 +1,4 @@
-//! A question before something that cannot be taken back.
+//! The confirmation prompt before an irreversible action.
 
 use std::io::{BufRead, Write};
 

@@ -11,7 +11,7 @@ use rustix::fs::{
 
 use super::output::note;
 
-/// Does that when it is dropped.
+/// When dropped, gives root's files in `directory` to `user` and `group`.
 pub(crate) struct KeepOwner {
     directory: PathBuf,
     user: Uid,

@@ -20,7 +20,7 @@ use crate::setup::invitations::service::JoinableCoordinator;
 use crate::terminal::escape::clean;
 use crate::terminal::output::{PROGRESS_EVERY, note};
 
-/// Until capture has started.
+/// The polling interval until capture has started.
 const STARTING_POLL: Duration = Duration::from_millis(20);
 const POLL: Duration = Duration::from_millis(200);
 /// An alarm that passes sooner is not shown.
@@ -162,7 +162,7 @@ impl Embedded {
     }
 }
 
-/// The alarm that says that capture has stopped for good.
+/// The alarm that reports that capture has stopped permanently.
 pub(in crate::cli) fn final_alarm(source: &MemberStatus) -> Option<Coded> {
     let alarm = source.alarms.iter().find(|alarm| FINAL.contains(&alarm.code))?;
     Some(Coded::new(alarm.code, without_advice(alarm)))

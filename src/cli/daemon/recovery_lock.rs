@@ -13,7 +13,7 @@ use plimsoll_coordinator::has_managed_store;
 use plimsoll_node::config::ManagedEtcd;
 
 const POLL: Duration = Duration::from_millis(500);
-/// For the coordinator to notice and exit.
+/// Time for the coordinator to notice and exit.
 const PORT_FREE_WITHIN: Duration = Duration::from_secs(5);
 
 /// Held until the result is dropped. Returns when `listen` is free, or will not become so.

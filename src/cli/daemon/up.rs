@@ -277,7 +277,7 @@ impl Launcher {
             .arg("--config")
             .arg(&self.config)
             .args(self.log_json.then_some("--log-json"));
-        // In a group of its own, Ctrl-C reaches it only through `up`, in order.
+        // The child has its own process group, so Ctrl-C reaches it only through `up`, in the stopping order.
         command.stdin(Stdio::null()).process_group(0);
         let run_as = self.run_as.clone();
         if run_as.is_some() {

@@ -24,7 +24,7 @@ use crate::terminal::default_config;
 use crate::terminal::escape::clean;
 use crate::terminal::output::with_progress;
 
-/// A server that does not answer a login or a question. Listing the tables of a large one takes time.
+/// The timeout of a login or a query. Listing the tables of a large server takes time.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A server notices a dead agent when a second heartbeat cannot be sent.
 const DEAD_AGENT_NOTICED: Duration = Duration::from_secs(3);

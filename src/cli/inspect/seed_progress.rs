@@ -23,7 +23,7 @@ const LINE_EVERY: Duration = Duration::from_secs(10);
 /// A copied PostgreSQL server first replays the WAL that came with the copy. Its agent has an alarm meanwhile.
 const POSTGRES_STARTS: Duration = Duration::from_secs(60);
 
-/// Of the agent's `/v1/status`.
+/// Part of the agent's `/v1/status`.
 #[derive(Deserialize)]
 struct AgentStatus {
     seeding: Option<Seeding>,

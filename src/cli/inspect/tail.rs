@@ -33,7 +33,7 @@ use crate::verify::TableName;
 use content::Content;
 use script::{PositionRow, Script};
 
-/// An acknowledgement, and how long a feed may take to begin: its place may have to be sought.
+/// The timeout of an acknowledgement, and of opening a feed, which may have to search for its position.
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// Stream committed changes, as JSON lines or SQL.

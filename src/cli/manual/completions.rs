@@ -20,7 +20,6 @@ enum Shell {
     Fish,
 }
 
-/// Prints the script.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let shell = match args.shell {
         Shell::Bash => clap_complete::Shell::Bash,

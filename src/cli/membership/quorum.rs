@@ -1,4 +1,4 @@
-//! `plimsoll quorum`: the rule under which a COMMIT returns.
+//! `plimsoll quorum`: the quorum policy, which decides when a COMMIT returns.
 
 use std::io::Write;
 use std::process::ExitCode;

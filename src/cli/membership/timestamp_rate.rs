@@ -50,7 +50,6 @@ pub struct Args {
     json: bool,
 }
 
-/// The figures.
 #[derive(Debug, Serialize)]
 struct Found {
     timestamps_per_second: f64,
@@ -80,7 +79,7 @@ impl Found {
     }
 }
 
-/// One question that was answered. Times in nanoseconds of the monotonic clock.
+/// One answered request. Times are in nanoseconds of the monotonic clock.
 struct Taken {
     began: u64,
     ended: u64,

@@ -1,4 +1,4 @@
-//! `plimsoll upgrade`: what ends an upgrade.
+//! `plimsoll upgrade`: the last step of an upgrade.
 
 use std::process::ExitCode;
 

@@ -17,7 +17,7 @@ use crate::explain::{Code, Coded};
 use crate::server::Upstream;
 use crate::terminal::output::{note, say};
 
-/// A replica ends what it applies, and the source is searched for its place.
+/// Time for a replica to finish applying, and for the source to find the replica's position.
 const WITHIN: Duration = Duration::from_secs(180);
 
 /// Hand servers back to native replication, or make a PostgreSQL replica standalone.
@@ -140,7 +140,7 @@ fn check_account(
     })
 }
 
-/// With `ack = "applied"` a COMMIT would wait for ever where too few servers of the cluster are left that apply.
+/// With `ack = "applied"`, COMMITs would wait forever if too few applying servers remained in the cluster.
 fn check_appliers(status: &Status, leave: &[&MemberStatus], needed: usize) -> Result<(), Coded> {
     let stays = |member: &&MemberStatus| !leave.iter().any(|other| other.name == member.name);
     let serving = status.members.iter().filter(|member| member.serving && has_server(member));

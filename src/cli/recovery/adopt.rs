@@ -21,7 +21,7 @@ use crate::client::api::CoordinatorAddress;
 use crate::explain::Coded;
 use crate::terminal::output::{note, say};
 
-/// The agent walks its whole log to find the place.
+/// The agent scans its whole log to find the position.
 const WITHIN: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(250);
 /// A replica that applies its backlog within this has caught up.

@@ -25,7 +25,7 @@ use crate::http::Refusal;
 use crate::http::{Answer, Credentials};
 use crate::terminal::failure::Usage;
 
-/// One request, connecting included.
+/// The timeout of one request, including connecting.
 const WITHIN: Duration = Duration::from_secs(5);
 /// How often the agent is asked.
 const EVERY: Duration = Duration::from_millis(100);

@@ -24,7 +24,7 @@ const REPLAYED_WITHIN: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(500);
 const VALUE_BYTES: std::ops::RangeInclusive<usize> = 16..=256;
 
-/// It blocks.
+/// Blocks the calling thread.
 pub(crate) fn edit(path: &Path, request: &Request) -> Result<Reply, Coded> {
     run(path, request).map_err(|error| coded(&error, Code::ROTATION))
 }

@@ -121,7 +121,7 @@ fn has_postgres_server(config: &Config) -> bool {
     config.agent.as_ref().is_some_and(|agent| agent.postgres_server().is_some())
 }
 
-/// Stores invitations for so many replicas, and then for so many hosts that get no database password.
+/// Stores the invitations for replicas, and then those for hosts that get no database password.
 fn issue(
     config: &Config,
     (replicas, others): (usize, usize),

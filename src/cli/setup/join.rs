@@ -414,7 +414,7 @@ impl Join {
     }
 }
 
-/// With the invitation used: writes what the agent needs.
+/// Writes the agent's files, after the invitation has been used.
 async fn finish(
     (host, coordinator): (&Host<'_>, Option<Ports>),
     layout: &Layout,

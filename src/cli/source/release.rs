@@ -22,9 +22,9 @@ use crate::terminal::confirm::confirmed;
 use crate::terminal::default_config;
 use crate::terminal::output::{note, say, say_lines};
 
-/// For each statement.
+/// The timeout of each statement.
 const ANSWER: Duration = Duration::from_secs(5);
-/// For the steps that the release can do without.
+/// The timeout of the optional steps.
 const BRIEFLY: Duration = Duration::from_secs(1);
 
 /// In an emergency, make the source writable without the cluster.
@@ -88,7 +88,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         say("nothing was changed")?;
         return Ok(ExitCode::FAILURE);
     }
-    // After the question: a failover may have happened while it was open.
+    // Check after the prompt: a failover may have happened while it was open.
     if !args.force {
         let checkpoint = runtime.block_on(checkpoint_if_any(&mut session)).with_context(|| {
             Coded::new(

@@ -23,7 +23,7 @@ use crate::terminal::failure::Usage;
 
 /// For the coordinators to name their leader.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same when checking a named address. Shorter, because the command may be for another cluster.
+/// The lookup timeout when checking a named address. Shorter, because the command may be for another cluster.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Credentials, and the configuration file that applies to this command, if one does.

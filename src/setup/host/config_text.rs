@@ -12,7 +12,7 @@ use super::files::{PASSWORD, SECRET, TOKEN};
 use super::server_certificates::{copied_keys, mode_keys};
 use crate::cluster::MemberName;
 
-/// How each such file begins.
+/// The start of each generated file.
 pub(crate) const HEADER: &str = "# Written by plimsoll init or join";
 
 /// The log keeps a fifth of its disk at most, and no more than this.

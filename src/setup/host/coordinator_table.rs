@@ -49,7 +49,7 @@ impl Ports {
         Ports::check(host, first).ok().filter(|_| first.abs_diff(host.agent_port) >= OWN_PORTS)
     }
 
-    /// Says what keeps this host from sharing the coordinator's store.
+    /// Warns about anything that keeps this host from sharing the coordinator's store.
     pub fn warn(self) {
         let why = if !self.etcd {
             let port = u32::from(self.first + (OWN_PORTS - 1)) + 1;

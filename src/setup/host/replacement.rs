@@ -1,7 +1,8 @@
-//! Gives a reinstalled host the place of the member that it was.
+//! Lets a reinstalled host replace the member that it was.
 //!
 //! `join` leaves a marker file. While it exists, the agent's process makes the requests of `plimsoll member replace`
-//! and `plimsoll timestamp replace`, which need a running agent. The coordinator checks them as an operator's.
+//! and `plimsoll timestamp replace`, which need a running agent. The coordinator checks them like an operator's
+//! requests.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

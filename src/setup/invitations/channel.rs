@@ -36,21 +36,21 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Request {
-    /// The invitation's.
+    /// The invitation's secret.
     pub secret: [u8; 16],
     /// Random, and kept by the host, so that it can repeat an interrupted join.
     pub key: String,
     pub name: MemberName,
     pub listen: String,
-    /// It has no server that can be the source, and does not get the agents' password.
+    /// The host has no server that can be the source, and does not get the agents' password.
     pub witness: bool,
-    /// It is a PostgreSQL replica, and a `witness` to the cluster.
+    /// The host is a PostgreSQL replica, and a `witness` to the cluster.
     #[serde(default)]
     pub postgres: bool,
-    /// It is a standby of a PostgreSQL source.
+    /// The host is a standby of a PostgreSQL source.
     #[serde(default)]
     pub standby: bool,
-    /// It runs only a router, and does not become a member. `witness` is set too.
+    /// The host runs only a router, and does not become a member. `witness` is set too.
     #[serde(default)]
     pub router: bool,
     pub domain: Option<DomainName>,

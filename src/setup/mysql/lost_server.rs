@@ -1,4 +1,4 @@
-//! Lets a member's agent into a server that was initialized anew, after its data directory was lost.
+//! Restores an agent's access to a server that was reinitialized after its data directory was lost.
 
 use std::path::Path;
 

@@ -160,7 +160,7 @@ impl Plan {
                 self.reasons.push(finding.what.clone());
                 self.statements.extend(statements.iter().cloned());
                 if finding.option.is_none() {
-                    // The option file is also the list of what `plimsoll leave` takes back.
+                    // The option file also lists the settings that `plimsoll leave` reverts.
                     let persisted = statements.iter().filter_map(|one| {
                         one.strip_prefix("SET PERSIST ")
                             .or_else(|| one.strip_prefix("SET PERSIST_ONLY "))

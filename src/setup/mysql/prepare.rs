@@ -37,7 +37,7 @@ pub(crate) struct Member<'a> {
     pub server_tls: bool,
 }
 
-/// A server that can become a member, and what that takes.
+/// A server that can become a member, and the changes that it needs.
 pub(crate) struct Preparation {
     plan: Plan,
     name: String,

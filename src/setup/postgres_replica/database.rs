@@ -48,7 +48,7 @@ pub(crate) struct ClusterFacts {
     pub missing_settings: Vec<String>,
 }
 
-/// The statements that make a server log what a PostgreSQL replica needs.
+/// The statements that make a server log the data that a PostgreSQL replica needs.
 pub(crate) fn missing_settings(
     flavor: Flavor,
     variables: &Variables,
@@ -124,7 +124,7 @@ impl Database {
         check.await.map_err(|error| refused(&error))
     }
 
-    /// Refuses what would stop the agent, and says what it will do.
+    /// Refuses anything that would stop the agent, and describes the agent's next steps.
     pub(crate) fn check(
         &self,
         cluster: &ClusterFacts,

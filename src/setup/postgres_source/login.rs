@@ -74,7 +74,7 @@ impl Login {
         }
     }
 
-    /// The agent's own.
+    /// The agent's own login.
     pub fn of_agent(server: &ServerConfig) -> Login {
         Login { server: server.clone(), socket: None }
     }

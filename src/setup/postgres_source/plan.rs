@@ -41,7 +41,7 @@ pub(crate) struct Plan {
     changes: Vec<Change>,
     /// The settings without which the agent cannot start, and which need a restart.
     restart: Vec<&'static str>,
-    /// From where the agents log in.
+    /// The networks from which the agents log in.
     networks: Vec<String>,
     hba_lines: Vec<String>,
     hba: Option<hba::Addition>,
@@ -168,7 +168,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Decides where the agent connects. Returns what rules the server out.
+    /// Decides where the agent connects. Returns the reason if the server cannot be used.
     fn choose_host(&mut self, server: &LocalServer, address: &Address) -> Option<String> {
         let setting = server.facts.get("listen_addresses");
         let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];

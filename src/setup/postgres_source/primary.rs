@@ -23,7 +23,7 @@ pub(crate) struct Primary {
     pub system: System,
     /// The start of its `postmaster.pid`, which tells it from a promoted copy.
     pub process: String,
-    /// From where its `pg_hba.conf` admits the role.
+    /// The networks from which the primary's `pg_hba.conf` admits the role.
     pub networks: Vec<String>,
     /// All members' servers.
     pub servers: Vec<MemberServer>,

@@ -30,7 +30,7 @@ pub(crate) async fn check(server: &LocalServer, layout: &Layout) -> anyhow::Resu
     Ok(())
 }
 
-/// A server that can be the source, and what that takes.
+/// A server that can be the source, and the changes that it needs.
 pub(crate) struct NewSource {
     server: LocalServer,
     pub plan: Plan,

@@ -22,7 +22,7 @@ use crate::terminal::output::{note, say, say_lines};
 pub(crate) const NOT_MYSQL: &str = "this cluster's source is PostgreSQL, so a MySQL or MariaDB server, or a \
     PostgreSQL replica of one, cannot join it: pass --server postgres://..., --data-directory or --witness";
 
-/// A host that can have a standby, and what that takes.
+/// A host that can have a standby, and the changes that it needs.
 pub(crate) struct Standby {
     pub plan: Plan,
     candidate: Candidate,

@@ -52,7 +52,7 @@ pub(crate) fn is_running() -> bool {
     Path::new(RUNNING).exists()
 }
 
-/// Whether it has succeeded.
+/// Returns whether the command succeeded.
 pub(crate) fn systemctl(arguments: &[&str]) -> bool {
     Command::new("systemctl")
         .arg("--quiet")

@@ -90,7 +90,7 @@ fn standard(text: &str) -> Result<String, &'static str> {
     Ok(format!("{scheme}://{}{host}{place}", login.replace('?', "%3F")))
 }
 
-/// Of `USER:PASSWORD@` at the start of `rest`. As for libpq, it may have a `?`, but no `/`.
+/// The length of `USER:PASSWORD@` at the start of `rest`. As in libpq, it may contain a `?`, but no `/`.
 fn login_length(rest: &str) -> usize {
     let Some(first) = rest.find(['@', '/']).filter(|at| rest[*at..].starts_with('@')) else {
         return 0;

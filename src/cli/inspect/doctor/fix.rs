@@ -36,7 +36,8 @@ pub(super) async fn fix(args: &Args, report: &Report, config: &Config) -> anyhow
         if !statements.is_empty() && !agreed(args, member, &statements)? {
             break;
         }
-        // First: should a later statement fail, the next run no longer finds what the earlier ones fixed.
+        // Write the options first: if a later statement fails, the next run no longer finds the problems that the
+        // earlier ones fixed.
         written |= add_options(&file, &findings)?;
         if statements.is_empty() {
             break;

@@ -39,7 +39,7 @@ impl Args {
     }
 }
 
-/// Repairs every damaged segment, oldest first.
+/// Repairs every corrupt segment, oldest first.
 pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<()> {
     let file = ConfigFile::read(&default_config::or(args.config.clone())?)?;
     let agent = file.agent(&[AgentPart::ClusterSecret, AgentPart::Archive])?;

@@ -1,4 +1,4 @@
-//! `plimsoll log dump`: records with what they changed.
+//! `plimsoll log dump`: prints records and their row changes.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -15,12 +15,11 @@ use crate::feed::{self, Definitions};
 use crate::terminal::escape;
 use crate::token::Token;
 
-/// How records are printed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PrintOptions {
     /// JSON lines.
     pub json: bool,
-    /// Records only, without what they changed.
+    /// Only the record headers, without row changes.
     pub heads: bool,
     /// Legacy character sets as text.
     pub convert_charsets: bool,

@@ -19,7 +19,7 @@ const BUFFERED_FOR: Duration = Duration::from_secs(24 * 3600);
 /// The positions whose lines are written, but may still be lost with the reader or the page cache.
 pub(super) struct Delivery<P> {
     is_file: bool,
-    /// Of the newest output that is not taken as handled.
+    /// This many of the newest output bytes do not count as handled.
     trailing_bytes: u64,
     written: u64,
     written_at: Instant,

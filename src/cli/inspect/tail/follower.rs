@@ -45,7 +45,7 @@ struct Head {
     timestamp: Option<String>,
     error: Option<String>,
     code: Option<Code>,
-    /// Of an error: the snapshot can be resumed.
+    /// In an error line: the snapshot can be resumed.
     #[serde(default)]
     retry: bool,
     #[serde(default)]
@@ -65,7 +65,7 @@ struct Acknowledge<'a> {
     token: Option<&'a str>,
 }
 
-/// Why one feed is over.
+/// Why a feed has ended.
 enum End {
     /// A temporary failure: retry.
     Lost(String),
@@ -167,7 +167,7 @@ struct Tail {
 }
 
 impl Tail {
-    /// One feed, until it ends. Errors are those of standard output.
+    /// Follows one agent's feed until it ends. Only errors of standard output are returned as `Err`.
     fn follow(&mut self, agent: &str) -> io::Result<End> {
         self.deliver()?;
         if let Err(why) = self.acknowledge(agent) {
@@ -426,7 +426,7 @@ fn refusal(status: u16, lines: &mut impl Read) -> End {
     }
 }
 
-/// For a query: tokens and names of consumers need nothing, tables may.
+/// Percent-encodes a query value. Table names may need it; tokens and consumer names do not.
 fn encoded(text: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
         .remove(b'-')

@@ -32,7 +32,7 @@ pub(super) type Batch = anyhow::Result<Vec<Item>>;
 pub(super) struct Shared {
     /// The timestamp of its latest line.
     received: AtomicU64,
-    /// The same for the latest change in any cluster.
+    /// The timestamp of the latest change in any cluster.
     wanted: Arc<AtomicU64>,
     owed: Mutex<Option<String>>,
 }
@@ -66,7 +66,7 @@ impl Inlet {
         [&self.opening, line.strip_prefix(b"{").unwrap_or(line)].concat()
     }
 
-    /// Drops what a new connection repeats. The follower does that for changes.
+    /// Drops the lines that a new connection repeats. The follower has already dropped repeated changes.
     pub fn add(&mut self, item: Item) {
         let (bits, received) =
             (item.timestamp.bits(), self.shared.received.load(Ordering::Relaxed));
@@ -144,7 +144,7 @@ struct Attendant {
     label: String,
     client: Client,
     agents: Vec<String>,
-    /// Of the consumer.
+    /// The consumer's URL path.
     path: Option<String>,
     heartbeats: Heartbeats,
     shared: Arc<Shared>,

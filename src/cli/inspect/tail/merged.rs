@@ -89,7 +89,7 @@ struct Printer {
     feeds: Vec<Feed>,
     merge: Merge,
     out: BufWriter<io::StdoutLock<'static>>,
-    /// Of each `resolved` line, the clusters' new tokens.
+    /// The clusters' new tokens for each `resolved` line.
     delivery: Delivery<Vec<Option<String>>>,
     acknowledges: bool,
     resolved_at: Instant,

@@ -121,7 +121,7 @@ impl Script {
         })
     }
 
-    /// The statements of a line.
+    /// Writes the statements of one feed line.
     pub fn write(&mut self, line: &[u8], out: &mut impl Write) -> io::Result<()> {
         let line: Line = serde_json::from_slice(line)?;
         let Line { token, lsn, index, last, joins, sql, statement } = line;

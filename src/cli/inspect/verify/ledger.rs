@@ -48,7 +48,7 @@ impl Verdict {
         Verdict::Unproven { why: failure.error, again: failure.again }
     }
 
-    /// As it counts for a table whose engine may have no snapshots.
+    /// Adjusts the verdict for a table whose engine may have no snapshots.
     pub fn anchored(self, table: &Table) -> Verdict {
         match self {
             Verdict::Equal { rows, chunks } if !table.transactional => {

@@ -75,7 +75,7 @@ impl Report {
         };
     }
 
-    /// For a person; the last line begins with the outcome.
+    /// The human-readable report. Its last line begins with the outcome.
     pub fn text(&self) -> String {
         let mut out = String::new();
         // Writing to a String cannot fail.

@@ -65,7 +65,7 @@ impl Opened {
         Ok(Opened { source: source.clone(), replicas, at, left_out, _kept: kept })
     }
 
-    /// Reads what exists everywhere and compares it; of `only` these tables, if there are any.
+    /// Reads every server's catalog and compares the definitions. A non-empty `only` limits the tables.
     pub fn catalogs(&self, only: &[TableName]) -> Result<Catalogs, Failure> {
         let ask = |member: &Member| member.catalog(only);
         let everyone = [&self.source].into_iter().chain(&self.replicas).cloned().collect();
@@ -108,14 +108,14 @@ impl Catalogs {
     }
 }
 
-/// Without what was not asked for.
+/// Removes the objects that `only` does not select.
 fn meant(mut catalog: Catalog, only: &[TableName]) -> Catalog {
     if !only.is_empty() {
         catalog.tables.retain(|table| only.contains(&table.name));
         let names: BTreeSet<String> = only.iter().map(TableName::to_string).collect();
         catalog.objects.retain(|object| {
             let table = matches!(object.kind, ObjectKind::Table | ObjectKind::Sequence);
-            // One without a name describes the server.
+            // An object without a name describes the server.
             table && names.contains(&object.name) || object.name.is_empty()
         });
     }
@@ -226,7 +226,7 @@ mod tests {
         Member::new("s1".to_owned(), http, "an id".to_owned(), Arc::new(client))
     }
 
-    /// Reads one request, and says yes.
+    /// Reads one request, and answers with success.
     fn answer(stream: TcpStream) -> String {
         answer_with(stream, "200 OK", "{}")
     }

@@ -16,15 +16,14 @@ use crate::verify::{Chunk, Difference, Range, Reader, RowDifference, Shown, Tabl
 /// How many chunks the source may read ahead: enough to hide the requests' latency.
 const AHEAD: usize = 4;
 
-/// Differing rows that are named.
+/// The most differing rows to list.
 const NAMED: usize = 10;
 
-/// How a table is walked.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pace {
     /// Rows that one statement reads.
     pub chunk: u64,
-    /// Rest after each.
+    /// The pause after each chunk.
     pub pause: Duration,
 }
 
@@ -124,7 +123,7 @@ fn narrow(source: &Member, replica: &Member, table: &Table, range: Range) -> Ver
     }
 }
 
-/// For people: keys in the clear, columns by name, no values.
+/// The difference in readable form: decoded keys and column names, but no values.
 fn found(table: &Table, difference: Difference) -> Found {
     let Difference { range, source_rows, replica_rows, rows } = difference;
     let more = rows.len().saturating_sub(NAMED);

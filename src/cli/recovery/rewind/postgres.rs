@@ -18,7 +18,7 @@ use crate::terminal::output::{note, say};
 /// The agent notices the consent within this time, and then withdraws the alarm that asked for it.
 const NOTICED: Duration = Duration::from_secs(10);
 
-/// Of the agent's `/v1/status`.
+/// Part of the agent's `/v1/status`.
 #[derive(Deserialize)]
 struct AgentStatus {
     phase: String,

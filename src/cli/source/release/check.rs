@@ -15,8 +15,8 @@ use crate::terminal::output::note;
 /// A silent host costs this much, and so does a standby that knows no leader.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Refuses a member that is not the source, and stops a running cluster from replacing one that is.
-/// `is_replica` is what its server says.
+/// Refuses a member that is not the source, and stops a running cluster from replacing one that is. `is_replica` is
+/// reported by the member's server.
 pub(super) async fn claim_source(
     file: &ConfigFile,
     agent: &AgentConfig,

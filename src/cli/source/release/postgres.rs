@@ -48,7 +48,7 @@ pub(super) async fn run(
         say("nothing was changed")?;
         return Ok(ExitCode::FAILURE);
     }
-    // After the question: a failover may have happened while it was open, or the agent may have closed the server.
+    // Log in after the prompt: meanwhile a failover may have happened, or the agent may have closed the server.
     let session = match log_in().await? {
         Some(session) => session,
         None => Box::pin(promote_without_login(args, file, agent, &directory)).await?,

@@ -1,4 +1,4 @@
-//! The findings about what the agent must reach: the data directory, PostgreSQL's programs, and each member's server.
+//! Checks the agent's access to the data directory, PostgreSQL's programs, and each member's server.
 
 use std::path::Path;
 

@@ -22,7 +22,7 @@ use crate::terminal::output::note;
 /// A server to check.
 pub(super) struct Subject<'a> {
     login: Login,
-    /// The one to log in to.
+    /// The database to log in to.
     database: String,
     directory: DataDirectory,
     /// The configuration file and its agent. `None` before set-up.
