@@ -27,7 +27,7 @@ pub struct EmbeddedStore {
 }
 
 impl EmbeddedStore {
-    /// Opens the store in `folder`, or makes both.
+    /// Opens the store in `folder`, and creates both if needed.
     ///
     /// # Errors
     /// [`Error::InUse`] if another process has it; folder and database errors.
@@ -43,7 +43,7 @@ impl EmbeddedStore {
             Err(DatabaseError::DatabaseAlreadyOpen) => return Err(Error::InUse { path }),
             Err(error) => return Err(database_error("open", &path, error)),
         };
-        // The file's own name must be durable too; redb syncs only what is in it.
+        // The directory entry must be durable too; redb syncs only the file's content.
         std::fs::File::open(folder)
             .and_then(|folder| folder.sync_all())
             .map_err(|source| Error::Folder { path: folder.to_owned(), source })?;
@@ -91,7 +91,7 @@ impl EmbeddedStore {
 }
 
 impl Store for EmbeddedStore {
-    /// Whoever has the file open leads.
+    /// The process that has the file open is the leader.
     async fn lease(&self) -> Result<Lease, Error> {
         Ok(Lease::Ours(Instant::now() + FOR_EVER))
     }

@@ -2,9 +2,9 @@
 //!
 //! In: a state and the revision it was made from. Out: the next revision, durable. Of several coordinators
 //! on one store, the one with the lease leads, and the others stand by.
-//! Invariants: of two that read the same revision, one at most can write (otherwise an epoch could be granted
-//! twice); and nobody writes whose lease is another's by now, whatever his clock says. A lease is told as
-//! shorter than it is, so that its holder stops answering before another one begins.
+//! Invariants: of two coordinators that read the same revision, at most one can write (otherwise an epoch could be
+//! granted twice); and a coordinator that has lost its lease cannot write, whatever its clock says. A lease is
+//! reported as shorter than it is, so that its holder stops answering before the next leader starts.
 //! [`embedded`]: one file with one owner. [`etcd`]: for several.
 
 mod document;
@@ -34,7 +34,7 @@ pub(crate) use history::replace as replace_file;
 /// Grows with each write of a store.
 pub type Revision = u64;
 
-/// Where a coordinator is found.
+/// A coordinator's addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
     /// `host:port` of its HTTP.
@@ -43,7 +43,7 @@ pub struct Leader {
     pub listen: String,
 }
 
-/// Who leads.
+/// Which coordinator is the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lease {
     /// This coordinator, until then at least.
@@ -54,15 +54,15 @@ pub enum Lease {
 
 /// A store of one state.
 pub trait Store: Clone + Send + Sync + 'static {
-    /// Renews the lease of this coordinator, or takes it where nobody has it; else says who does. Asked a
-    /// few times a second, it is also the watch for the end of another one. [`Error::Deposed`]: it was lost, and
-    /// is not taken again before the next call.
+    /// Renews this coordinator's lease, acquires it if it is free, or else returns its holder. It is called a few
+    /// times a second, and so also detects the expiry of another's lease. [`Error::Deposed`] means that the lease was
+    /// lost; it is not acquired again before the next call.
     fn lease(&self) -> impl Future<Output = Result<Lease, Error>> + Send;
 
-    /// Gives the lease back, so that nobody has to wait for its end. Nothing is written afterwards.
+    /// Releases the lease, so that other coordinators need not wait for its expiry. Nothing is written afterwards.
     fn release(&self) -> impl Future<Output = ()> + Send;
 
-    /// Says who has the lease, without taking or renewing it. If that is still this coordinator, gives it back.
+    /// Returns the lease's holder without acquiring or renewing it. Releases it if this coordinator still holds it.
     fn stand_aside(&self) -> impl Future<Output = Result<Option<Leader>, Error>> + Send;
 
     /// The state and its revision; `None` for a new store.
@@ -88,10 +88,7 @@ pub enum Configured {
 }
 
 impl Configured {
-    /// Opens the folder, or gets ready to ask etcd.
-    ///
-    /// # Errors
-    /// Those of [`EmbeddedStore::open`] and [`EtcdStore::new`].
+    /// Opens the embedded store, or creates the etcd client.
     pub fn open(config: &CoordinatorConfig) -> Result<Configured, Error> {
         match &config.store {
             StoreConfig::Folder(folder) => EmbeddedStore::open(folder).map(Configured::Embedded),
@@ -138,88 +135,78 @@ impl Store for Configured {
     }
 }
 
-/// As good as for ever, and within what a clock can say.
+/// Effectively forever, but small enough not to overflow an `Instant`.
 const FOR_EVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 
-/// What can go wrong with a store.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The folder cannot be made.
     #[error("cannot create the coordinator's directory {}", path.display())]
     Folder {
         /// `data_dir`.
         path: PathBuf,
-        /// Why.
         #[source]
         source: std::io::Error,
     },
     /// Another process has the file.
     #[error("{} is in use: is another coordinator running with this data_dir?", path.display())]
     InUse {
-        /// The store's file.
         path: PathBuf,
     },
-    /// The database says so.
     #[error("cannot {doing} the coordinator's store {}", path.display())]
     Database {
         /// `open`, `read`, `write`.
         doing: &'static str,
-        /// The store's file.
         path: PathBuf,
-        /// Why.
         #[source]
         source: Box<redb::Error>,
     },
-    /// The bytes are there but are no state that this version knows.
+    /// The stored bytes are not a state that this version can read.
     #[error("the coordinator's store {} holds no state that this version can read", path.display())]
     Unreadable {
-        /// The store's file.
         path: PathBuf,
-        /// Why.
         #[source]
         source: serde_json::Error,
     },
-    /// Somebody else wrote meanwhile.
+    /// Another coordinator has written since the last read.
     #[error(
         "the store is at revision {found:?}, not {expected:?}: another coordinator wrote to it"
     )]
     Conflict {
-        /// What this one had read.
+        /// The revision that this coordinator read.
         expected: Option<Revision>,
-        /// What is there.
+        /// The store's current revision.
         found: Option<Revision>,
     },
-    /// Its lease has run out, or is another's.
+    /// This coordinator's lease has expired, or another one holds it.
     #[error("this coordinator is no longer the leader: its lease has expired")]
     Deposed,
     /// Certificates, or the key, for etcd.
     #[error("coordinator.etcd")]
     Client(#[source] Box<plimsoll_node::Error>),
-    /// No node of it answers as it should.
+    /// No etcd node gave a valid answer.
     #[error("etcd: cannot {doing}: {why}")]
     Etcd {
-        /// What was asked of it.
+        /// The operation that failed.
         doing: &'static str,
-        /// The last node's words.
+        /// The error from the last node tried.
         why: String,
     },
-    /// Somebody put an older copy in its place, or emptied it.
+    /// The store was emptied, or replaced by an older copy.
     #[error(
         "the store lacks {lacks}, which this coordinator read from it earlier: it is an older \
          copy, so the coordinator makes no decisions. Restore its newest content, or rebuild it \
          with `plimsoll coordinator recover`"
     )]
     Older {
-        /// What.
         lacks: String,
     },
-    /// The task that wrote was ended from outside.
+    /// The writing task was cancelled.
     #[error("the write to the store was interrupted")]
     BrokenOff,
 }
 
 impl Error {
-    /// Never tried again in place: what the store holds is only known after a new load.
+    /// Never retried in place, because the store's content is unknown until it is loaded again.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Conflict { .. } | Error::Deposed => ErrorClass::Fenced,
@@ -228,7 +215,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Folder { .. } | Error::Database { .. } => Code::STORE,

@@ -31,8 +31,8 @@ impl AckSender {
         AckSender { writer, pending: BytesMut::new() }
     }
 
-    /// Tells the master that everything up to `position` is safe: every COMMIT that waits at or before
-    /// it returns (I3). Cancel-safe: the next call goes on where this one was.
+    /// Acknowledges everything up to `position` to the source, so that every COMMIT waiting at or before it returns
+    /// (I3). Cancel-safe: the next call completes a partial write.
     ///
     /// # Errors
     /// [`Error::Connection`]: the connection is lost, and the ACK may or may not have come through.

@@ -22,9 +22,6 @@ pub struct RawDump {
 
 impl RawDump {
     /// Connects as an asynchronous replica.
-    ///
-    /// # Errors
-    /// As [`super::Tail::open`].
     pub async fn connect(mut options: TailOptions) -> Result<RawDump, Error> {
         options.semi_sync = false;
         let login = async {
@@ -40,9 +37,6 @@ impl RawDump {
 
     /// The next event that is in a file; `None` at the end of the last file. Each file begins with a
     /// format description.
-    ///
-    /// # Errors
-    /// As [`super::Tail::next`].
     pub async fn next(&mut self) -> Result<Option<Event>, Error> {
         loop {
             let packet = timeout(self.silence, self.connection.answer()).await;

@@ -1,4 +1,4 @@
-//! What can go wrong between us and the master.
+//! Errors of a replication connection to the source.
 
 use std::time::Duration;
 
@@ -17,27 +17,23 @@ pub enum Error {
     /// Something did not happen in time.
     #[error("{what} took more than {after:?}")]
     Deadline {
-        /// What was waited for.
         what: &'static str,
-        /// How long.
         after: Duration,
     },
     /// Neither an event nor a heartbeat.
     #[error("the server has sent nothing, not even a heartbeat, for {after:?}")]
     Silent {
-        /// How long.
         after: Duration,
     },
     /// The account may not be a replica. The servers call that a wrong password, though the login worked.
     #[error("account {user:?} may not read the binlog: GRANT REPLICATION SLAVE ON *.* TO it")]
     MissingPrivilege {
-        /// The account.
         user: String,
-        /// The server's words.
+        /// The server's error.
         #[source]
         source: Box<Error>,
     },
-    /// Semi-sync is asked for and the server does not speak it: not installed, or switched off.
+    /// Semi-sync was requested, but is not installed or not enabled on the server.
     #[error(
         "the server does not answer as a semi-sync source; check that semi-sync is enabled on it"
     )]
@@ -50,9 +46,7 @@ pub enum Error {
         "cannot start at {start} on {version}: MySQL and MariaDB GTIDs are not interchangeable"
     )]
     WrongFamily {
-        /// Where it was to start.
         start: String,
-        /// The server's version.
         version: String,
     },
     /// A position that the dump command cannot carry.
@@ -61,7 +55,6 @@ pub enum Error {
          GTID"
     )]
     OffsetTooLarge {
-        /// The offset.
         offset: u64,
     },
     /// The stream cannot be understood.
@@ -80,15 +73,15 @@ pub enum DumpRefusal {
     NotAnEvent,
     /// What follows the GTIDs was purged.
     Purged,
-    /// The GTIDs are not in this server's binlog: it lost them, or has gone another way.
+    /// The GTIDs are not in this server's binlog: it has lost them, or has diverged.
     GtidUnknown,
-    /// Another replica came with our server id or uuid.
+    /// Another replica connected with our server ID or UUID.
     Replaced,
     /// Anything else.
     Other,
 }
 
-/// Errors 1236 and 1373 and the like come with a text only; both flavors' are here.
+/// Errors such as 1236 and 1373 give their cause only as text. These are the texts of both flavors.
 const REFUSALS: [(&str, DumpRefusal); 15] = [
     ("could not find first log file name", DumpRefusal::FileMissing),
     ("could not find target log", DumpRefusal::FileMissing),
@@ -148,7 +141,7 @@ impl Error {
             if ER_BINLOG.contains(code) && message.contains("transaction when @@GLOBAL.GTID_MODE"))
     }
 
-    /// Whatever a new connection may cure is `Reconnect`.
+    /// Errors that a new connection may resolve are `Reconnect`.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Connection(error) => match self.refusal() {
@@ -167,7 +160,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Deadline { .. } | Error::Silent { .. } => Code::SERVER_SILENT,

@@ -16,7 +16,6 @@ pub enum StartAt {
     Gtid(GtidSet),
 }
 
-/// What a [`super::Tail`] needs.
 #[derive(Debug, Clone)]
 pub struct TailOptions {
     /// The server and the account: REPLICATION SLAVE, and on MariaDB REPLICATION MASTER ADMIN.
@@ -25,13 +24,12 @@ pub struct TailOptions {
     pub server_id: u32,
     /// Uuid of this replica; no other replica of the server may have it.
     pub replica_uuid: String,
-    /// Where to start.
     pub start: StartAt,
     /// Ask the server to wait for our ACKs.
     pub semi_sync: bool,
-    /// The server's word that it lives, when there is nothing else to send. Default: 1 s.
+    /// The interval of the server's heartbeats while it has no events to send. Default: 1 s.
     pub heartbeat: Duration,
-    /// Without any word for so long the connection counts as lost. Default: 5 s.
+    /// The connection counts as lost if nothing arrives for this long. Default: 5 s.
     pub silence: Duration,
     /// For connecting and the login. Default: 10 s.
     pub connect: Duration,

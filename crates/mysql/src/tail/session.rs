@@ -19,13 +19,13 @@ const THROUGH_GTID: u16 = 0x04;
 const SEND_ANNOTATE_ROWS: u16 = 0x02;
 const ER_ACCESS_DENIED: u16 = 1045;
 const ER_NEEDS_PRIVILEGE: u16 = 1227;
-/// While the quorum is gone nobody reads here; the server must not give the dump up so soon.
+/// The agent stops reading while it has no quorum, and the server must not end the dump meanwhile.
 const NET_WRITE_TIMEOUT_SECONDS: u32 = 3600;
 
 /// Sets the session up, registers, asks for the dump.
 ///
 /// # Errors
-/// [`Error`]; a refusal of the position comes with the first packet of the dump.
+/// An invalid start position is reported later, in the first packet of the dump.
 pub async fn start_dump(connection: &mut Connection, options: &TailOptions) -> Result<(), Error> {
     let mariadb = connection.greeting.is_mariadb();
     let command = dump_command(options, mariadb, connection.greeting.version())?;
@@ -65,8 +65,8 @@ async fn execute(connection: &mut Connection, statement: &str) -> Result<(), Err
     Ok(connection.expect_ok().await?)
 }
 
-/// User variables by which a replica says what it understands. Both spellings: each server reads its
-/// own and keeps the other.
+/// The user variables by which a replica declares its capabilities. Both spellings are set: each server reads its own
+/// and ignores the other.
 fn statements(options: &TailOptions, mariadb: bool) -> Vec<String> {
     let period = options.heartbeat.as_nanos();
     let uuid: String =

@@ -19,16 +19,16 @@ use crate::protocol::login::{Connection, Manner};
 use crate::protocol::packets::{PacketBuffer, refused};
 use crate::protocol::transport::ReadHalf;
 
-/// What the stream says; see [`Assembled`].
+/// An item of the stream; see [`Assembled`].
 pub type Tailed = Assembled;
 
 const DURING: &str = "sending its binlog";
-/// An event is a part of a transaction, or small: what a packet may be longer than that.
+/// How far a packet may exceed the transaction size limit. An event is either part of a transaction, or small.
 const PACKET_MARGIN: usize = 1 << 20;
-/// An OK byte, and with semi-sync a mark and a flag, stand before each event.
+/// Each event is preceded by an OK byte and, with semi-sync, by a marker and this flag.
 const WANTS_ACK: u8 = 1;
 
-/// A master's binlog as a stream of transactions.
+/// A source's binlog as a stream of transactions.
 pub struct Tail {
     reader: ReadHalf,
     packets: PacketBuffer,
@@ -88,7 +88,7 @@ impl Tail {
         let assembler = Assembler::new(AssemblerOptions {
             may_skip: start.is_none(),
             start,
-            // Who asks for CRC32 gets the first ROTATE with one, also where the files have none.
+            // A client that requests CRC32 gets the first ROTATE with one, even if the files have none.
             checksum: Checksum::Crc32,
             max_transaction_bytes: options.max_transaction_bytes,
         });
@@ -166,7 +166,7 @@ impl Tail {
         &self.version
     }
 
-    /// The raw FORMAT_DESCRIPTION event in force.
+    /// The current raw FORMAT_DESCRIPTION event.
     pub fn format_description(&self) -> &Bytes {
         self.assembler.format_description().expect("connect returns only when it has come")
     }
@@ -176,10 +176,10 @@ impl Tail {
         self.assembler.position()
     }
 
-    /// The next thing that the stream says. Cancel-safe: nothing that was received is lost.
+    /// Returns the next item. Cancel-safe: nothing that was received is lost.
     ///
     /// # Errors
-    /// [`Error`]; the tail is of no more use then. [`Error::Silent`] if not even a heartbeat came.
+    /// The tail is unusable after any error. [`Error::Silent`] if not even a heartbeat arrived.
     pub async fn next(&mut self) -> Result<Tailed, Error> {
         loop {
             if let Some(tailed) = self.take_buffered()? {
@@ -190,7 +190,7 @@ impl Tail {
     }
 
     async fn read(&mut self) -> Result<(), Error> {
-        // Polled before the clock: what came while nobody called counts as heard.
+        // The socket is polled before the timer, so that data that arrived between calls prevents a timeout.
         let deadline = self.last_heard + self.options.silence;
         let read = self.reader.read_buf(self.packets.room());
         match timeout_at(deadline, read).await {
@@ -199,9 +199,8 @@ impl Tail {
         }
     }
 
-    /// What has already come, without waiting: so that all transactions that wait can be taken as one
-    /// run. `None` when there is no whole one, as far as the runtime knows: it looks at the socket only
-    /// between polls of tasks.
+    /// Returns an item that has already arrived, without waiting, so that queued transactions can be batched. `None`
+    /// if the runtime knows of no complete one: it checks the socket only between polls of tasks.
     ///
     /// # Errors
     /// As [`Tail::next`], but for [`Error::Silent`].
@@ -228,7 +227,7 @@ impl Tail {
         Ok(Some(Tailed::Piece(take_chunk(&mut self.unchunked)?)))
     }
 
-    /// Reads what lies in the socket. The waker is of no use to anyone: the next `next` sets its own.
+    /// Reads the bytes available on the socket. A no-op waker suffices, because `next` registers its own.
     fn read_ready(&mut self) -> Result<bool, Error> {
         let mut context = Context::from_waker(Waker::noop());
         let read = pin!(self.reader.read_buf(self.packets.room()));

@@ -85,7 +85,7 @@ fn events() -> Vec<bytes::Bytes> {
     binlog::events(&bytes).map(|event| event.unwrap().raw).collect()
 }
 
-/// A tail whose server stands behind the format description.
+/// A tail whose server has just sent the format description.
 async fn connected() -> (Tail, AckSender, Scripted) {
     let (options, listener) = listening().await;
     let script = async {

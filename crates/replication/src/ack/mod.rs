@@ -3,11 +3,11 @@
 //! In: frames as they are shipped (their last record, their end in the binlog) and the LSN up to
 //! which the quorum has released them. Out: the binlog position to acknowledge.
 //!
-//! Home of I3: position P is acknowledged only when every record up to P is committed (and applied,
-//! where the cluster asks for that) and the epoch is not fenced. Positions only grow; one ACK covers
-//! every COMMIT at or before it, so only the newest is sent.
+//! Enforces I3: position P is acknowledged only when every record up to P is committed (and applied, if the cluster
+//! requires that) and the epoch is not fenced. Positions only grow. One ACK covers every COMMIT at or before it, so
+//! only the newest is sent.
 //!
-//! Does not count (that is `quorum`'s), nor speak to the server (that is `tail`'s).
+//! `quorum` counts the reports, and `tail` sends the ACK.
 
 use std::collections::VecDeque;
 
@@ -44,7 +44,7 @@ impl Acknowledger {
         self.fenced = true;
     }
 
-    /// The quorum has released everything up to `release`: what to acknowledge now, if anything new.
+    /// The quorum has released everything up to `release`. Returns the new position to acknowledge, if any.
     pub fn release(&mut self, release: Lsn) -> Option<BinlogPosition> {
         if self.fenced {
             return None;
@@ -60,7 +60,7 @@ impl Acknowledger {
         newest
     }
 
-    /// The newest released record: what a token handed out now has to cover (I4).
+    /// The newest released record, which a token issued now must cover (I4).
     pub fn released(&self) -> Option<(Lsn, Timestamp)> {
         self.released
     }

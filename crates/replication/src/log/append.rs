@@ -1,4 +1,4 @@
-//! What a shipper may do to the log: append behind a record that both have, and cut what conflicts.
+//! A shipper's changes to the log: appending after a common record, and truncating conflicting records.
 
 use plimsoll_node::cluster::Shipper;
 use wal::{Beginning, Frame, LogPoint, Lsn};
@@ -29,7 +29,7 @@ impl LogService {
         Ok(Ok(()))
     }
 
-    /// May `shipper` write behind `before`? Its promise is durable then.
+    /// Checks that `shipper` may write after `before`. If so, the promise to it is durable on return.
     fn admit(
         &mut self,
         shipper: Shipper,
@@ -45,13 +45,13 @@ impl LogService {
         }
     }
 
-    /// A full disk: said in [`Progress`], and nothing is promised or written.
+    /// Records a full disk in [`Progress`]. Nothing is promised or written.
     pub(super) fn no_room(&mut self, refusal: Refusal) -> Refusal {
         self.no_room = true;
         refusal
     }
 
-    /// What a failed write means to the shipper; an error of this member's own ends the process.
+    /// Converts a failed write into a refusal for the shipper. A local failure ends the process instead.
     fn not_written(&mut self, error: Error) -> Result<Refusal, Error> {
         match error {
             Error::Log(wal::Error::Full { .. }) => {
@@ -68,7 +68,7 @@ impl LogService {
         }
     }
 
-    /// Writes one frame behind `before`, unless it is here already; what conflicts with it is cut.
+    /// Writes one frame after `before`, unless the log already has it. Conflicting records are truncated.
     fn write(
         &mut self,
         shipper: Shipper,

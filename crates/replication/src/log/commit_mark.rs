@@ -58,7 +58,7 @@ impl CommitMark {
         self.log.progress.borrow().visible
     }
 
-    /// A mark that is unreadable, or names a record that this log lacks, is none: more is kept.
+    /// An unreadable mark, or one that names a record this log lacks, is ignored. Retention then keeps more.
     fn stored(&self) -> Option<Lsn> {
         let Stored { incarnation, committed } =
             serde_json::from_slice(&std::fs::read(&self.path).ok()?).ok()?;

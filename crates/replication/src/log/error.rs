@@ -1,4 +1,4 @@
-//! What can go wrong with a member's log.
+//! Errors of a member's log.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,7 +12,6 @@ use super::Refusal;
 /// An error of the log service. Any of class `Fatal` ends the process: the log on disk stays as it is.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The log itself.
     #[error("the log has failed")]
     Log(#[from] wal::Error),
     /// The promise could not be read or made durable.
@@ -22,20 +21,16 @@ pub enum Error {
         path.display()
     )]
     Promise {
-        /// The file.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
-    /// The system gave the log no thread.
+    /// The log thread could not be spawned.
     #[error("{}: cannot start the log thread", path.display())]
     Thread {
-        /// The log's folder.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
-    /// A shipper asked to cut what is visible: its log lacks committed records (I13).
+    /// A shipper asked to truncate visible records, so its log lacks committed ones (I13).
     #[error(
         "refused to truncate the log after LSN {keep:?} for epoch {epoch}: records up to LSN \
          {visible} are committed and may have been applied"
@@ -43,9 +38,9 @@ pub enum Error {
     CutBelowVisible {
         /// The shipper's epoch.
         epoch: wal::Epoch,
-        /// Where it would end.
+        /// The last record that would remain.
         keep: Option<Lsn>,
-        /// What is committed.
+        /// The last visible record.
         visible: Lsn,
     },
     /// A frame names an epoch above its shipper's, or does not follow the record before it.
@@ -56,9 +51,8 @@ pub enum Error {
     OutOfOrder {
         /// The shipper's epoch.
         epoch: wal::Epoch,
-        /// The frame's.
         frame_epoch: wal::Epoch,
-        /// Its first record.
+        /// The frame's first record.
         first: Lsn,
         /// The record it should follow.
         before: Option<Lsn>,
@@ -66,13 +60,12 @@ pub enum Error {
     /// Refused at the gate.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The log's thread has ended: its own error tells why.
+    /// The log's thread has ended. Its join handle has the cause.
     #[error("the log has stopped")]
     Stopped,
 }
 
 impl Error {
-    /// What the supervisor does.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Refused(Refusal::Fenced { .. }) => ErrorClass::Fenced,
@@ -82,7 +75,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Log(error) => of_log(error),

@@ -19,7 +19,7 @@ pub fn shipper(epoch: u32) -> Shipper {
     Shipper { epoch: Epoch::new(epoch).unwrap(), grant: GrantId(u64::from(epoch) * 1000) }
 }
 
-/// One frame of `count` heartbeats behind `end`; the first of an epoch holds its EpochStart.
+/// One frame of `count` heartbeats after `end`; the first of an epoch holds its EpochStart.
 pub fn frame(epoch: u32, end: &mut End, count: u64) -> Frame {
     let mut builder = FrameBuilder::new();
     let first = Lsn::after(end.point.map(|point| point.lsn));

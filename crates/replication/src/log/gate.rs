@@ -1,26 +1,26 @@
-//! Who may write to this member's log, and what of it may be used. [pure]
+//! Decides which shipper may write to this member's log, and which records are visible. [pure]
 //!
-//! Home of I4 (nothing above what is committed, flushed *and* matched is visible), I5 (promises) and
-//! I15 (matching). The service asks here before each write and after each fsync; the answers are
-//! carried out by it, in its one thread, so that no report can overtake a promise.
+//! Enforces I4 (only records that are committed, flushed *and* matched are visible), I5 (promises) and I15 (matching).
+//! The service consults the gate before each write and after each fsync, and acts on the result in its single thread,
+//! so that no report can overtake a promise.
 
 use plimsoll_node::cluster::Shipper;
 use wal::{LogPoint, Lsn};
 
 use super::history;
 
-/// What this member has promised, and how far its log is known to be the shipper's.
+/// This member's promise, and how far its log is known to match the shipper's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gate {
     promised: Option<Shipper>,
-    /// With the promised shipper: everything up to here is in its log too. `None`: nothing is yet.
+    /// The promised shipper's log has every record up to here too. `None` if nothing is matched yet.
     matched: Option<LogPoint>,
-    /// The promised shipper's commit point, as it last said.
+    /// The latest commit point received from the promised shipper.
     commit: Option<Lsn>,
     visible: Option<Lsn>,
 }
 
-/// What is to be done about an append.
+/// The decision on an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
     /// Write. First make the promise durable if `promise`.
@@ -28,7 +28,6 @@ pub enum Admission {
         /// The append is a promise of a higher epoch (I5).
         promise: bool,
     },
-    /// Refused.
     Refuse(Refusal),
 }
 
@@ -38,16 +37,15 @@ pub enum Admission {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// A newer epoch, or another granting of this one, was promised.
+    /// The member has promised a newer epoch, or another grant of this one.
     #[error("fenced: this member has accepted epoch {} under another grant", .promised.epoch)]
     Fenced {
-        /// To whom.
         promised: Shipper,
     },
-    /// The record named as the one before is not in this log.
+    /// The log lacks the record that the append names as its predecessor.
     #[error("this log lacks the record that precedes the append")]
     NotMatched,
-    /// A frame is damaged, or does not continue this log.
+    /// A frame is corrupt, or does not continue this log.
     #[error("a frame is corrupt or does not continue this member's log")]
     BadFrame,
     /// The disk is full; the member keeps what it has and goes on when there is room.
@@ -56,7 +54,6 @@ pub enum Refusal {
     /// The records asked for were removed.
     #[error("this member's log starts at LSN {first}")]
     Removed {
-        /// The first one that is there.
         first: Lsn,
     },
 }
@@ -67,7 +64,6 @@ impl Gate {
         Gate { promised, matched: None, commit: None, visible: None }
     }
 
-    /// To whom this member has promised.
     pub fn promised(&self) -> Option<Shipper> {
         self.promised
     }
@@ -77,12 +73,12 @@ impl Gate {
         self.matched
     }
 
-    /// What may be applied, routed to and handed out (I4). Only grows.
+    /// The last record that may be applied, routed to and served (I4). Only grows.
     pub fn visible(&self) -> Option<Lsn> {
         self.visible
     }
 
-    /// Whether a fence of `shipper` may be promised; a repeated request of the same grant may.
+    /// Checks that this member may promise to `shipper`. A repeated request under the same grant is allowed.
     ///
     /// # Errors
     /// [`Refusal::Fenced`] by a promise of the same or a later epoch under another grant.
@@ -95,7 +91,7 @@ impl Gate {
         }
     }
 
-    /// The promise is durable: what was matched with the shipper before counts no more.
+    /// Records a durable promise. Matching with the previous shipper no longer counts.
     pub fn promise(&mut self, shipper: Shipper) {
         if self.promised != Some(shipper) {
             self.promised = Some(shipper);
@@ -104,7 +100,7 @@ impl Gate {
         }
     }
 
-    /// Whether `shipper` may append behind `before`, in a log with this `history`.
+    /// Decides whether `shipper` may append after `before`. `log` is the log's history.
     pub fn admit(&self, shipper: Shipper, before: Option<LogPoint>, log: &[LogPoint]) -> Admission {
         if let Err(refusal) = self.may_promise(shipper) {
             return Admission::Refuse(refusal);
@@ -116,15 +112,15 @@ impl Gate {
         Admission::Write { promise: self.promised != Some(shipper) }
     }
 
-    /// The log is the shipper's up to `point` (I15); what it said is committed is `commit`.
+    /// Records that the log matches the shipper's up to `point` (I15), and that its commit point is `commit`.
     pub fn matched_through(&mut self, point: Option<LogPoint>, commit: Option<Lsn>) {
         self.matched = self.matched.max(point);
         self.commit = self.commit.max(commit);
     }
 
-    /// What may be reported to the promised shipper as flushed: no further than matched (I15).
+    /// The position to report to the promised shipper as flushed. It never exceeds the matched one (I15).
     pub fn reportable(&self, flushed: Option<LogPoint>) -> Option<LogPoint> {
-        // Within a matched log the LSN alone tells the order, and `min` of points is `min` of LSNs.
+        // Within a matched log the LSN alone gives the order, so `min` of points is `min` of LSNs.
         flushed.min(self.matched)
     }
 

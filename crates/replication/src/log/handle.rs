@@ -1,4 +1,4 @@
-//! The way to the log's thread, and what is seen of it from outside.
+//! The handle through which other threads send requests to the log and watch its progress.
 
 use std::time::Duration;
 
@@ -11,20 +11,19 @@ use wal::{
 
 use super::{Error, Refusal};
 
-/// Where this member's log stands. Every field is durable except `written`.
+/// The state of this member's log. Every field is durable except `written`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Progress {
-    /// To whom this member has promised.
     pub promised: Option<Shipper>,
     /// The log's end, perhaps not yet fsynced.
     pub written: Option<LogPoint>,
     /// The log's end on disk.
     pub flushed: Option<LogPoint>,
-    /// How long that took: the last fsync.
+    /// The duration of the last fsync.
     pub fsync: Duration,
-    /// What may be reported to `promised` as flushed: flushed and matched with it (I15).
+    /// The position to report to `promised`: flushed, and matched with that shipper (I15).
     pub reportable: Option<LogPoint>,
-    /// What may be applied and handed out (I4).
+    /// The last record that may be applied and served (I4).
     pub visible: Option<Lsn>,
     /// The disk is full: nothing more is written, and so nothing acknowledged.
     pub no_room: bool,
@@ -37,7 +36,7 @@ pub struct LogState {
     pub tail: Option<LogPoint>,
     /// For each epoch in the log its last record, ascending.
     pub epochs: Vec<LogPoint>,
-    /// The running hash behind the last frame.
+    /// The running hash after the last frame.
     pub chain: u32,
     /// The last record's timestamp.
     pub last_timestamp: Option<Timestamp>,
@@ -109,57 +108,48 @@ impl LogHandle {
         self.ask(|reply| Request::Promise(shipper, reply)).await?.map_err(Error::Refused)
     }
 
-    /// The log's end and history, everything written flushed first.
-    ///
-    /// # Errors
-    /// [`Error::Stopped`].
+    /// Flushes the log, and returns its end and history.
     pub async fn standing(&self) -> Result<LogState, Error> {
         self.ask(Request::LogState).await
     }
 
-    /// Cuts the log behind `keep` for the adoption of `shipper`; durable on return (I13).
+    /// Truncates the log after `keep`, for the recovery in `shipper`'s epoch. Durable on return (I13).
     ///
     /// # Errors
-    /// [`Error::Refused`] by a promise to somebody else.
+    /// [`Error::Refused`] if the member has promised to another shipper.
     pub async fn cut(&self, shipper: Shipper, keep: Option<LogPoint>) -> Result<(), Error> {
         self.ask(|reply| Request::Cut(shipper, keep, reply)).await?.map_err(Error::Refused)
     }
 
-    /// What is wanted to repair the segment of this file name; `None` where there is none (any more).
-    ///
-    /// # Errors
-    /// [`Error::Stopped`].
+    /// Describes the repair of the segment with this file name. `None` if the log has no such segment.
     pub async fn damage(&self, segment: String) -> Result<Option<Damage>, Error> {
         self.ask(|reply| Request::Damage(segment, reply)).await
     }
 
-    /// Puts a repaired segment in place, durably; `false` where it was cut off meanwhile.
-    ///
-    /// # Errors
-    /// [`Error::Stopped`].
+    /// Installs a repaired segment, durably. Returns `false` if the segment was truncated meanwhile.
     pub async fn mend(&self, mended: RepairedSegment) -> Result<bool, Error> {
         self.ask(|reply| Request::Fix(Box::new(mended), reply)).await
     }
 
-    /// Lets an empty log begin behind `beginning`, where `shipper`'s does; durable on return.
+    /// Makes an empty log begin after `beginning`, as `shipper`'s does. Durable on return.
     ///
     /// # Errors
-    /// [`Error::Refused`] by a promise to somebody else, or since this log is not empty.
+    /// [`Error::Refused`] if the member has promised to another shipper, or the log is not empty.
     pub async fn begin(&self, shipper: Shipper, beginning: Beginning) -> Result<(), Error> {
         let beginning = Box::new(beginning);
         let asked = self.ask(|reply| Request::Begin(shipper, beginning, reply));
         asked.await?.map_err(Error::Refused)
     }
 
-    /// Takes the segments out of the log that lie before `keep` and before what is visible (I4); their
-    /// files go with [`Removal::finish`]. The caller knows that nobody needs them. Reads and fsyncs,
-    /// beside the log's thread: for a thread that may wait.
+    /// Removes the segments that lie before both `keep` and the visible position (I4). [`Removal::finish`] deletes
+    /// their files. The caller must know that no reader needs them. Reads and fsyncs on the calling thread, so call it
+    /// where blocking is allowed.
     ///
     /// # Errors
     /// Those of [`Remover::remove_before`]: nothing was removed.
     pub fn remove_before(&self, keep: Lsn) -> Result<Removal, wal::Error> {
-        // It only grows: what was visible a moment ago is visible. `progress` is told first: who has
-        // seen either say so can remove it.
+        // The visible position only grows, so a stale value is safe. `progress` is updated before `visible`, so a
+        // caller that saw a position on either channel can remove up to it.
         let visible = self.progress.borrow().visible;
         let keep = visible.map_or(Lsn::FIRST, |visible| visible.min(keep));
         self.remover.remove_before(keep)
@@ -174,18 +164,17 @@ impl LogHandle {
         answer.await.map_err(|_| Error::Stopped)
     }
 
-    /// Where the log stands, now and from now on.
+    /// Watches the state of the log.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()
     }
 
-    /// What may be applied and handed out (I4), now and from now on.
+    /// Watches the last record that may be applied and served (I4).
     pub fn visible(&self) -> watch::Receiver<Option<Lsn>> {
         self.visible.clone()
     }
 
-    /// The last record that is written, now and from now on: told before it is flushed. It may still be
-    /// replaced.
+    /// Watches the last written record. It is published before the flush, and may still be replaced.
     pub fn written(&self) -> watch::Receiver<Option<Lsn>> {
         self.written.clone()
     }
@@ -195,8 +184,8 @@ impl LogHandle {
         self.promised.clone()
     }
 
-    /// The log's own thread, for tasks that bring it frames and tell of its fsyncs: between them and
-    /// the log no other thread is woken. They wait while it fsyncs, as their requests would.
+    /// The runtime of the log's thread, for tasks that deliver frames and report fsyncs without waking another thread.
+    /// These tasks are blocked during an fsync, as their requests would be.
     pub fn runtime(&self) -> &tokio::runtime::Handle {
         &self.runtime
     }
@@ -211,12 +200,11 @@ impl LogHandle {
         &self.recompressor
     }
 
-    /// Whose log this is.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// The life of this log folder (I16).
+    /// Identifies this log directory (I16).
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
     }

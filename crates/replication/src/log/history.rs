@@ -1,9 +1,8 @@
-//! Where two logs agree. [pure]
+//! Finds the last record that two logs share. [pure]
 //!
-//! A log's *history* is, for each epoch in it, the last record of that epoch, ascending. One epoch has
-//! one shipper, and a shipper adopts one log before it writes: so if two logs both hold a record of
-//! epoch e at LSN x, they are equal up to x. Hence the greatest epoch that both hold tells where they
-//! part.
+//! A log's *history* is the last record of each epoch in it, ascending. An epoch has one shipper, which adopts one log
+//! before it writes. So two logs that both hold a record of epoch e at LSN x are equal up to x, and the greatest epoch
+//! that both hold determines where they diverge.
 
 use wal::{LogPoint, Lsn};
 
@@ -15,7 +14,7 @@ pub fn last_common(ours: &[LogPoint], theirs: &[LogPoint]) -> Option<LogPoint> {
     })
 }
 
-/// The epoch of the record `lsn`; `None` behind the log's end.
+/// The epoch of the record `lsn`; `None` past the log's end.
 pub fn epoch_of(history: &[LogPoint], lsn: Lsn) -> Option<wal::Epoch> {
     history.iter().find(|point| point.lsn >= lsn).map(|point| point.epoch)
 }

@@ -1,11 +1,11 @@
-//! (3) A member's own copy of the log, behind one thread.
+//! A member's local copy of the log, owned by one thread.
 //!
 //! In: appends of whole frames and requests for promises, from this agent's shipper or from the
 //! network. Out: [`Progress`] (written, flushed, matched, visible), and readers.
 //!
-//! One thread owns the log and the promise, and takes its work in order: it writes all that waits,
-//! fsyncs once, publishes. So a group of frames shares one fsync, and no report can overtake a
-//! promise (I5). Home of I4, I5, I13 (adoption's cut) and I15: the decisions are [`Gate`]'s.
+//! The thread owns the log and the promise, and handles requests in order: it writes all queued frames, fsyncs once,
+//! and publishes its progress. So a group of frames shares one fsync, and no report can overtake a promise (I5).
+//! Enforces I4, I5, I13 (truncation in a new epoch) and I15, as [`Gate`] decides.
 //!
 //! Does not know the quorum, the network or the source; does not decide what is committed.
 

@@ -15,7 +15,7 @@ const FILE: &str = "promise.json";
 #[serde(deny_unknown_fields)]
 struct Stored {
     promised: Shipper,
-    /// CRC32 of the epoch and grant: a damaged promise must not read as a lower one.
+    /// CRC32 of the epoch and grant, so that a corrupt promise cannot read as a lower one.
     crc: u32,
 }
 
@@ -35,7 +35,7 @@ impl PromiseFile {
     /// The promise as last stored; `None` where none was made yet.
     ///
     /// # Errors
-    /// [`Error::Promise`] if the file is damaged or cannot be read: never taken for "no promise".
+    /// [`Error::Promise`] if the file is corrupt or unreadable. That is never treated as "no promise".
     pub fn load(&self) -> Result<Option<Shipper>, Error> {
         let failed = |error| self.failed(io::Error::other(error));
         let Some(text) = self.disk.read(&self.path).map_err(failed)? else {
@@ -49,8 +49,8 @@ impl PromiseFile {
     /// Stores `promised`; durable on return.
     ///
     /// # Errors
-    /// [`Error::Refused`] with [`Refusal::NoRoom`] on a full disk, the promise before unharmed;
-    /// [`Error::Promise`]: whether it was made is not known. Neither may be answered as a promise.
+    /// [`Error::Refused`] with [`Refusal::NoRoom`] on a full disk, which leaves the previous promise intact.
+    /// [`Error::Promise`] if the outcome is unknown. In both cases the caller must not confirm the promise.
     pub fn store(&self, promised: Shipper) -> Result<(), Error> {
         let text = encode(promised).map_err(|error| self.failed(io::Error::other(error)))?;
         match self.disk.replace(&self.path, &text) {
@@ -68,7 +68,7 @@ pub fn encode(promised: Shipper) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&Stored { promised, crc: checksum(promised) })
 }
 
-/// What a stored promise says; why it says nothing.
+/// Decodes a stored promise and verifies its checksum.
 pub fn decode(text: &[u8]) -> Result<Shipper, String> {
     let stored: Stored = serde_json::from_slice(text).map_err(|error| error.to_string())?;
     if stored.crc != checksum(stored.promised) {

@@ -1,4 +1,4 @@
-//! The thread that owns the log: write what waits, fsync once, publish.
+//! The thread that owns the log: writes the queued frames, fsyncs once, and publishes its progress.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use super::gate::Gate;
 use super::handle::{LogHandle, LogState, Progress, Request};
 use super::{Error, PromiseFile, Refusal};
 
-/// Requests that wait for the log's thread. Each holds at most one message's frames, whose bytes the
-/// shipper's window bounds; behind it the network connections are not read.
+/// The capacity of the request queue. Each request holds at most one message's frames, whose size the shipper's window
+/// bounds. While the queue is full, the network connections are not read.
 const QUEUE: usize = 128;
 
 /// Requests written before one fsync: bounds how long the first of them waits for the last.
@@ -43,7 +43,7 @@ impl LogService {
     /// it, or `Ok` once every [`LogHandle`] is gone.
     ///
     /// # Errors
-    /// The stored promise is damaged, or no thread could be made.
+    /// The stored promise is corrupt, or the thread cannot be spawned.
     pub fn start(
         folder: &Path,
         log: Log,
@@ -55,7 +55,7 @@ impl LogService {
         let thread = std::thread::Builder::new()
             .name("log".to_owned())
             .spawn(move || {
-                // As a task: what `block_on` itself runs is woken by a system call.
+                // Spawned as a task, because waking the future of `block_on` itself costs a system call.
                 let running = runtime.spawn(async move { service.run().await });
                 runtime.block_on(running).unwrap_or(Err(Error::Stopped))
             })
@@ -63,7 +63,7 @@ impl LogService {
         Ok((handle, thread))
     }
 
-    /// What [`LogService::run`] serves on `runtime`.
+    /// Creates the service without a thread. The caller runs [`LogService::run`] on `runtime`.
     pub fn new(
         folder: &Path,
         log: Log,
@@ -107,7 +107,7 @@ impl LogService {
         Ok((handle, service))
     }
 
-    /// Writes and fsyncs block the thread on purpose: what else is on it waits for them anyway.
+    /// Writes and fsyncs block the thread on purpose: its other tasks wait for them anyway.
     pub async fn run(&mut self) -> Result<(), Error> {
         while let Some(first) = self.requests.recv().await {
             self.handle(first)?;
@@ -121,7 +121,7 @@ impl LogService {
             replace(&self.written, self.log.tail().map(|tail| tail.lsn));
             self.flush()?;
             self.publish();
-            // The connections on this thread: a promise must not wait for a busy shipper's frames.
+            // Let this thread's connections run, so that a promise does not wait for a busy shipper's frames.
             if !self.requests.is_empty() {
                 tokio::task::yield_now().await;
             }
@@ -179,8 +179,8 @@ impl LogService {
         Ok(Ok(self.standing()))
     }
 
-    /// Durable before it takes effect. What was written before it is flushed and published first, so
-    /// that the answer names it: no later fsync can add to what the old shipper may count (I5).
+    /// The promise is durable before it takes effect. Earlier writes are flushed and published first, so that the
+    /// answer includes them, and no later fsync can add to what the old shipper may count (I5).
     pub(super) fn make_promise(&mut self, shipper: Shipper) -> Result<(), Error> {
         self.flush()?;
         self.promise.store(shipper)?;
@@ -201,7 +201,7 @@ impl LogService {
     }
 
     pub(super) fn note_end(&mut self) {
-        // Only the last entry changes but at an epoch's start or a cut.
+        // Only the last entry changes, except at an epoch's start or a truncation.
         let unchanged = match (self.history.last(), self.log.tail()) {
             (Some(last), Some(tail)) => last.epoch == tail.epoch && last.lsn <= tail.lsn,
             (last, tail) => last.is_none() && tail.is_none(),
@@ -240,7 +240,7 @@ impl LogService {
     }
 }
 
-/// Wakes nobody where nothing changed.
+/// Wakes the receivers only if the value has changed.
 fn replace<T: PartialEq>(watched: &watch::Sender<T>, now: T) {
     watched.send_if_modified(|known| {
         let changed = *known != now;

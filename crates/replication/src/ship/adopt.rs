@@ -1,7 +1,7 @@
-//! Which log a new epoch starts from. [pure]
+//! Chooses the log that a new epoch starts from. [pure]
 //!
-//! Home of I7 (the greatest (epoch, LSN) among a fence quorum) and of the shipper's part of I6 (the
-//! fence satisfies every rule granted since the last complete epoch) and I16 (who may vote).
+//! Enforces I7 (the greatest (epoch, LSN) among a fence quorum), and the shipper's part of I6 (the fence satisfies
+//! every quorum policy granted since the last complete epoch) and I16 (which members may vote).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,16 +13,15 @@ use super::message::MemberLog;
 use crate::log::history;
 use crate::quorum::rule;
 
-/// Why a member's promise counts for nothing (I16).
+/// Why a member is not a voter, so that its promise is ignored (I16).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotCounted {
-    /// No rule of the fence names this log folder.
+    /// No quorum config of the grant names this log directory.
     #[error(
         "{member} is not a voter, because its log directory is not the registered one: run \
          `plimsoll member replace {member}`"
     )]
     OtherIncarnation {
-        /// Who.
         member: MemberName,
     },
     /// The log does not hold what this member once reported.
@@ -31,15 +30,13 @@ pub enum NotCounted {
          restored?): give it a new log directory and run `plimsoll member replace {member}`"
     )]
     Shortened {
-        /// Who.
         member: MemberName,
-        /// What it reported.
+        /// The position that the member once reported.
         reached: LogPoint,
     },
 }
 
 impl NotCounted {
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             NotCounted::OtherIncarnation { .. } => Code::LOG_NEW,
@@ -48,10 +45,7 @@ impl NotCounted {
     }
 }
 
-/// Whether this member's log may count at all.
-///
-/// # Errors
-/// The reason why not.
+/// Checks that this member may vote with its current log.
 pub fn counts(grant: &Grant, standing: &MemberLog) -> Result<(), NotCounted> {
     let member = &standing.voter.member;
     let configs = grant.fence.iter().chain(&grant.commit);
@@ -66,20 +60,19 @@ pub fn counts(grant: &Grant, standing: &MemberLog) -> Result<(), NotCounted> {
     Ok(())
 }
 
-/// The promises of one grant, of members whose log can be fetched now.
+/// The promises for one grant, from members whose log can be fetched now.
 #[derive(Debug, Default)]
 pub struct Fence {
     promised: BTreeMap<Voter, MemberLog>,
 }
 
 impl Fence {
-    /// Takes a promise.
     pub fn promised(&mut self, standing: MemberLog) {
         self.promised.insert(standing.voter.clone(), standing);
     }
 
-    /// The member cannot be reached any more. Its promise stands, but a log that cannot be fetched
-    /// must not be part of the quorum that is chosen from: or the second best would be taken (I7).
+    /// Removes an unreachable member from the quorum. Its promise still holds, but its log cannot be fetched, so
+    /// counting it could lead to adopting the second-best log (I7).
     pub fn lost(&mut self, member: &MemberName) {
         self.promised.retain(|voter, _| voter.member != *member);
     }
@@ -91,7 +84,6 @@ impl Fence {
         complete.then(|| self.promised.values().max_by_key(|standing| standing.tail)).flatten()
     }
 
-    /// Whether this member's promise is here.
     pub fn has(&self, member: &MemberName) -> bool {
         self.promised.keys().any(|voter| voter.member == *member)
     }
@@ -165,7 +157,7 @@ mod tests {
         assert_eq!(fence.choose(&grant).unwrap().voter, voter(3));
     }
 
-    /// A fence that satisfies only the newest rule can miss a commit made under the previous one.
+    /// A fence that satisfies only the newest policy can miss a commit made under the previous one.
     #[test]
     fn the_fence_satisfies_every_rule_since_the_last_complete_epoch() {
         let grant = grant(vec![any(3, &[1, 2, 3]), any(2, &[1, 2, 3])]);

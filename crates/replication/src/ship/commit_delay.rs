@@ -18,12 +18,12 @@ pub fn limit(ack: AckWhen, has_readers: bool) -> Duration {
     }
 }
 
-/// For one member.
+/// The delay state of one member.
 #[derive(Default)]
 pub struct CommitDelay {
     /// When the last two frames were sent.
     frames: [Option<Instant>; 2],
-    /// Since when a commit point waits.
+    /// When the unsent commit point began to wait.
     since: Option<Instant>,
 }
 

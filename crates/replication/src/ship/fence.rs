@@ -17,7 +17,7 @@ use super::error;
 use super::message::{Ask, MemberLog, kind};
 use super::sender;
 
-/// Reaching a member, and its answer: a promise is two fsyncs at most.
+/// Timeouts for connecting to a member and for its answer. A promise takes at most two fsyncs.
 const CONNECT: Duration = Duration::from_secs(2);
 const ANSWER: Duration = Duration::from_secs(10);
 
@@ -25,10 +25,7 @@ const ANSWER: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A connection to a member's log port, its name checked.
-///
-/// # Errors
-/// It cannot be reached, or somebody else answers there.
+/// Connects to a member's log port, and checks that the peer has the expected name.
 pub(super) async fn connect(
     member: &MemberAddress,
     identity: &Identity,
@@ -47,7 +44,7 @@ pub(super) async fn connect(
     Ok(connection)
 }
 
-/// One question in the name of `shipper`, answered by the member's standing.
+/// Sends one request on behalf of a shipper. The member answers with the state of its log.
 pub(super) async fn ask(
     member: &MemberAddress,
     to: &mut Sender,
@@ -87,7 +84,7 @@ async fn promise(
     ask(member, &mut to, &mut from, kind::PROMISE, kind::PROMISED, asked).await
 }
 
-/// Collects promises of one grant; members that cannot be reached are asked again and again.
+/// Collects the promises for one grant, and keeps retrying unreachable members.
 pub struct Fencing {
     grant: Grant,
     fence: Fence,
@@ -95,7 +92,7 @@ pub struct Fencing {
     answers: mpsc::Receiver<(MemberName, Result<MemberLog, Error>)>,
     sender: mpsc::Sender<(MemberName, Result<MemberLog, Error>)>,
     asking: JoinSet<()>,
-    /// Why a member has not promised yet: for status.
+    /// Why each member has not promised yet, for status output.
     troubles: BTreeMap<MemberName, String>,
 }
 
@@ -129,7 +126,7 @@ impl Fencing {
             let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
             loop {
                 let answer = promise(&member, &identity, grant.shipper).await;
-                // A log that does not count may yet be put right: it is asked again.
+                // A member that is not a voter may still be repaired, so keep asking it.
                 let last = match &answer {
                     Ok(standing) => adopt::counts(&grant, standing).is_ok(),
                     Err(error) => error.is::<error::Fenced>(),
@@ -158,16 +155,14 @@ impl Fencing {
         }
     }
 
-    /// Waits until the promises make a fence, and gives the log to adopt.
-    ///
-    /// # Errors
-    /// [`Error::Fenced`]: somebody has promised a newer epoch.
+    /// Waits until the promises form a fence quorum, and returns the log to adopt. Fails if a member has promised a
+    /// newer epoch.
     pub async fn chosen(&mut self) -> Result<MemberLog, Error> {
         loop {
             if let Some(chosen) = self.fence.choose(&self.grant) {
                 return Ok(chosen.clone());
             }
-            // `self.sender` lives as long as this: there is always somebody to wait for.
+            // `self.sender` keeps the channel open, so this never returns `None`.
             let Some((member, answer)) = self.answers.recv().await else { continue };
             match answer {
                 Ok(standing) => self.take(standing),
@@ -183,7 +178,7 @@ impl Fencing {
         }
     }
 
-    /// The chosen member was lost before its log was here: ask it again, and choose anew (I7).
+    /// The chosen member was lost before its log was fetched. Asks it again, and repeats the choice (I7).
     pub fn lost(&mut self, member: &MemberName) {
         self.fence.lost(member);
         let address = self.grant.members.iter().find(|known| known.member == *member).cloned();
@@ -192,7 +187,7 @@ impl Fencing {
         }
     }
 
-    /// Who has not promised, and why.
+    /// The voters that have not promised, each with its last error.
     pub fn missing(&self) -> Vec<(MemberName, Option<String>)> {
         let missing = self.fence.missing(&self.grant).into_iter();
         missing.map(|member| (member.clone(), self.troubles.get(&member).cloned())).collect()

@@ -1,4 +1,4 @@
-//! Adoption: this member's log becomes the chosen one (I7, I13).
+//! Makes this member's log equal to the one chosen for a new epoch (I7, I13).
 
 use std::time::Duration;
 
@@ -19,11 +19,8 @@ use crate::log::{Append, LogHandle, Refusal, history};
 /// A member that has not sent a byte for so long counts as lost.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// Fetches what this log lacks of `chosen`'s and cuts what that lacks. Flushed on return: this log
-/// then ends where the chosen one does.
-///
-/// # Errors
-/// The member was lost on the way, or this log refused; [`Error::Trimmed`], [`Error::Past`].
+/// Truncates the records that `chosen` lacks, and fetches those that this log lacks. On return this log is flushed,
+/// and ends where the chosen one does.
 pub async fn adopt(
     log: &LogHandle,
     shipper: Shipper,
@@ -55,9 +52,9 @@ pub async fn adopt(
 pub(super) struct Missing {
     /// This log's end.
     pub behind: Option<LogPoint>,
-    /// The last one that is asked for.
+    /// The last record to fetch.
     pub to: Lsn,
-    /// All are of this epoch; `None`: of any.
+    /// The epoch that all records must have; `None` for any.
     pub of: Option<Epoch>,
 }
 
@@ -67,8 +64,8 @@ impl Missing {
     }
 }
 
-/// Appends what `member` has of `missing` to this log, which is flushed on return; what that member has
-/// removed comes out of `archive` first. An empty log begins where the member's does.
+/// Appends the `missing` records from `member` to this log, and flushes it. Records that the member has deleted are
+/// read from `archive` first. An empty log begins where the member's does.
 pub(super) async fn receive(
     log: &LogHandle,
     shipper: Shipper,
@@ -126,8 +123,8 @@ async fn from_member(
     }
 }
 
-/// Appends what `member`, whose log begins with `first`, has no more of `missing`; gives this log's end.
-/// Only what is committed was archived, so the member had it too: its next frame must follow.
+/// Appends the `missing` records before `first`, where `member`'s log begins, and returns this log's end. Only
+/// committed records are archived, so the member had the same ones, and its next frame must follow them.
 async fn from_archive(
     log: &LogHandle,
     shipper: Shipper,
@@ -152,7 +149,7 @@ async fn from_archive(
     appending.end().await
 }
 
-/// Frames on their way into this log.
+/// Appends fetched frames to this log.
 struct Appending<'a> {
     log: &'a LogHandle,
     shipper: Shipper,
@@ -183,7 +180,7 @@ impl Appending<'_> {
         }
     }
 
-    /// This log's end behind all of them.
+    /// Returns this log's end after all appends.
     async fn end(mut self) -> Result<Option<LogPoint>, Error> {
         // The log takes requests in order: an answer to this one comes after every append was tried.
         let tail = self.log.standing().await?.tail;
@@ -191,13 +188,13 @@ impl Appending<'_> {
     }
 }
 
-/// What a member sends, and how long that was waited for.
+/// Receives a member's messages, and tracks the time spent waiting for them.
 pub(super) struct Fetching {
     from: Receiver,
     member: MemberName,
-    /// Of all messages so far.
+    /// The total size of all messages so far.
     bytes: usize,
-    /// Without the time that this member's own log took.
+    /// Excludes the time spent writing to the local log.
     waited: Duration,
     silence: Duration,
 }
@@ -207,9 +204,9 @@ impl Fetching {
         Fetching { from, member, bytes: 0, waited: Duration::ZERO, silence: SILENCE }
     }
 
-    /// The next message. Who sends nothing for [`SILENCE`] is lost, and who is slower over all than
-    /// 1 MB/s beyond that (the least everywhere between members) too: else one that sends a byte now
-    /// and then would hold up a new epoch for ever. What has arrived is kept, and the next attempt begins there.
+    /// Returns the next message. The member counts as lost if it sends nothing for [`SILENCE`], or if beyond that
+    /// allowance it averages under 1 MB/s, the minimum rate between members. Otherwise a trickle of bytes could block
+    /// a new epoch forever. Received frames are kept, and the next attempt resumes after them.
     pub async fn next(&mut self) -> Result<Message, Error> {
         loop {
             let arriving = self.from.received();
@@ -236,7 +233,7 @@ impl Fetching {
                 }
                 Ok(Ok(None)) => return Err(error::closed(&member())),
                 Ok(Err(source)) => return Err(error::connection(&member(), source)),
-                // Something came, or its time was over earlier than a silence's.
+                // Some bytes arrived, or the rate deadline expired before the silence timeout.
                 Err(_) if self.from.received() > arriving || left < self.silence => {}
                 Err(_) => {
                     let seconds = began.elapsed().as_secs();

@@ -20,7 +20,7 @@ pub const UNANSWERED: &str = "the header has no token of this cluster, and the s
 const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 /// Between attempts, and between checks for a new source.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How long [`LatestCommit::find_replica`] waits, and how often it looks.
+/// How long [`LatestCommit::find_replica`] waits, and how often it checks.
 const REPLICA_WITHIN: Duration = Duration::from_secs(1);
 const REPLICA_POLL: Duration = Duration::from_millis(10);
 

@@ -1,4 +1,4 @@
-//! A damaged segment of this member's log, written anew from another member's (I13).
+//! Rebuilds a corrupt segment of this member's log from another member's log (I13).
 
 use plimsoll_node::Error;
 use plimsoll_node::cluster::{MemberAddress, MemberName};
@@ -12,10 +12,10 @@ use super::fetch::Fetching;
 use super::message::{Fetch, LIMIT, kind};
 use crate::log;
 
-/// Asks `member` for the records of a damaged segment. What comes back has no name yet.
+/// Fetches the records of a corrupt segment from `member`. The result is not yet part of the log.
 ///
 /// # Errors
-/// The member cannot be reached, or has not the same records, or is damaged there too.
+/// The member is unreachable, has different records, or its copy is corrupt too.
 pub async fn fetch(
     member: &MemberAddress,
     identity: &Identity,
@@ -25,9 +25,6 @@ pub async fn fetch(
 }
 
 /// As [`fetch`], over a connection to member `name`.
-///
-/// # Errors
-/// Those of [`fetch`].
 pub async fn receive(
     connection: Connection,
     name: &MemberName,
@@ -55,7 +52,7 @@ pub async fn receive(
             }
         }
     }
-    // An fsync of a whole segment: not on a thread that others wait for.
+    // Fsyncing a whole segment must not block the runtime's thread.
     let finished = spawn_blocking(|| repair.finish()).await;
     finished.map_err(|_| log::Error::Stopped)?.map_err(not_mended)
 }

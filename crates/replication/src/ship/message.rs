@@ -8,13 +8,13 @@ use plimsoll_node::cluster::{GrantId, Shipper, Voter};
 use serde::{Deserialize, Serialize};
 use wal::{Epoch, Frame, FrameHeader, LogPoint, Lsn, MAX_FRAME_RAW, Timestamp};
 
-/// Bytes of frames joined into one message; one larger frame still goes, alone.
+/// The target size of the frames in one message. A larger frame is sent alone.
 pub const MESSAGE_BYTES: usize = 1 << 20;
 
-/// The largest message of a member that has proved the secret: one frame of the greatest size.
+/// The largest message from an authenticated member: one frame of the maximum size.
 pub const LIMIT: usize = MAX_FRAME_RAW as usize + (2 << 20);
 
-/// Kinds 32 to 63 of the wire are these.
+/// Message kinds 32 to 63 of the wire protocol.
 pub mod kind {
     /// JSON [`super::Ask`]: promise to this shipper.
     pub const PROMISE: u8 = 32;
@@ -30,16 +30,16 @@ pub mod kind {
     pub const FETCHED: u8 = 37;
     /// JSON [`super::Ask`]: frames of this shipper will follow.
     pub const ATTACH: u8 = 38;
-    /// JSON [`super::MemberLog`]: this is my log; begin behind what we share.
+    /// JSON [`super::MemberLog`]: this is my log; start after our last common record.
     pub const ATTACHED: u8 = 39;
     /// [`super::AppendHead`], then raw frames.
     pub const APPEND: u8 = 40;
     /// [`super::Report`].
     pub const REPORT: u8 = 41;
-    /// [`wal::Beginning`]: this shipper's log, or the one that is fetched from, begins behind this; an
-    /// empty one begins there too.
+    /// [`wal::Beginning`]: the sender's log begins after this point, and the receiver's empty log must begin there
+    /// too.
     pub const BEGIN: u8 = 42;
-    /// Empty: it does.
+    /// Empty: confirms [`BEGIN`].
     pub const BEGUN: u8 = 43;
     /// JSON: a question to the agent about its server. Such a connection carries nothing else.
     pub const INQUIRY: u8 = 44;
@@ -55,12 +55,11 @@ pub mod kind {
     pub const EXPORT: u8 = 49;
 }
 
-/// A request in the name of a shipper.
+/// A request on behalf of a shipper.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ask {
-    /// Who asks.
     pub shipper: Shipper,
-    /// Report at once what is applied, since COMMITs wait for it; else with the next report.
+    /// Report applied records immediately, because COMMITs wait for them. Otherwise they go with the next report.
     #[serde(default = "yes")]
     pub applied_at_once: bool,
 }
@@ -69,7 +68,7 @@ fn yes() -> bool {
     true
 }
 
-/// A member's identity and its log: what is flushed.
+/// A member's identity and the flushed state of its log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberLog {
     /// Name and log folder (I16).
@@ -87,16 +86,14 @@ pub struct Fetch {
     pub from: Lsn,
     /// Last record wanted.
     pub to: Lsn,
-    /// The log that asks is empty: where the other one begins later than `from`, its [`kind::BEGIN`] comes
-    /// first.
+    /// The requester's log is empty. If the other log begins later than `from`, its [`kind::BEGIN`] is sent first.
     #[serde(default)]
     pub begin: bool,
 }
 
-/// What stands before the frames of an Append.
+/// The header that precedes the frames of an Append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendHead {
-    /// Who ships.
     pub shipper: Shipper,
     /// The shipper's commit point.
     pub commit: Option<Lsn>,
@@ -105,7 +102,6 @@ pub struct AppendHead {
 }
 
 impl AppendHead {
-    /// Bytes of a head.
     pub const LEN: usize = 4 + 8 + 8 + 4 + 8;
 
     /// As sent: epoch u32, grant u64, commit u64 (0: none), before's epoch u32 (0: none) and LSN u64.
@@ -121,10 +117,7 @@ impl AppendHead {
     }
 }
 
-/// Takes an Append apart; each frame's checksums are checked.
-///
-/// # Errors
-/// The reason, for a message that is cut short or carries a damaged frame.
+/// Decodes an Append and verifies each frame's checksums. Fails on a truncated message or a corrupt frame.
 pub fn decode_append(mut body: Bytes) -> Result<(AppendHead, Vec<Frame>), String> {
     if body.len() < AppendHead::LEN {
         return Err(format!("{} bytes are not a valid append header", body.len()));
@@ -155,10 +148,9 @@ fn get_shipper(body: &mut Bytes) -> Result<Shipper, String> {
     Ok(Shipper { epoch, grant: GrantId(body.get_u64_le()) })
 }
 
-/// A member's progress, to the shipper for whom it was made.
+/// A member's progress, valid only for `shipper`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Report {
-    /// To whom.
     pub shipper: Shipper,
     /// Fsynced and matched with this shipper.
     pub flushed: Option<Lsn>,
@@ -169,7 +161,6 @@ pub struct Report {
 }
 
 impl Report {
-    /// Bytes of a report.
     pub const LEN: usize = 4 + 8 + 8 + 8 + 8;
 
     /// As sent: epoch u32, grant u64, then flushed, applied and its timestamp as u64 (0: none).
@@ -184,10 +175,6 @@ impl Report {
         bytes
     }
 
-    /// From its bytes.
-    ///
-    /// # Errors
-    /// The reason, for any other number of bytes.
     pub fn decode(mut body: Bytes) -> Result<Report, String> {
         if body.len() != Report::LEN {
             return Err(format!("{} bytes are not a valid progress report", body.len()));

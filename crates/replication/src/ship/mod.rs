@@ -8,11 +8,11 @@
 //! connection; [`mend`] repairs a corrupt segment. What a lagging member needs and this log has deleted
 //! comes from the archive.
 //!
-//! Invariants: an append names the record before it (I15); a report is sent only to the shipper it
-//! was made for (I5); the greatest (epoch, LSN) of a fence quorum is adopted, never the second best
-//! (I7); a member counts only under its own incarnation and with the log that it once reported (I16).
+//! Invariants: an append names the record before it (I15); a report is sent only to the shipper it was made for (I5);
+//! the greatest (epoch, LSN) of a fence quorum is adopted, never the second best (I7); a member votes only under its
+//! registered incarnation and with the log that it once reported (I16).
 //!
-//! Does not decide what is committed, nor who may append: those are `quorum`'s and `log`'s.
+//! `quorum` decides what is committed, and `log` decides which shipper may append.
 
 pub mod adopt;
 mod commit_delay;

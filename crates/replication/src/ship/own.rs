@@ -1,14 +1,14 @@
 //! Appends to the shipper's own log.
 //!
-//! It counts as one member of the quorum, and the cluster goes on without it as without any other. While it
-//! is current, the epoch appends each frame directly, so that no other thread is woken. If its disk is full or hangs,
-//! it is put aside: the window then keeps a frame until the quorum has flushed it, not
-//! until it is written here (I14). When the disk takes something again, what the window has dropped comes
-//! from another member's log (or the archive, where that begins later), and the rest from the window.
+//! This log is one member of the quorum, and the cluster can continue without it like any other. While it is current,
+//! the epoch appends each frame directly, so that no other thread is woken. If its disk is full or hangs, the log is
+//! put aside: the window then keeps a frame until the quorum has flushed it, not until it is written here (I14). When
+//! the disk accepts writes again, frames that the window has dropped come from another member's log (or the archive,
+//! if that log begins later), and the rest from the window.
 //!
-//! Only records of this epoch can be missing here: its adoption has written everything before (I7). One
-//! epoch has one shipper (I1), so a record of this epoch is the same in every log, and this log may count
-//! it as matched (I15) whoever gave it.
+//! Only records of this epoch can be missing here, because recovery wrote all earlier ones (I7). An epoch has one
+//! shipper (I1), so a record of this epoch is the same in every log, and this log may count it as matched (I15)
+//! whichever member supplied it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,25 +40,25 @@ pub struct OwnLog {
     commit: watch::Receiver<Option<Lsn>>,
     refusals: mpsc::Sender<Refusal>,
     refused: mpsc::Receiver<Refusal>,
-    /// While it is put aside: ends when it takes frames again.
+    /// The catch-up task, while the log is put aside. It ends when the log accepts frames again.
     aside: Option<AbortOnDropHandle<Result<(), Error>>>,
-    /// What was written when the window became full, and since when.
+    /// The written position while the window is full, and the time since which it has not moved.
     stuck: Option<(Option<LogPoint>, Instant)>,
 }
 
-/// A change of its state.
+/// A change in the state of an [`OwnLog`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OwnLogChange {
-    /// It is as it was; the window may have room.
+    /// No change, but the window may have room.
     Same,
-    /// It is put aside, and why.
+    /// The log was put aside for this reason.
     Aside(String),
-    /// It takes frames again: [`OwnLog::rejoin`].
+    /// The log accepts frames again: call [`OwnLog::rejoin`].
     Takes,
 }
 
 impl OwnLog {
-    /// In step with the adopted log. What it may lack later `others` have.
+    /// Starts level with the adopted log. Records that are missed later are fetched from `others`.
     pub fn new(context: SenderContext, others: &[MemberAddress]) -> OwnLog {
         let (refusals, refused) = mpsc::channel(1);
         let others = others.into();
@@ -66,15 +66,12 @@ impl OwnLog {
         OwnLog { context, others, progress, commit, refusals, refused, aside: None, stuck: None }
     }
 
-    /// From here on these are the other members.
+    /// Replaces the members from which missing records are fetched.
     pub fn ask(&mut self, others: &[MemberAddress]) {
         self.others = others.into();
     }
 
-    /// Takes the frame that follows `before`, which the window has already.
-    ///
-    /// # Errors
-    /// The log has stopped.
+    /// Appends the frame that follows `before`. The window must already have the frame.
     pub async fn take(
         &mut self,
         before: Option<LogPoint>,
@@ -90,7 +87,7 @@ impl OwnLog {
         }
     }
 
-    /// Makes room in the window; `false`: whatever is large has to wait for [`OwnLog::turn`].
+    /// Makes room in the window. On `false`, large frames must wait for [`OwnLog::turn`].
     pub fn has_room(&mut self) -> bool {
         let written = self.progress.borrow_and_update().written;
         let committed = self.commit.borrow_and_update().filter(|_| self.aside.is_some());
@@ -103,7 +100,7 @@ impl OwnLog {
         has_room
     }
 
-    /// Waits for the next turn. Cancel-safe.
+    /// Waits for a change of state, or for possible room in the window. Cancel-safe.
     ///
     /// # Errors
     /// The log has stopped, or this epoch is over.
@@ -135,18 +132,15 @@ impl OwnLog {
         OwnLogChange::Aside(why)
     }
 
-    /// Hands over everything that the window has and the log has not: it is in step then. `false`: the
-    /// window has dropped some of it meanwhile, and the log catches up once more.
-    ///
-    /// # Errors
-    /// The log has stopped.
+    /// Appends all frames of the window that the log lacks, which makes the log current. Returns `false` if the window
+    /// has dropped some of them meanwhile or the append times out; the log then catches up again.
     pub async fn rejoin(&mut self) -> Result<bool, Error> {
         let tail = self.progress.borrow().written;
         let Some(frames) = self.context.window.behind(tail.map(|tail| tail.lsn)) else {
             self.put_aside(String::new());
             return Ok(false);
         };
-        // What was refused before is handed over now.
+        // Discard earlier refusals, because those frames are appended again now.
         (self.refusals, self.refused) = mpsc::channel(1);
         let append = append(&self.context, tail, frames, &self.refusals);
         match timeout(HANGS, self.context.log.append(append)).await {
@@ -175,7 +169,7 @@ fn append(
     Append { shipper, before, frames, commit, refusals: refusals.clone() }
 }
 
-/// Returns when the log takes frames again and the window has all that it lacks.
+/// Returns when the log accepts frames again and the window has all that the log lacks.
 async fn catch_up(context: SenderContext, others: Arc<[MemberAddress]>) -> Result<(), Error> {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
@@ -195,14 +189,14 @@ async fn catch_up(context: SenderContext, others: Arc<[MemberAddress]>) -> Resul
     }
 }
 
-/// Brings the log something that it lacks. `true`: it took it, and the window has the rest.
+/// Appends some missing frames. Returns `true` if the log accepted them and the window has the rest.
 async fn bring(context: &SenderContext, others: &[MemberAddress]) -> Result<bool, Error> {
     let tail = context.log.standing().await?.tail;
     if let Some(frames) = context.window.behind(tail.map(|tail| tail.lsn)) {
         let (refusals, mut refused) = mpsc::channel(1);
         let first = frames.into_iter().take(1).collect();
         context.log.append(append(context, tail, first, &refusals)).await?;
-        // Answered behind the append.
+        // The log answers this only after it has handled the append.
         context.log.standing().await?;
         return match refused.try_recv() {
             Ok(refusal) => Err(log::Error::Refused(refusal).into()),

@@ -1,4 +1,4 @@
-//! What a member lacks and this log has no more, out of the archive.
+//! Reads from the archive the records that a member needs and this log has deleted.
 
 use plimsoll_node::Error;
 use plimsoll_node::cluster::MemberName;
@@ -10,7 +10,7 @@ use super::error;
 use crate::archive::{Archive, proven};
 use crate::log;
 
-/// Can the archive give a member what it needs, up to `first`, with which the log of `reader` begins?
+/// Checks that the archive has the records from `needed` up to `first`, where the log of `reader` begins.
 pub async fn goes_back(
     archive: Option<&Archive>,
     reader: &LogReader,
@@ -24,7 +24,7 @@ pub async fn goes_back(
     if catalog.begins(first) > needed {
         return Err(removed());
     }
-    // Reads a frame of the log: not on a thread that ACKs wait for.
+    // This reads a frame from disk, which must not block the thread that sends ACKs.
     let reader = reader.clone();
     let end = reader.written().map(|written| written.lsn);
     let proving = spawn_blocking(move || proven(&reader, &archive, &catalog, end));
@@ -32,8 +32,8 @@ pub async fn goes_back(
     proven.map(drop).ok_or_else(removed)
 }
 
-/// Frames from the archive on their way to one member. A fetch may take long: the session goes on with
-/// hearing and telling meanwhile.
+/// Archived frames being fetched for one member. A fetch may be slow, so the session keeps exchanging messages
+/// meanwhile.
 #[derive(Debug, Default)]
 pub struct Past {
     coming: Option<mpsc::Receiver<Result<Frame, Error>>>,
@@ -41,12 +41,12 @@ pub struct Past {
 }
 
 impl Past {
-    /// Is the archive asked for something?
+    /// Whether a frame is awaited from the archive.
     pub fn is_open(&self) -> bool {
         self.coming.is_some() && self.here.is_none()
     }
 
-    /// Waits for the next frame. Nothing is lost where this is broken off.
+    /// Waits for the next frame. Cancel-safe.
     pub async fn arrive(&mut self) {
         let Some(coming) = &mut self.coming else { return };
         self.here = coming.recv().await;
@@ -55,10 +55,10 @@ impl Past {
         }
     }
 
-    /// The next frame of those in front of `first`, if it is here; `needed` is the record to begin with.
+    /// Returns the next frame before `first`, if it has arrived. A new fetch starts at `needed`.
     ///
     /// # Errors
-    /// The archive's: the next session asks anew.
+    /// The archive failed. The next session tries again.
     pub fn take(
         &mut self,
         archive: &Archive,

@@ -1,4 +1,4 @@
-//! Keeps one member's log up to date: attach, find the common point, send, hear.
+//! Keeps one member's log up to date: attaches, finds the common point, sends frames and receives reports.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -30,45 +30,38 @@ use crate::quorum::Reported;
 /// Bytes sent to a member and not yet reported flushed: bounds what waits in its queues.
 const IN_FLIGHT_BYTES: usize = 16 << 20;
 
-/// An idle shipper says at least this often that it is there; a member answers as often.
+/// An idle shipper sends a keep-alive at least this often, and a member answers as often.
 pub const KEEP_ALIVE: Duration = Duration::from_millis(500);
 
-/// A member that says nothing for so long is connected to anew.
+/// The sender reconnects to a member that sends nothing for this long.
 const SILENCE: Duration = Duration::from_secs(10);
 
 /// Pauses between attempts to reach a member.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// What a sender tells its epoch.
+/// An event that a sender reports to its epoch.
 #[derive(Debug)]
 pub enum PeerEvent {
     /// A member's progress with this shipper.
     Reported {
-        /// Who, under which log folder.
         voter: Voter,
-        /// How far.
         reported: Reported,
     },
     /// The member has promised another epoch.
     Fenced {
-        /// Who.
         member: MemberName,
-        /// To whom.
         promised: Shipper,
     },
-    /// A connection came or went, or a member does not count: for status.
+    /// A member connected, disconnected or is not a voter. For status output.
     State {
-        /// Who.
         member: MemberName,
-        /// `None`: in order.
+        /// `None` if the member is healthy.
         trouble: Option<String>,
     },
-    /// This agent's own log is damaged where the member needs it: tried again, once it is repaired.
+    /// The local log is corrupt at records that the member needs. The sender retries after the repair.
     Damaged {
-        /// Who.
         member: MemberName,
-        /// Where.
         trouble: String,
     },
     /// This agent's own log cannot be read: the epoch is over.
@@ -78,34 +71,30 @@ pub enum PeerEvent {
 /// What all senders of an epoch share.
 #[derive(Debug, Clone)]
 pub struct SenderContext {
-    /// This agent, to the others.
     pub identity: Identity,
-    /// The epoch.
     pub grant: Arc<Grant>,
     /// This member's own log.
     pub log: LogHandle,
-    /// Where that goes on backwards, if anywhere.
+    /// The source of records that the local log has deleted.
     pub archive: Option<Archive>,
-    /// The newest frames.
     pub window: Arc<Window>,
-    /// The commit point.
     pub commit: watch::Receiver<Option<Lsn>>,
-    /// To the epoch. Bounded: an epoch that is busy counting slows its senders down.
+    /// Bounded, so that a busy epoch slows its senders down.
     pub events: mpsc::Sender<PeerEvent>,
 }
 
-/// What a member's log is known to have held in this epoch.
+/// The position that a member's log is known to have reached in this epoch.
 #[derive(Debug, Clone)]
 pub struct Reached {
     voter: Voter,
     point: LogPoint,
-    /// It came back without that, and perhaps without its promises: filled up again, it still does not
-    /// count in this epoch (I16).
+    /// The member reconnected without `point`, and so perhaps without its promises. Even after catching up, it is not
+    /// a voter in this epoch (I16).
     lost: bool,
 }
 
-/// Keeps `member` up to date until stopped or fenced; connects again as often as it takes. `reached`: what
-/// it reported in this epoch.
+/// Keeps `member` up to date until stopped or fenced, and reconnects as needed. `reached` is the position that the
+/// member has reported in this epoch.
 pub async fn keep(
     member: MemberAddress,
     reached: &mut Option<Reached>,
@@ -152,8 +141,8 @@ pub async fn keep(
     }
 }
 
-/// How long a message of so many bytes may take: a large transaction on a slow link is no dead peer.
-/// 1 MiB/s at the least.
+/// The timeout for a message of this size. It allows for 1 MiB/s, so that a large transaction on a slow link is not
+/// mistaken for a dead peer.
 pub(super) fn patience(bytes: usize) -> Duration {
     SILENCE + Duration::from_secs((bytes >> 20) as u64)
 }
@@ -170,9 +159,9 @@ struct Sender<'a> {
     in_flight_bytes: usize,
     commit_sent: Option<Lsn>,
     commit_delay: CommitDelay,
-    /// To be told to a member whose log is empty.
+    /// The beginning to send to a member whose log is empty.
     begins: Option<Arc<wal::Beginning>>,
-    /// Its log must still hold that when it comes back.
+    /// The member's log must still hold this position when it reconnects.
     reached: &'a mut Option<Reached>,
 }
 
@@ -211,7 +200,7 @@ impl Sender<'_> {
         loop {
             let frames = self.collect(&mut cursor, &mut past).await?;
             if !frames.is_empty() || !self.lags() {
-                // Not before: an archive that gives nothing is not asked again and again.
+                // Resetting earlier would retry a failing archive without backoff.
                 pause.reset();
             }
             let untold = *commit.borrow() > self.commit_sent;
@@ -226,7 +215,7 @@ impl Sender<'_> {
             }
             let more = ready && self.lags() && self.in_flight_bytes < IN_FLIGHT_BYTES;
             if more {
-                // Hear what has come meanwhile, without waiting for it.
+                // Let reports that have arrived be read, without waiting for any.
                 tokio::task::yield_now().await;
             }
             tokio::select! {
@@ -245,7 +234,7 @@ impl Sender<'_> {
                 // Frames that left the window are looked for on disk once they are written there.
                 _ = written.changed(), if self.lags() => {}
                 _ = tick.tick() => {
-                    // What is on its way is neither flushed nor reported at once either.
+                    // Allow time for the bytes in flight to be flushed and reported.
                     if heard.elapsed() > patience(self.in_flight_bytes) {
                         return Err(self.silent());
                     }
@@ -256,7 +245,7 @@ impl Sender<'_> {
         }
     }
 
-    /// Where the two logs part; what speaks against counting the member, if anything (I16).
+    /// Starts after the last record that both logs hold. Returns the reason if the member must not vote (I16).
     async fn start_behind_common(&mut self, standing: &MemberLog) -> Result<Option<String>, Error> {
         self.before = history::last_common(&self.context.window.history(), &standing.epochs);
         self.next = Lsn::after(self.before.map(|point| point.lsn));
@@ -264,8 +253,8 @@ impl Sender<'_> {
         let known = self.reached.as_ref().filter(|known| known.voter == standing.voter);
         let lacks = |known: &&Reached| known.lost || !history::holds(&standing.epochs, known.point);
         let known = known.filter(lacks).map(|known| known.point);
-        // Another incarnation is shipped to and heard: the tracker tells voters apart, and a joint
-        // change may count it in meanwhile. A shortened log of the same one must not be counted.
+        // Another incarnation is still sent frames, and its reports are forwarded: the tracker distinguishes voters,
+        // and a joint change may make it one. A shortened log of the same incarnation must not vote.
         let lost = match adopt::counts(&self.context.grant, standing) {
             Err(adopt::NotCounted::Shortened { reached, .. }) => Some(reached),
             _ => known,
@@ -277,8 +266,8 @@ impl Sender<'_> {
         Ok(Some(reason.to_string()))
     }
 
-    /// Does this log, or the archive, still have what the member needs next? An empty one can begin
-    /// where this one does.
+    /// Checks that this log or the archive still has the member's next record. An empty log can begin where this one
+    /// does.
     async fn check_begins(&mut self, standing: &MemberLog) -> Result<(), Error> {
         let Some(beginning) = self.context.log.reader().beginning() else { return Ok(()) };
         let first = beginning.last().lsn.next();
@@ -310,7 +299,7 @@ impl Sender<'_> {
             match message.ok_or_else(|| self.closed())? {
                 message if message.kind == kind::BEGUN => return Ok(()),
                 message if message.kind == kind::REFUSED => return Err(self.refused(&message)),
-                // Of before.
+                // A report sent before the member handled BEGIN.
                 message if message.kind == kind::REPORT => {}
                 message => {
                     return Err(self.bad(message.kind, "expected a \"begun\" message".to_owned()));
@@ -328,7 +317,7 @@ impl Sender<'_> {
         self.context.window.end().borrow().is_some_and(|end| end.lsn >= self.next)
     }
 
-    /// The next frames, from memory or disk, as far as the window of this member allows.
+    /// The next frames, from memory or disk, up to this member's in-flight limit.
     async fn collect(
         &mut self,
         cursor: &mut Option<wal::Cursor>,
@@ -361,7 +350,7 @@ impl Sender<'_> {
         Ok(frames)
     }
 
-    /// What is not in memory: from the archive, where the log begins later.
+    /// Reads a frame that has left the window: from disk, or from the archive if the log begins later.
     async fn older(
         &self,
         cursor: &mut Option<wal::Cursor>,
@@ -377,7 +366,7 @@ impl Sender<'_> {
         }
     }
 
-    /// From the disk, on a thread that may wait for it: ACKs do not wait for a member that lags.
+    /// Reads from disk on a blocking thread, so that a lagging member does not delay ACKs.
     async fn read(
         &self,
         cursor: &mut Option<wal::Cursor>,
@@ -461,7 +450,7 @@ impl Sender<'_> {
     }
 
     async fn tell(&self, event: PeerEvent) {
-        // The epoch has ended when nobody listens; `stop` will say so.
+        // A closed channel means that the epoch has ended, which `stop` will signal.
         let _ = self.context.events.send(event).await;
     }
 
@@ -492,5 +481,5 @@ pub(super) fn refusal(member: &MemberName, message: &Message) -> Error {
     }
 }
 
-/// The role under which members meet.
+/// The role in which members connect to each other.
 pub(super) const PEER: PeerRole = PeerRole::Member;

@@ -12,13 +12,10 @@ use super::message::{self, Ask, Fetch, MemberLog, Report, kind};
 use super::sender::{KEEP_ALIVE, patience};
 use crate::log::{Append, LogHandle, Progress, Refusal};
 
-/// What is applied on this member's server: the last record and its timestamp.
+/// The last record applied to this member's server, and its timestamp.
 pub type AppliedPoint = Option<(Lsn, Timestamp)>;
 
 /// Answers `connection` until it closes.
-///
-/// # Errors
-/// Why it was closed from this side.
 pub async fn serve(
     connection: Connection,
     me: &MemberName,
@@ -29,7 +26,7 @@ pub async fn serve(
     serve_from(None, (peer, halves(connection)), me, log, applied).await
 }
 
-/// A member's connection, with its limits.
+/// Splits a member's connection, and sets its deadline and size limit.
 pub fn halves(connection: Connection) -> (wire::Sender, wire::Receiver) {
     let (to, from) = connection.split();
     (to.with_deadline(patience(message::LIMIT)), from.with_limit(message::LIMIT))
@@ -184,7 +181,7 @@ impl Serving {
 
     async fn fetch(&mut self, fetch: Fetch) -> Result<(), Error> {
         match self.give(fetch).await {
-            // Also where they went while they were read.
+            // This includes segments that were deleted during the read.
             Err(error) if let Some(&wal::Error::Gone { first }) = error.cause() => {
                 self.refuse(Refusal::Removed { first }).await
             }
@@ -238,7 +235,7 @@ impl Serving {
         sent.map_err(|source| self.wire(source))
     }
 
-    /// More than was reported? A new commit point alone is no news to the shipper.
+    /// Whether the flushed position differs from the last report. A new commit point alone needs no report.
     fn has_flushed(&self, progress: &Progress) -> bool {
         let flushed = progress.reportable.map(|point| point.lsn);
         self.reported.is_none_or(|reported| reported.flushed != flushed)

@@ -204,7 +204,7 @@ async fn a_conflicting_tail_is_replaced_and_a_newer_promise_ends_the_shipper() {
     shipping.stop.cancel();
 }
 
-/// It may have lost promises too (I16): to fill it up again does not bring those back.
+/// The member may have lost promises too (I16), and catching up does not restore them.
 #[tokio::test]
 async fn a_log_that_was_shorter_than_reported_does_not_count_in_this_epoch_again() {
     let (source, mut replica) = (member("s1").await, member("s2").await);
@@ -243,7 +243,7 @@ async fn a_new_epoch_adopts_the_greatest_log_of_its_fence() {
     fill(&source.log, shipper(1), &mut end, 2).await;
     let mut other = origin(&ahead.log).await;
     fill(&ahead.log, shipper(1), &mut other, 4).await;
-    // The source holds a record of its own behind the common six: as after a lost epoch 2.
+    // The source holds a record of its own after the common six, as if epoch 2 had been lost.
     fill(&source.log, shipper(2), &mut end, 1).await;
     dead.serving.abort();
     let by = shipper(5);
@@ -253,7 +253,7 @@ async fn a_new_epoch_adopts_the_greatest_log_of_its_fence() {
     let mut fencing = Fencing::start(grant.clone(), own, &identity("s1"));
     let chosen = timeout(TIMEOUT, fencing.chosen()).await.expect("two of three").unwrap();
     assert_eq!(chosen.voter, voter(&source), "epoch 2 is greater than any length of epoch 1");
-    // Had the other one that record, it would be fetched, and this log cut.
+    // If the other member has the newest record, its log is fetched and this one is truncated.
     let mut longer = other;
     fill(&ahead.log, shipper(6), &mut longer, 1).await;
     let theirs = ahead.log.standing().await.unwrap();
@@ -265,7 +265,7 @@ async fn a_new_epoch_adopts_the_greatest_log_of_its_fence() {
     assert_eq!(source.log.standing().await.unwrap().epochs, theirs.epochs);
 }
 
-/// Else no epoch would begin at a member that was away while the others removed what they had archived.
+/// Otherwise no epoch could start at a member that was down while the others deleted archived segments.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_chosen_log_has_no_more_comes_from_the_archive() {
     let (source, ahead) = (member("s1").await, member("s2").await);

@@ -1,4 +1,4 @@
-//! The newest frames in memory, so that members in step are served without a read.
+//! Keeps the newest frames in memory, so that current members are served without a disk read.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,13 +9,13 @@ use wal::{Frame, LogPoint, Lsn};
 
 use crate::log::history;
 
-/// Bytes of frames kept for members that are in step. A member further behind is served from disk.
+/// Bytes of frames kept in memory. A member that lags further is served from disk.
 pub const WINDOW_BYTES: usize = 32 << 20;
 
 /// Recent frames of one epoch, shared by the senders.
 #[derive(Debug)]
 pub struct Window {
-    /// Of each epoch in the adopted log its last record.
+    /// The last record of each epoch in the adopted log.
     adopted: Vec<LogPoint>,
     ring: Mutex<Ring>,
     end: watch::Sender<Option<LogPoint>>,
@@ -49,7 +49,7 @@ impl Window {
         self.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds the next frame and tells the senders.
+    /// Adds the next frame and wakes the senders.
     pub fn push(&self, frame: Frame) {
         let end = frame.last();
         let mut ring = self.ring();
@@ -94,13 +94,13 @@ impl Window {
         ring.frames.get(index).filter(|frame| frame.header().first_lsn == first).cloned()
     }
 
-    /// The last record of the epoch, now and from now on.
+    /// Watches the last record of the epoch.
     pub fn end(&self) -> watch::Receiver<Option<LogPoint>> {
         self.end.subscribe()
     }
 
-    /// Of each epoch in this epoch's log its last record: what members' logs are compared with. This
-    /// member's own may lack some of it.
+    /// The last record of each epoch in the shipper's log, for comparison with members' logs. The local log may lack
+    /// some of these records.
     pub fn history(&self) -> Vec<LogPoint> {
         let mut history = self.adopted.clone();
         if let Some(end) = *self.end.borrow() {

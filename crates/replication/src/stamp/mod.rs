@@ -3,8 +3,8 @@
 //! In: the records, in binlog order, and as many ascending timestamps. Out: sealed
 //! frames, each with the binlog position at which its last transaction ends.
 //!
-//! Home of I1: binlog order = LSN order = timestamp order. A format description, an EpochStart and a
-//! Membership record stand in frames of their own, so that a batch ends there (I17).
+//! Enforces I1: binlog order = LSN order = timestamp order. A format description, an EpochStart and a Membership
+//! record each get their own frame, so that a batch ends there (I17).
 //!
 //! Does not take timestamps, write or send.
 
@@ -17,7 +17,7 @@ use wal::{
 
 use crate::ack::Shipped;
 
-/// A sealed frame, and what the acknowledger has to know of it.
+/// A sealed frame, with its metadata for the acknowledger.
 #[derive(Debug, Clone)]
 pub struct Stamped {
     /// To be logged and shipped.
@@ -88,8 +88,8 @@ impl Stamper {
                 Body::Transaction(transaction) | Body::ChunkEnd(transaction) => {
                     self.end = Some(transaction.end.clone());
                 }
-                // With it the older tail is committed (I2): COMMITs that waited through the change of
-                // shippers, up to where the log ends in this binlog, are acknowledged with it.
+                // Committing an EpochStart commits the older tail (I2). It therefore acknowledges the COMMITs that
+                // waited through the change of shippers, up to the log's end in this binlog.
                 Body::EpochStart(start) => self.end = Some(start.position.clone()),
                 _ => {}
             }
@@ -120,8 +120,8 @@ impl Stamper {
     }
 }
 
-/// A heartbeat closes its own timestamp: every later record's is greater (I11). Second: whether the
-/// record stands in a frame of its own.
+/// A heartbeat closes its own timestamp: every later record's is greater (I11). The flag is set if the record needs
+/// its own frame.
 fn complete(body: Body, timestamp: Timestamp) -> (Body, bool) {
     match body {
         Body::Heartbeat { .. } => (Body::Heartbeat { closed: timestamp }, false),

@@ -1,8 +1,8 @@
-//! What etcd answers, as far as it is needed. What is zero, false or empty is left out there.
+//! The fields of etcd's responses that the store uses. etcd omits fields that are zero, false or empty.
 
 use serde::Deserialize;
 
-/// To a lease that was granted, and within [`Kept`].
+/// The response to a lease grant. Also nested in [`Kept`].
 #[derive(Debug, Deserialize)]
 pub(super) struct Granted {
     #[serde(rename = "ID")]
@@ -12,20 +12,19 @@ pub(super) struct Granted {
     pub ttl: String,
 }
 
-/// To a lease that was renewed.
+/// The response to a lease renewal.
 #[derive(Debug, Deserialize)]
 pub(super) struct Kept {
     pub result: Granted,
 }
 
-/// To a question for a key.
+/// The response to a read of a key.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Range {
     #[serde(default)]
     pub kvs: Vec<KeyValue>,
 }
 
-/// A key that is there.
 #[derive(Debug, Deserialize)]
 pub(super) struct KeyValue {
     pub create_revision: String,
@@ -35,7 +34,6 @@ pub(super) struct KeyValue {
     pub value: String,
 }
 
-/// To a transaction.
 #[derive(Debug, Deserialize)]
 pub(super) struct Transaction {
     pub header: Header,
@@ -57,7 +55,7 @@ struct Response {
 }
 
 impl Transaction {
-    /// What the question of this index, counted from 0, has found.
+    /// The key found by the transaction's operation with this zero-based index.
     pub fn found(&self, index: usize) -> Option<&KeyValue> {
         self.responses.get(index)?.response_range.kvs.first()
     }

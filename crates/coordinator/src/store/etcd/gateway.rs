@@ -1,6 +1,6 @@
-//! etcd's documented JSON gateway: one question, one answer, of whichever node answers.
+//! A client of etcd's JSON gateway. Each request goes to the first node that answers.
 //!
-//! Bytes are base64 there, and 64-bit numbers are text. Every question here may be asked twice.
+//! The gateway encodes bytes as base64 and 64-bit numbers as strings. Every request must be safe to repeat.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,33 +14,32 @@ use serde_json::{Value, json};
 
 use super::super::Error;
 
-/// A node that takes longer is asked no more; another one is.
+/// After this timeout, the request goes to the next node.
 const ANSWER: Duration = Duration::from_secs(1);
 /// The state of 100 members is 60 KiB, and a third more as base64.
 const ANSWER_MAX: u64 = 4 << 20;
 /// Characters of an error text that are shown: a proxy may answer with a whole page.
 const SHOWN_MAX: usize = 300;
 
-/// Asks etcd.
 #[derive(Debug)]
 pub(super) struct Gateway {
     agent: ureq::Agent,
     endpoints: Vec<String>,
     login: Option<(String, Secret)>,
-    /// What etcd gave for the login.
+    /// The token from the last login.
     token: Mutex<Option<String>>,
-    /// The node that answered last: asked first.
+    /// The node that answered last, which is tried first.
     last: AtomicUsize,
 }
 
-/// Why a node gave no good answer.
+/// Why a request to a node failed.
 #[derive(Debug, PartialEq, Eq)]
 enum Refusal {
-    /// Another one may give it.
+    /// Another node may succeed.
     Node(String),
     /// The token is no longer known.
     Token,
-    /// They all would say so.
+    /// Every node would refuse the request.
     Final(String),
 }
 
@@ -50,8 +49,7 @@ struct Authenticated {
 }
 
 impl Gateway {
-    /// # Errors
-    /// A PEM file that cannot be used.
+    /// Fails if a PEM file is unusable.
     pub fn new(config: &EtcdConfig) -> Result<Gateway, plimsoll_node::Error> {
         let own = config.own.as_ref().map(|(cert, key)| (cert.as_path(), key.as_path()));
         let agent = ureq::Agent::config_builder()
@@ -65,7 +63,7 @@ impl Gateway {
         Ok(Gateway { agent: plimsoll_node::dns::http_agent(agent), endpoints, login, token, last })
     }
 
-    /// `doing` is for people.
+    /// `doing` describes the request in error messages.
     pub async fn ask<T: DeserializeOwned + Send + 'static>(
         self: &Arc<Self>,
         doing: &'static str,
@@ -98,7 +96,7 @@ impl Gateway {
             let endpoint = &self.endpoints[index];
             let mut answer = self.ask_with_token(endpoint, path, body);
             if matches!(answer, Err(Refusal::Token)) {
-                // It was given a while ago, or by a node that has restarted since.
+                // The token has expired, or the node that issued it has restarted.
                 answer = self.ask_with_token(endpoint, path, body);
             }
             match answer {

@@ -1,8 +1,8 @@
 //! The store for several coordinators: two keys in etcd, and a third for the event history.
 //!
-//! `leader` lives as long as its lease; `state` is written only under the very `leader` that this coordinator
-//! made. So whoever was away for too long, stopped or cut off, can no longer write, and one that leads
-//! again begins with what is there. A write whose answer was lost is asked again: it counts once.
+//! The `leader` key lives as long as its lease. `state` is written only while `leader` is still the key that this
+//! coordinator created. So a coordinator that was paused or partitioned for too long can no longer write, and one that
+//! leads again starts from the stored state. A write whose response was lost is retried, and takes effect once.
 
 mod answer;
 mod gateway;
@@ -26,10 +26,10 @@ use super::{
 };
 use crate::engine::State;
 
-/// Seconds without a renewal after which another coordinator may lead. etcd itself gives none below 2, and may
-/// need as long to choose a leader of its own.
+/// Seconds without a renewal after which another coordinator may lead. etcd grants no lease under 2 s, and may need as
+/// long to elect its own leader.
 const LEASE: u64 = 4;
-/// Its holder counts on so much less: clocks run differently, if only a little.
+/// The holder treats its lease as this much shorter, to allow for clock drift.
 const MARGIN: Duration = Duration::from_millis(500);
 
 /// Two keys of an etcd cluster.
@@ -40,11 +40,11 @@ pub struct EtcdStore {
     held: Arc<Mutex<Option<Held>>>,
 }
 
-/// As etcd wants them: base64.
+/// Base64-encoded, as etcd requires.
 #[derive(Debug)]
 struct Keys {
     state: String,
-    /// For people.
+    /// For error messages.
     name: PathBuf,
     leader: String,
     events: String,
@@ -52,8 +52,8 @@ struct Keys {
     own: String,
 }
 
-/// So long a write is asked for again, if the lease holds: a node that leads etcd has died, and the others choose
-/// another. A refusal that stays is told then.
+/// How long a write is retried while the lease holds, to outlast an etcd leader election. An error that persists is
+/// returned after this time.
 const WRITES_WITHIN: Duration = Duration::from_secs(8);
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -61,11 +61,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The lease of this coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Held {
-    /// Its id.
+    /// The lease's ID.
     lease: String,
-    /// The revision at which `leader` was made with it: no other leader has the same.
+    /// The revision at which `leader` was created with this lease. It is unique to this leadership.
     since: String,
-    /// As last renewed.
+    /// The expiry as of the last renewal.
     until: Instant,
 }
 
