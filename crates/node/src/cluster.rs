@@ -1,4 +1,4 @@
-//! Who is in the cluster, and under which rule: plain data that every part shares.
+//! Members and quorum policies: plain data types that all crates share.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::{Epoch, Incarnation};
 
-/// A text that names one kind of thing.
+/// Defines validated name types.
 macro_rules! names {
     ($($(#[$doc:meta])* $name:ident,)*) => {$(
         $(#[$doc])*
@@ -16,15 +16,11 @@ macro_rules! names {
         pub struct $name(String);
 
         impl $name {
-            /// Checks length and letters.
-            ///
-            /// # Errors
-            /// [`BadName`] names the text.
+            /// Validates the length and the characters.
             pub fn new(text: impl Into<String>) -> Result<$name, BadName> {
                 named(text.into()).map($name)
             }
 
-            /// The text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -67,12 +63,12 @@ fn named(text: String) -> Result<String, BadName> {
 #[error("{0:?} is not a valid name: use 1 to 63 letters, digits, '_', '.' or '-'")]
 pub struct BadName(String);
 
-/// A member as it counts (I16): its name, and the life of the log folder that was counted in.
+/// A voter (I16): a member's name, and the incarnation of its registered log directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Voter {
     /// Name from the configuration.
     pub member: MemberName,
-    /// The log folder that counts. Another incarnation under the same name counts for nothing.
+    /// The registered log directory. Another incarnation under the same name is not a voter.
     pub incarnation: Incarnation,
 }
 
@@ -90,9 +86,9 @@ pub struct Shipper {
     pub grant: GrantId,
 }
 
-/// What makes a record committed. What makes a fence follows from it (`quorum::rule`).
+/// The condition for committing a record. The fence quorum is derived from it (`quorum::rule`).
 ///
-/// A build that does not know a variant refuses whatever has it: it would commit on less.
+/// A build must reject data with a variant that it does not know, or it could commit under a weaker policy.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuorumPolicy {
@@ -101,23 +97,23 @@ pub enum QuorumPolicy {
         /// Members that must have flushed; `tolerate` + 1.
         k: usize,
     },
-    /// `k` members have flushed, and among them they stand in `least` failure domains.
+    /// `k` members have flushed, and they span `least` failure domains.
     Domains {
         /// As in `Any`.
         k: usize,
         /// Domains that must have it.
         least: usize,
-        /// Where each member stands. One that is not named adds to `k` alone.
+        /// Each member's domain. An unlisted member counts only toward `k`.
         of: BTreeMap<MemberName, DomainName>,
     },
-    /// `k` members have flushed, and they hold more than half of all weight. Fewer members make a fence
-    /// where they are heavy ones (`quorum::weights`).
+    /// `k` members have flushed, and they hold more than half of the total weight. Heavy members can form a smaller
+    /// fence (`quorum::weights`).
     Weighted {
         /// As in `Any`.
         k: usize,
-        /// What each member's log weighs. One that is not named adds to `k` alone.
+        /// Each member's weight. An unlisted member counts only toward `k`.
         weights: BTreeMap<MemberName, u32>,
-        /// As in `Domains`; 0 where the rule does not ask.
+        /// As in `Domains`; 0 if the policy requires no domains.
         #[serde(default)]
         least: usize,
         /// As in `Domains`.
@@ -136,7 +132,7 @@ impl QuorumPolicy {
         }
     }
 
-    /// Failure domains that must have it; 0 where the rule does not ask.
+    /// The number of failure domains that must have a record; 0 if the policy requires none.
     pub fn domains(&self) -> usize {
         match self {
             QuorumPolicy::Any { .. } => 0,
@@ -152,7 +148,7 @@ impl QuorumPolicy {
         }
     }
 
-    /// What each member's log weighs, where the rule asks for more than half of it.
+    /// Each member's weight, if the policy is weighted.
     pub fn weights(&self) -> Option<&BTreeMap<MemberName, u32>> {
         match self {
             QuorumPolicy::Any { .. } | QuorumPolicy::Domains { .. } => None,
@@ -160,12 +156,12 @@ impl QuorumPolicy {
         }
     }
 
-    /// What that member's log weighs; 0 where nothing is weighed.
+    /// The member's weight; 0 if the policy is not weighted.
     pub fn weight(&self, member: &MemberName) -> u64 {
         self.weights().and_then(|weights| weights.get(member)).copied().map_or(0, u64::from)
     }
 
-    /// The same rule, under which every log counts as much as another.
+    /// The same policy without weights.
     pub fn unweighted(&self) -> QuorumPolicy {
         match self {
             QuorumPolicy::Weighted { k, least: 0, .. } => QuorumPolicy::Any { k: *k },
@@ -176,26 +172,25 @@ impl QuorumPolicy {
         }
     }
 
-    /// Whether logs of so much weight together are enough, as far as weight is asked for.
+    /// Whether `weight` meets the policy's weight requirement, if it has one.
     pub fn outweighs(&self, weight: u64) -> bool {
         let Some(weights) = self.weights() else { return true };
         weight * 2 > weights.values().copied().map(u64::from).sum::<u64>()
     }
 }
 
-/// A rule over a set of voters, numbered by the coordinator.
+/// A quorum policy over a set of voters, numbered by the coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct QuorumConfig {
-    /// Grows by one with every change of rule or voters.
+    /// Grows by one with every change of policy or voters.
     pub generation: u64,
-    /// The rule.
     pub rule: QuorumPolicy,
-    /// Who counts, each once.
+    /// Without duplicates.
     pub voters: Vec<Voter>,
 }
 
 impl QuorumConfig {
-    /// Whether a log of this member counts.
+    /// Whether this member is a voter.
     pub fn counts(&self, member: &MemberName) -> bool {
         self.voters.iter().any(|voter| voter.member == *member)
     }
@@ -221,7 +216,6 @@ pub enum AckWhen {
 /// Where a member listens, as the coordinator knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberAddress {
-    /// Name.
     pub member: MemberName,
     /// `host:port` of its member port.
     pub listen: String,
@@ -232,7 +226,6 @@ pub struct MemberAddress {
 /// A granted epoch: all that a shipper needs, so that no commit waits for the coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// Who ships.
     pub shipper: Shipper,
     /// Commit needs every one of these: one, or old and new during a joint change (I6).
     pub commit: Vec<QuorumConfig>,
@@ -240,10 +233,10 @@ pub struct Grant {
     pub fence: Vec<QuorumConfig>,
     /// Where the voters listen.
     pub members: Vec<MemberAddress>,
-    /// What releases COMMIT.
+    /// When a COMMIT is acknowledged.
     pub ack: AckWhen,
-    /// For each voter that ever reported: a point that was committed and matched when it reported it.
-    /// A log that does not reach it was shortened and does not count (I16).
+    /// For each voter that ever reported: a point that was committed and matched when it reported it. A log that does
+    /// not reach it was shortened, and cannot vote (I16).
     pub reached: Vec<(Voter, wal::LogPoint)>,
 }
 
@@ -256,7 +249,7 @@ pub struct Grant {
 pub struct LogFormat(u16);
 
 impl LogFormat {
-    /// What every build reads, and what is meant where nothing is said.
+    /// The format that every build reads, and the default.
     pub const FIRST: LogFormat = LogFormat(*wal::FORMATS.start());
     /// The newest for a MySQL or MariaDB source: a new cluster starts with it, and an upgrade ends with it.
     pub const CURRENT: LogFormat = LogFormat::ZSTD;
@@ -265,7 +258,6 @@ impl LogFormat {
     /// The first with PostgreSQL's WAL. It is active only in a cluster whose source is PostgreSQL.
     pub const WAL: LogFormat = LogFormat(3);
 
-    /// Its number.
     pub fn get(self) -> u16 {
         self.0
     }
@@ -294,40 +286,38 @@ impl fmt::Display for LogFormat {
 /// The formats that a build reads: all from the oldest to the newest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogFormats {
-    /// The first.
     pub oldest: LogFormat,
-    /// The last.
     pub newest: LogFormat,
 }
 
 impl LogFormats {
-    /// Of this build.
+    /// The formats that this build reads.
     pub const OURS: LogFormats =
         LogFormats { oldest: LogFormat::FIRST, newest: LogFormat(*wal::FORMATS.end()) };
 
-    /// Whether that one is among them.
+    /// Whether `format` is in the range.
     pub fn read(self, format: LogFormat) -> bool {
         (self.oldest..=self.newest).contains(&format)
     }
 }
 
-/// Builds from before formats were told read the first one only.
+/// Builds that report no formats read only the first one.
 impl Default for LogFormats {
     fn default() -> LogFormats {
         LogFormats { oldest: LogFormat::FIRST, newest: LogFormat::FIRST }
     }
 }
 
-/// What a supervisor does about an error; it looks at nothing else.
+/// How a supervisor handles an error. It uses nothing but the class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorClass {
-    /// Passing: try the same again, after a pause.
+    /// Transient: retry after a pause.
     Retry,
-    /// The connection is of no more use: make a new one, after a pause.
+    /// The connection is unusable: reconnect after a pause.
     Reconnect,
     /// A newer epoch has been promised: this shipper is over.
     Fenced,
-    /// Going on would risk data, or cannot work until a person acts: stop and say why.
+    /// Continuing would risk data, or needs an operator: stop and report the cause.
     Fatal,
 }
 
@@ -341,8 +331,8 @@ impl From<wal::ErrorClass> for ErrorClass {
     }
 }
 
-/// An agent that reaches its server by a loopback address is on the same machine: from elsewhere the
-/// server is where the agent is.
+/// If an agent reaches its server by a loopback address, both are on one machine, so other hosts reach the server at
+/// the agent's host.
 pub fn reachable<'a>(server: &'a str, agent: &'a str) -> &'a str {
     let loopback = |host: &str| {
         host.eq_ignore_ascii_case("localhost")
@@ -354,7 +344,7 @@ pub fn reachable<'a>(server: &'a str, agent: &'a str) -> &'a str {
     if loopback(server) && !loopback(agent) && !agent.is_empty() { agent } else { server }
 }
 
-/// An error and its causes in one line, a cause that only repeats what was said left out.
+/// An error and its causes in one line, without causes that only repeat earlier text.
 pub fn causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -369,24 +359,24 @@ pub fn causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// The rule was weakened by hand.
+/// Records that an operator weakened the quorum policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Degraded {
     /// When: microseconds since 1970 UTC, by the coordinator's clock.
     pub at: i64,
-    /// Before, so many members had each transaction when its COMMIT returned.
+    /// The number of members that the previous policy required for a commit.
     pub members: usize,
-    /// In so many failure domains.
+    /// The number of failure domains that it required.
     pub domains: usize,
-    /// Who does not count since then.
+    /// The members that are no longer voters.
     pub without: Vec<MemberName>,
-    /// Who was there: until a record is committed under the new rule, an epoch asks them all.
+    /// The members that were present. Until a record is committed under the new policy, a new epoch asks them all.
     #[serde(default)]
     pub asked: Vec<Voter>,
 }
 
 impl Degraded {
-    /// `rule` asks for no less than the one that was given up.
+    /// Whether `rule` is at least as strict as the previous policy.
     pub fn is_undone_by(&self, rule: &QuorumPolicy) -> bool {
         rule.members() >= self.members && rule.domains() >= self.domains
     }

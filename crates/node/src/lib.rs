@@ -1,5 +1,5 @@
-//! What every Plimsoll process is made of: configuration, error codes, tokens, metrics, and the
-//! authenticated connections (wire protocol and HTTP) between processes.
+//! Code that every Plimsoll process shares: configuration, error codes, tokens, metrics, and the authenticated
+//! connections (wire protocol and HTTP) between processes.
 //!
 //! Knows no database server.
 

@@ -1,9 +1,8 @@
 //! Secrets and certificates, read again at SIGHUP while the process runs.
 //!
-//! In: the configuration, loaded anew at each signal ([`Renewals`]). Out: the doors of the process
-//! (handshakes, HTTP) with the new secrets, tokens and certificates. All are taken over, or none and an
-//! ERROR says why; connections that are there live on. `cluster.encryption` is applied too. Other keys
-//! of the file need a restart.
+//! In: the configuration, reloaded at each signal ([`Renewals`]). Out: new secrets, tokens and certificates for the
+//! process's handshakes and HTTP port. Either all are applied, or none and an ERROR line gives the reason. Open
+//! connections are kept. `cluster.encryption` is applied too. Other keys of the file need a restart.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,11 +24,10 @@ use crate::wire::Identity;
 #[derive(Debug, Clone)]
 pub struct Renewals(watch::Receiver<Option<Arc<Config>>>, Option<(PathBuf, Editor)>);
 
-/// Where such a configuration is put.
+/// Publishes a reloaded configuration.
 pub type Renewer = watch::Sender<Option<Arc<Config>>>;
 
 impl Renewals {
-    /// Both ends.
     pub fn channel() -> (Renewer, Renewals) {
         let (renewer, renewals) = watch::channel(None);
         (renewer, Renewals(renewals, None))
@@ -40,18 +38,18 @@ impl Renewals {
         Renewals(self.0, Some((file, editor)))
     }
 
-    /// Never any: for tests, and for roles in another's process.
+    /// A channel without renewals, for tests and for roles embedded in another process.
     pub fn never() -> Renewals {
         Renewals::channel().1
     }
 }
 
-/// What of a process can be renewed. Cheap to clone.
+/// A process's renewable credentials. Cheap to clone.
 #[derive(Clone)]
 pub struct ProcessCredentials {
-    /// Towards the cluster's processes.
+    /// For connections between the cluster's processes.
     pub identity: Identity,
-    /// Of its HTTP port; a timestamp server has none.
+    /// For the HTTP port. A timestamp server has none.
     pub http: Option<HttpAuth>,
 }
 
@@ -100,7 +98,7 @@ impl ProcessCredentials {
         Ok(reply)
     }
 
-    /// All, or nothing.
+    /// Applies all new credentials, or none.
     fn renew(&self, config: &Config) -> Result<(), Error> {
         let keys = self.identity.prepare(&config.cluster)?;
         if let (Some(http_auth), Some(access)) = (&self.http, &config.http) {
@@ -125,12 +123,12 @@ impl ProcessCredentials {
         }
     }
 
-    /// For status: until when which certificate is good.
+    /// The expiry of each certificate, for status output.
     pub fn certificates(&self) -> Vec<CertificateStatus> {
         self.expiries().iter().map(|expiry| expiry.status(SystemTime::now())).collect()
     }
 
-    /// For alarms: those that end soon, or have.
+    /// Warnings for certificates that have expired or expire soon.
     pub fn warnings(&self) -> Vec<Coded> {
         self.expiries().iter().filter_map(|expiry| expiry.warning(SystemTime::now())).collect()
     }

@@ -46,15 +46,14 @@ impl fmt::Debug for Code {
 /// A text that names no code of this build.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadCode {
-    /// Not of the form.
+    /// Not `PLM` and three digits.
     #[error("{0:?} is not an error code; use PLM and three digits, such as PLM201")]
     Form(String),
     /// No page.
     #[error("{code} is unknown to this version ({near}); run `plimsoll explain` to list all codes")]
     Unknown {
-        /// What was asked for.
         code: Code,
-        /// What stands in its hundred.
+        /// A description of the codes in the same hundred.
         near: String,
     },
 }
@@ -71,7 +70,7 @@ impl Code {
         digits.parse().map(Code).map_err(|_| bad())
     }
 
-    /// What stands nearest: the codes of the same hundred.
+    /// Describes the codes in the same hundred.
     fn near(self) -> String {
         let range = RANGES.iter().min_by_key(|(hundred, _)| hundred.abs_diff(self.hundred()));
         let Some((hundred, what)) = range else { return String::new() };

@@ -1,12 +1,11 @@
-//! Stable codes for what an operator meets, and a page for each. [pure]
+//! Stable error codes, each with a page. [pure]
 //!
-//! In: nothing. Out: a [`Code`] for each cause that a person can act on, and its page: cause, risk,
-//! resolution, and the log lines that carry it. Every `Error` of a folder says its code; the edges (command
-//! line, log, HTTP, status) print it, and `plimsoll explain CODE` prints the page.
-//! Invariants: a code keeps its meaning for ever; no code without a page, no page without a code, no
-//! WARN or ERROR line that no page lists (`tests.rs` reads the source for that).
+//! There is a [`Code`] for each cause that an operator can act on. Its page gives the cause, risk, resolution, and the
+//! log lines that carry it. Every `Error` has a code; the command line, log, HTTP and status print it, and `plimsoll
+//! explain CODE` prints the page. Invariants: a code never changes its meaning; every code has a page and every page a
+//! code; every WARN or ERROR line is listed on a page (`tests.rs` checks the source for that).
 //!
-//! Does not: decide anything. What a supervisor does is an error's class, never its code.
+//! A supervisor acts on an error's class, never on its code.
 
 mod code;
 mod codes;
@@ -33,12 +32,11 @@ pub struct Coded {
 }
 
 impl Coded {
-    /// `text` under `code`.
     pub fn new(code: Code, text: impl Into<String>) -> Coded {
         Coded { code, text: text.into() }
     }
 
-    /// The same with `who: ` before it.
+    /// Prefixes the text with `who: `.
     #[must_use]
     pub fn of(&self, who: impl fmt::Display) -> Coded {
         Coded { code: self.code, text: format!("{who}: {}", self.text) }

@@ -1,4 +1,4 @@
-//! Who may come in: tokens and certificates, renewed while the port is open.
+//! HTTP authentication: tokens and certificates, which can be renewed while the port is open.
 
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
@@ -32,11 +32,11 @@ pub enum Access {
     ReadOnly,
 }
 
-/// What a request must show, as of now. Clones are one door.
+/// The credentials that a request must currently present. Clones share their state.
 #[derive(Clone)]
 pub struct HttpAuth(Arc<RwLock<Arc<Keys>>>, pub(crate) Arc<OnceLock<Jobs>>);
 
-/// One state of the door: what was read at the start, or at a renewal.
+/// The tokens and certificates read at startup or at one renewal.
 pub struct Keys {
     tokens: Option<Tokens>,
     read_tokens: Tokens,
@@ -49,10 +49,7 @@ pub struct Keys {
 }
 
 impl HttpAuth {
-    /// Reads the files.
-    ///
-    /// # Errors
-    /// A file that cannot be used is named; so are certificate and key that do not fit.
+    /// Reads the credential files. The error names an unusable file, or a certificate and key that do not match.
     pub fn open(access: &HttpAccess) -> Result<HttpAuth, Error> {
         Ok(HttpAuth(Arc::new(RwLock::new(Arc::new(Keys::load(access)?))), Arc::default()))
     }
@@ -74,12 +71,12 @@ impl HttpAuth {
         }
     }
 
-    /// From now on these. Connections that are there live on, each request is held to the new tokens.
+    /// Switches to these keys. Open connections are kept, but each new request is checked against the new tokens.
     pub fn put(&self, keys: Keys) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(keys);
     }
 
-    /// Until when its certificates are good; none without HTTPS.
+    /// The certificates' expiry times; empty without HTTPS.
     pub fn expiries(&self) -> Vec<Expiry> {
         self.keys().expiries.clone()
     }
@@ -188,7 +185,7 @@ impl Tokens {
 
     fn know(&self, token: &[u8]) -> bool {
         let holds = |tag: &hmac::Tag| hmac::verify(&self.key, token, tag.as_ref()).is_ok();
-        // All of them, so that the time does not tell which one it was.
+        // Compare every token, so that timing does not reveal which one matched.
         self.tags.iter().fold(false, |known, tag| known | holds(tag))
     }
 }

@@ -1,4 +1,4 @@
-//! HTTP as the verbs speak it.
+//! The HTTP client of the subcommands.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -51,13 +51,13 @@ impl Credentials {
         self.token_file.is_some() || variables.iter().any(|name| std::env::var_os(name).is_some())
     }
 
-    /// Those of a configuration file.
+    /// The credentials in a configuration file.
     pub fn of(config: &Path) -> Credentials {
         Credentials { config: Some(config.to_owned()), ..Credentials::default() }
     }
 }
 
-/// Asks HTTP ports of the cluster.
+/// A client of the cluster's HTTP ports.
 pub struct Client {
     agent: ureq::Agent,
     token: Option<Secret>,
@@ -65,23 +65,18 @@ pub struct Client {
     within: Duration,
 }
 
-/// A body as it comes.
+/// A streamed response body.
 pub type Stream = Box<dyn std::io::Read + Send>;
 
 /// Status and body.
 #[derive(Debug)]
 pub struct Answer {
-    /// HTTP status code.
     pub status: u16,
-    /// The body.
     pub text: String,
 }
 
 impl Client {
-    /// Reads the files. Each request may take `within`, connecting included.
-    ///
-    /// # Errors
-    /// A file that cannot be used is named.
+    /// Reads the credential files. Each request may take `within`, including the time to connect.
     pub fn new(given: &Credentials, within: Duration) -> Result<Client, Error> {
         let config = given.config.as_deref().map(Config::load).transpose()?;
         let access = config.and_then(|config| config.http).unwrap_or_default();
@@ -113,7 +108,7 @@ impl Client {
     /// `GET` of a path at `host:port`.
     ///
     /// # Errors
-    /// No answer; an answer of any status is none.
+    /// Fails only if no response arrives. An error status is returned as a response.
     pub fn get(&self, at: &str, path: &str) -> Result<Answer, Error> {
         let url = format!("{}://{at}{path}", self.scheme);
         let mut request = self.agent.get(&url);
@@ -123,11 +118,8 @@ impl Client {
         answer(&url, request.call())
     }
 
-    /// `GET` of an answer that goes on for ever: its status, and its body as it comes. `begins` is how
-    /// long the answer may take to begin.
-    ///
-    /// # Errors
-    /// As [`Client::get`].
+    /// `GET` of an endless response: returns its status and its streamed body. `begins` is the timeout for the start
+    /// of the response.
     pub fn stream(&self, at: &str, path: &str, begins: Duration) -> Result<(u16, Stream), Error> {
         let url = format!("{}://{at}{path}", self.scheme);
         let request = self.agent.get(&url).config().timeout_global(None);
@@ -144,9 +136,6 @@ impl Client {
     }
 
     /// `POST` of a JSON body, or of nothing.
-    ///
-    /// # Errors
-    /// As [`Client::get`].
     pub fn post(
         &self,
         at: &str,
@@ -157,9 +146,6 @@ impl Client {
     }
 
     /// The same, with a deadline of its own.
-    ///
-    /// # Errors
-    /// As [`Client::get`].
     pub fn post_within(
         &self,
         at: &str,
@@ -213,7 +199,7 @@ fn read_token(file: &Path) -> Result<Secret, Error> {
     first_token(&text).ok_or_else(|| error::token(name))
 }
 
-/// The first line that is not blank: the one that is accepted everywhere while tokens are being changed.
+/// The first non-blank line, which is the token that every process accepts during a rotation.
 fn first_token(text: &str) -> Option<Secret> {
     let mut lines = text.lines().map(|line| Secret::new(line).cleaned());
     let token = lines.find(|line| !line.reveal().is_empty())?;
@@ -243,11 +229,8 @@ fn tls(given: &Credentials, access: &HttpAccess) -> Result<Option<TlsConfig>, Er
     client_tls(Some(ca), own).map(Some)
 }
 
-/// TLS of a client that trusts the authorities in `ca`, or else those that browsers trust, and shows
-/// its own certificate, with its key.
-///
-/// # Errors
-/// A file that cannot be used is named.
+/// A client TLS configuration that trusts the CAs in `ca`, or else those that browsers trust, and presents the
+/// certificate and key in `own`.
 pub fn client_tls(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsConfig, Error> {
     let roots = match ca {
         None => RootCerts::WebPki,

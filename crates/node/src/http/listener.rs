@@ -1,5 +1,4 @@
-//! Accepts so many connections and no more, with HTTPS where that is set, and closes those on which
-//! nothing moves.
+//! Accepts a limited number of connections, with HTTPS if configured, and closes idle ones.
 
 use std::io;
 use std::net::SocketAddr;
@@ -46,10 +45,7 @@ pub struct BoundedListener {
 }
 
 impl BoundedListener {
-    /// Binds `host:port`; HTTPS if the door has certificates, as of each connection's beginning.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Binds `host:port`. A connection uses HTTPS if `http_auth` has certificates when it is accepted.
     pub async fn bind(address: &str, http_auth: HttpAuth) -> io::Result<BoundedListener> {
         let listener = TcpListener::bind(address).await?;
         rustix::net::listen(&listener, BACKLOG)?;
@@ -70,10 +66,7 @@ impl BoundedListener {
         self.idle
     }
 
-    /// What was bound, its port too.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// The bound address, including the port.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
@@ -179,13 +172,13 @@ impl Stream {
     }
 }
 
-/// A connection that holds a place and watches its own idleness.
+/// A connection that holds a slot and has an idle timeout.
 pub struct BoundedStream {
     stream: Pin<Box<Stream>>,
     patience: Duration,
     idle: Pin<Box<Sleep>>,
     under_way: UnderWay,
-    /// Requests that have moved `idle`.
+    /// The number of requests that have reset `idle`.
     seen: usize,
     _places: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
 }
@@ -195,7 +188,7 @@ impl BoundedStream {
         &self.under_way
     }
 
-    /// Does one thing with the stream, and says that it has timed out if no request comes for too long.
+    /// Runs one operation on the stream, and fails with a timeout if no request arrives for too long.
     fn watch<T>(
         &mut self,
         context: &mut Context<'_>,

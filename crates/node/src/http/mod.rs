@@ -1,11 +1,11 @@
-//! What the HTTP of agent, coordinator and verbs have in common: a bounded port, credentials, a client.
+//! HTTP code shared by the agent, the coordinator and the subcommands: a bounded listener, credentials and a client.
 //!
-//! In: `[http]` of the configuration, a router. Out: a served port; for the verbs, answers.
+//! In: `[http]` of the configuration, and a router. Out: a served port, or responses for the subcommands.
 //!
-//! Invariants: nothing but `/healthz`, `/readyz` and the dashboard's static files is answered to a request
-//! without the credential that the configuration asks for; tokens are compared in constant time. Connections are bounded in number, and
-//! closed when nothing moves on them while no request is under way: a stranger holds no place.
-//! Credentials and certificates can be renewed while connections live on.
+//! Invariants: without the configured credential, only `/healthz`, `/readyz` and the dashboard's static files are
+//! served. Tokens are compared in constant time. Connections are limited in number and closed when idle between
+//! requests, so an unauthenticated client cannot hold a slot. Credentials and certificates can be renewed without
+//! closing connections.
 //!
 //! [`read_only`] limits the read-only token, and [`cross_site`] protects against other sites' pages.
 

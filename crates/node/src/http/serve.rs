@@ -1,4 +1,4 @@
-//! A router behind the door.
+//! Serves a router with authentication.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -44,7 +44,7 @@ const BODY_MAX: usize = 2 << 20;
 /// How long the body of a refused request may keep arriving.
 const DISCARD_FOR: Duration = Duration::from_secs(2);
 
-/// Requests of one connection that are being answered: it is not idle then, however long it takes.
+/// Tracks a connection's requests in progress. While there is one, the connection is not idle.
 #[derive(Debug, Clone)]
 pub(super) struct UnderWay(Arc<Requests>);
 
@@ -77,7 +77,7 @@ impl UnderWay {
         self.0.under_way.load(Ordering::Relaxed) > 0
     }
 
-    /// How many the door has admitted so far.
+    /// The number of requests admitted so far.
     pub fn begun(&self) -> usize {
         self.0.begun.load(Ordering::Relaxed)
     }
@@ -113,10 +113,7 @@ impl Connected<IncomingStream<'_, BoundedListener>> for UnderWay {
     }
 }
 
-/// Answers requests that the door admits until `stop`; those under way then have `last_answers`.
-///
-/// # Errors
-/// What ended the serving by itself.
+/// Serves admitted requests until `stop`. Requests in progress then get `last_answers` to finish.
 pub async fn serve(
     listener: BoundedListener,
     http_auth: HttpAuth,
@@ -189,7 +186,7 @@ async fn admit(
     request.extensions_mut().insert(http_auth);
     let busy = Arc::new(under_way.one());
     request.extensions_mut().insert(Arc::clone(&busy));
-    // Here, so that no handler waits for a body that comes byte by byte, or never.
+    // Read the body here, so that no handler waits for one that trickles in or never arrives.
     let (head, body) = request.into_parts();
     let late = || format!("the request body did not arrive within {} s", patience.as_secs());
     let declared = body.size_hint().lower();

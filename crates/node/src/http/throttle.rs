@@ -1,4 +1,4 @@
-//! The question of `/v1/throttle`, at agents and coordinators alike.
+//! The query of `/v1/throttle`, for agents and coordinators.
 
 use std::time::Duration;
 
@@ -18,10 +18,7 @@ pub struct MaxLag {
 }
 
 impl MaxLag {
-    /// What was asked for, or 1.5 s.
-    ///
-    /// # Errors
-    /// What the text should look like.
+    /// The requested lag limit, or 1.5 s. The error describes the expected format.
     pub fn parse(&self) -> Result<Duration, String> {
         self.max_lag.as_deref().map_or(Ok(DEFAULT), duration)
     }

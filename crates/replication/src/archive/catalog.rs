@@ -1,13 +1,13 @@
-//! Which archive objects there are, by their names alone. [pure]
+//! The list of archive objects, built from their names alone. [pure]
 //!
-//! A name says all that a [`Label`] does, so whoever can list the archive needs nothing else. Archive objects
-//! of different uploaders may overlap; they hold the same records then.
+//! A name encodes a whole [`Label`], so a listing of the archive is enough. Objects from different uploaders may
+//! overlap, and then hold the same records.
 
 use wal::{Epoch, Label, LogPoint, Lsn, Timestamp};
 
 const END: &str = ".parcel";
 
-/// The name of an archive object: in the order of their first records, as text too.
+/// The name of an archive object. Names sort as text in the order of their first records.
 pub fn name(label: &Label) -> String {
     let Label { first, last, chain, timestamp } = label;
     let (first, lsn, epoch) = (first.get(), last.lsn.get(), last.epoch.get());
@@ -15,7 +15,7 @@ pub fn name(label: &Label) -> String {
     format!("{first:020}-{lsn:020}-{epoch:010}-{chain:08x}-{timestamp:016x}{END}")
 }
 
-/// What a name says; `None` for anything that [`name`] does not make.
+/// Parses a name. `None` for any text that [`name`] does not produce.
 pub fn label(text: &str) -> Option<Label> {
     let parts: Vec<&str> = text.strip_suffix(END)?.split('-').collect();
     let [first, lsn, epoch, chain, timestamp] = parts[..] else { return None };
@@ -35,7 +35,7 @@ pub fn label(text: &str) -> Option<Label> {
 pub struct Catalog(Vec<Label>);
 
 impl Catalog {
-    /// Takes more of them; those that are known already are no more then.
+    /// Adds objects, ignoring those that are already known.
     pub fn extend(&mut self, labels: impl IntoIterator<Item = Label>) {
         self.0.extend(labels);
         self.0.sort_by_cached_key(name);
@@ -54,7 +54,7 @@ impl Catalog {
         holding.max_by_key(|label| label.last.lsn)
     }
 
-    /// The furthest one up to whose end every record from `from` on is there.
+    /// The last object of the unbroken run of records that starts at `from`.
     pub fn reaches(&self, from: Lsn) -> Option<&Label> {
         self.reaches_within(from, self.last()?)
     }
@@ -74,7 +74,7 @@ impl Catalog {
         reached
     }
 
-    /// The earliest record from which on all in front of `end` are there; `end` itself where none is.
+    /// The start of the unbroken run of archived records just before `end`, or `end` itself if there is none.
     pub fn begins(&self, end: Lsn) -> Lsn {
         let join = |begin: Lsn, label: &Label| {
             if label.last.lsn.next() >= begin { begin.min(label.first) } else { begin }
@@ -87,7 +87,7 @@ impl Catalog {
         self.0.iter().map(|label| label.last.lsn).max()
     }
 
-    /// The first archive object that holds a record of this time or a later one.
+    /// The first archive object that holds a record at or after `wanted`.
     pub fn at(&self, wanted: Timestamp) -> Option<&Label> {
         self.0.iter().find(|label| label.timestamp >= wanted)
     }
@@ -124,7 +124,7 @@ mod tests {
         }
     }
 
-    /// Archive objects of two uploaders that did not know of each other, and one that somebody removed.
+    /// Overlapping objects from two independent uploaders, and a deleted object.
     #[test]
     fn overlaps_are_no_matter_and_gaps_are_seen() {
         let whole = catalog(&[(1, 10), (11, 20), (11, 15), (16, 30), (31, 40)]);

@@ -1,4 +1,4 @@
-//! A log made from the archive, or brought up to its end.
+//! Creates or extends a log from the archive.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,12 +9,10 @@ use wal::{Log, Lsn};
 
 use super::{Archive, Catalog};
 
-/// Puts the archive's records behind those of `log`, archive object by archive object, through `through` at least (`None`:
-/// all that are there); an empty log begins with the archive object that holds `from`. Flushed behind each, of
-/// which `go_on` is told the last record; it says whether to go on. Blocks its thread.
-///
-/// # Errors
-/// What is in the log stays: those of [`Archive::holding`], [`Error::Log`].
+/// Appends the archive's records to `log`, one object at a time, at least up to `through` (`None`: all). An empty log
+/// begins with the object that holds `from`. After each object, flushes the log and calls `go_on` with the last record
+/// to ask whether to continue. Blocks its thread.
+/// Records that were appended before an error stay in the log.
 pub fn fill(
     (runtime, archive): (&Handle, &Archive),
     log: &mut Log,
@@ -39,11 +37,8 @@ pub fn fill(
 }
 
 impl Archive {
-    /// Where a new log begins that is to hold as much as `keep` lets it: with the oldest archive object from
-    /// which on nothing is missing, and that is not too old and not too much. `None`: there is none.
-    ///
-    /// # Errors
-    /// [`Error::Storage`].
+    /// The first LSN for a new log that holds as much as `keep` allows: the start of the oldest object that has no gap
+    /// after it and is within the age and size limits. `None` if there is no such object.
     pub async fn beginning_for(&self, keep: Keep) -> Result<Option<Lsn>, Error> {
         let listed = self.list(None).await?;
         let mut catalog = Catalog::default();
@@ -58,7 +53,7 @@ impl Archive {
             let old = keep.age.is_some_and(|keep| age > keep.as_secs());
             one.label.first >= whole && !old && keep.bytes.is_none_or(|keep| bytes <= keep)
         });
-        // The newest one in any case: its log is not empty then.
+        // Always include the newest object, so that the log is not empty.
         let newest = catalog.holding(last).map(|label| label.first);
         Ok(kept.map(|one| one.label.first).min().or(newest))
     }

@@ -1,4 +1,4 @@
-//! Records out of the archive, in order, for whoever lacks them.
+//! Streams records from the archive, in order.
 
 use plimsoll_node::Error;
 use tokio::sync::mpsc;
@@ -7,13 +7,13 @@ use wal::{Frame, Lsn};
 use super::Archive;
 use super::error;
 
-/// Frames on their way: of one archive object, which they share the memory of, so that the next one is on its
-/// way while they are used.
+/// The capacity of the frame channel. The frames share their archive object's memory, and the next object is fetched
+/// while they are consumed.
 const AHEAD: usize = 64;
 
 impl Archive {
-    /// The frames that hold the records from `from` to `through`, in order. Ends behind them, or with an
-    /// error; what was not taken is not fetched.
+    /// Streams the frames that hold the records from `from` to `through`, in order. The stream ends after them, or
+    /// with an error. Fetching stops when the receiver stops reading.
     pub fn frames(&self, from: Lsn, through: Lsn) -> mpsc::Receiver<Result<Frame, Error>> {
         let (frames, taken) = mpsc::channel(AHEAD);
         let archive = self.clone();
@@ -22,7 +22,7 @@ impl Archive {
             while next <= through {
                 let parcel = match archive.holding(next).await {
                     Ok(parcel) => parcel,
-                    // Nobody listens any more if this fails.
+                    // The send fails only if the receiver is gone.
                     Err(error) => return drop(frames.send(Err(error)).await),
                 };
                 let wanted = parcel.frames(next).map(|frame| frame.map_err(Error::from));

@@ -1,6 +1,6 @@
-//! `manifest.json`: all names in one object, so that opening an archive takes one request and not one for
-//! each thousand archive objects. Nothing rests on it: one that is lost or damaged is as none, and one that is
-//! old is read on from where it ends.
+//! `manifest.json` lists all object names, so that opening an archive takes one request instead of one per thousand
+//! objects. It is only a cache: a lost or corrupt manifest is ignored, and an old one is completed by listing from its
+//! end.
 
 use object_store::ObjectStoreExt;
 use plimsoll_node::Error;
@@ -19,7 +19,7 @@ struct Manifest {
 }
 
 impl Archive {
-    /// What it says; `None` where there is none that can be read.
+    /// The manifest's catalog, or `None` if there is no readable manifest.
     pub(super) async fn manifest(&self) -> Result<Option<Catalog>, Error> {
         let Some(bytes) = self.read(NAME).await? else { return Ok(None) };
         let read: Option<Manifest> = serde_json::from_slice(&bytes).ok();
@@ -36,11 +36,8 @@ impl Archive {
         }))
     }
 
-    /// Writes it anew where it has fallen behind `catalog` by more than one in a hundred archive objects: so it
-    /// costs a part of what the archive objects do, however many there are.
-    ///
-    /// # Errors
-    /// [`Error::Storage`].
+    /// Rewrites the manifest once it lacks more than 1% of `catalog`'s objects. Its cost thus stays a fraction of
+    /// theirs, however many there are.
     pub async fn note(&self, catalog: &Catalog) -> Result<(), Error> {
         let noted = self.manifest().await?.unwrap_or_default();
         let (now, then) = (catalog.labels(), noted.labels());
@@ -54,7 +51,7 @@ impl Archive {
             cluster: self.cluster.to_string(),
             parcels: now.iter().map(catalog::name).collect(),
         };
-        // Names and numbers are always JSON.
+        // Serializing names and numbers cannot fail.
         let text = serde_json::to_vec(&manifest).unwrap_or_default();
         match self.store_for_writing()?.put(&self.path(NAME), text.into()).await {
             // Google Cloud Storage replaces an object only with the permission to delete.

@@ -1,4 +1,4 @@
-//! A damaged segment of a log, written anew from the archive (I13).
+//! Rebuilds a corrupt log segment from the archive (I13).
 
 use plimsoll_node::Error;
 use tokio::task::spawn_blocking;
@@ -7,11 +7,10 @@ use wal::{Damage, RepairedSegment};
 use super::Archive;
 
 impl Archive {
-    /// Writes the segment's records anew. What comes back has no name yet.
+    /// Rewrites the segment's records. The result is not yet part of the log.
     ///
     /// # Errors
-    /// [`Error::Gap`]: it was not archived, or is not there any more; [`Error::Log`]: the records do not
-    /// fit. Those of [`Archive::holding`].
+    /// The records are not in the archive, cannot be read, or do not fit the segment.
     pub async fn mend(&self, damage: Damage) -> Result<RepairedSegment, Error> {
         let (first, last) = damage.records();
         let mut frames = self.frames(first, last);
@@ -19,7 +18,7 @@ impl Archive {
         while let Some(frame) = frames.recv().await {
             repair.take(&frame?)?;
         }
-        // An fsync of a whole segment: not on a thread that others wait for.
+        // Fsyncing a whole segment must not block the runtime's thread.
         let finished = spawn_blocking(|| repair.finish()).await;
         Ok(finished.map_err(|broken| self.failed("complete a read")(broken.into()))??)
     }

@@ -1,15 +1,15 @@
-//! (3) The log's past, in object storage: sealed segments go there, and come back.
+//! Uploads sealed log segments to object storage, and reads them back.
 //!
-//! In: a member's log and what of it is committed; or a record that a log has no more. Out: archive objects
-//! (`wal/FORMAT.md`) of one cluster under one prefix, and frames out of them.
+//! In: a member's log and its commit point, or the LSN of a record that a log has deleted. Out: one cluster's archive
+//! objects (`wal/FORMAT.md`) under one prefix, and the frames in them.
 //!
-//! Invariants: only committed records go there, so nothing that is there is ever cut. An object is
-//! never changed: its name says its records and the running checksum behind them, and it is written on the
-//! condition that there is none yet; two members that upload the same do each other no harm. What was
-//! uploaded is read back, and every reader checks all of what it reads. The manifest only saves the
-//! storage from being listed: it is made anew from the names. Memory is bounded by an archive object or two.
+//! Invariants: only committed records are archived, so the archive is never truncated. An object never changes: its
+//! name gives its records and the running checksum after them, and it is written only if it does not exist yet, so two
+//! members can safely upload the same one. Each upload is read back, and every reader verifies all that it reads. The
+//! manifest only avoids listing the storage, and can be rebuilt from the names. Memory is bounded by one or two
+//! archive objects.
 //!
-//! Does not: decide what is committed, which member uploads, or what a log may let go (`agent`'s).
+//! The agent decides what is committed, which member uploads, and what a log may delete.
 
 use plimsoll_node::Error;
 use plimsoll_node::explain::Code;
@@ -43,14 +43,14 @@ pub use next::{Due, due, due_in, proven, reached};
 use plimsoll_node::config::{ArchiveConfig, ArchivePlace};
 use plimsoll_node::metrics as names;
 
-/// What an archive object holds, uncompressed: as much is sent at once, and held in memory. A frame that is
-/// larger by itself goes alone.
+/// The uncompressed size of an archive object, which is held in memory and sent in one request. A larger frame gets
+/// its own object.
 pub const PARCEL_RAW: u64 = 64 << 20;
 
-/// Of Zstandard: as for segments that a member compresses again (`agent/storage/recompression.rs`).
+/// The Zstandard level, the same as for recompressed segments (`agent/storage/recompression.rs`).
 pub const LEVEL: i32 = 3;
 
-/// The largest object that anybody reads: one frame of the greatest size, and what goes with it.
+/// The largest object that is read: one frame of the maximum size, plus overhead.
 const BYTES_MAX: u64 = MAX_FRAME_RAW as u64 + (8 << 20);
 
 /// One cluster's archive. Cheap to clone.
@@ -61,7 +61,7 @@ pub struct Archive {
     folder: Path,
     cluster: ClusterId,
     known: Arc<Mutex<Option<Catalog>>>,
-    /// What was put there and has not come back as it went: it does not count as there.
+    /// An uploaded object that has not been read back intact. It does not count as archived.
     unread: Arc<Mutex<Option<Label>>>,
 }
 
@@ -81,8 +81,8 @@ struct Listed {
 }
 
 impl Archive {
-    /// That of `cluster`, at the place of the configuration. Whether that can be used is found when it
-    /// is: no member stands still because a storage does.
+    /// The configured archive of `cluster`. The storage is not accessed until first use, so that its outage does not
+    /// stop a member.
     pub fn new(config: &ArchiveConfig, cluster: ClusterId) -> Archive {
         let folder = Path::from(config.prefix.as_str()).join(cluster.to_string());
         let config = Arc::new(config.clone());
@@ -95,7 +95,7 @@ impl Archive {
             return Ok(store.clone());
         }
         let opened = place::open(&self.config)?;
-        // A folder is opened each time: its disk may be gone, and must not be taken for an empty one.
+        // A directory is reopened each time, so that a missing disk is not mistaken for an empty archive.
         let lasts = !matches!(self.config.place, ArchivePlace::Folder(_));
         Ok(if lasts { self.store.get_or_init(|| opened).clone() } else { opened })
     }
@@ -114,10 +114,7 @@ impl Archive {
         Ok(store)
     }
 
-    /// The clusters that have something at this place.
-    ///
-    /// # Errors
-    /// [`Error::Config`], [`Error::Storage`].
+    /// The clusters that have objects in this storage.
     pub async fn clusters(config: &ArchiveConfig) -> Result<Vec<ClusterId>, Error> {
         let prefix = Path::from(config.prefix.as_str());
         let listed = place::open(config)?.list_with_delimiter(Some(&prefix)).await;
@@ -127,12 +124,10 @@ impl Archive {
         Ok(folders.filter_map(|folder| folder.filename()?.parse().ok()).collect())
     }
 
-    /// Whose it is.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// As configured.
     pub fn url(&self) -> &str {
         &self.config.url
     }
@@ -151,11 +146,8 @@ impl Archive {
         move |source| error::storage(&url, &what, source)
     }
 
-    /// What is there now. Asks only for what came behind all that is known: archive objects that somebody
-    /// removed are missed when they are read, or by [`Archive::look_at_all`].
-    ///
-    /// # Errors
-    /// [`Error::Storage`].
+    /// The current catalog. Lists only objects after the known ones, so a deleted object is noticed only when it is
+    /// read, or by [`Archive::look_at_all`].
     pub async fn look(&self) -> Result<Catalog, Error> {
         let known = self.known().clone();
         let mut catalog = match known {
@@ -168,10 +160,7 @@ impl Archive {
         Ok(catalog)
     }
 
-    /// As [`Archive::look`], from the names alone.
-    ///
-    /// # Errors
-    /// [`Error::Storage`].
+    /// As [`Archive::look`], but from a full listing of the names.
     pub async fn look_at_all(&self) -> Result<Catalog, Error> {
         let mut catalog = Catalog::default();
         catalog.extend(self.list(None).await?.into_iter().map(|one| one.label));
@@ -179,7 +168,7 @@ impl Archive {
         Ok(catalog)
     }
 
-    /// The archive objects behind one, or all.
+    /// Lists the archive objects after the given one, or all of them.
     async fn list(&self, behind: Option<&Label>) -> Result<Vec<Listed>, Error> {
         let store = self.store()?;
         let listing = match behind {
@@ -190,7 +179,7 @@ impl Archive {
         };
         let listed = listing.try_collect::<Vec<_>>().await;
         let mut objects = listed.map_err(self.failed("list its objects"))?;
-        // A folder has no order.
+        // A directory listing is unordered.
         objects.sort_by(|one, next| one.location.cmp(&next.location));
         let unread = *self.unread();
         let listed = objects.iter().filter_map(|object| {
@@ -226,10 +215,7 @@ impl Archive {
         Ok(Some(bytes))
     }
 
-    /// Reads an archive object, and checks it to its last byte.
-    ///
-    /// # Errors
-    /// [`Error::Missing`], [`Error::Damaged`], [`Error::Storage`].
+    /// Reads an archive object and verifies all of it.
     pub async fn get(&self, label: &Label) -> Result<ArchiveObject, Error> {
         let (url, name) = (self.config.url.clone(), catalog::name(label));
         let Some(bytes) = self.read(&name).await? else {
@@ -253,10 +239,7 @@ impl Archive {
         }
     }
 
-    /// The archive object that holds record `lsn`.
-    ///
-    /// # Errors
-    /// [`Error::Gap`], and those of [`Archive::get`].
+    /// The archive object that holds record `lsn`. Fails if the archive has a gap there.
     pub async fn holding(&self, lsn: Lsn) -> Result<ArchiveObject, Error> {
         let known = self.known().as_ref().and_then(|known| known.holding(lsn).copied());
         if let Some(label) = known {
@@ -273,10 +256,7 @@ impl Archive {
         }
     }
 
-    /// The first record of this time or a later one, and its time.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchTime`], and those of [`Archive::holding`].
+    /// The first record at or after the timestamp `wanted`, and that record's timestamp.
     pub async fn find(&self, wanted: Timestamp) -> Result<(Lsn, Timestamp), Error> {
         let label = self.look().await?.at(wanted).copied();
         let none = || {
@@ -299,12 +279,11 @@ impl Archive {
         Err(none())
     }
 
-    /// Puts an archive object there, unless it is there already, and reads it back. `false`: it was there.
+    /// Uploads an archive object unless it exists, and reads it back. Returns `false` if it existed.
     ///
     /// # Errors
-    /// [`Error::Differs`]: what is there in front of it is another history; [`Error::Damaged`]: it did
-    /// not come back as it went. Until it does, at a later attempt, this archive does not list it.
-    /// [`Error::Storage`].
+    /// The preceding object belongs to another history, the storage failed, or the object was not read back intact. In
+    /// the last case this archive does not list the object until a later attempt succeeds.
     pub async fn put(&self, parcel: &ArchiveObject) -> Result<bool, Error> {
         self.goes_on(parcel)?;
         let name = catalog::name(parcel.label());
@@ -318,7 +297,7 @@ impl Archive {
         let new = match put(PutMode::Create).await {
             Ok(_) => true,
             Err(object_store::Error::AlreadyExists { .. }) => false,
-            // Without conditions: whoever overwrites it does so with the same records.
+            // An unconditional PUT is safe, because any overwrite has the same records.
             Err(error) if requests::lacks_conditional_put(&error) => {
                 put(PutMode::Overwrite).await.map_err(failed())?;
                 true
@@ -341,7 +320,7 @@ impl Archive {
         Ok(new)
     }
 
-    /// Does it go on from what is known to end in front of it?
+    /// Checks that the object continues the known one that ends just before it.
     fn goes_on(&self, parcel: &ArchiveObject) -> Result<(), Error> {
         let Some(before) = parcel.beginning() else { return Ok(()) };
         let known = self.known();

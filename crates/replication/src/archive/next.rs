@@ -1,4 +1,4 @@
-//! What of a log is to be archived, and what of it is. [pure, but for one frame that is read]
+//! Determines which records of a log are archived, and which are due. [pure, except for reading one frame]
 
 use plimsoll_node::Error;
 use wal::{Label, LogReader, Lsn, SegmentInfo};
@@ -9,14 +9,14 @@ use super::{Archive, Catalog};
 /// Records that are due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Due {
-    /// The first one that is not there.
+    /// The first record that the archive lacks.
     pub first: Lsn,
     /// The end of its segment.
     pub through: Lsn,
 }
 
-/// The next records of a log that the archive lacks: those of one sealed segment, all of them
-/// `committed`. What is not there between the archive's end and the log's beginning is lost to it.
+/// The next records of a log that the archive lacks: those of one sealed segment, all of them `committed`. A gap
+/// between the archive's end and the log's beginning is never filled.
 pub fn due(segments: &[SegmentInfo], catalog: &Catalog, committed: Option<Lsn>) -> Option<Due> {
     let begin = segments.first()?.base_lsn;
     let first = catalog.reaches(begin).map_or(begin, |label| label.last.lsn.next());
@@ -34,9 +34,9 @@ pub fn due_in(reader: &LogReader, catalog: &Catalog, committed: Option<Lsn>) -> 
     due(&segments, catalog, committed)
 }
 
-/// The furthest archive object up to whose end the archive has all records since this log's beginning, or which
-/// ends right in front of it. Of an archive that is ahead, only what ends with `end` at the latest: up to
-/// there this log is like the others.
+/// The last object of the unbroken archived run since this log's beginning, or the one that ends just before that
+/// beginning. If the archive is ahead, only objects that end at or before `end` count, because this log is known to
+/// match the others only that far.
 pub fn reached<'a>(
     reader: &LogReader,
     catalog: &'a Catalog,
@@ -47,11 +47,11 @@ pub fn reached<'a>(
     before.or_else(|| catalog.reaches_within(first, end))
 }
 
-/// Up to which record this log is in the archive, without a gap since its beginning and no further than
-/// `end`. The running checksum there proves that all in front of it is the same.
+/// The last record, at most `end`, up to which this log is archived without a gap since its beginning. The running
+/// checksum there proves that all earlier records are the same.
 ///
 /// # Errors
-/// [`Error::Differs`]; [`Error::Log`].
+/// The checksums differ, or the log cannot be read.
 pub fn proven(
     reader: &LogReader,
     archive: &Archive,

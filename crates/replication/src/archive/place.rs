@@ -1,4 +1,4 @@
-//! From the configuration to a storage.
+//! Opens the configured object storage.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use plimsoll_node::explain::Code;
 
 use super::requests::Requests;
 
-/// Names the authorities that a storage of one's own is trusted by, as its own tools take it.
+/// The environment variable that names the CA bundle of a self-hosted storage, as the AWS tools read it.
 const AUTHORITIES: &str = "AWS_CA_BUNDLE";
 
-/// What a storage answers with for a moment only; whoever asked tries again, later and later.
+/// Retries transient errors only briefly. The caller retries with backoff.
 fn retry() -> RetryConfig {
     RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(20), ..RetryConfig::default() }
 }
 
-/// Opens it, without asking it anything yet.
+/// Opens the storage without sending a request.
 pub(super) fn open(config: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, Error> {
     let refused = |problem: String| {
         Error::retry(
@@ -49,7 +49,7 @@ pub(super) fn open(config: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, Error
     }
     Ok(match &config.place {
         ArchivePlace::Folder(folder) => {
-            // One that is not there may be a disk that is not mounted: it is not made.
+            // A missing directory is not created, because it may be an unmounted disk.
             let missing = format!("{} is not a directory; mount or create it", folder.display());
             let opened = LocalFileSystem::new_with_prefix(folder).map_err(|_| refused(missing))?;
             Arc::new(opened.with_fsync(true))

@@ -1,7 +1,7 @@
-//! How `object_store` speaks HTTP: through `ureq` and `ring`, which the project has for its verbs.
+//! The HTTP transport for `object_store`. It uses `ureq` and `ring`, which the subcommands already need.
 //!
-//! Each request has a thread of its own while it lasts. There is one at a time, for megabytes, and a
-//! storage that hangs holds up neither the runtime nor the end of the process.
+//! Each request runs on its own thread, so that a hung storage blocks neither the runtime nor the process's exit. That
+//! is cheap, because requests are large and run one at a time.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -27,7 +27,7 @@ const CONNECT: Duration = Duration::from_secs(10);
 const STALLED: Duration = Duration::from_secs(30);
 /// From the end of a request to its answer: the storage may copy the object around meanwhile.
 const ANSWER: Duration = Duration::from_secs(60);
-/// Over all: whoever takes longer for one object is of no use as an archive.
+/// The timeout for a whole request. A storage that needs longer for one object is unusable as an archive.
 const OVER_ALL: Duration = Duration::from_secs(1800);
 
 /// Headers that make a PUT conditional: of S3 and Azure, and of Google Cloud Storage.
@@ -52,7 +52,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// Trusts the authorities in `ca`, or else those that browsers trust.
+    /// Trusts the CAs in `ca`, or else those that browsers trust.
     pub fn new(ca: Option<&Path>) -> Result<Requests, certificate::Error> {
         let Some(ca) = ca else { return Ok(Requests { roots: RootCerts::WebPki }) };
         let roots = certificate::chain(ca)?;
@@ -123,7 +123,7 @@ impl HttpService for Service {
                 true => agent.run(Request::from_parts(parts, ())),
                 false => agent.run(Request::from_parts(parts, &body[..])),
             };
-            // Nobody waits any more if this fails.
+            // The send fails only if the caller is gone.
             let _ = answer.send(answered.and_then(whole));
         };
         let thread = std::thread::Builder::new().name("archive".to_owned()).spawn(asking);

@@ -1,11 +1,11 @@
-//! (5) What is committed. [pure]
+//! Decides what is committed. [pure]
 //!
-//! In: the rules that the coordinator granted, and what members report as flushed and applied. Out:
-//! `commit_lsn`, and the LSN up to which the master's COMMITs may be released.
+//! In: the quorum policies that the coordinator granted, and the positions that members report as flushed and applied.
+//! Out: `commit_lsn`, and the LSN up to which the source's COMMITs may be acknowledged.
 //!
-//! Home of I2 (only a record of the current epoch is counted) and of the arithmetic behind I6 (every
-//! commit quorum meets every fence). The same code runs in the shipper, so that a commit never waits
-//! for the coordinator, and in the coordinator.
+//! Enforces I2 (only a record of the current epoch is counted) and the arithmetic of I6 (every commit quorum
+//! intersects every fence). The same code runs in the coordinator and in the shipper, so that a commit never waits for
+//! the coordinator.
 //!
 //! Does not send, wait or store anything.
 

@@ -12,7 +12,7 @@ use wal::Timestamp;
 
 use super::rule;
 
-/// What a shipper says, before anybody has confirmed it.
+/// A shipper's read index, not yet confirmed by a quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadIndex {
     /// The bits of the last shipped transaction's timestamp.
@@ -26,7 +26,7 @@ pub struct ReadIndex {
 /// An agent's answer to a router: `schemas/wire.md`, kind 109.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
-    /// That of the question.
+    /// The number of the request.
     pub number: u64,
     pub voter: Voter,
     pub promised: Option<Shipper>,

@@ -1,9 +1,8 @@
-//! The quorum rule, evaluated: pure, and the same code in the shipper and in the coordinator.
+//! Evaluates a quorum policy. Pure, and shared by the shipper and the coordinator.
 //!
-//! Only what commits is configured: a fence is whatever leaves no commit quorum among those who have not
-//! promised. So every set of voters that commits meets every set that fences (I6); the tests enumerate it
-//! for all rules up to seven voters. During a joint change both the old and the new rule have to hold,
-//! which is what the `_all` forms say.
+//! Only the commit quorum is configured: a fence is any set of promises that leaves no commit quorum among the other
+//! voters. So every commit quorum intersects every fence (I6); the tests enumerate this for all policies up to seven
+//! voters. During a joint change both the old and the new policy must hold, which the `_all` functions check.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,17 +13,15 @@ use plimsoll_node::cluster::{
 use plimsoll_node::explain::Code;
 use wal::Lsn;
 
-/// A rule that cannot work.
+/// A quorum policy that cannot work.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Nobody would have to flush, or more than there are.
+    /// The policy requires no flush at all, or more flushes than there are voters.
     #[error(
         "{k} of {voters} members is not a valid quorum: set tolerate to a value from 0 to {most}"
     )]
     Impossible {
-        /// What the rule asks for.
         k: usize,
-        /// Who is there.
         voters: usize,
         /// The greatest `tolerate` that works.
         most: usize,
@@ -32,28 +29,27 @@ pub enum Error {
     /// One name counted twice.
     #[error("member {0} is listed twice among the voters")]
     Twice(MemberName),
-    /// It could stand anywhere.
+    /// A voter's failure domain is unknown.
     #[error(
         "{0} has no failure domain, which the quorum policy requires: set `domain` in coordinator.members"
     )]
     NoDomain(MemberName),
-    /// No commit could ever be in so many.
+    /// The voters span fewer failure domains than the policy requires.
     #[error("the members are in {there} failure domains, but the quorum policy requires {least}")]
     TooFewDomains {
-        /// What the rule asks for.
         least: usize,
-        /// Where the members stand.
+        /// The number of domains that the voters span.
         there: usize,
     },
-    /// Not even all together make a COMMIT return.
+    /// All voters together have too little weight to commit.
     #[error(
         "these members hold {there} of the total weight {all}, but a COMMIT needs more than half: \
          recompute the weights with `plimsoll quorum set --weighted`"
     )]
     TooLight {
-        /// What they weigh.
+        /// The voters' weight.
         there: u64,
-        /// What everybody weighs.
+        /// The total weight in the policy.
         all: u64,
     },
 }
@@ -64,7 +60,6 @@ impl Error {
         ErrorClass::Fatal
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::Impossible { .. }
@@ -76,10 +71,7 @@ impl Error {
     }
 }
 
-/// Refuses a rule that could never commit, or would commit with nobody.
-///
-/// # Errors
-/// Any [`Error`].
+/// Rejects a policy that could never commit, or would commit without any flush.
 pub fn check(config: &QuorumConfig) -> Result<(), Error> {
     let QuorumConfig { rule, voters, .. } = config;
     let mut names = BTreeSet::new();
@@ -106,7 +98,7 @@ pub fn check(config: &QuorumConfig) -> Result<(), Error> {
     if least > there { Err(Error::TooFewDomains { least, there }) } else { Ok(()) }
 }
 
-/// How many of these voters, taken in this order, make a quorum; `None`: all of them make none.
+/// How many of these voters, taken in this order, form a quorum. `None` if all of them together do not.
 fn enough<'a>(rule: &QuorumPolicy, voters: impl IntoIterator<Item = &'a Voter>) -> Option<usize> {
     let mut domains: Vec<&DomainName> = Vec::new();
     let mut voters = voters.into_iter();
@@ -121,21 +113,21 @@ fn enough<'a>(rule: &QuorumPolicy, voters: impl IntoIterator<Item = &'a Voter>) 
     Some(taken)
 }
 
-/// The greatest LSN for which the rule holds; `None` while it holds for no record.
+/// The greatest LSN that satisfies the policy, if any.
 ///
-/// `flushed` says up to where a voter's log is fsynced *and matched* with this shipper (I15); `None`
-/// for one that has nothing, is unreachable, or does not count (I16). Whether a record of the current
-/// epoch is among them (I2) is the caller's to check.
+/// `flushed` gives the position up to which a voter's log is fsynced *and matched* with this shipper (I15), or `None`
+/// if the voter has nothing, is unreachable, or is excluded (I16). The caller must check that the result is a record
+/// of the current epoch (I2).
 pub fn committed(config: &QuorumConfig, flushed: impl Fn(&Voter) -> Option<Lsn>) -> Option<Lsn> {
     first_quorum(config, |voter| flushed(voter).map(Reverse)).map(|Reverse(lsn)| lsn)
 }
 
-/// Whether those for whom `there` says so are a quorum.
+/// Whether the voters selected by `there` form a commit quorum.
 pub fn commits(config: &QuorumConfig, there: impl Fn(&Voter) -> bool) -> bool {
     first_quorum(config, |voter| there(voter).then_some(())).is_some()
 }
 
-/// The least point by which a quorum is there, where each voter is there from some point on, or never.
+/// The earliest point at which a quorum is present, given the point from which each voter is present, if ever.
 pub fn first_quorum<T: Ord + Copy>(
     config: &QuorumConfig,
     from: impl Fn(&Voter) -> Option<T>,
@@ -160,8 +152,8 @@ pub fn committed_all(
     lowest
 }
 
-/// Whether these promises keep every commit quorum of `config` from forming: those who have not
-/// promised are none. Without a promise there is no log to go on from, and so no fence.
+/// Whether these promises form a fence: the voters that have not promised are not a commit quorum of `config`. At
+/// least one promise is required, because the new epoch needs a log to start from.
 pub fn fenced(config: &QuorumConfig, promised: &BTreeSet<Voter>) -> bool {
     let (there, others): (Vec<&Voter>, Vec<&Voter>) =
         config.voters.iter().partition(|voter| promised.contains(voter));
@@ -173,13 +165,13 @@ pub fn fenced_all(configs: &[QuorumConfig], promised: &BTreeSet<Voter>) -> bool 
     !configs.is_empty() && configs.iter().all(|config| fenced(config, promised))
 }
 
-/// So many voters, whichever they are, are no quorum yet: their logs may be lost for good without an
-/// acknowledged record, and the others are a fence.
+/// The number of arbitrary voters whose logs may be lost for good without losing an acknowledged record. They are not
+/// a commit quorum, so the other voters form a fence.
 pub fn may_be_lost(config: &QuorumConfig) -> usize {
     missing_for_commit(config, |_| false).map_or(0, |missing| missing.more.saturating_sub(1))
 }
 
-/// So many voters, whichever they are, leave a quorum behind: one more may be a fence.
+/// The number of arbitrary voters that may be down while a commit quorum remains. One more may form a fence.
 pub fn may_be_away(config: &QuorumConfig) -> usize {
     missing_for_fence(config, |_| false).map_or(0, |missing| missing.more.saturating_sub(1))
 }
@@ -198,7 +190,7 @@ fn by_domain(
     domains
 }
 
-/// The smallest set of voters without whom only `kept` domains are left; `None`: there are no more.
+/// The smallest set of voters whose removal leaves only `kept` domains. `None` if there are no more than that.
 fn fewest_to_empty<'a>(
     domains: BTreeMap<&DomainName, Vec<&'a Voter>>,
     kept: usize,
@@ -209,14 +201,14 @@ fn fewest_to_empty<'a>(
     Some(domains.into_iter().take(emptied).flatten().collect())
 }
 
-/// For whom a quorum waits.
+/// The voters that a quorum is waiting for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Missing {
-    /// So many more of `of` are needed.
+    /// How many more of `of` are needed.
     pub more: usize,
-    /// Those who are not there, in the order of the voters.
+    /// The absent voters, in the order of the configuration.
     pub of: Vec<Voter>,
-    /// They must stand in so many domains that are not there yet; 0 where any of them will do.
+    /// How many new domains they must add; 0 if any of them will do.
     pub domains: usize,
 }
 
@@ -240,7 +232,7 @@ impl std::fmt::Display for Missing {
     }
 }
 
-/// For whom a commit waits, if only those have flushed for whom `there` says so; `None`: for nobody.
+/// The voters that a commit waits for, if only those selected by `there` have flushed. `None` if it need not wait.
 pub fn missing_for_commit(
     config: &QuorumConfig,
     there: impl Fn(&Voter) -> bool,
@@ -258,7 +250,7 @@ pub fn missing_for_commit(
         rule.domain(&voter.member).is_some_and(|domain| !known.contains_key(domain))
     };
     if domains == more && of.iter().any(elsewhere) {
-        // Each of them has to bring another domain.
+        // Each of them must add a new domain.
         of.retain(elsewhere);
     }
     if more == 1 {
@@ -267,8 +259,8 @@ pub fn missing_for_commit(
     (more > 0).then_some(Missing { more, of, domains })
 }
 
-/// [`missing_for_commit`] where votes weigh. Where one is enough, everybody who would do; else the
-/// shortest way: whoever adds a domain that has to be there, then the others, the heaviest first.
+/// [`missing_for_commit`] for a weighted policy. If one more voter is enough, lists every voter that would do.
+/// Otherwise lists the shortest way: voters that add a required domain, then the others, heaviest first.
 fn missing_weight(config: &QuorumConfig, there: impl Fn(&Voter) -> bool) -> Option<Missing> {
     let rule = &config.rule;
     let (there, mut others): (Vec<&Voter>, Vec<&Voter>) =
@@ -295,8 +287,8 @@ fn missing_weight(config: &QuorumConfig, there: impl Fn(&Voter) -> bool) -> Opti
     Some(Missing { more, of: way.into_iter().cloned().collect(), domains: 0 })
 }
 
-/// For whom a fence waits, if only those have promised for whom `there` says so; `None`: for nobody.
-/// Where there are several ways to one, the shortest.
+/// The voters that a fence waits for, if only those selected by `there` have promised. `None` if it need not wait. Of
+/// several ways to complete the fence, returns the shortest.
 pub fn missing_for_fence(config: &QuorumConfig, there: impl Fn(&Voter) -> bool) -> Option<Missing> {
     let rule = &config.rule;
     let others: Vec<&Voter> = config.voters.iter().filter(|voter| !there(voter)).collect();
@@ -328,7 +320,7 @@ fn heaviest<'a>(rule: &QuorumPolicy, voters: &[&'a Voter]) -> Option<Vec<&'a Vot
     (!way.is_empty()).then_some(way)
 }
 
-/// The rule in words: `2 of s1, s2, s3 flushed (1 may be lost, 1 may be down)`.
+/// The policy in words: `2 of s1, s2, s3 flushed (1 may be lost, 1 may be down)`.
 pub fn in_words(config: &QuorumConfig) -> String {
     let name = |voter: &Voter| match config.rule.weights() {
         Some(_) => format!("{} ({})", voter.member, config.rule.weight(&voter.member)),

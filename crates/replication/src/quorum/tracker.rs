@@ -60,8 +60,8 @@ impl Tracker {
         self.count();
     }
 
-    /// Commit needs every one of `configs` from now on (I6: old and new during a joint change). A change that was given
-    /// up for a newer one may still come to its end: it changes nothing any more.
+    /// From now on a commit needs every one of `configs` (I6: old and new during a joint change). A change that a
+    /// newer one has superseded may still complete; it is then ignored.
     pub fn set_configs(&mut self, configs: Vec<QuorumConfig>) {
         let newest = |configs: &[QuorumConfig]| configs.last().map(|config| config.generation);
         if newest(&configs) < newest(&self.configs) {

@@ -1,4 +1,4 @@
-//! Taking timestamps: patience, and the way from one configuration to the next, around `panel`.
+//! The timestamp client: adds timeouts and configuration changes to `panel`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -18,14 +18,14 @@ use super::link::QUEUE;
 use super::panel::Panel;
 use super::{RUN_COUNT_MAX, Roster, RunOfTimestamps, Server};
 
-/// Takes at once; more wait. Below a link's queue, so that no request is ever turned away.
+/// The limit on concurrent takes; further ones wait. It is below a link's queue size, so no request is rejected.
 const TAKES_MAX: usize = 64;
 const _: () = assert!(TAKES_MAX * 2 <= QUEUE);
-/// How long a take waits, unless told otherwise. Within it servers are asked again and again.
+/// The default timeout of a take. Servers are retried until it expires.
 const TAKE_DEADLINE: Duration = Duration::from_secs(3);
 
-/// A client of the cluster's timestamp servers. Share it in an `Arc`; keeps one connection to each
-/// server and makes it anew by itself, for ever.
+/// A client of the cluster's timestamp servers. Share it in an `Arc`. It keeps one connection to each server, and
+/// reconnects indefinitely.
 #[derive(Debug)]
 pub struct TimestampClient {
     panel: watch::Receiver<Option<Arc<Panel>>>,
@@ -70,8 +70,7 @@ impl TimestampClient {
     /// trip to M of the N = 2M - 1 servers; sometimes two, where one of those M is down.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] says who does not answer; try again. [`Error::Backwards`] is for a
-    /// person.
+    /// Too few servers answered, which the caller may retry; or timestamps went backwards, which needs an operator.
     pub async fn take(&self, count: u32) -> Result<RunOfTimestamps, Error> {
         if count == 0 || count > RUN_COUNT_MAX {
             return Err(Error::fatal(
@@ -116,7 +115,7 @@ impl TimestampClient {
         Ok(run)
     }
 
-    /// With the servers of now; if they change meanwhile, once more with the new ones.
+    /// Runs a session with the current servers, and repeats it if the configuration changes meanwhile.
     async fn session(&self, above: Option<Timestamp>, count: u32) -> RunOfTimestamps {
         let mut panels = self.panel.clone();
         loop {
@@ -156,8 +155,8 @@ impl TimestampClient {
     }
 }
 
-/// Nothing that is known of one configuration's servers is taken over to the next: it would vouch for
-/// a server that is no longer the same.
+/// Nothing known about one configuration's servers is carried over to the next, because it could vouch for a server
+/// that has been replaced.
 async fn follow(
     mut rosters: watch::Receiver<Option<Roster>>,
     own: Option<Server>,
@@ -174,7 +173,7 @@ async fn follow(
                 tracing::error!(code = %Code::TIMESTAMP_PROTOCOL, ?roster,
                     "invalid timestamp server configuration; keeping the previous one");
             }
-            // A coordinator that is behind says it; the servers would refuse.
+            // An outdated configuration from a lagging coordinator. The servers would refuse it.
             Some(roster) if older(roster.number) => {}
             Some(roster) => {
                 let (number, mut links) = (roster.number, JoinSet::new());
@@ -184,7 +183,7 @@ async fn follow(
             None => {}
         }
         if rosters.changed().await.is_err() {
-            // Nobody will say more: the client lives on with what it knows.
+            // No more updates will come, so keep the current configuration.
             std::future::pending::<()>().await;
         }
     }

@@ -1,32 +1,32 @@
-//! A client's decisions [pure]: whom to ask, which timestamp is safe to return, and when.
+//! A client's decisions [pure]: which servers to ask, which timestamp is safe to return, and when.
 //!
-//! The first M servers are the *front*: while all of them can be asked, only they are. The others are
-//! kept ahead, so that what each of them has once said vouches for all that the front gives for a long
-//! time. So a timestamp costs M questions and one round, not N questions, and who is not in the front may
-//! come and go without anybody noticing. All clients of a configuration have the same front.
+//! The first M servers are the *front*. While all of them are reachable, only they are asked. The other servers are
+//! kept ahead, so that one answer from each vouches for the front's timestamps for a long time. A timestamp thus costs
+//! M requests and one round instead of N requests, and servers outside the front can fail and return unnoticed. All
+//! clients of a configuration have the same front.
 
 use wal::Timestamp;
 
 use super::{RUN_COUNT_MAX, RunOfTimestamps};
 
-/// How far ahead of the front a server is brought that vouches for it: so many times what this client
-/// has taken since it last did so, which leaves room for as many clients.
+/// A vouching server is raised ahead of the front by this multiple of the timestamps that this client has taken since
+/// the last raise. That leaves room for as many clients.
 const LEAD_TIMES: u64 = 64;
-/// At least so far. Two clients of which each reaches other servers drive the counter on by this with
-/// every timestamp: 2^56 bear that for decades.
+/// The minimum lead. Two clients that reach different servers advance the counter by this much with every timestamp;
+/// 2^56 counters last for decades at that rate.
 fn lead_min() -> u64 {
     if super::uses_small_ranges() { 1 << 4 } else { 1 << 10 }
 }
-/// At most so far. A shipper may have to begin above it, four seconds ahead of the clock.
+/// The maximum lead. A shipper may have to begin above it, four seconds ahead of the clock.
 const LEAD_MAX: u64 = 1 << 22;
-/// Counters taken beyond those that are used, and thrown away: two servers that stand within so many of
-/// each other vouch for each other in one round, when there is nobody else.
+/// Extra counters that are taken and discarded. Two servers within this distance of each other can then vouch for each
+/// other in one round, if no other server is available.
 const SPARE: u32 = 15;
 
 /// What is known of the N = 2M - 1 servers, across sessions. Losing it costs second rounds only.
 #[derive(Debug)]
 pub(super) struct ClientCore {
-    /// Each server stands at or above this: the greatest value ever seen from it.
+    /// The greatest value seen from each server, and so a lower bound on its counter.
     reached: Vec<Option<Timestamp>>,
     /// Timestamps returned since a server was last brought ahead.
     taken: u64,
@@ -45,7 +45,7 @@ pub(super) struct Session {
     impatient: bool,
 }
 
-/// How a session stands with a server.
+/// A server's state within a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Contact {
     /// Cannot be asked.
@@ -61,16 +61,16 @@ enum Contact {
 pub(super) struct Ask {
     /// Index in the list.
     pub server: usize,
-    /// It shall stand above this.
+    /// The server must issue above this.
     pub above: Option<Timestamp>,
     /// Length of the run.
     pub count: u32,
 }
 
-/// What to do now.
+/// The session's next step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Ask these, which may be nobody, and wait: for an answer, or for a server to come within reach.
+    /// Send these requests, if any. Then wait for an answer, or for a server to become reachable.
     Ask(Vec<Ask>),
     /// Return this.
     Done(RunOfTimestamps),
@@ -107,7 +107,7 @@ impl ClientCore {
         *answer = answer.or(used.filter(|_| ask.count >= session.count));
     }
 
-    /// What to do, after whatever has happened.
+    /// Decides the next step. Call it after every event.
     pub fn next(&mut self, session: &mut Session) -> Step {
         let chosen = self.candidate(session);
         let lacking = chosen.map(|chosen| self.lacking(chosen));
@@ -140,13 +140,13 @@ impl ClientCore {
         answers.get(self.needed() - 1).copied()
     }
 
-    /// How many more servers must stand at or above it before every later M-th smallest is greater (I10).
+    /// How many more servers must be at or above `chosen` before every later M-th smallest is greater (I10).
     fn lacking(&self, chosen: Timestamp) -> usize {
         let there = self.reached.iter().filter(|reached| **reached >= Some(chosen)).count();
         self.needed().saturating_sub(there)
     }
 
-    /// The front, or everybody if one of it is away or silent.
+    /// Asks the front, or all servers if one of the front is unreachable or silent.
     fn first_round(&self, session: &Session) -> Vec<Ask> {
         let front = &session.contact[..self.needed()];
         let above = session.above;
@@ -159,7 +159,7 @@ impl ClientCore {
         (0..ask).filter(asked).map(|server| Ask { server, above, count }).collect()
     }
 
-    /// Brings as many as are lacking up to `chosen`, those beyond the front far above it.
+    /// Raises the lacking number of servers to `chosen`, and those outside the front far above it.
     fn raise(&mut self, session: &Session, chosen: Timestamp) -> Vec<Ask> {
         let low = |server: &usize| {
             session.contact[*server] == Contact::Idle && self.reached[*server] < Some(chosen)
@@ -187,7 +187,7 @@ impl Session {
         Session { above, ..self }
     }
 
-    /// `server` can be asked, for the first time or again. May be said any number of times.
+    /// Marks `server` as reachable. Idempotent.
     pub fn reachable(&mut self, server: usize) {
         if self.contact[server] == Contact::Away {
             self.contact[server] = Contact::Idle;
@@ -199,7 +199,7 @@ impl Session {
         self.contact[server] = Contact::Away;
     }
 
-    /// Those that have not answered by now are not worth waiting for.
+    /// Stops waiting for servers that have not answered yet.
     pub fn impatient(&mut self) {
         self.impatient = true;
     }

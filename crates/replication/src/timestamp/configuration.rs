@@ -1,14 +1,13 @@
-//! Who the timestamp servers are: a numbered configuration, and how one follows another [pure].
+//! The numbered configuration of timestamp servers, and how it changes [pure].
 //!
-//! The coordinator keeps a [`Succession`] and shows it to everybody. A change takes three steps, each
-//! durable before the next: the change is noted; M servers of the configuration in force *make way*
-//! (they serve nobody of it any more, and say how far they may have come); the new one comes into force
-//! *above* the greatest of that.
+//! The coordinator stores a [`Succession`] and publishes it. A change takes three steps, each durable before the next:
+//! the change is recorded; M servers of the active configuration *make way* (they stop serving it, and report their
+//! limits); the new configuration becomes active *above* the greatest of those limits.
 //!
-//! Why this keeps I10: a timestamp that was returned is known to N - M + 1 = M servers, and M servers have
-//! made way: one is in both sets, so nothing that was or still will be returned under the old
-//! configuration is above what the M said. Everything of the new one is. And whoever began to ask the
-//! old servers after M of them had made way gets no M answers. Neither half does alone: `sim` shows both.
+//! Why this keeps I10: a returned timestamp is known to N - M + 1 = M servers, and M servers have made way. One server
+//! is in both sets, so no timestamp of the old configuration, past or future, exceeds the reported limits, while every
+//! timestamp of the new one does. And a client that starts asking the old servers after M of them have made way cannot
+//! get M answers. `sim` shows that both halves are needed.
 
 use plimsoll_node::cluster::MemberName;
 use schemars::JsonSchema;
@@ -17,7 +16,7 @@ use wal::Incarnation;
 
 use super::server_core::RAISE_MAX;
 
-/// The N = 2M - 1 servers of a time.
+/// One generation of N = 2M - 1 servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
     /// From 1; grows by one at each change.
@@ -35,7 +34,7 @@ pub struct Seat {
     pub id: u8,
     /// The member whose agent hosts it.
     pub member: MemberName,
-    /// The life of its state. Another one at the same member is another server.
+    /// Identifies its stored state. Another instance at the same member is another server.
     pub instance: Incarnation,
 }
 
@@ -64,7 +63,7 @@ pub struct Place {
 }
 
 impl Roster {
-    /// An odd number of servers, each once: what a client's safety rests on.
+    /// Whether there is an odd number of distinct servers, which a client's safety depends on.
     pub fn is_whole(&self) -> bool {
         let known = |index: usize, place: &Place| {
             let earlier = &self.servers[..index];
@@ -75,7 +74,7 @@ impl Roster {
     }
 }
 
-/// What a server says of itself, as it is on its disk.
+/// A server's durable state, as it reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimestampState {
     /// Made with its state.
@@ -86,7 +85,7 @@ pub struct TimestampState {
     pub limit: u64,
 }
 
-/// The configuration in force and the change under way.
+/// The active configuration, and the change in progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Succession {
     /// `None` until the members have registered for the first time.
@@ -102,26 +101,26 @@ pub struct Change {
     pub number: u64,
     /// Its servers.
     pub servers: Vec<Seat>,
-    /// Servers of the configuration in force that have made way.
+    /// Servers of the active configuration that have made way.
     pub made_way: Vec<TimestampState>,
 }
 
-/// What became of a wish to replace a server.
+/// The outcome of a request to replace a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Replaced {
     /// The change to this configuration is under way.
     Begun(u64),
-    /// The server that is wanted is in this one, which is in force.
+    /// The requested server is already in this configuration, which is active.
     Serves(u64),
     /// There is no configuration yet.
     None,
-    /// The member hosts no server of the configuration in force.
+    /// The member hosts no server of the active configuration.
     HostsNone,
     /// The member that is to take over hosts another one already.
     HostsAnother,
-    /// The change to this configuration has not come to its end.
+    /// The change to this configuration has not finished.
     Busy(u64),
-    /// It is the only one: nobody else knows how far it had come.
+    /// It is the only server, so no other knows how far its counter had advanced.
     Only,
 }
 
@@ -151,15 +150,15 @@ impl Succession {
         self.in_force.get_or_insert(Configuration { number: 1, above: 0, servers });
     }
 
-    /// Whether a server at this member counts, or is to.
+    /// Whether this member hosts a server of the active or the next configuration.
     pub fn needs(&self, member: &MemberName) -> bool {
         let to_come = self.change.iter().flat_map(|change| &change.servers);
         self.in_force.as_ref().is_some_and(|now| now.hosts(member))
             || to_come.into_iter().any(|seat| seat.member == *member)
     }
 
-    /// One server alone goes on without the word of M others: `told` is what anybody has said of late. As far as one
-    /// client can raise a counter, it stays above the rest (I10, but for a person who accepts a loss).
+    /// Restarts with a single server, without reports from M others. `told` is based on recent reports. The new
+    /// counter starts above it by as much as one client can raise a counter (I10, unless an operator accepts a loss).
     pub fn begin_anew(
         &mut self,
         (member, instance): (MemberName, Incarnation),
@@ -185,7 +184,7 @@ impl Succession {
         self.change = Some(Change { number, servers, made_way: Vec::new() });
     }
 
-    /// Has the server with the state `instance`, at member `with`, take the place of `member`'s.
+    /// Replaces `member`'s server with the one that has the state `instance` at member `with`.
     pub fn replace(
         &mut self,
         member: &MemberName,
@@ -218,7 +217,7 @@ impl Succession {
         Replaced::Begun(number)
     }
 
-    /// A server says where it stands. `true` if that changed something.
+    /// Records a server's reported state. Returns `true` if that changed something.
     pub fn hear(&mut self, standing: TimestampState) -> bool {
         let (Some(now), Some(change)) = (&self.in_force, &mut self.change) else { return false };
         let known = change.made_way.iter().any(|known| known.instance == standing.instance);

@@ -1,4 +1,4 @@
-//! A client's standing connection to one timestamp server.
+//! A client's persistent connection to one timestamp server.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,14 +24,13 @@ use super::{Place, Server, SilentServer};
 /// to fewer; a full queue counts as no answer.
 pub(super) const QUEUE: usize = 256;
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
-/// An answer takes a round trip, at worst with one disk write. A server silent for longer is left,
-/// and connected to anew.
+/// An answer takes a round trip and at most one disk write. After a longer silence the link reconnects.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
 const SEND_DEADLINE: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A session's request. Its session is told exactly once, also if the request is lost on the way.
+/// A session's request. The session is notified exactly once, even if the request is lost.
 #[derive(Debug)]
 pub(super) struct Request {
     ask: Ask,
@@ -58,7 +57,7 @@ impl Drop for Request {
     }
 }
 
-/// What the takers see of a link.
+/// A link's status, as sessions see it.
 #[derive(Debug)]
 pub(super) struct Status {
     member: MemberName,
@@ -108,12 +107,12 @@ pub(super) struct Link {
     pub status: Arc<Status>,
     /// The server that this process hosts, if it does.
     pub own: Option<Server>,
-    /// Has every session look again whom it can ask.
+    /// Makes every session recheck which servers are reachable.
     pub nudge: Arc<watch::Sender<()>>,
     pub requests: mpsc::Receiver<Request>,
 }
 
-/// Sent and not answered, the oldest first, and when the oldest of them is looked at.
+/// The unanswered requests, oldest first, and the timer for the oldest.
 struct Pending {
     requests: VecDeque<(u64, Instant, Request)>,
     last: u64,
@@ -134,17 +133,17 @@ impl Link {
             };
             let Err(error) = ended else { return };
             let served = self.status.up.swap(false, Ordering::AcqRel);
-            // Told once, not at each further try.
+            // Logged once, not on each retry.
             if served || self.status.silent().reason.is_none() {
                 tracing::warn!(code = %error.code(), server = self.place.address,
                     error = causes(&error), "lost the connection to a timestamp server");
             }
             self.status.note(Some(error));
-            // A connection that held for a while earns a quick return.
+            // Reconnect quickly after a connection that lasted a while.
             if served && since.elapsed() > PAUSE_MAX {
                 pause.reset();
             }
-            // Dropping a request tells its session.
+            // Dropping a request notifies its session.
             while self.requests.try_recv().is_ok() {}
             pause.wait().await;
         }
@@ -193,7 +192,7 @@ impl Link {
         Ok(())
     }
 
-    /// One life of one server, in one configuration: what is known of it rests on that.
+    /// Checks the server's instance and configuration, on which all knowledge about it depends.
     fn check(&self, Welcome { configuration, id, instance }: Welcome) -> Result<(), Error> {
         if instance != self.place.instance {
             return Err(error::lost_state());
@@ -257,7 +256,7 @@ impl Link {
 
     fn refused(&self, refusal: Refusal) -> Result<(), Error> {
         if refusal == Refusal::OtherConfiguration {
-            // It says more when it is met anew.
+            // The server reports its new state on the next connection.
             return Err(refusal.into());
         }
         self.status.note(Some(refusal.into()));

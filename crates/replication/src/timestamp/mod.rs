@@ -1,17 +1,15 @@
 //! The timestamp service: unique times, ordered by real time, from N = 2M - 1 servers that never talk
 //! to each other ("Timestamp as a Service, not an Oracle", PVLDB 17(5)).
 //!
-//! Server side, in: ticks. Out: runs of timestamps, never one above the durable limit. Client side, in:
-//! `take(count)`. Out: a [`RunOfTimestamps`], the M-th smallest of the servers' answers, certified on
-//! its last value: N - M + 1 servers are known to stand at or above it, if need be after a second round
-//! that raises them. Who the servers are is a numbered [`Configuration`] of the coordinator; agents host
-//! them, at their member port.
+//! A server answers ticks with runs of timestamps, never above its durable limit. A client's `take(count)` returns a
+//! [`RunOfTimestamps`]: the M-th smallest of the servers' answers, certified on its last value. That means that N - M
+//! + 1 servers are known to be at or above it, if necessary after a second round that raises them. The coordinator
+//! lists the servers in a numbered [`Configuration`]. Agents host them on their member port.
 //!
-//! Invariants: I10. The parts that it stands on, each found by the simulation if left out: the certify
-//! step; the limit durable before any timestamp below it is issued; a restart above that limit; a change
-//! of servers that first stops M of the old ones and then begins above them ([`Succession`]). Decisions
-//! are in `server_core`, `client_core` and `configuration` [pure]; sockets, disk, clocks and retries
-//! around them.
+//! Invariant: I10. It depends on these steps, and the simulation detects the omission of each: certifying; making the
+//! limit durable before issuing any timestamp below it; restarting above that limit; and changing servers by first
+//! stopping M of the old ones and then starting above them ([`Succession`]). The decisions are in `server_core`,
+//! `client_core` and `configuration` [pure]; the other modules add sockets, disk, clocks and retries.
 //!
 //! A shipper stamps from `clock`, inside a range that `reservation` keeps ahead of it. The coordinator chooses who hosts a server.
 
@@ -45,7 +43,7 @@ pub use run::RunOfTimestamps;
 pub use server::Server;
 pub use server::WallClock;
 
-/// Timestamps of one run at most.
+/// The maximum number of timestamps in one run.
 pub const RUN_COUNT_MAX: u32 = 1 << 16;
 
 /// Unit tests and the simulation reserve few timestamps at a time, so that they often run out.

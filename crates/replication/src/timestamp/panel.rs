@@ -15,9 +15,9 @@ use super::clock::Reading;
 use super::link::{Link, QUEUE, Request, Status};
 use super::{Roster, RunOfTimestamps, Server, SilentServer};
 
-/// A server that has not answered by then is done without, if M others have: several round trips in
-/// one machine room, far less than a lost server's deadline. Servers that refused are asked again as
-/// often.
+/// After this delay a session proceeds without a silent server, if M others have answered. It allows several round
+/// trips in one data center, and is far below a lost server's deadline. Servers that refused are retried at this
+/// interval.
 const HEDGE_DELAY: Duration = Duration::from_millis(3);
 
 /// Shared by the sessions of one client.
@@ -26,11 +26,11 @@ pub(super) struct Panel {
     core: Mutex<ClientCore>,
     links: Vec<(mpsc::Sender<Request>, Arc<Status>)>,
     nudge: Arc<watch::Sender<()>>,
-    /// A session waits, and nobody counts the time yet.
+    /// Wakes the timer task when a session begins to wait.
     waits: Notify,
 }
 
-/// A session under way. Whoever brings its last answer ends it: its taker sleeps until then.
+/// A session in progress. The task that delivers its last answer completes it, and only then wakes the caller.
 #[derive(Debug)]
 pub(super) struct Taking {
     panel: Arc<Panel>,
@@ -40,7 +40,7 @@ pub(super) struct Taking {
 #[derive(Debug)]
 struct State {
     session: Session,
-    /// `None` once the run is told.
+    /// `None` once the run has been delivered.
     done: Option<oneshot::Sender<RunOfTimestamps>>,
 }
 
@@ -82,7 +82,7 @@ impl Panel {
                 let links = panel.links.iter().enumerate();
                 let up = links.filter(|(_, (_, status))| status.is_up());
                 up.for_each(|(server, _)| session.reachable(server));
-                // There is nobody to do without among one.
+                // A single server cannot be skipped.
                 if panel.links.len() > 1 && began.elapsed() >= HEDGE_DELAY {
                     session.impatient();
                 }
@@ -98,7 +98,7 @@ impl Panel {
         self.links.iter().map(|(_, status)| status.clock()).collect()
     }
 
-    /// M, N, and who does not answer.
+    /// M, N, and the servers that do not answer.
     pub fn silent(&self) -> (usize, usize, Vec<SilentServer>) {
         let down =
             |(_, status): &&(_, Arc<Status>)| !status.is_up() || status.silent().reason.is_some();
@@ -123,12 +123,12 @@ impl Taking {
         self.go_on(|_, session| session.failed(server));
     }
 
-    /// Has something happen to the session, and does what it wants then.
+    /// Applies an event to the session, and carries out its next step.
     fn go_on(self: &Arc<Taking>, happens: impl FnOnce(&Panel, &mut Session)) {
         let asks = {
             let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
             happens(&self.panel, &mut state.session);
-            // Told already, or its taker has gone: what was heard is kept for others.
+            // The run was delivered, or the caller is gone. The answer is still kept for other sessions.
             if state.done.as_ref().is_none_or(oneshot::Sender::is_closed) {
                 return;
             }

@@ -24,9 +24,9 @@ use super::{Succession, TimestampState};
 
 /// Clients at once. A cluster has a few dozen; each costs a task and some kilobytes.
 const CLIENTS_MAX: usize = 512;
-/// A client that does not take its answers holds its place no longer than this.
+/// A client that does not read its answers loses its slot after this long.
 const SEND_DEADLINE: Duration = Duration::from_secs(5);
-/// Pause before a write is tried again that the disk had refused (mostly: full).
+/// The pause before retrying a failed write, usually after a full disk.
 const SAVE_PAUSE: Duration = Duration::from_millis(500);
 
 /// A host's wall clock, in Unix microseconds. The simulation gives each host its own.
@@ -63,7 +63,7 @@ struct Shared {
     clients: Semaphore,
     /// Something is to be made durable.
     unsaved: Notify,
-    /// What the disk has said so far.
+    /// The outcome of the writes so far.
     disk: watch::Sender<Written>,
 }
 
@@ -76,12 +76,8 @@ struct Written {
 }
 
 impl Server {
-    /// Opens the state in `folder`, or makes it, and serves on a thread of its own until `stop`. Blocks
-    /// for a moment. The receiver tells the end: an error is a disk that did not confirm a write, and
-    /// the process must end.
-    ///
-    /// # Errors
-    /// The state cannot be read or made; no thread.
+    /// Opens or creates the state in `folder`, and serves on its own thread until `stop`. Blocks briefly. The receiver
+    /// gets the final result: an error means that the disk did not confirm a write, and the process must end.
     pub fn start(
         folder: &Path,
         stop: CancellationToken,
@@ -97,7 +93,7 @@ impl Server {
             Server::new(&Disk::system(), clock, folder, runtime.handle(), stop)?;
         let (ended, end) = oneshot::channel();
         let serving = move || {
-            // As a task: what `block_on` itself runs is woken by a system call.
+            // Spawned as a task, because waking the future of `block_on` itself costs a system call.
             let kept = runtime.block_on(runtime.spawn(keeping));
             // Gone: the agent is ending.
             let _ = ended.send(kept.unwrap_or(Ok(())));
@@ -106,7 +102,7 @@ impl Server {
         Ok((server, end))
     }
 
-    /// One that serves on `runtime`, and what keeps its state there.
+    /// Creates a server that runs on `runtime`, and the future that persists its state.
     pub fn new(
         disk: &Disk,
         clock: WallClock,
@@ -130,7 +126,7 @@ impl Server {
         Ok((server, async move { keep(state, &shared, &stop).await }))
     }
 
-    /// Who the timestamp servers are now. May be said late, twice and in any order.
+    /// Updates the server configuration. Updates may arrive late, twice and in any order.
     pub fn hear(&self, succession: &Succession) {
         self.shared.core().hear(succession, self.shared.instance);
         self.shared.unsaved.notify_one();
@@ -141,7 +137,7 @@ impl Server {
         self.shared.core().reserves_short = is_on;
     }
 
-    /// Where it stands, as it is on its disk.
+    /// The server's durable state.
     pub fn standing(&self) -> TimestampState {
         self.shared.disk.borrow().standing
     }
@@ -158,7 +154,7 @@ impl Server {
         self.shared.clock.0()
     }
 
-    /// Its first word to a client.
+    /// The first message to a client.
     pub(super) fn welcome(&self) -> Welcome {
         self.shared.welcome()
     }
