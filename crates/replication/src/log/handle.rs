@@ -127,8 +127,8 @@ impl LogHandle {
     }
 
     /// Installs a repaired segment, durably. Returns `false` if the segment was truncated meanwhile.
-    pub async fn mend(&self, mended: RepairedSegment) -> Result<bool, Error> {
-        self.ask(|reply| Request::Fix(Box::new(mended), reply)).await
+    pub async fn mend(&self, repaired: RepairedSegment) -> Result<bool, Error> {
+        self.ask(|reply| Request::Fix(Box::new(repaired), reply)).await
     }
 
     /// Makes an empty log begin after `beginning`, as `shipper`'s does. Durable on return.

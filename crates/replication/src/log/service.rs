@@ -157,8 +157,8 @@ impl LogService {
             Request::Damage(segment, reply) => {
                 let _ = reply.send(self.log.damage(&segment)?);
             }
-            Request::Fix(mended, reply) => {
-                let _ = reply.send(self.log.publish(*mended)?);
+            Request::Fix(repaired, reply) => {
+                let _ = reply.send(self.log.publish(*repaired)?);
             }
         }
         Ok(())

@@ -21,9 +21,7 @@ pub enum NotCounted {
         "{member} is not a voter, because its log directory is not the registered one: run \
          `plimsoll member replace {member}`"
     )]
-    OtherIncarnation {
-        member: MemberName,
-    },
+    OtherIncarnation { member: MemberName },
     /// The log does not hold what this member once reported.
     #[error(
         "{member} is not a voter, because its log is shorter than it once reported (was its disk \
@@ -46,14 +44,14 @@ impl NotCounted {
 }
 
 /// Checks that this member may vote with its current log.
-pub fn counts(grant: &Grant, standing: &MemberLog) -> Result<(), NotCounted> {
-    let member = &standing.voter.member;
+pub fn counts(grant: &Grant, member_log: &MemberLog) -> Result<(), NotCounted> {
+    let member = &member_log.voter.member;
     let configs = grant.fence.iter().chain(&grant.commit);
-    if !configs.flat_map(|config| &config.voters).any(|voter| *voter == standing.voter) {
+    if !configs.flat_map(|config| &config.voters).any(|voter| *voter == member_log.voter) {
         return Err(NotCounted::OtherIncarnation { member: member.clone() });
     }
     for (voter, reached) in &grant.reached {
-        if *voter == standing.voter && !history::holds(&standing.epochs, *reached) {
+        if *voter == member_log.voter && !history::holds(&member_log.epochs, *reached) {
             return Err(NotCounted::Shortened { member: member.clone(), reached: *reached });
         }
     }
@@ -67,8 +65,8 @@ pub struct Fence {
 }
 
 impl Fence {
-    pub fn promised(&mut self, standing: MemberLog) {
-        self.promised.insert(standing.voter.clone(), standing);
+    pub fn promised(&mut self, member_log: MemberLog) {
+        self.promised.insert(member_log.voter.clone(), member_log);
     }
 
     /// Removes an unreachable member from the quorum. Its promise still holds, but its log cannot be fetched, so
@@ -81,7 +79,7 @@ impl Fence {
     pub fn choose(&self, grant: &Grant) -> Option<&MemberLog> {
         let voters: BTreeSet<Voter> = self.promised.keys().cloned().collect();
         let complete = grant.fence.is_empty() || rule::fenced_all(&grant.fence, &voters);
-        complete.then(|| self.promised.values().max_by_key(|standing| standing.tail)).flatten()
+        complete.then(|| self.promised.values().max_by_key(|member_log| member_log.tail)).flatten()
     }
 
     pub fn has(&self, member: &MemberName) -> bool {
@@ -114,7 +112,7 @@ mod tests {
         LogPoint { epoch: Epoch::new(epoch).unwrap(), lsn: Lsn::new(lsn).unwrap() }
     }
 
-    fn standing(number: u8, epochs: &[(u32, u64)]) -> MemberLog {
+    fn member_log(number: u8, epochs: &[(u32, u64)]) -> MemberLog {
         let epochs: Vec<LogPoint> = epochs.iter().map(|&(e, l)| point(e, l)).collect();
         MemberLog { voter: voter(number), tail: epochs.last().copied(), epochs }
     }
@@ -139,9 +137,9 @@ mod tests {
     fn the_epoch_decides_before_the_length() {
         let grant = grant(vec![any(2, &[1, 2, 3])]);
         let mut fence = Fence::default();
-        fence.promised(standing(1, &[(1, 900)]));
+        fence.promised(member_log(1, &[(1, 900)]));
         assert_eq!(fence.choose(&grant), None, "a fence of any(2) of 3 is two promises");
-        fence.promised(standing(2, &[(1, 5), (2, 6)]));
+        fence.promised(member_log(2, &[(1, 5), (2, 6)]));
         assert_eq!(fence.choose(&grant).unwrap().voter, voter(2));
     }
 
@@ -149,11 +147,11 @@ mod tests {
     fn a_lost_member_takes_its_promise_out_of_the_quorum() {
         let grant = grant(vec![any(2, &[1, 2, 3])]);
         let mut fence = Fence::default();
-        fence.promised(standing(1, &[(1, 4)]));
-        fence.promised(standing(2, &[(1, 9)]));
+        fence.promised(member_log(1, &[(1, 4)]));
+        fence.promised(member_log(2, &[(1, 9)]));
         fence.lost(&voter(2).member);
         assert_eq!(fence.choose(&grant), None, "never the second best");
-        fence.promised(standing(3, &[(1, 7)]));
+        fence.promised(member_log(3, &[(1, 7)]));
         assert_eq!(fence.choose(&grant).unwrap().voter, voter(3));
     }
 
@@ -162,21 +160,21 @@ mod tests {
     fn the_fence_satisfies_every_rule_since_the_last_complete_epoch() {
         let grant = grant(vec![any(3, &[1, 2, 3]), any(2, &[1, 2, 3])]);
         let mut fence = Fence::default();
-        fence.promised(standing(3, &[(1, 4)]));
+        fence.promised(member_log(3, &[(1, 4)]));
         assert_eq!(fence.choose(&grant), None);
-        fence.promised(standing(1, &[(1, 5)]));
+        fence.promised(member_log(1, &[(1, 5)]));
         assert_eq!(fence.choose(&grant).unwrap().voter, voter(1));
     }
 
     #[test]
     fn a_new_or_shortened_log_does_not_vote() {
         let grant = grant(vec![any(2, &[1, 2, 3])]);
-        assert_eq!(counts(&grant, &standing(2, &[(1, 5), (2, 8)])), Ok(()));
-        let shortened = counts(&grant, &standing(2, &[(1, 4)]));
+        assert_eq!(counts(&grant, &member_log(2, &[(1, 5), (2, 8)])), Ok(()));
+        let shortened = counts(&grant, &member_log(2, &[(1, 4)]));
         assert!(matches!(shortened, Err(NotCounted::Shortened { .. })));
-        let other = counts(&grant, &standing(2, &[(2, 8)]));
+        let other = counts(&grant, &member_log(2, &[(2, 8)]));
         assert!(matches!(other, Err(NotCounted::Shortened { .. })), "5 is another record there");
-        let mut fresh = standing(3, &[]);
+        let mut fresh = member_log(3, &[]);
         fresh.voter.incarnation = Incarnation::from_bytes([7; 16]);
         assert!(matches!(counts(&grant, &fresh), Err(NotCounted::OtherIncarnation { .. })));
     }

@@ -66,12 +66,12 @@ pub(super) async fn ask(
     if message.kind != answer {
         return Err(bad(format!("expected {answer}")));
     }
-    let standing: MemberLog =
+    let member_log: MemberLog =
         serde_json::from_slice(&message.body).map_err(|error| bad(error.to_string()))?;
-    if standing.voter.member != *name {
-        return Err(bad(format!("it identifies itself as {}", standing.voter.member)));
+    if member_log.voter.member != *name {
+        return Err(bad(format!("it identifies itself as {}", member_log.voter.member)));
     }
-    Ok(standing)
+    Ok(member_log)
 }
 
 async fn promise(
@@ -93,7 +93,7 @@ pub struct Fencing {
     sender: mpsc::Sender<(MemberName, Result<MemberLog, Error>)>,
     asking: JoinSet<()>,
     /// Why each member has not promised yet, for status output.
-    troubles: BTreeMap<MemberName, String>,
+    errors: BTreeMap<MemberName, String>,
 }
 
 impl Fencing {
@@ -106,7 +106,7 @@ impl Fencing {
             answers,
             sender,
             asking: JoinSet::new(),
-            troubles: BTreeMap::new(),
+            errors: BTreeMap::new(),
             grant,
         };
         let me = own.voter.member.clone();
@@ -128,7 +128,7 @@ impl Fencing {
                 let answer = promise(&member, &identity, grant.shipper).await;
                 // A member that is not a voter may still be repaired, so keep asking it.
                 let last = match &answer {
-                    Ok(standing) => adopt::counts(&grant, standing).is_ok(),
+                    Ok(member_log) => adopt::counts(&grant, member_log).is_ok(),
                     Err(error) => error.is::<error::Fenced>(),
                 };
                 if answers.send((member.member.clone(), answer)).await.is_err() || last {
@@ -139,16 +139,16 @@ impl Fencing {
         });
     }
 
-    fn take(&mut self, standing: MemberLog) {
-        let member = standing.voter.member.clone();
-        match adopt::counts(&self.grant, &standing) {
+    fn take(&mut self, member_log: MemberLog) {
+        let member = member_log.voter.member.clone();
+        match adopt::counts(&self.grant, &member_log) {
             Ok(()) => {
-                self.troubles.remove(&member);
-                self.fence.promised(standing);
+                self.errors.remove(&member);
+                self.fence.promised(member_log);
             }
             Err(reason) => {
                 let (code, reason) = (reason.code(), reason.to_string());
-                if self.troubles.insert(member.clone(), reason.clone()).as_ref() != Some(&reason) {
+                if self.errors.insert(member.clone(), reason.clone()).as_ref() != Some(&reason) {
                     tracing::warn!(%code, peer = %member, reason, "ignoring a fencing promise from a member that is not a voter");
                 }
             }
@@ -165,11 +165,11 @@ impl Fencing {
             // `self.sender` keeps the channel open, so this never returns `None`.
             let Some((member, answer)) = self.answers.recv().await else { continue };
             match answer {
-                Ok(standing) => self.take(standing),
+                Ok(member_log) => self.take(member_log),
                 Err(error) if error.is::<error::Fenced>() => return Err(error),
                 Err(error) => {
                     let trouble = causes(&error);
-                    if self.troubles.insert(member.clone(), trouble.clone()) != Some(trouble) {
+                    if self.errors.insert(member.clone(), trouble.clone()) != Some(trouble) {
                         tracing::info!(peer = %member, error = %causes(&error),
                             "waiting for a member to accept the new epoch");
                     }
@@ -190,6 +190,6 @@ impl Fencing {
     /// The voters that have not promised, each with its last error.
     pub fn missing(&self) -> Vec<(MemberName, Option<String>)> {
         let missing = self.fence.missing(&self.grant).into_iter();
-        missing.map(|member| (member.clone(), self.troubles.get(&member).cloned())).collect()
+        missing.map(|member| (member.clone(), self.errors.get(&member).cloned())).collect()
     }
 }

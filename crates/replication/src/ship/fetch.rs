@@ -38,7 +38,7 @@ pub async fn adopt(
     let Some(member) = from else {
         return Err(error::incomplete(&chosen.voter.member, tail, own.tail));
     };
-    let missing = Missing { behind: common, to: tail.lsn, of: None };
+    let missing = Missing { after: common, to: tail.lsn, of: None };
     receive(log, shipper, missing, member, archive, identity).await?;
     let got = log.standing().await?.tail;
     if got == Some(tail) {
@@ -51,7 +51,7 @@ pub async fn adopt(
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Missing {
     /// This log's end.
-    pub behind: Option<LogPoint>,
+    pub after: Option<LogPoint>,
     /// The last record to fetch.
     pub to: Lsn,
     /// The epoch that all records must have; `None` for any.
@@ -78,7 +78,7 @@ pub(super) async fn receive(
     let trimmed = received.as_ref().err().and_then(Error::cause::<error::Trimmed>);
     let Some((trimmed, archive)) = trimmed.zip(archive) else { return received };
     let start = (&trimmed.member, trimmed.first);
-    missing.behind = from_archive(log, shipper, missing, archive, start).await?;
+    missing.after = from_archive(log, shipper, missing, archive, start).await?;
     from_member(log, shipper, missing, member, identity).await
 }
 
@@ -94,9 +94,9 @@ async fn from_member(
     let bad = |kind, reason| error::invalid_message(name, kind, reason);
     let (mut to, from) = fence::connect(member, identity).await?.split();
     let mut fetching = Fetching::new(from.with_limit(LIMIT), name.clone());
-    let mut appending = Appending::new(log, shipper, missing.behind);
-    let from = Lsn::after(missing.behind.map(|point| point.lsn));
-    let wanted = Fetch { from, to: missing.to, begin: missing.behind.is_none() };
+    let mut appending = Appending::new(log, shipper, missing.after);
+    let from = Lsn::after(missing.after.map(|point| point.lsn));
+    let wanted = Fetch { from, to: missing.to, begin: missing.after.is_none() };
     to.send_json(kind::FETCH, &wanted).await.map_err(wire)?;
     loop {
         let message = fetching.next().await?;
@@ -133,9 +133,9 @@ async fn from_archive(
     (member, first): (&MemberName, Lsn),
 ) -> Result<Option<LogPoint>, Error> {
     let trimmed = || Error::from(error::Trimmed { member: member.clone(), first });
-    let from = Lsn::after(missing.behind.map(|point| point.lsn));
+    let from = Lsn::after(missing.after.map(|point| point.lsn));
     let through = first.previous().ok_or_else(trimmed)?.min(missing.to);
-    let mut appending = Appending::new(log, shipper, missing.behind);
+    let mut appending = Appending::new(log, shipper, missing.after);
     let mut frames = archive.frames(from, through);
     while let Some(frame) = frames.recv().await {
         match frame {

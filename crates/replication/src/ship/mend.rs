@@ -30,20 +30,20 @@ pub async fn receive(
     name: &MemberName,
     damage: Damage,
 ) -> Result<RepairedSegment, Error> {
-    let not_mended = |source| error::not_repaired(name, source);
+    let not_repaired = |source| error::not_repaired(name, source);
     let (mut to, from) = connection.split();
     let mut fetching = Fetching::new(from.with_limit(LIMIT), name.clone());
     let (first, last) = damage.records();
     let wanted = Fetch { from: first, to: last, begin: false };
     let sent = to.send_json(kind::FETCH, &wanted).await;
     sent.map_err(|source| error::connection(name, source))?;
-    let mut repair = damage.begin().map_err(not_mended)?;
+    let mut repair = damage.begin().map_err(not_repaired)?;
     loop {
         let message = fetching.next().await?;
         match message.kind {
             kind::FRAME => {
                 let taken = Frame::decode(message.body).and_then(|frame| repair.take(&frame));
-                taken.map_err(not_mended)?;
+                taken.map_err(not_repaired)?;
             }
             kind::FETCHED => break,
             other => {
@@ -54,5 +54,5 @@ pub async fn receive(
     }
     // Fsyncing a whole segment must not block the runtime's thread.
     let finished = spawn_blocking(|| repair.finish()).await;
-    finished.map_err(|_| log::Error::Stopped)?.map_err(not_mended)
+    finished.map_err(|_| log::Error::Stopped)?.map_err(not_repaired)
 }

@@ -136,7 +136,7 @@ impl OwnLog {
     /// has dropped some of them meanwhile or the append times out; the log then catches up again.
     pub async fn rejoin(&mut self) -> Result<bool, Error> {
         let tail = self.progress.borrow().written;
-        let Some(frames) = self.context.window.behind(tail.map(|tail| tail.lsn)) else {
+        let Some(frames) = self.context.window.after(tail.map(|tail| tail.lsn)) else {
             self.put_aside(String::new());
             return Ok(false);
         };
@@ -174,7 +174,7 @@ async fn catch_up(context: SenderContext, others: Arc<[MemberAddress]>) -> Resul
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
         pause.wait().await;
-        match bring(&context, &others).await {
+        match append_missing(&context, &others).await {
             Ok(true) => return Ok(()),
             Ok(false) => pause.reset(),
             Err(error) if error.class() == ErrorClass::Fenced => return Err(error),
@@ -190,9 +190,9 @@ async fn catch_up(context: SenderContext, others: Arc<[MemberAddress]>) -> Resul
 }
 
 /// Appends some missing frames. Returns `true` if the log accepted them and the window has the rest.
-async fn bring(context: &SenderContext, others: &[MemberAddress]) -> Result<bool, Error> {
+async fn append_missing(context: &SenderContext, others: &[MemberAddress]) -> Result<bool, Error> {
     let tail = context.log.standing().await?.tail;
-    if let Some(frames) = context.window.behind(tail.map(|tail| tail.lsn)) {
+    if let Some(frames) = context.window.after(tail.map(|tail| tail.lsn)) {
         let (refusals, mut refused) = mpsc::channel(1);
         let first = frames.into_iter().take(1).collect();
         context.log.append(append(context, tail, first, &refusals)).await?;
@@ -205,7 +205,7 @@ async fn bring(context: &SenderContext, others: &[MemberAddress]) -> Result<bool
     }
     let Some(to) = *context.commit.borrow() else { return Ok(false) };
     let shipper = context.grant.shipper;
-    let missing = Missing { behind: tail, to, of: Some(shipper.epoch) };
+    let missing = Missing { after: tail, to, of: Some(shipper.epoch) };
     let mut failed = Ok(false);
     for member in others {
         let (log, archive) = (&context.log, context.archive.as_ref());

@@ -11,7 +11,7 @@ use crate::archive::{Archive, proven};
 use crate::log;
 
 /// Checks that the archive has the records from `needed` up to `first`, where the log of `reader` begins.
-pub async fn goes_back(
+pub async fn check_archived(
     archive: Option<&Archive>,
     reader: &LogReader,
     member: &MemberName,

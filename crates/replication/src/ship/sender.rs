@@ -44,15 +44,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub enum PeerEvent {
     /// A member's progress with this shipper.
-    Reported {
-        voter: Voter,
-        reported: Reported,
-    },
+    Reported { voter: Voter, reported: Reported },
     /// The member has promised another epoch.
-    Fenced {
-        member: MemberName,
-        promised: Shipper,
-    },
+    Fenced { member: MemberName, promised: Shipper },
     /// A member connected, disconnected or is not a voter. For status output.
     State {
         member: MemberName,
@@ -60,10 +54,7 @@ pub enum PeerEvent {
         trouble: Option<String>,
     },
     /// The local log is corrupt at records that the member needs. The sender retries after the repair.
-    Damaged {
-        member: MemberName,
-        trouble: String,
-    },
+    Damaged { member: MemberName, trouble: String },
     /// This agent's own log cannot be read: the epoch is over.
     Broken(Error),
 }
@@ -143,7 +134,7 @@ pub async fn keep(
 
 /// The timeout for a message of this size. It allows for 1 MiB/s, so that a large transaction on a slow link is not
 /// mistaken for a dead peer.
-pub(super) fn patience(bytes: usize) -> Duration {
+pub(super) fn message_timeout(bytes: usize) -> Duration {
     SILENCE + Duration::from_secs((bytes >> 20) as u64)
 }
 
@@ -173,9 +164,9 @@ impl Sender<'_> {
     async fn session(&mut self, pause: &mut Backoff) -> Result<Never, Error> {
         let (to, mut from) =
             super::fence::connect(self.member, &self.context.identity).await?.split();
-        let mut to = to.with_deadline(patience(message::LIMIT));
+        let mut to = to.with_deadline(message_timeout(message::LIMIT));
         let applied_at_once = self.context.grant.ack == AckWhen::Applied;
-        let standing = super::fence::ask(
+        let member_log = super::fence::ask(
             self.member,
             &mut to,
             &mut from,
@@ -184,18 +175,18 @@ impl Sender<'_> {
             Ask { shipper: self.context.grant.shipper, applied_at_once },
         )
         .await?;
-        let voter = standing.voter.clone();
-        let counted = self.start_behind_common(&standing).await?;
+        let voter = member_log.voter.clone();
+        let counted = self.start_after_common(&member_log).await?;
         self.begin(&mut to, &mut from).await?;
-        self.tell(PeerEvent::State { member: voter.member.clone(), trouble: counted.clone() })
+        self.emit(PeerEvent::State { member: voter.member.clone(), trouble: counted.clone() })
             .await;
         let mut end = self.context.window.end();
         let mut commit = self.context.commit.clone();
         let mut written = self.context.log.progress();
         let mut tick = poll::interval(KEEP_ALIVE);
-        let mut heard = Instant::now();
+        let mut last_received = Instant::now();
         // Postponing one timer is free, while a new one for each commit would cost two system calls.
-        let mut held_until = pin!(sleep_until(heard));
+        let mut held_until = pin!(sleep_until(last_received));
         let (mut cursor, mut past) = (None, Past::default());
         loop {
             let frames = self.collect(&mut cursor, &mut past).await?;
@@ -203,12 +194,12 @@ impl Sender<'_> {
                 // Resetting earlier would retry a failing archive without backoff.
                 pause.reset();
             }
-            let untold = *commit.borrow() > self.commit_sent;
-            let held = if untold && frames.is_empty() { self.held() } else { None };
+            let commit_unsent = *commit.borrow() > self.commit_sent;
+            let held = if commit_unsent && frames.is_empty() { self.held() } else { None };
             if let Some(until) = held {
                 held_until.as_mut().reset(until);
             }
-            let ready = !frames.is_empty() || (untold && held.is_none());
+            let ready = !frames.is_empty() || (commit_unsent && held.is_none());
             if ready {
                 let now = *commit.borrow_and_update();
                 self.send(&mut to, frames, now).await?;
@@ -221,10 +212,10 @@ impl Sender<'_> {
             tokio::select! {
                 biased;
                 message = from.next() => {
-                    heard = Instant::now();
+                    last_received = Instant::now();
                     let message = message.map_err(|error| self.wire(error))?;
                     let message = message.ok_or_else(|| self.closed())?;
-                    self.hear(message, &voter, counted.is_none()).await?;
+                    self.on_message(message, &voter, counted.is_none()).await?;
                 }
                 () = std::future::ready(()), if more => {}
                 _ = end.changed() => {}
@@ -235,7 +226,7 @@ impl Sender<'_> {
                 _ = written.changed(), if self.lags() => {}
                 _ = tick.tick() => {
                     // Allow time for the bytes in flight to be flushed and reported.
-                    if heard.elapsed() > patience(self.in_flight_bytes) {
+                    if last_received.elapsed() > message_timeout(self.in_flight_bytes) {
                         return Err(self.silent());
                     }
                     let now = *commit.borrow_and_update();
@@ -246,21 +237,25 @@ impl Sender<'_> {
     }
 
     /// Starts after the last record that both logs hold. Returns the reason if the member must not vote (I16).
-    async fn start_behind_common(&mut self, standing: &MemberLog) -> Result<Option<String>, Error> {
-        self.before = history::last_common(&self.context.window.history(), &standing.epochs);
+    async fn start_after_common(
+        &mut self,
+        member_log: &MemberLog,
+    ) -> Result<Option<String>, Error> {
+        self.before = history::last_common(&self.context.window.history(), &member_log.epochs);
         self.next = Lsn::after(self.before.map(|point| point.lsn));
-        self.check_begins(standing).await?;
-        let known = self.reached.as_ref().filter(|known| known.voter == standing.voter);
-        let lacks = |known: &&Reached| known.lost || !history::holds(&standing.epochs, known.point);
+        self.check_begins(member_log).await?;
+        let known = self.reached.as_ref().filter(|known| known.voter == member_log.voter);
+        let lacks =
+            |known: &&Reached| known.lost || !history::holds(&member_log.epochs, known.point);
         let known = known.filter(lacks).map(|known| known.point);
         // Another incarnation is still sent frames, and its reports are forwarded: the tracker distinguishes voters,
         // and a joint change may make it one. A shortened log of the same incarnation must not vote.
-        let lost = match adopt::counts(&self.context.grant, standing) {
+        let lost = match adopt::counts(&self.context.grant, member_log) {
             Err(adopt::NotCounted::Shortened { reached, .. }) => Some(reached),
             _ => known,
         };
         let Some(reached) = lost else { return Ok(None) };
-        let voter = standing.voter.clone();
+        let voter = member_log.voter.clone();
         let reason = adopt::NotCounted::Shortened { member: voter.member.clone(), reached };
         *self.reached = Some(Reached { voter, point: reached, lost: true });
         Ok(Some(reason.to_string()))
@@ -268,16 +263,16 @@ impl Sender<'_> {
 
     /// Checks that this log or the archive still has the member's next record. An empty log can begin where this one
     /// does.
-    async fn check_begins(&mut self, standing: &MemberLog) -> Result<(), Error> {
+    async fn check_begins(&mut self, member_log: &MemberLog) -> Result<(), Error> {
         let Some(beginning) = self.context.log.reader().beginning() else { return Ok(()) };
         let first = beginning.last().lsn.next();
         if self.next >= first {
             return Ok(());
         }
-        if standing.tail.is_some() {
+        if member_log.tail.is_some() {
             let (archive, reader) = (self.context.archive.as_ref(), self.context.log.reader());
             let between = (self.next, first);
-            return past::goes_back(archive, reader, &self.member.member, between).await;
+            return past::check_archived(archive, reader, &self.member.member, between).await;
         }
         (self.before, self.next) = (Some(beginning.last()), first);
         self.begins = Some(beginning);
@@ -402,7 +397,7 @@ impl Sender<'_> {
         parts.push(&head);
         parts.extend(frames.iter().map(|frame| &frame.bytes()[..]));
         let bytes: usize = parts.iter().map(|part| part.len()).sum();
-        match timeout(patience(bytes), to.send(kind::APPEND, &parts)).await {
+        match timeout(message_timeout(bytes), to.send(kind::APPEND, &parts)).await {
             Ok(sent) => sent.map_err(|error| self.wire(error))?,
             Err(_) => return Err(self.silent()),
         }
@@ -414,7 +409,12 @@ impl Sender<'_> {
         Ok(())
     }
 
-    async fn hear(&mut self, message: Message, voter: &Voter, counted: bool) -> Result<(), Error> {
+    async fn on_message(
+        &mut self,
+        message: Message,
+        voter: &Voter,
+        counted: bool,
+    ) -> Result<(), Error> {
         match message.kind {
             kind::REPORT => {
                 let report = Report::decode(message.body)
@@ -446,10 +446,10 @@ impl Sender<'_> {
         // A PostgreSQL replica applies too, but must not release a COMMIT: routers do not read there.
         let applied = report.applied.filter(|_| self.member.has_server);
         let reported = Reported { flushed: report.flushed, applied };
-        self.tell(PeerEvent::Reported { voter: voter.clone(), reported }).await;
+        self.emit(PeerEvent::Reported { voter: voter.clone(), reported }).await;
     }
 
-    async fn tell(&self, event: PeerEvent) {
+    async fn emit(&self, event: PeerEvent) {
         // A closed channel means that the epoch has ended, which `stop` will signal.
         let _ = self.context.events.send(event).await;
     }

@@ -9,7 +9,7 @@ use wal::{Beginning, Lsn, Timestamp};
 
 use super::error;
 use super::message::{self, Ask, Fetch, MemberLog, Report, kind};
-use super::sender::{KEEP_ALIVE, patience};
+use super::sender::{KEEP_ALIVE, message_timeout};
 use crate::log::{Append, LogHandle, Progress, Refusal};
 
 /// The last record applied to this member's server, and its timestamp.
@@ -29,7 +29,7 @@ pub async fn serve(
 /// Splits a member's connection, and sets its deadline and size limit.
 pub fn halves(connection: Connection) -> (wire::Sender, wire::Receiver) {
     let (to, from) = connection.split();
-    (to.with_deadline(patience(message::LIMIT)), from.with_limit(message::LIMIT))
+    (to.with_deadline(message_timeout(message::LIMIT)), from.with_limit(message::LIMIT))
 }
 
 /// As [`serve`], where the caller has read the `first` message already.
@@ -180,7 +180,7 @@ impl Serving {
     }
 
     async fn fetch(&mut self, fetch: Fetch) -> Result<(), Error> {
-        match self.give(fetch).await {
+        match self.send_frames(fetch).await {
             // This includes segments that were deleted during the read.
             Err(error) if let Some(&wal::Error::Gone { first }) = error.cause() => {
                 self.refuse(Refusal::Removed { first }).await
@@ -189,7 +189,7 @@ impl Serving {
         }
     }
 
-    async fn give(&mut self, fetch: Fetch) -> Result<(), Error> {
+    async fn send_frames(&mut self, fetch: Fetch) -> Result<(), Error> {
         let reader = self.log.reader().clone();
         let beginning = reader.beginning().filter(|_| fetch.begin);
         let beginning = beginning.filter(|beginning| fetch.from <= beginning.last().lsn);

@@ -76,7 +76,7 @@ impl Window {
     }
 
     /// Everything after the record `tail`; `None` if what follows it has been dropped.
-    pub fn behind(&self, tail: Option<Lsn>) -> Option<Vec<Frame>> {
+    pub fn after(&self, tail: Option<Lsn>) -> Option<Vec<Frame>> {
         let first = Lsn::after(tail);
         if self.end.borrow().is_none_or(|end| end.lsn < first) {
             return Some(Vec::new());
