@@ -47,11 +47,10 @@ pub struct LogState {
 /// Frames of a shipper, and the record that they follow.
 #[derive(Debug)]
 pub struct Append {
-    /// Who ships.
     pub shipper: Shipper,
     /// The record before the first frame; `None` at the log's start.
     pub before: Option<LogPoint>,
-    /// Whole frames, consecutive; none at all to match, or to tell the commit point.
+    /// Whole, consecutive frames. Empty if the append only matches the logs or carries the commit point.
     pub frames: Vec<Frame>,
     /// The shipper's commit point.
     pub commit: Option<Lsn>,
@@ -69,7 +68,7 @@ pub(super) enum Request {
     Fix(Box<RepairedSegment>, oneshot::Sender<bool>),
 }
 
-/// The way to the log's thread; cheap to clone.
+/// A handle to the log's thread. Cheap to clone.
 #[derive(Clone)]
 pub struct LogHandle {
     pub(super) requests: mpsc::Sender<Request>,
@@ -92,10 +91,7 @@ impl std::fmt::Debug for LogHandle {
 }
 
 impl LogHandle {
-    /// Hands an append over; waits only for a place in the queue.
-    ///
-    /// # Errors
-    /// [`Error::Stopped`].
+    /// Queues an append. Waits only for room in the queue.
     pub async fn append(&self, append: Append) -> Result<(), Error> {
         self.requests.send(Request::Append(append)).await.map_err(|_| Error::Stopped)
     }

@@ -1,10 +1,10 @@
 //! How fast a server applies, and how much slower on a busy machine.
 //!
-//! A server that is behind shows its pace; one that keeps up is as fast as the source, not as itself, and says
-//! nothing. So samples come in bursts, mostly from calm times, and are remembered by how busy the machine was, which
-//! is known afterwards: what comes often never pushes out what was seen once. Through all of them goes a regularised
-//! linear regression of the logarithm of the time for a record on the waits for processor and disk. With few samples,
-//! or all from the same sort of time, it is their mean.
+//! A lagging server reveals its apply time per record. One that keeps up only runs at the source's speed, and reveals
+//! nothing. So samples come in bursts, mostly at low load, and are stored by the machine's load, which is known
+//! afterwards: frequent load levels never evict rare ones. A regularized linear regression over all samples fits the
+//! logarithm of the time per record to the CPU and disk waits. With few samples, or all from similar load, it yields
+//! their mean.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,19 +15,19 @@ use tokio::time::Instant;
 
 use super::pressure::Pressure;
 
-/// A burst that is over sooner says little: an agent looks every 20 ms.
+/// A shorter burst is too imprecise, because an agent checks every 20 ms.
 const SHORTEST: Duration = Duration::from_millis(100);
 /// A longer one is cut into several samples.
 const LONGEST: Duration = Duration::from_secs(1);
 /// So many steps of [`LONGEST`] or more in close succession show a slow server, not one large transaction.
 const SLOW_STEPS: u32 = 4;
-/// Samples of each level of pressure, the newest.
+/// The number of samples kept for each level of pressure, the newest.
 const REMEMBERED: usize = 8;
 /// Percent that make no difference: 5 levels each of processor and disk.
 const LEVEL: u8 = 25;
-/// So many records tell as much as any more would.
+/// A sample gains no more weight beyond this many records.
 const RECORDS: u64 = 100;
-/// What keeps a slope flat until samples from calm and busy times speak for one.
+/// The regularization, which keeps a slope flat until samples from both low and high load support one.
 const REGULAR: f64 = 0.5;
 
 /// A server's apply time per record while it is catching up.
@@ -111,7 +111,7 @@ impl Applying {
             self.last = Some((applied, now));
             self.slow = self.slow.filter(|slow| now - slow.last.1 < LONGEST);
         }
-        // What went back was set anew.
+        // The applied position went back, so it was reset.
         if let Some(burst) = self.burst.filter(|burst| burst.from <= applied) {
             let (records, took) = (applied - burst.from, now.duration_since(burst.since));
             let over = applied >= burst.to;
@@ -127,7 +127,7 @@ impl Applying {
         self.burst = more.then_some(Burst { since: now, from: applied, to: visible });
     }
 
-    /// So long the server has been busy with one record; zero below a second.
+    /// How long the server has been applying one record; zero below a second.
     pub fn busy(&self, now: Instant) -> Duration {
         let busy = self.last.map(|(_, since)| now.duration_since(since));
         busy.filter(|busy| *busy >= LONGEST).unwrap_or_default()
@@ -165,7 +165,7 @@ impl Applying {
         self.fit = Some(Fit::of(&samples));
     }
 
-    /// `None`: it was never behind.
+    /// `None` if the server has never lagged.
     pub fn pace(&self, pressure: Pressure) -> Option<Pace> {
         if let Some(pace) = self.slow.and_then(SlowSteps::pace) {
             return Some(pace);
@@ -222,7 +222,7 @@ impl Fit {
         let paces = || samples.iter().map(|one| one.pace);
         Fit {
             middle,
-            // A server that catches up makes its machine busy itself: that busy times are fast ones is no rule.
+            // Catching up loads the machine itself, so never conclude that load makes applying faster.
             cpu: ((by_cpu * disks - by_disk * both) / determinant).max(0.0),
             disk: ((by_disk * cpus - by_cpu * both) / determinant).max(0.0),
             fastest: paces().fold(f64::INFINITY, f64::min),

@@ -1,15 +1,14 @@
-//! What a member measures of itself: how good a source it would be, and how much its log should weigh. [pure]
+//! A member's measurements of itself: how good a source it would be, and how much its log should weigh. [pure]
 //!
 //! Any eligible member is a safe successor (I7); these figures only say which one is the best.
 //!
-//! **What is learned, and what is not.** A member becomes the source a few times in its life. From that nothing can
-//! be learned, so what a promotion will be like is put together from parts that show all the time:
-//! - *time to writable* is the time in which the server applies what it lacks. Whenever it is behind, its pace is
-//!   seen, and how busy the machine is meanwhile: [`apply`] learns the one from the other, beside the server, so
-//!   that it outlives every coordinator. The rest of a promotion is questions to that server, one after the other: how
-//!   long it takes for one is measured, since a server may keep up, in large batches, and yet be slow.
-//! - *commit delay* as source is arithmetic: one such answer, its own fsync, and a round trip and an fsync of as many others as the
-//!   rule asks for. Each of them is measured, and nothing is left to learn (`coordinator/delays.rs`).
+//! Promotions are too rare to learn from, so their cost is estimated from parts that can be measured all the time:
+//! - *Time to writable* is the time that the server needs to apply its backlog. Whenever it lags, its apply time per
+//!   record and the machine's load are measured. [`apply`] learns one from the other, in the agent, so that the model
+//!   outlives any coordinator. The rest of a promotion is a sequence of queries to that server. Their latency is
+//!   measured too, because a slow server may still keep up by applying large batches.
+//! - *Commit delay* as source is computed from measurements: one such query, the local fsync, and a round trip and an
+//!   fsync at as many other members as the quorum policy requires (`coordinator/delays.rs`).
 
 pub mod apply;
 pub mod pressure;
@@ -55,7 +54,7 @@ pub struct Quantiles {
     pub most_us: u64,
 }
 
-/// Few, so that a load which began seconds ago shows.
+/// Few, so that a load that began seconds ago is visible.
 const ANSWERS: usize = 15;
 
 /// Keeps what is measured. Memory is bounded by the number of members.
@@ -70,8 +69,8 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// The log is on disk up to `point`, the last fsync having taken `took`; none, right after a start. The same
-    /// point again is no news.
+    /// Records that the log is flushed up to `point`, and that the last fsync took `took` (zero right after a start).
+    /// A repeated point is ignored.
     pub fn flushed(&mut self, point: Option<LogPoint>, took: Duration, now: Instant) {
         if point != self.flushed && !took.is_zero() {
             self.flushes.note(took, now);
@@ -90,7 +89,7 @@ impl Meter {
         self.answers.truncate(ANSWERS);
     }
 
-    /// Forgets members that are no more.
+    /// Forgets removed members.
     pub fn keep(&mut self, members: &[MemberName]) {
         self.trips.retain(|member, _| members.contains(member));
     }

@@ -1,4 +1,4 @@
-//! What a rule survives and what it costs, for people and scripts. [pure]
+//! Explains which failures a quorum policy survives and what it costs, for operators and scripts. [pure]
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,6 @@ use super::{rule, weights};
 /// A member, as far as it matters here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Party {
-    /// Who.
     pub name: MemberName,
     /// `false` for a witness.
     pub has_server: bool,
@@ -20,20 +19,19 @@ pub struct Party {
     pub domain: Option<DomainName>,
 }
 
-/// What else a COMMIT rests on, beside the rule.
+/// The facts besides the policy that a COMMIT depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// Whose server takes writes.
+    /// The member whose server is writable.
     pub source: MemberName,
-    /// What releases COMMIT.
+    /// When a COMMIT is acknowledged.
     pub ack: AckWhen,
-    /// Everybody.
     pub members: Vec<Party>,
-    /// Whose timestamp servers count: more than half of them must answer.
+    /// The members that run a timestamp server. A majority of them must answer.
     pub timestamps: Vec<MemberName>,
-    /// Logs that counted and are lost already: whoever had one has another now.
+    /// Voters whose logs are already lost, and whose members now have new ones.
     pub gone: Vec<Voter>,
-    /// Another server becomes the source by itself, not only when a person says so.
+    /// Whether failover is automatic.
     pub automatic: bool,
 }
 
@@ -126,12 +124,12 @@ impl Setting {
         spare
     }
 
-    /// Whether a log that counts is left when these are lost.
+    /// Whether this voter's log survives the loss of `lost`.
     fn is_left(&self, voter: &Voter, lost: &[&MemberName]) -> bool {
         !lost.contains(&&voter.member) && !self.gone.contains(voter)
     }
 
-    /// For whom writes wait while `lost` are away; `None`: they go on.
+    /// The members that writes wait for while `lost` are down. `None` if writes continue.
     fn missing(&self, configs: &[QuorumConfig], lost: &[&MemberName]) -> Option<String> {
         let there = |voter: &Voter| self.is_left(voter, lost);
         let applied = |voter: &Voter| there(voter) && self.applies(voter);
@@ -176,7 +174,7 @@ impl Setting {
             (None, true) => Writes::GoOnElsewhere,
             (None, false) => Writes::GoOn,
         };
-        // Whoever is left meets every quorum exactly where they are a fence (I6).
+        // The surviving voters intersect every commit quorum exactly when they form a fence (I6).
         let fenced = |config| rule::missing_for_fence(config, there).is_none();
         let keeps_acknowledged = configs.iter().all(fenced);
         let keeps_server = self.has_server(lost);
@@ -237,7 +235,7 @@ fn losses(configs: &[QuorumConfig], setting: &Setting) -> Vec<Loss> {
             domains.entry(domain).or_default().push(name);
         }
     }
-    // What weights are for: a source is followed although others are away, if those are light.
+    // The purpose of weights: failover works while other members are down, if those are light.
     let weighed = configs.iter().all(|config| config.rule.weights().is_some());
     let second = setting.members.iter().filter(votes).filter(|one| one.name != setting.source);
     for Party { name, .. } in second.filter(|_| weighed) {
@@ -275,7 +273,7 @@ fn warnings(explained: &Explanation, gone: &[Voter]) -> Vec<String> {
     warnings
 }
 
-/// What the weights cost, for which a new source needs fewer members.
+/// The availability that the weights cost, in exchange for a smaller fence.
 fn price(config: &QuorumConfig, setting: &Setting) -> Option<String> {
     let away = weights::price(config, &setting.source)?.join(", ");
     Some(format!(

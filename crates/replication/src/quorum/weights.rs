@@ -1,17 +1,17 @@
-//! What the members' logs weigh: Cabinet's geometric weights. [pure]
+//! Computes the members' weights, using Cabinet's geometric scheme. [pure]
 //!
-//! Each member weighs the same part more than the next one, so much that the `k` heaviest outweigh all others
-//! together, and one less of them do not. So `k` logs may be enough for a COMMIT, never fewer, as without
-//! weights. What the weights change is the fence: more than half of the weight, where `n - k + 1` members would
-//! be needed without. Every pair that commits is a pair whose loss is not survived, so the parts are as even as
-//! they can be. Of five members with `tolerate = 1` the source commits with the fastest other one, else with any
-//! two; and when the source is lost, it is followed although another one is away, unless that is its partner.
+//! Each member outweighs the next by the same ratio, chosen so that the `k` heaviest outweigh all others together, and
+//! `k - 1` do not. So a COMMIT may need as few as `k` logs, never fewer, as without weights. Weights change the fence:
+//! it needs more than half of the weight, instead of `n - k + 1` members. Any pair that can commit is a pair whose
+//! loss is not survived, so the weights are as even as possible. With five members and `tolerate = 1`, the source
+//! commits with the fastest other member, or else with any two. If the source is lost, failover works even with
+//! another member down, unless that is the source's partner.
 //!
-//! Whatever may be lost without weights, the source or not, may be lost with them: else [`weigh`] gives none. Their
-//! price is paid where the source lives and many others are away; [`price`] names them.
+//! Any loss that is tolerated without weights, including the source's, must be tolerated with them, or [`weigh`]
+//! fails. Weights cost availability when the source is up and many other members are down; [`price`] names those.
 //!
-//! Weights are part of the rule, and change as it does: by a record in the log that is committed under the
-//! old ones and the new (I6). Nothing here follows the measurements by itself.
+//! Weights are part of the policy, and change as it does: by a log record that is committed under both the old and the
+//! new weights (I6). Nothing here reacts to measurements by itself.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +22,10 @@ use super::rule::commits;
 /// More members than any cluster has, and weights that stay small numbers.
 const MEMBERS_MAX: usize = 15;
 
-/// What is to become of the weights.
+/// A requested change of the weights.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Weighing {
-    /// The order stays as it is, or that there is none.
+    /// Keep the current order, or the absence of one.
     Stays,
     /// Every log counts the same.
     Equal,
@@ -44,7 +44,7 @@ impl Weighing {
     }
 }
 
-/// There are no such weights.
+/// No suitable weights exist.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoWeights {
     /// Too few members, or too many.
@@ -54,38 +54,34 @@ pub enum NoWeights {
          equal weights with `plimsoll quorum set --weighted=false`"
     )]
     Members {
-        /// Who is there.
         members: usize,
-        /// Who may be lost.
+        /// The number of members that may be lost.
         tolerate: usize,
-        /// So many members it takes.
+        /// The minimum number of members.
         least: usize,
     },
-    /// Writes would wait for some that may be lost without weights.
+    /// Writes would block on the loss of members that the unweighted policy tolerates.
     #[error(
         "too many members share one failure domain for a weighted quorum: writes would block \
          while {away} are down, but continue with equal weights. Use equal weights with `plimsoll \
          quorum set --weighted=false`"
     )]
     Domain {
-        /// The fewest.
+        /// The smallest such set of members.
         away: String,
     },
 }
 
-/// The members of a rule that weighs them, the heaviest first.
+/// The members of a weighted policy, the heaviest first.
 pub fn order(rule: &QuorumPolicy) -> Option<Vec<MemberName>> {
     let mut order: Vec<&MemberName> = rule.weights()?.keys().collect();
     order.sort_by_key(|member| std::cmp::Reverse(rule.weight(member)));
     Some(order.into_iter().cloned().collect())
 }
 
-/// The same rule, its `voters` weighed by their `order`; whoever is not in it weighs the least. Where domains
-/// count, the first of each of them come before the second of any: those that are lost together are to weigh
+/// The same policy, with `voters` weighted by `order`. Voters that are not in `order` weigh least. If the policy has
+/// domains, the first member of each domain ranks before the second of any: members that fail together should weigh
 /// little together, and a COMMIT needs another domain anyway.
-///
-/// # Errors
-/// [`NoWeights`].
 pub fn weigh(
     rule: &QuorumPolicy,
     voters: &[Voter],
@@ -117,14 +113,13 @@ pub fn weigh(
     Ok(config.rule)
 }
 
-/// Whoever of them is the source: the others commit, and find whatever was committed.
+/// Whether the others can commit and recover every committed record, even if `lost` includes the source.
 fn may_be_lost(config: &QuorumConfig, lost: &[&Voter]) -> bool {
     let is_lost = |voter: &Voter| lost.contains(&voter);
     commits(config, |voter| !is_lost(voter)) && !commits(config, is_lost)
 }
 
-/// While these are away, the fewest of them, COMMITs wait at `source` that would return if no log weighed;
-/// `None`: there are none, or nothing weighs.
+/// The smallest set of members whose absence blocks COMMITs at `source` only because of the weights, if any.
 pub fn price<'a>(config: &'a QuorumConfig, source: &MemberName) -> Option<Vec<&'a str>> {
     config.rule.weights()?;
     worse(config, |config, away| {
@@ -133,7 +128,7 @@ pub fn price<'a>(config: &'a QuorumConfig, source: &MemberName) -> Option<Vec<&'
     })
 }
 
-/// The fewest voters of whom `may` is true without weights, and not with them.
+/// The smallest set of voters for which `may` holds without weights, but not with them.
 fn worse(
     config: &QuorumConfig,
     may: impl Fn(&QuorumConfig, &[&Voter]) -> bool,
@@ -148,8 +143,8 @@ fn worse(
     Some(fewest.into_iter().map(|voter| voter.member.as_str()).collect())
 }
 
-/// Weights for so many members, the greatest first: `k` of them are more than half, `k - 1` never are. Their sum is
-/// odd: of two halves that weigh the same neither would commit, nor follow the other.
+/// Weights for `members`, the greatest first: `k` of them can exceed half, and `k - 1` never do. Their sum is odd,
+/// because of two equal halves neither could commit or fence the other.
 fn scheme(members: usize, k: usize) -> Result<Vec<u32>, NoWeights> {
     let tolerate = k.saturating_sub(1);
     let least = tolerate * 2 + 1;
@@ -168,7 +163,7 @@ fn scheme(members: usize, k: usize) -> Result<Vec<u32>, NoWeights> {
             move |part| (1..=scales).map(move |scale| (1.0 + f64::from(part) / 1000.0, scale));
         (1..1000).flat_map(each)
     };
-    // People read them: small numbers where there are some.
+    // Prefer small numbers, because operators read them.
     let all = ratios(12).chain(ratios(120));
     let mut weights = all.map(|(ratio, scale)| geometric(members, ratio, f64::from(scale)));
     weights.find(|weights| differ(weights) && fits(weights)).ok_or(none)

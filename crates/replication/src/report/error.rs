@@ -1,44 +1,29 @@
-//! What can go wrong when one asks the coordinator.
+//! Errors of requests to the coordinator.
 
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
 
-/// Why a request to the coordinator has no good answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// None of the coordinators could be asked, or none answered in time. Whether the request was
     /// carried out is not known: a grant may have been given; asking again gives a newer one.
     #[error("no answer from a coordinator ({})", .coordinators.join(", "))]
-    NoAnswer {
-        /// Who was tried.
-        coordinators: Vec<String>,
-    },
-    /// The coordinator says no, for now.
+    NoAnswer { coordinators: Vec<String> },
+    /// The coordinator refused the request for now.
     #[error("the coordinator refused the request: {reason}")]
-    Refused {
-        /// Its page.
-        code: Code,
-        /// In its words.
-        reason: String,
-    },
+    Refused { code: Code, reason: String },
     /// A newer grant exists.
     #[error("the coordinator has granted a newer epoch")]
     Fenced,
-    /// The answer is none to this question: another version, or a defect.
+    /// The reply does not fit the request, because of a version mismatch or a bug.
     #[error("the coordinator answered {got} to a request for {asked}")]
-    Unexpected {
-        /// What was asked.
-        asked: &'static str,
-        /// What came.
-        got: &'static str,
-    },
+    Unexpected { asked: &'static str, got: &'static str },
     /// The link has been stopped.
     #[error("the link to the coordinator has stopped")]
     Stopped,
 }
 
 impl Error {
-    /// What the supervisor of a shipper does.
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::NoAnswer { .. } | Error::Refused { .. } => ErrorClass::Retry,
@@ -47,7 +32,6 @@ impl Error {
         }
     }
 
-    /// Its page.
     pub fn code(&self) -> Code {
         match self {
             Error::NoAnswer { .. } => Code::NO_COORDINATOR,

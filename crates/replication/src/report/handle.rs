@@ -1,4 +1,4 @@
-//! What the other parts of an agent hold: ask, report, and see how the link is.
+//! The handle through which an agent sends requests and reports to the coordinator, and watches the link's state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::timestamp;
 /// How long a request waits for its answer, the time to reach a coordinator included.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// How the link to the coordinator is.
+/// The state of the link to the coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LinkState {
     /// Not connected (yet, or any more), and why.
@@ -23,23 +23,17 @@ pub enum LinkState {
         /// The last failure; empty before the first attempt.
         why: String,
     },
-    /// Registered.
     Registered {
         /// `host:port` of the coordinator.
         coordinator: String,
-        /// The cluster it has.
+        /// The coordinator's cluster.
         cluster: ClusterId,
     },
-    /// The coordinator does not take this member; the link goes on trying.
-    Refused {
-        /// The kind of refusal.
-        code: Code,
-        /// In its words.
-        reason: String,
-    },
+    /// The coordinator has refused this member. The link keeps retrying.
+    Refused { code: Code, reason: String },
 }
 
-/// A question on its way to the link's task.
+/// A request queued for the link's task.
 #[derive(Debug)]
 pub(super) struct Asking {
     pub(super) ask: Ask,
@@ -59,7 +53,7 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Takes a new epoch for this member's shipper. Every call that succeeds takes another one.
+    /// Requests a new epoch for this member's shipper. Every successful call uses up an epoch.
     ///
     /// # Errors
     /// [`Error::Refused`] with the reason (not the source, bootstrap, excluded), [`Error::NoAnswer`].
@@ -71,8 +65,8 @@ impl Handle {
         }
     }
 
-    /// Tells that this shipper's EpochStart is committed under all of its rules. May be repeated; is
-    /// durable at the coordinator when it returns.
+    /// Reports that this shipper's EpochStart is committed under all of its policies. Idempotent, and durable at the
+    /// coordinator on return.
     ///
     /// # Errors
     /// [`Error::Fenced`] if a newer grant exists, [`Error::NoAnswer`]: try again.
@@ -83,8 +77,8 @@ impl Handle {
         )
     }
 
-    /// Tells that the Membership record of `generation` is committed under the old rule and the new.
-    /// May be repeated; is durable at the coordinator when it returns.
+    /// Reports that the Membership record of `generation` is committed under both the old and the new policy.
+    /// Idempotent, and durable at the coordinator on return.
     ///
     /// # Errors
     /// [`Error::Fenced`] if a newer grant exists, [`Error::Refused`] if no such change is under way,
@@ -94,8 +88,8 @@ impl Handle {
         noted("a record of a configuration change", self.ask(ask).await?)
     }
 
-    /// Tells that the source is closed and all that it took is committed, or why that cannot be had.
-    /// Once it is noted without a reason, another member is the source.
+    /// Reports that the source is read-only and all its writes are committed, or why that failed. Once success is
+    /// recorded, another member is the source.
     ///
     /// # Errors
     /// [`Error::Refused`] if the switchover was called off, [`Error::Fenced`], [`Error::NoAnswer`]: try
@@ -142,12 +136,12 @@ impl Handle {
         self.controls.clone()
     }
 
-    /// Registers again, as after the log folder was made. The name stays the one of the handshake.
+    /// Registers again, for example after the log directory was created. The name remains that of the handshake.
     pub fn register(&self, registration: Registration) {
         self.registration.send_replace(registration);
     }
 
-    /// Where this member's timestamp server stands now.
+    /// Reports the state of this member's timestamp server.
     pub fn timestamps(&self, standing: timestamp::TimestampState) {
         self.registration.send_if_modified(|registration| {
             let known = registration.timestamps.replace(standing);
@@ -155,7 +149,7 @@ impl Handle {
         });
     }
 
-    /// How the link is, for status texts.
+    /// The link's state, for status output.
     pub fn state(&self) -> LinkState {
         self.state.borrow().clone()
     }

@@ -1,7 +1,7 @@
-//! What only grows in a cluster: whoever lacks some of it has an older copy [pure].
+//! The cluster's monotonic counters. A copy in which any of them is lower is outdated [pure].
 //!
-//! An agent takes no view that knows less than an earlier one, and tells a coordinator what it knows; a
-//! coordinator whose store knows less than an agent grants nothing, and tells agents nothing.
+//! An agent rejects a view that is older than an earlier one, and sends its knowledge to the coordinator. A
+//! coordinator whose store is older than an agent's knowledge grants nothing and sends no views.
 
 use plimsoll_node::cluster::{QuorumConfig, Shipper};
 use serde::{Deserialize, Serialize};
@@ -10,16 +10,16 @@ use wal::ClusterId;
 use super::View;
 use crate::timestamp::Succession;
 
-/// Each part is compared by itself: an older store that was granted from again has the greater epoch and the
-/// older rule.
+/// Each field is compared separately: a restored store that has granted again has the greater epoch but the older
+/// policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Knowledge {
     /// Of this cluster. Nothing is compared with another one's.
     pub cluster: ClusterId,
     /// The last grant.
     pub shipper: Option<Shipper>,
-    /// Generations of the configuration in force and of the newest one, which is the same unless a change is under way;
-    /// 0: none yet.
+    /// Generations of the active configuration and of the newest one. They are equal unless a change is in progress; 0
+    /// means none yet.
     pub generations: [u64; 2],
     /// The same of the timestamp servers' configurations.
     pub timestamps: [u64; 2],
@@ -46,7 +46,7 @@ impl Knowledge {
         Knowledge { cluster, shipper, generations, timestamps: [in_force, newest] }
     }
 
-    /// Both together; of two clusters only `self`.
+    /// Merges both. If they are of different clusters, returns `self`.
     #[must_use]
     pub fn and(self, other: &Knowledge) -> Knowledge {
         if self.cluster != other.cluster {
@@ -62,7 +62,7 @@ impl Knowledge {
         }
     }
 
-    /// What is known here and not to `store`, for people; `None`: nothing.
+    /// Describes what `self` knows and `store` lacks, if anything.
     pub fn beyond(&self, store: &Knowledge) -> Option<String> {
         if self.cluster != store.cluster {
             return None;

@@ -1,4 +1,4 @@
-//! The connection to a coordinator: made again for ever, one session after another.
+//! The connection to a coordinator, which reconnects indefinitely.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,23 +21,23 @@ use super::message::{
 };
 use super::{Controls, CoordinatorList, REDIRECT, Report, Route, ViewMessage};
 
-/// The coordinator pushes a view each second: without a word for so long, it is gone.
+/// The coordinator pushes a view each second, and counts as gone after this much silence.
 const SILENCE: Duration = Duration::from_secs(5);
-/// Reports are at least so far apart: enough for routing, and 50 a second cost the coordinator nothing.
+/// The minimum interval between reports. 50 a second are enough for routing, and cheap for the coordinator.
 const REPORT_EVERY_AT_MOST: Duration = Duration::from_millis(20);
-/// And at most so far: this is how the coordinator knows that the member lives.
+/// The maximum interval between reports, which also serve as the member's heartbeat.
 const REPORT_EVERY_AT_LEAST: Duration = Duration::from_millis(200);
 /// Pauses between attempts, each at the next coordinator of the list.
 const PAUSE_AT_LEAST: Duration = Duration::from_millis(50);
 /// A coordinator that is back is found within this.
 const PAUSE_AT_MOST: Duration = Duration::from_secs(2);
-/// Between two rounds in which coordinators answered, and none of them leads: one will in a moment.
+/// The pause after a round in which coordinators answered but none was the leader, as during an election.
 const ELECTION_PAUSE: Duration = Duration::from_millis(300);
-/// So many reports are on their way, the oldest for so long.
+/// The link is congested when this many reports are unconfirmed, the oldest for this long.
 const CONGESTED: (u64, Duration) = (12, Duration::from_secs(3));
 /// More than are sent in that time.
 const UNCONFIRMED_MAX: u64 = 256;
-/// One shipper asks one thing at a time; more would only wait here instead of at the asker.
+/// A shipper sends one request at a time. A longer queue would only move the wait from the caller to here.
 const ASKS: usize = 8;
 
 /// The link of one agent.
@@ -50,10 +50,10 @@ pub struct CoordinatorLink {
     registration: watch::Receiver<Registration>,
     view: watch::Sender<Option<View>>,
     controls: watch::Sender<Controls>,
-    /// What an earlier process of this agent heard last.
+    /// The last view that an earlier process of this agent received.
     remembered: Option<View>,
     remembered_controls: Controls,
-    /// What this agent was granted last: as good as promised.
+    /// This agent's last grant, which counts as promised.
     granted: Option<Shipper>,
     state: watch::Sender<LinkState>,
 }
@@ -120,7 +120,7 @@ impl CoordinatorLink {
         (handle, view)
     }
 
-    /// Tells this, if a store is to be rebuilt before any coordinator has been heard.
+    /// Sets the view to send if a store must be rebuilt before any coordinator has sent one.
     pub fn remember(&mut self, view: Option<View>) {
         self.remembered = view;
     }
@@ -134,14 +134,14 @@ impl CoordinatorLink {
     /// it then, before any view has come.
     pub async fn run_with_log(mut self, stop: CancellationToken) {
         let opened = self.registration.wait_for(|registration| registration.log.is_some());
-        // `None`: it was stopped; an error: nobody has a handle any more.
+        // `None` means stopped. An error means that all handles were dropped.
         let opened = stop.run_until_cancelled(opened).await.is_some_and(|opened| opened.is_ok());
         if opened {
             self.run(stop).await;
         }
     }
 
-    /// Connects, registers, and keeps at it until `stop` or until the last handle is gone.
+    /// Connects, registers and reconnects, until `stop` or until the last handle is dropped.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut backoff = Backoff::new(PAUSE_AT_LEAST, PAUSE_AT_MOST);
         let mut failures = 0usize;
@@ -158,7 +158,8 @@ impl CoordinatorLink {
             if was_registered {
                 failures = 0;
                 self.coordinators.lost(&route);
-                // One that takes this member, and then turns out to be of no use, would be asked without a pause.
+                // Otherwise a coordinator that accepts this member and then proves unusable would be retried without a
+                // pause.
                 if !matches!(end, End::Refused(..)) {
                     backoff.reset();
                 }
@@ -207,7 +208,7 @@ impl CoordinatorLink {
         }
     }
 
-    /// Returns when nobody holds a handle any more.
+    /// Returns when all handles are dropped.
     async fn handles_gone(&mut self) {
         let mut registration = self.registration.clone();
         while registration.changed().await.is_ok() {}
@@ -245,8 +246,8 @@ impl CoordinatorLink {
         end
     }
 
-    /// The registration of now: a log that has grown since the start says so, or it would look as if
-    /// it had been shortened (I16); and so does a promise.
+    /// The current registration. It has the log's current end, or the log would appear shortened (I16), and the
+    /// current promise.
     fn registration(&mut self) -> Registration {
         let mut registration = self.registration.borrow_and_update().clone();
         let Report { flushed, shipper, .. } = *self.report.borrow();
@@ -263,14 +264,14 @@ impl CoordinatorLink {
         registration
     }
 
-    /// What views have told, also to an earlier process.
+    /// The knowledge from all views received, including those of an earlier process.
     fn heard(&self) -> Option<Knowledge> {
         let view = self.view.borrow();
         view.as_ref().or(self.remembered.as_ref()).map(Knowledge::from)
     }
 
-    /// Keeps the view; wakes nobody for a sign of life that says nothing new. An older one than those before
-    /// would have the source go, and a rule forgotten that was committed under: its coordinator is left.
+    /// Stores the view, without waking receivers if nothing changed. A view older than an earlier one ends the
+    /// session, because it could depose the source or drop a policy under which records were committed.
     fn keep_view(&self, view: View, controls: Controls) -> Option<End> {
         let lacks = self.heard().and_then(|heard| heard.beyond(&Knowledge::from(&view)));
         if let Some(lacks) = lacks {
@@ -291,7 +292,7 @@ impl CoordinatorLink {
     }
 }
 
-/// Whose answer is awaited.
+/// The recipient of a pending answer.
 enum Waiting {
     Registration,
     Asker(oneshot::Sender<Reply>),
@@ -309,14 +310,14 @@ struct Session<'a> {
     silent_at: Instant,
     waiting: BTreeMap<u64, Waiting>,
     last_id: u64,
-    /// How many reports were sent, and when those that no view has counted yet.
+    /// The number of reports sent, and the send times of those that no view has confirmed yet.
     reports: u64,
     unconfirmed: VecDeque<Instant>,
     registered: bool,
 }
 
 impl Session<'_> {
-    /// Until the connection is lost (`Err` says how), refused, or nobody wants it any more.
+    /// Runs until the connection is lost (`Err` has the cause), refused, or no longer needed.
     async fn run(&mut self, link: &mut CoordinatorLink) -> Result<End, String> {
         let registration = link.registration();
         self.ask(Ask::Register(registration.into()), Waiting::Registration).await?;
@@ -342,7 +343,7 @@ impl Session<'_> {
                 }
                 asking = link.asks.recv(), if self.registered => {
                     let Some(Asking { ask, answer }) = asking else { return Ok(End::Stopped) };
-                    // Whoever gave up waiting asks again: carrying it out late would only fence.
+                    // A caller that timed out will ask again. Executing its request late would only fence it.
                     if !answer.is_closed() {
                         self.ask(ask, Waiting::Asker(answer)).await?;
                     }
@@ -421,7 +422,7 @@ impl Session<'_> {
                 if let Reply::Granted(grant) = &reply {
                     link.granted = Some(grant.shipper);
                 }
-                // Gone: it gave up waiting.
+                // The send fails if the caller has stopped waiting.
                 let _ = asker.send(reply);
                 None
             }

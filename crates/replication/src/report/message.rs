@@ -1,4 +1,4 @@
-//! What agents and the coordinator say to each other. JSON bodies; `schemas/wire.md` specifies them.
+//! Messages between agents and the coordinator. The bodies are JSON, as `schemas/wire.md` specifies.
 
 use plimsoll_node::cluster::{
     AckWhen, Degraded, Grant, LogFormat, LogFormats, MemberAddress, MemberName, QuorumConfig,
@@ -21,23 +21,22 @@ pub const ANSWER: u8 = 65;
 pub const VIEW: u8 = 66;
 /// Agent to coordinator, unanswered: [`Report`](super::Report).
 pub const REPORT: u8 = 67;
-/// Agent to whoever refused its registration with PLM752, because a store is to be rebuilt: the newest [`View`]
-/// that it has, or `null`.
+/// Agent to a coordinator that refused its registration with PLM752, because a store is to be rebuilt: the agent's
+/// newest [`View`], or `null`.
 pub const KNOWN: u8 = 68;
 
 /// The largest body either side accepts. A view of 100 members is about 40 KiB.
 pub const MAX_BODY: usize = 256 * 1024;
 
-/// A question, numbered by the asker; ids are not reused on a connection.
+/// A request, numbered by the agent. IDs are not reused on a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     /// Comes back in the answer.
     pub id: u64,
-    /// The question.
     pub ask: Ask,
 }
 
-/// The questions of an agent.
+/// An agent's requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ask {
@@ -45,33 +44,30 @@ pub enum Ask {
     Register(Box<Registration>),
     /// A shipper starts: give it an epoch. Every request that is granted takes a new one.
     Grant {
-        /// Who asks; the connection's own member.
+        /// The member that owns the connection.
         member: MemberName,
         /// Its log.
         incarnation: Incarnation,
     },
-    /// This shipper's EpochStart is committed under all of its rules.
+    /// This shipper's EpochStart is committed under all of its policies.
     EpochComplete {
-        /// Whose.
         shipper: Shipper,
         /// The EpochStart record.
         lsn: Lsn,
     },
-    /// The Membership record of this change is committed under the old rule and the new.
+    /// The Membership record of this change is committed under both the old and the new policy.
     ConfigCommitted {
-        /// Who committed it.
         shipper: Shipper,
         /// The new configuration's generation.
         generation: u64,
     },
     /// About named consumers of the change feed.
     Consumer(ConsumerAsk),
-    /// The source was told to hand over (`View::handover`): its server takes no more writes, and all
-    /// that it took is committed; or that could not be had, and it goes on.
+    /// The answer to `View::handover`: the source's server is read-only and all its writes are committed, or that
+    /// failed and it remains the source.
     HandedOver {
-        /// Whose.
         shipper: Shipper,
-        /// Why it could not.
+        /// The reason, if the handover failed.
         why_not: Option<String>,
     },
 }
@@ -79,17 +75,15 @@ pub enum Ask {
 /// The answer to the [`Request`] of the same id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
-    /// The request's.
     pub id: u64,
-    /// What is answered.
     pub reply: Reply,
 }
 
-/// What the coordinator answers. Whatever it rests on was durable before it was sent.
+/// The coordinator's reply. The state that it depends on is durable before it is sent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
-    /// To `Register`. The member's standing is in the view that follows.
+    /// To `Register`. The member's voter status is in the view that follows.
     Registered {
         /// The cluster that a new log folder is to be made for.
         cluster: ClusterId,
@@ -98,20 +92,15 @@ pub enum Reply {
     Granted(Grant),
     /// To `EpochComplete` and `ConfigCommitted`.
     Noted,
-    /// Not now, and why. Asking again later may be answered otherwise.
-    Refused {
-        /// Its page.
-        code: Code,
-        /// For a person.
-        reason: String,
-    },
+    /// Refused for now. A later request may succeed.
+    Refused { code: Code, reason: String },
     /// A newer grant exists: this shipper is over.
     Fenced,
     /// To `Consumer`: those that were asked for, as they are now.
     Consumers(Vec<Consumer>),
 }
 
-/// Who an agent is, as it says when it connects.
+/// An agent's description of itself, sent when it connects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
     /// The name it proved in the handshake.
@@ -124,20 +113,20 @@ pub struct Registration {
     pub http: String,
     /// Its server; `None` for a witness.
     pub server: Option<ServerAddress>,
-    /// The last record of its log that is flushed, as recovered; the link puts in the newest report's
-    /// `flushed` when it registers again. Shorter than once reported: does not count (I16).
+    /// The last flushed record of its log, as recovered. When the link registers again, it uses the newest report's
+    /// `flushed`. A log that is shorter than once reported cannot vote (I16).
     pub tail: Option<LogPoint>,
     /// The highest epoch it has promised. One that the store does not know shows a restored store.
     pub promised: Option<Epoch>,
-    /// The formats of the log that it reads. Older builds do not say: the first.
+    /// The log formats that it reads. Older builds omit this, and read only the first.
     #[serde(default)]
     pub log_formats: LogFormats,
-    /// Where its timestamp server stands; `None` before it runs. Told again whenever that changes: this
-    /// is how it says that it makes way.
+    /// The state of its timestamp server; `None` before that runs. It is sent again on each change, which is how a
+    /// server reports that it has made way.
     #[serde(default)]
     pub timestamps: Option<timestamp::TimestampState>,
-    /// All that it has heard, promised and been granted. More than the store knows: that is an older copy. Older
-    /// builds do not say.
+    /// All that the agent has received, promised and been granted. If the store knows less, it is an older copy. Older
+    /// builds omit this.
     #[serde(default)]
     pub known: Option<Knowledge>,
     /// Always true. A coordinator of 0.3.0 needs it for a weighted quorum.
@@ -145,7 +134,7 @@ pub struct Registration {
     pub weights: bool,
 }
 
-/// Whose log folder, and which life of it.
+/// A log directory's cluster and incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogIdentity {
     /// The cluster it was made for. Another cluster's log is refused.
@@ -157,9 +146,7 @@ pub struct LogIdentity {
 /// Where clients reach a member's server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerAddress {
-    /// Name or address.
     pub host: String,
-    /// TCP port.
     pub port: u16,
     /// `mysql` or `mariadb`; `None` while the server has not been reached.
     #[serde(rename = "family")]
@@ -168,15 +155,14 @@ pub struct ServerAddress {
     pub uuid: Option<String>,
 }
 
-/// The cluster as the store has it, pushed to every agent. Acting on an old one is safe: what is
-/// decided by it (who ships, under which rules) is checked again by promises and grants.
+/// The stored cluster state, pushed to every agent. Acting on an old view is safe, because promises and grants recheck
+/// which member ships and under which policies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// Which cluster.
     pub cluster: ClusterId,
-    /// Of the store; a later view of one coordinator never has a lower one.
+    /// The store's revision. It never decreases between views of one coordinator.
     pub revision: u64,
-    /// Whose server is the source; only its agent is granted an epoch.
+    /// The member whose server is the source. Only its agent is granted an epoch.
     pub source: MemberName,
     /// The last epoch granted.
     pub epoch: Option<Epoch>,
@@ -184,7 +170,7 @@ pub struct View {
     pub shipper: Option<Shipper>,
     /// Whether that grant's EpochStart is known to be committed.
     pub complete: bool,
-    /// Everybody who is configured, in the configuration's order, and whoever was added since.
+    /// The configured members in their configured order, and those added since.
     pub members: Vec<MemberView>,
     /// Commit needs every one of these: empty before the bootstrap, one, or old and new during a joint
     /// change (I6). With two, the shipper commits under both, writes the Membership record, and says
@@ -192,33 +178,32 @@ pub struct View {
     /// shipper named in this very view may take up a change from it: the fence of a later one may have
     /// been granted before the change began (`coordinator/engine/sim.rs` loses a commit otherwise).
     pub config: Vec<QuorumConfig>,
-    /// What releases the master's COMMIT.
+    /// When the source's COMMIT is acknowledged.
     pub ack: AckWhen,
     /// The named consumers of the change feed.
     #[serde(default)]
     pub consumers: Vec<Consumer>,
-    /// The log's format in force: no log may hold what only a later one has. Older coordinators do not
-    /// say: the first. It only grows, so acting on an old view is safe.
+    /// The active log format: no log may use features of a later one. Older coordinators omit it, which means the
+    /// first. It only grows, so acting on an old view is safe.
     #[serde(default)]
     pub log_format: LogFormat,
-    /// Who the timestamp servers are, and who will be.
+    /// The current and the next timestamp servers.
     #[serde(default)]
     pub timestamps: Succession,
-    /// The source is to close its server and to hand over to this member.
+    /// The source must make its server read-only and hand over to this member.
     #[serde(default)]
     pub handover: Option<MemberName>,
-    /// The source takes over from this member, and is not open yet: for when a store is rebuilt.
+    /// The source is taking over from this member, and is not writable yet. Used to rebuild a store.
     #[serde(default)]
     pub succeeds: Option<MemberName>,
-    /// `host:port` of the source's server, while nothing is heard of its agent: every agent tries
-    /// whether it answers there, and reports it (`Report::reaches`).
+    /// `host:port` of the source's server, while its agent is silent. Every agent probes that address and reports the
+    /// result (`Report::reaches`).
     #[serde(default)]
     pub doubted: Option<String>,
-    /// Logs that came back shorter than they were, and count for nothing until replaced (I16): for when a store
-    /// is rebuilt.
+    /// Logs that came back shortened, and cannot vote until replaced (I16). Used to rebuild a store.
     #[serde(default)]
     pub shortened: Vec<Voter>,
-    /// Somebody weakened the rule by hand, and that is not made good yet.
+    /// An operator weakened the quorum policy, and it has not been restored yet.
     #[serde(default)]
     pub degraded: Option<Degraded>,
     /// Tokens of these writes are refused.
@@ -227,7 +212,7 @@ pub struct View {
 }
 
 impl View {
-    /// The timestamp servers in force, with the addresses of their members.
+    /// The active timestamp servers, with the addresses of their members.
     pub fn roster(&self) -> Option<Roster> {
         let now = self.timestamps.in_force.as_ref()?;
         let place = |seat: &timestamp::Seat| {
@@ -239,8 +224,8 @@ impl View {
         Some(Roster { number: now.number, servers })
     }
 
-    /// The lowest record that a named consumer still needs; `None` where there is none. An older view
-    /// says a lower one: what it lets go, no consumer needs.
+    /// The lowest record that a named consumer still needs, if any. An older view gives a lower one, so deleting by it
+    /// is safe.
     pub fn lowest_needed(&self) -> Option<Lsn> {
         self.consumers.iter().map(Consumer::needs).min()
     }
@@ -259,9 +244,8 @@ impl View {
 /// One member in a [`View`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Name.
     pub member: MemberName,
-    /// The life of its log as last registered with this coordinator process.
+    /// The incarnation of its log, as last registered with this coordinator process.
     pub incarnation: Option<Incarnation>,
     /// Where other members reach it, from the coordinator's configuration.
     pub listen: String,
@@ -269,37 +253,35 @@ pub struct MemberView {
     pub http: Option<String>,
     /// `false` for a witness.
     pub has_server: bool,
-    /// Whether it counts.
+    /// Whether it is a voter.
     pub standing: VoterStatus,
-    /// The last record that both its log and, where it has one, its server have, as it last said to
-    /// this coordinator process. `None`: not known. What others keep for it rests on this.
+    /// The last record that both its log and its server, if any, have, as last reported to this coordinator process.
+    /// `None` if unknown. Other members' retention depends on this.
     #[serde(default)]
     pub reached: Option<Lsn>,
 }
 
 impl MemberView {
-    /// Where it is.
     pub fn address(&self) -> MemberAddress {
         let MemberView { member, listen, has_server, .. } = self;
         MemberAddress { member: member.clone(), listen: listen.clone(), has_server: *has_server }
     }
 }
 
-/// Whether a member counts for commit and fence.
+/// Whether a member votes in commits and fences.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VoterStatus {
-    /// It does, or will once it has registered.
+    /// It is a voter, or will be once it has registered.
     Counts,
     /// Not yet: it has never registered (bootstrap).
     Unknown,
-    /// A joint change that counts it in is under way.
+    /// A joint change that makes it a voter is in progress.
     Joining,
-    /// It does not (I16). It is shipped to like the others, so that it can be counted in later.
+    /// It is not a voter (I16). It still receives the log, so that it can become one later.
     Excluded {
-        /// Its page.
         code: Code,
-        /// For a person, with the way out.
+        /// The cause and its resolution, for an operator.
         reason: String,
     },
 }
@@ -331,7 +313,6 @@ impl MemberRole {
 /// A record and its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The record.
     pub lsn: Lsn,
     /// Its timestamp, where known.
     pub timestamp: Option<Timestamp>,

@@ -1,11 +1,10 @@
 //! Progress and health of a member -> coordinator; epochs and views -> member.
 //!
-//! In: reports (newest wins), requests for an epoch, news that one is complete or a change committed.
-//! Out: the cluster as the coordinator sees it (a `watch`), grants.
-//! Never blocks the data path: a report overwrites the one before, and with the coordinator gone
-//! everything but a new epoch goes on. Reconnects for ever, with backoff and jitter, to each
-//! coordinator of the list in turn.
-//! Does not decide anything: what a report means is the coordinator's, what a view means the agent's.
+//! In: reports (the newest wins), requests for an epoch, and notices that an epoch is complete or a change is
+//! committed. Out: the coordinator's view of the cluster (a `watch`), and grants. The link never blocks the data path:
+//! a report overwrites the previous one, and without a coordinator everything but a new epoch continues. It reconnects
+//! indefinitely, with backoff and jitter, to each listed coordinator in turn. The coordinator interprets reports, and
+//! the agent interprets views.
 
 mod encoding;
 mod consumer;

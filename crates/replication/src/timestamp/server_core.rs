@@ -5,19 +5,19 @@ use wal::{Incarnation, Timestamp};
 use super::clock::CLOCK_COUNTERS;
 use super::{Configuration, RUN_COUNT_MAX, Succession};
 
-/// Counters reserved by one durable write. A restart skips what is left of them: 2^56 counters bear
-/// four billion restarts. At a million a second one write lasts 16 s. In tests few, so that they meet it.
+/// Counters reserved by one durable write. A restart skips the rest of them, and 2^56 counters allow four billion
+/// restarts. At a million a second, one write lasts 16 s. Tests reserve few, so that they run out.
 fn reserve_size() -> u64 {
     if super::uses_small_ranges() { 1 << 8 } else { 1 << 24 }
 }
 /// With `max_clock_skew`, commits wait until the clock has passed what a restart has skipped: a second.
 const SHORT_RESERVE: u64 = 1 << 20;
-/// A client may raise the counter by this at most: two hundred days at a million a second. More is no
-/// other server's time but a mistake, and the counter cannot be lowered again. Up to the end of
-/// [`CLOCK_COUNTERS`] any step is allowed, whatever this host's clock shows.
+/// The most by which a client may raise the counter: two hundred days at a million a second. A larger step can only be
+/// a mistake, and the counter cannot be lowered again. Up to the end of [`CLOCK_COUNTERS`] any step is allowed,
+/// whatever this host's clock shows.
 pub(super) const RAISE_MAX: u64 = 1 << 44;
 
-/// What outlives the process; written as a whole.
+/// The server's durable state, written as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Kept {
     /// It serves no configuration before this one. 0: it has not heard of any.
@@ -35,7 +35,7 @@ pub(super) struct ServerCore {
     issued: u64,
     /// On disk; its limit is never behind `issued` while it serves.
     disk: Kept,
-    /// What shall be there.
+    /// The state to be written.
     wanted: Kept,
     /// Until it is known that `max_clock_skew` is off.
     pub reserves_short: bool,
@@ -78,9 +78,9 @@ impl ServerCore {
         self.disk = kept;
     }
 
-    /// Hears who the servers are. From now on it serves nobody of an older configuration; the one in
-    /// force as soon as its place in it is durable, with a limit above that configuration's start. News
-    /// may come late, twice and in any order.
+    /// Updates the server configuration. Clients of older configurations are refused from now on. The active one is
+    /// served once this server's ID in it is durable, with a limit above that configuration's start. Updates may
+    /// arrive late, twice and in any order.
     pub fn hear(&mut self, succession: &Succession, instance: Incarnation) {
         if let Some(now) = &succession.in_force {
             self.take_place(now, instance);

@@ -70,7 +70,7 @@ struct Held {
 }
 
 impl EtcdStore {
-    /// For the cluster of this name. `own`: where this coordinator is found. Asks nobody yet.
+    /// Creates the store for `cluster` without contacting etcd. `own` has this coordinator's addresses.
     ///
     /// # Errors
     /// [`Error::Client`]: a certificate or key cannot be used.
@@ -123,7 +123,7 @@ impl EtcdStore {
         });
         let done: Transaction = self.gateway.ask(doing, "/kv/txn", body).await?;
         if !done.succeeded {
-            // One that came first, or this very one, whose answer was lost: that ends with its lease.
+            // The key belongs to another coordinator, or to this one after a lost response. It expires with its lease.
             self.revoke(&granted.id).await;
             let leader = done.found(0).ok_or_else(|| odd(doing))?;
             return self.theirs(leader);
@@ -143,7 +143,7 @@ impl EtcdStore {
             .map_err(|source| Error::Unreadable { path: self.keys.name.clone(), source })
     }
 
-    /// Asks until it is answered, or the lease has run out: it counts once.
+    /// Retries until etcd answers or the lease expires. The write takes effect once.
     async fn write(&self, doing: &'static str, body: Value) -> Result<Transaction, Error> {
         let began = Instant::now();
         loop {
@@ -175,7 +175,7 @@ impl EtcdStore {
         if done.succeeded { Ok(()) } else { Err(Error::Deposed) }
     }
 
-    /// If that fails, it runs out by itself.
+    /// If revoking fails, the lease expires by itself.
     async fn revoke(&self, lease: &str) {
         let body = json!({"ID": lease});
         let _: Result<Value, Error> =
@@ -183,7 +183,7 @@ impl EtcdStore {
     }
 }
 
-/// Counted from when it was asked for, not from when the answer came.
+/// The lease's expiry, counted from the request rather than from the response.
 fn until(sent: Instant, granted: &Granted) -> Option<Instant> {
     let seconds = granted.ttl.parse().ok().filter(|seconds| *seconds > 0)?;
     Some(sent + Duration::from_secs(seconds) - MARGIN)
@@ -204,7 +204,7 @@ impl Store for EtcdStore {
                 return Ok(Lease::Ours(until));
             }
             *self.held() = None;
-            // Somebody may have led since: whoever goes on begins anew.
+            // Another coordinator may have led meanwhile, so this one must start over.
             return Err(Error::Deposed);
         }
         self.take().await
@@ -281,7 +281,8 @@ impl DocumentStore for EtcdStore {
         let found = done.found(1);
         let revision = found.and_then(|found| found.mod_revision.parse().ok());
         match (found, revision) {
-            // Nobody else can have written it: it was asked twice, and done the first time.
+            // No other coordinator can have written this value: the request was retried, and its first attempt
+            // succeeded.
             (Some(found), Some(revision)) if found.value == value => Ok(revision),
             _ => Err(Error::Conflict { expected, found: revision }),
         }
