@@ -149,7 +149,7 @@ fn router_message(message: &Message) {
     match message.kind {
         kind::SERVER => json::<router::Announcement>(message),
         kind::VOTE => json::<plimsoll_replication::quorum::read_index::Vote>(message),
-        kind::STANDING => {
+        kind::FRESHNESS => {
             if let Some(standing) = router::ServerFreshness::decode(body.clone()) {
                 assert_eq!(standing.encode(), body[..]);
             }

@@ -18,7 +18,7 @@ use super::layout::Layout;
 use crate::agent::simulated::{self as agent, Host, Server, StrongReads};
 use crate::cluster::MemberName;
 use crate::coordinator::engine::Wanted;
-use crate::coordinator::simulated::{self as coordinator, Desk, Shelf};
+use crate::coordinator::simulated::{self as coordinator, SimOperator, SimStore};
 use crate::quorum::weights::Weighing;
 
 const CLIENTS: usize = 2;
@@ -88,8 +88,8 @@ pub(super) struct World {
     pub sim: Sim<'static>,
     layout: Layout,
     machines: Vec<Machine>,
-    pub shelf: Shelf,
-    desk: Desk,
+    pub shelf: SimStore,
+    desk: SimOperator,
     /// Whether this run may still lose a log's disk. Until then the quorum policy is not changed: with a weak one, the
     /// last transactions would be lost too.
     may_lose_disk: bool,
@@ -110,7 +110,7 @@ fn disk(platter: Platter, planted: Planted) -> SimDisk {
     disk
 }
 
-fn add_coordinators(sim: &mut Sim<'static>, layout: Layout, shelf: &Shelf, desk: &Desk) {
+fn add_coordinators(sim: &mut Sim<'static>, layout: Layout, shelf: &SimStore, desk: &SimOperator) {
     for index in 0..layout.coordinators {
         let config = layout.coordinator_config(index);
         let (shelf, desk) = (shelf.clone(), desk.clone());
@@ -163,7 +163,7 @@ impl World {
         let layout = layout(&mut random);
         // A single timestamp server would be lost with it.
         let may_lose_disk = layout.timestamps > 1 && random.below(2) == 0;
-        let (shelf, desk, ledger) = (Shelf::default(), Desk::default(), Ledger::default());
+        let (shelf, desk, ledger) = (SimStore::default(), SimOperator::default(), Ledger::default());
         let reads = StrongReads::new(planted == Planted::ReadWithoutQuorum);
         let mut machines = Vec::new();
         for index in 0..layout.members {

@@ -70,7 +70,7 @@ fn rewrite_binary(number: u8, body: Bytes) -> Option<Vec<u8>> {
         }
         member::kind::APPEND => member::decode_append(body).ok()?.0.encode().to_vec(),
         member::kind::REPORT => member::Report::decode(body).ok()?.encode().to_vec(),
-        kind::STANDING => router::ServerFreshness::decode(body)?.encode().to_vec(),
+        kind::FRESHNESS => router::ServerFreshness::decode(body)?.encode().to_vec(),
         kind::NAMED => router::encode_names(&router::decode_names(body)?),
         kind::CLOSED | kind::FOUND => {
             let (request, timestamp) = router::decode_answer(&body)?;

@@ -58,7 +58,7 @@ pub use engine::mysql::http::rewind::Rewind;
 pub use engine::mysql::http::rewind::RewindAnswer;
 pub use engine::mysql::rejoin::saved_tail::undecided_tail;
 pub use engine::mysql::rejoin::{evidence, held_tail, replay};
-pub use engine::native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
+pub use engine::native::request::{Ask as NativeAsk, Done as NativeDone, NativePosition};
 pub use engine::postgres::leave::{is_detached_standby, restore_postgres};
 pub use engine::postgres::replica::slots::missing::MissingSlot;
 pub use engine::postgres::restart::{Limit, RestartOutlook};
@@ -124,7 +124,7 @@ async fn run_member(
     let starting = async {
         let (opened, archived) = storage::open::open(&config, view.clone(), &stop).await?;
         let (server, time_ended) = Server::start(&config.data_dir, stop.clone())?;
-        let log = start_log(&config, opened, &link, server.standing())?;
+        let log = start_log(&config, opened, &link, server.current_state())?;
         anyhow::Ok((log, archived, server, time_ended))
     };
     let known = || last_view(&Disk::system(), &config.data_dir);

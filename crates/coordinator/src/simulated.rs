@@ -33,7 +33,7 @@ const MARGIN: Duration = Duration::from_secs(1);
 
 /// Outlives every coordinator. Clones are the same store.
 #[derive(Debug, Clone, Default)]
-pub struct Shelf(Arc<Mutex<Inside>>);
+pub struct SimStore(Arc<Mutex<Inside>>);
 
 #[derive(Debug, Default)]
 struct Inside {
@@ -47,7 +47,7 @@ struct Inside {
     healthy: Option<bool>,
 }
 
-impl Shelf {
+impl SimStore {
     fn inside(&self) -> MutexGuard<'_, Inside> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -84,7 +84,7 @@ impl Shelf {
 
 /// An operator's pending changes, requested from the current leader until each is done. Clones share the queue.
 #[derive(Debug, Clone, Default)]
-pub struct Desk(Arc<Mutex<VecDeque<PendingChange>>>);
+pub struct SimOperator(Arc<Mutex<VecDeque<PendingChange>>>);
 
 #[derive(Debug, Clone)]
 struct PendingChange {
@@ -93,7 +93,7 @@ struct PendingChange {
     begun: bool,
 }
 
-impl Desk {
+impl SimOperator {
     fn pending(&self) -> MutexGuard<'_, VecDeque<PendingChange>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -137,7 +137,7 @@ impl Desk {
 
 #[derive(Debug, Clone)]
 struct Client {
-    shelf: Shelf,
+    shelf: SimStore,
     me: Leader,
 }
 
@@ -225,7 +225,7 @@ impl DocumentStore for Client {
 }
 
 /// Leads or stands by until its machine dies.
-pub async fn run(config: CoordinatorConfig, shelf: Shelf, desk: Desk) -> anyhow::Result<()> {
+pub async fn run(config: CoordinatorConfig, shelf: SimStore, desk: SimOperator) -> anyhow::Result<()> {
     let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
     let listener = Listener::bind(&config.listen, identity.clone()).await?;
     let me = Leader { http: config.http.clone(), listen: config.listen.clone() };

@@ -106,7 +106,7 @@ impl PowerWatch {
 
     /// Whether an applier has exited with `error` because of [`Mark::PowerLost`].
     pub fn explains(&self, error: &crate::apply::Error) -> bool {
-        matches!(error, crate::apply::Error::Unplaced { .. }) && self.lost_run().is_some()
+        matches!(error, crate::apply::Error::NoPosition { .. }) && self.lost_run().is_some()
     }
 
     /// The marked run, if the server has lost nothing of it.

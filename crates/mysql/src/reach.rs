@@ -8,7 +8,7 @@ use plimsoll_node::dns;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
-use crate::protocol::login::{Connection, Manner};
+use crate::protocol::login::{Connection, LoginOptions};
 use crate::protocol::transport::{Stream, Transport};
 
 /// The timeout of one probe of a suspected server's port (`View::doubted`).
@@ -125,7 +125,7 @@ fn attempt_login(stream: Box<dyn Stream>, transport: Transport) {
     };
     tokio::spawn(timeout(HANDSHAKE, async move {
         // "Access denied" is the expected outcome.
-        let _ = Connection::over(stream, transport, &nobody, &Manner::default()).await;
+        let _ = Connection::over(stream, transport, &nobody, &LoginOptions::default()).await;
     }));
 }
 

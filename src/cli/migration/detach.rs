@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use plimsoll_coordinator::{MemberStatus, Status};
 
-use crate::agent::{NativeAsk as Ask, NativeDone as Done, NativePlace as Place};
+use crate::agent::{NativeAsk as Ask, NativeDone as Done, NativePosition};
 use crate::client::agents::{Agents, has_server};
 use crate::client::api::CoordinatorAddress;
 use crate::cluster::reachable;
@@ -94,7 +94,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         // First: whatever was acknowledged by then is in each replica that goes.
         ask(source, Ask::Release)?;
     }
-    let from: Option<Place> = agents.post(source, "/v1/native", &Ask::Place)?;
+    let from: Option<NativePosition> = agents.post(source, "/v1/native", &Ask::Place)?;
     match from {
         Some(from) => {
             check_appliers(&agents.status, &replicas, from.appliers)?;

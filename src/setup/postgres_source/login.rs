@@ -11,7 +11,7 @@ use plimsoll_postgres::{Error, Kind};
 use crate::setup::host::address::local_ip;
 use crate::setup::password::{GivenPassword, PROMPTS, ask_password};
 use crate::setup::server_refused;
-use crate::setup::url::{AdminUrl, Place};
+use crate::setup::url::{AdminUrl, HostOrSocket};
 use crate::terminal::escape::clean;
 use crate::terminal::output::note;
 
@@ -45,8 +45,8 @@ impl Login {
             let mut errors = Vec::new();
             for place in &places {
                 let socket = match place {
-                    Place::Socket(path) => Some(path.clone()),
-                    Place::Tcp => None,
+                    HostOrSocket::Socket(path) => Some(path.clone()),
+                    HostOrSocket::Tcp => None,
                 };
                 let login = Login { server: server.clone(), socket };
                 match login.open(&url.0.database).await {

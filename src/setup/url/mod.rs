@@ -12,7 +12,7 @@ use plimsoll_node::config::Secret;
 use url::{Host, Url};
 
 pub(crate) use self::mysql::{Endpoint, ExternalUrl, ServerUrl};
-pub(crate) use self::postgres::{AdminUrl, Place, PostgresUrl};
+pub(crate) use self::postgres::{AdminUrl, HostOrSocket, PostgresUrl};
 
 /// Far more than a login with a token as its password takes.
 const BYTES_MAX: usize = 16 << 10;

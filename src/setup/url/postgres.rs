@@ -87,7 +87,7 @@ fn variable(name: &str) -> Option<String> {
 pub(crate) struct AdminUrl(pub PostgresUrl);
 
 /// Where to try an [`AdminUrl`].
-pub(crate) enum Place {
+pub(crate) enum HostOrSocket {
     Socket(PathBuf),
     Tcp,
 }
@@ -98,17 +98,17 @@ impl AdminUrl {
     }
 
     /// In the order to try them. `localhost` stands for the default socket too, where peer authentication works.
-    pub fn places(&self) -> Vec<Place> {
+    pub fn places(&self) -> Vec<HostOrSocket> {
         let ServerConfig { host, port, .. } = &*self.0.login;
         let socket = |directory: &str| PathBuf::from(directory).join(format!(".s.PGSQL.{port}"));
         if host.starts_with('/') {
-            return vec![Place::Socket(socket(host))];
+            return vec![HostOrSocket::Socket(socket(host))];
         }
         let named = variable("PGHOST").filter(|host| host.starts_with('/'));
         let default = Some(socket(named.as_deref().unwrap_or(SOCKET_DIRECTORY)));
         let default =
             default.filter(|path| host.eq_ignore_ascii_case("localhost") && path.exists());
-        default.map(Place::Socket).into_iter().chain([Place::Tcp]).collect()
+        default.map(HostOrSocket::Socket).into_iter().chain([HostOrSocket::Tcp]).collect()
     }
 }
 

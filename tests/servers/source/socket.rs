@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use plimsoll::config::{Config, ServerConfig};
-use plimsoll::protocol::login::{Connection, Manner};
+use plimsoll::protocol::login::{Connection, LoginOptions};
 use plimsoll::server::Session;
 
 use crate::servers::failover::{finish, follows, succeeded};
@@ -95,7 +95,7 @@ async fn a_localhost_account_logs_in(flavor: Flavor) -> Result<()> {
     std::fs::write(&password, "local \n")?;
     let server = connection(&play, "s1")?;
     let by_driver = Session::open(&server, SOON).await.err().context("wrong password")?;
-    let by_us = Box::pin(Connection::connect(&server, &Manner::default())).await;
+    let by_us = Box::pin(Connection::connect(&server, &LoginOptions::default())).await;
     for error in [by_driver.to_string(), by_us.err().context("wrong password")?.to_string()] {
         ensure!(error.contains("ends with a space") && error.contains("REQUIRE SSL"), "{error}");
     }
@@ -106,7 +106,7 @@ async fn a_localhost_account_logs_in(flavor: Flavor) -> Result<()> {
     let server = connection(&play, "s1")?;
     // Empties the cache of MySQL's caching_sha2_password, so that each client does the full exchange.
     sql::run(&source, &["FLUSH PRIVILEGES"]).await?;
-    Box::pin(Connection::connect(&server, &Manner::default())).await?;
+    Box::pin(Connection::connect(&server, &LoginOptions::default())).await?;
     sql::run(&source, &["FLUSH PRIVILEGES"]).await?;
     let current = Session::open(&server, SOON).await?.value("SELECT CURRENT_USER()").await?;
     ensure!(current == Some(format!("{user}@localhost")), "{current:?}");

@@ -75,7 +75,7 @@ impl LogReader {
     ///
     /// `go_on` is called after each frame with its uncompressed size, and may block. Returns `None` if it
     /// returns `false`, or if there is no frame yet.
-    pub fn parcel(
+    pub fn archive_object(
         &self,
         first: Lsn,
         through: Lsn,

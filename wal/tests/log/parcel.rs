@@ -25,7 +25,7 @@ fn long(folder: &Folder) -> Log {
 fn packed(log: &Log, first: Lsn) -> Vec<ArchiveObject> {
     let (reader, tail) = (log.reader(), log.tail().unwrap().lsn);
     let (mut next, mut parcels) = (first, Vec::new());
-    while let Some(parcel) = reader.parcel(next, tail, 5000, 3, |_| true).unwrap() {
+    while let Some(parcel) = reader.archive_object(next, tail, 5000, 3, |_| true).unwrap() {
         next = parcel.label().last.lsn.next();
         parcels.push(parcel);
     }
@@ -93,10 +93,10 @@ fn what_does_not_follow_is_refused() {
     let log = long(&folder);
     let parcels = packed(&log, lsn(1));
     let (reader, tail) = (log.reader(), log.tail().unwrap().lsn);
-    let within = reader.parcel(lsn(3), tail, 5000, 3, |_| true);
+    let within = reader.archive_object(lsn(3), tail, 5000, 3, |_| true);
     assert!(matches!(within, Err(Error::NotABoundary(_))), "a frame holds records 2 and 3");
-    assert!(reader.parcel(lsn(2), lsn(2), 1, 3, |_| true).unwrap().is_none(), "half a frame");
-    assert!(reader.parcel(lsn(1), tail, 5000, 3, |_| false).unwrap().is_none());
+    assert!(reader.archive_object(lsn(2), lsn(2), 1, 3, |_| true).unwrap().is_none(), "half a frame");
+    assert!(reader.archive_object(lsn(1), tail, 5000, 3, |_| false).unwrap().is_none());
     let other = Folder::fast();
     let mut made = other.create();
     made.take(&parcels[0]).unwrap();

@@ -23,10 +23,10 @@ pub(crate) async fn follow(
     rosters: watch::Sender<Option<Roster>>,
     stop: CancellationToken,
 ) {
-    let (mut standing, mut controls) = (server.standing(), link.watch_controls());
+    let (mut standing, mut controls) = (server.current_state(), link.watch_controls());
     loop {
         if let Some(view) = &*view.borrow_and_update() {
-            server.hear(&view.timestamps);
+            server.observe(&view.timestamps);
             server.set_commit_wait(controls.borrow_and_update().max_clock_skew.is_some());
             rosters.send_if_modified(|known| {
                 let now = view.roster();

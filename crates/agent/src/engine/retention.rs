@@ -88,7 +88,7 @@ async fn own_needs(engine: &Engine) -> Result<Vec<Holder>, Coded> {
     let parts = &engine.parts;
     let mut holders = Vec::new();
     let me = parts.config.name.to_string();
-    let standing = parts.log.standing().await;
+    let standing = parts.log.current_state().await;
     let standing = standing.map_err(|error| Coded::new(error.code(), causes(&error)))?;
     if let Some((tail, context)) = standing.tail.zip(standing.context.as_ref())
         && wal::postgres::timeline_of(&context.position.file).is_some()

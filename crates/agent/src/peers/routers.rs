@@ -154,7 +154,7 @@ impl RouterSession {
         self.commits(parts).await?;
         if self.last_sent != Some(server_freshness) {
             self.last_sent = Some(server_freshness);
-            self.to.send(kind::STANDING, &[&server_freshness.encode()]).await?;
+            self.to.send(kind::FRESHNESS, &[&server_freshness.encode()]).await?;
         }
         Ok(())
     }
@@ -188,7 +188,7 @@ impl RouterSession {
                 if let Some(last) = self.announced.clone() {
                     self.announce(parts, last).await?;
                 }
-                return self.to.send(kind::STANDING, &[&server_freshness]).await;
+                return self.to.send(kind::FRESHNESS, &[&server_freshness]).await;
             }
             (kind::CLOSE, Some(number), _) if source => {
                 let (parts, read_index) = (parts.clone(), self.read_index.clone());

@@ -63,7 +63,7 @@ pub async fn run(host: Host) -> anyhow::Result<()> {
         timestamp::Server::new(&disk, clock, &config.data_dir, &runtime, stop.clone())?;
     let (log, mut service) = LogService::new(&config.log_dir(), log, &runtime)?;
     let logging = tokio::spawn(async move { service.run().await });
-    link::announce(&config, &log, &link, time.standing());
+    link::announce(&config, &log, &link, time.current_state());
     let (rosters, roster) = watch::channel(None);
     tasks.spawn(timestamp_roster::follow(
         time.clone(),

@@ -193,7 +193,7 @@ async fn adopt(parts: &SourceParts, grant: &Grant) -> Result<LogState, Error> {
             Ok(()) => {
                 tracing::info!(epoch = %grant.shipper.epoch, from = %chosen.voter.member,
                     tail = ?chosen.tail, "recovered the most advanced log");
-                return Ok(parts.log.standing().await?);
+                return Ok(parts.log.current_state().await?);
             }
             Err(error) if error.class() == ErrorClass::Reconnect => {
                 tracing::warn!(code = %Code::CHOSEN_LOG_LOST, peer = %chosen.voter.member,

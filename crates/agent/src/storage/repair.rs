@@ -135,7 +135,7 @@ async fn attempt(parts: &StorageParts, file: &str) -> Result<Option<String>, log
         }
     }
     if let Some(archived) = &parts.archived {
-        match archived.archive.mend(damage).await {
+        match archived.archive.repair(damage).await {
             Ok(mended) => return mended_from(parts, file, "the archive", mended).await,
             Err(error) => reasons.push(causes(&error)),
         }
@@ -149,7 +149,7 @@ async fn mended_from(
     from: &str,
     mended: RepairedSegment,
 ) -> Result<Option<String>, log::Error> {
-    if parts.log.mend(mended).await? {
+    if parts.log.repair(mended).await? {
         metrics::counter!(names::LOG_MENDED).increment(1);
         tracing::info!(segment = file, from, "segment repaired");
     }

@@ -38,7 +38,7 @@ impl History {
         let Some(older) = self.archive.as_ref().filter(|_| local > Lsn::FIRST) else {
             return Ok(Vec::new());
         };
-        let catalog = older.runtime.block_on(older.archive.look())?;
+        let catalog = older.runtime.block_on(older.archive.catalog())?;
         let available = catalog.begins(local)..local;
         Ok(catalog
             .labels()

@@ -6,7 +6,7 @@ use bytes::{BufMut, BytesMut};
 use mysql_common::constants::CapabilityFlags;
 use plimsoll_mysql::binlog::{self, reader::Reader};
 use plimsoll_mysql::protocol;
-use plimsoll_mysql::protocol::login::{Connection, Manner};
+use plimsoll_mysql::protocol::login::{Connection, LoginOptions};
 use plimsoll_mysql::protocol::packets::{put_text, refused};
 use plimsoll_mysql::protocol::server::answer::{Answer, Expected, Seen};
 use plimsoll_mysql::protocol::server::attributes;
@@ -53,7 +53,7 @@ pub struct Table {
 }
 
 impl Backend {
-    pub fn new(connection: Connection, manner: &Manner) -> Backend {
+    pub fn new(connection: Connection, manner: &LoginOptions) -> Backend {
         Backend {
             flavor: if connection.greeting.is_mariadb() { Flavor::Mariadb } else { Flavor::Mysql },
             id: connection.greeting.session,

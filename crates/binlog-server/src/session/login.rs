@@ -9,9 +9,9 @@ use std::time::Duration;
 use mysql_common::constants::{CapabilityFlags, StatusFlags};
 use plimsoll_mysql::access::{self, Accounts, Admission, Client, Reason, Refusal};
 use plimsoll_mysql::protocol;
-use plimsoll_mysql::protocol::login::{Connection, Greeting, Manner};
+use plimsoll_mysql::protocol::login::{Connection, Greeting, LoginOptions};
 use plimsoll_mysql::protocol::server::handshake::{
-    Credential, Failure, Hello, Offer, Trial, greet,
+    Credential, Failure, Hello, Offer, AuthExchange, greet,
 };
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_mysql::protocol::server::table;
@@ -87,7 +87,7 @@ async fn greeting(server: &BinlogServer) -> Result<Greeting, Error> {
         return Ok(greeting);
     }
     let _turn = server.lookups.acquire().await;
-    let manner = Manner::default();
+    let manner = LoginOptions::default();
     let connection = Connection::connect(&server.agent, &manner).await?;
     let greeting = connection.greeting.clone();
     Backend::new(connection, &manner).close().await;
@@ -98,7 +98,7 @@ async fn greeting(server: &BinlogServer) -> Result<Greeting, Error> {
 async fn authenticate(
     server: &BinlogServer,
     slot: &Slot,
-    (hello, trial): (&Hello, &mut Trial<'_>),
+    (hello, trial): (&Hello, &mut AuthExchange<'_>),
     is_mariadb: bool,
 ) -> Result<(Backend, String), Error> {
     let (name, address) = (String::from_utf8_lossy(&hello.user), slot.address.ip().to_canonical());
@@ -172,7 +172,7 @@ fn choose(
         Err(refusal) => 2 + u8::from(matches!(refusal.reason, Reason::NoOwnAccount { .. })),
     };
     let best = own.iter().filter_map(decide).min_by_key(preference);
-    best.unwrap_or(Err(Refusal { reason: Reason::NoAccount, may_tell: false }))
+    best.unwrap_or(Err(Refusal { reason: Reason::NoAccount, may_disclose: false }))
 }
 
 async fn accounts(

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use plimsoll_node::cluster::{DomainName, MemberName, Voter};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::quorum::rule;
-use plimsoll_replication::timestamp::{Configuration, Replaced, Seat, TimestampState};
+use plimsoll_replication::timestamp::{Configuration, Replaced, ServerEntry, TimestampState};
 use wal::Incarnation;
 
 use super::change;
@@ -21,7 +21,7 @@ impl Engine {
         }
         let server_state = self.registered.get(member).and_then(|known| known.timestamps);
         let news =
-            server_state.is_some_and(|server_state| self.state.timestamps.hear(server_state));
+            server_state.is_some_and(|server_state| self.state.timestamps.observe(server_state));
         // One more host for a timestamp server may be all that a degraded cluster lacks.
         let weakened = self.state.degraded.is_some();
         self.restore();
@@ -87,7 +87,7 @@ impl Engine {
 
     /// Whether the members in `here` run enough timestamp servers, or none are appointed yet.
     pub(super) fn has_timestamp_quorum(&self, here: &[Voter]) -> bool {
-        let there = |server: &&Seat| {
+        let there = |server: &&ServerEntry| {
             is_among(&server.member, here)
                 && self
                     .host(&server.member)

@@ -6,7 +6,7 @@ use plimsoll_node::cluster::{MemberName, Voter};
 use plimsoll_node::explain::Coded;
 use plimsoll_replication::quorum::explain::{Party, Setting};
 use plimsoll_replication::report::{Controls, Registration, View};
-use plimsoll_replication::timestamp::Seat;
+use plimsoll_replication::timestamp::ServerEntry;
 
 use crate::engine::{Engine, Member, State};
 
@@ -62,7 +62,7 @@ impl Snapshot {
     }
 
     /// Whether a timestamp server's agent has registered with another state than the configured one.
-    pub fn has_lost_state(&self, server: &Seat) -> bool {
+    pub fn has_lost_state(&self, server: &ServerEntry) -> bool {
         let known = self.registered.get(&server.member).and_then(|known| known.timestamps);
         known.is_some_and(|server_state| server_state.instance != server.instance)
     }

@@ -1,6 +1,6 @@
 //! The timestamp servers, as status shows them.
 
-use plimsoll_replication::timestamp::Seat;
+use plimsoll_replication::timestamp::ServerEntry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -37,7 +37,7 @@ pub struct TimestampServerStatus {
 pub(super) fn status(snapshot: &Snapshot, reports: &Reports, now: Instant) -> TimestampStatus {
     let succession = &snapshot.state.timestamps;
     let Some(in_force) = &succession.in_force else { return TimestampStatus::default() };
-    let state = |server: &Seat| {
+    let state = |server: &ServerEntry| {
         let live = reports.member(&server.member).is_some_and(|entry| entry.live(now));
         match snapshot.has_lost_state(server) {
             true => "lost",
@@ -45,12 +45,12 @@ pub(super) fn status(snapshot: &Snapshot, reports: &Reports, now: Instant) -> Ti
             false => "away",
         }
     };
-    let to_status = |server: &Seat| TimestampServerStatus {
+    let to_status = |server: &ServerEntry| TimestampServerStatus {
         member: server.member.to_string(),
         id: server.id,
         state: state(server).to_owned(),
     };
-    let made_way = |server: &&Seat| {
+    let made_way = |server: &&ServerEntry| {
         let change = succession.change.as_ref();
         change.is_none_or(|change| {
             change.made_way.iter().any(|known| known.instance == server.instance)

@@ -12,7 +12,7 @@ use super::Obstacle;
 
 /// A record's position in the log and in the source's binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct RecordLocation {
     pub lsn: Lsn,
     pub timestamp: Timestamp,
     pub gtid: Option<Gtid>,
@@ -22,7 +22,7 @@ pub struct Place {
     pub tables: Vec<String>,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for RecordLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "LSN {}, timestamp {}", self.lsn, self.timestamp)?;
         if let Some(gtid) = &self.gtid {
@@ -51,7 +51,7 @@ pub enum Error {
     /// An error at one record.
     #[error("{place}: {source}")]
     At {
-        place: Box<Place>,
+        place: Box<RecordLocation>,
         #[source]
         source: Box<Error>,
     },
@@ -120,7 +120,7 @@ pub enum Error {
         "this server has data ({example}) but no checkpoint: set its position with `plimsoll \
          adopt --replica NAME --backup PATH`, or replace it with `plimsoll member rebuild NAME`"
     )]
-    Unplaced {
+    NoPosition {
         /// One of its tables.
         example: String,
     },
@@ -221,14 +221,14 @@ pub enum Error {
     },
     /// No record ends exactly at the requested position.
     #[error("no log record matches the position {wanted}: {why}")]
-    NoSuchPlace {
+    NoSuchPosition {
         wanted: String,
         /// What is there instead.
         why: String,
     },
     /// The text is neither a GTID set nor a binlog position.
     #[error("{text:?} is neither a GTID set nor FILE:POS")]
-    BadPlace {
+    BadPosition {
         text: String,
     },
     /// A former source's transactions beyond the log cannot be undone.
@@ -309,7 +309,7 @@ impl Error {
             Error::Malformed { .. } => Code::TRANSACTION_MALFORMED,
             Error::FormerSource { .. } => Code::FORMER_SOURCE,
             Error::OtherCluster { .. } => Code::OTHER_CLUSTER,
-            Error::Unplaced { .. } => Code::UNPLACED,
+            Error::NoPosition { .. } => Code::UNPLACED,
             Error::Native { .. } => Code::NATIVE_REPLICATION,
             Error::SkipsErrors { .. } => Code::SERVER_FILTERS,
             Error::GivenUp { .. } => Code::HAS_GIVEN_UP,
@@ -321,7 +321,7 @@ impl Error {
             Error::BadRow { .. } => Code::CHECKPOINT_UNREADABLE,
             Error::UnknownXa { .. } => Code::XA_UNKNOWN,
             Error::ExpectedError { .. } => Code::EXPECTED_ERROR,
-            Error::NoSuchPlace { .. } | Error::BadPlace { .. } => Code::NO_SUCH_PLACE,
+            Error::NoSuchPosition { .. } | Error::BadPosition { .. } => Code::NO_SUCH_PLACE,
             Error::Obstacle(_) => Code::FORMER_AHEAD,
             Error::ReaderGone => Code::DEFECT,
         }
@@ -329,7 +329,7 @@ impl Error {
 
     /// Adds the record at which the error happened, unless the error already names one.
     #[must_use]
-    pub fn at(self, place: &Place) -> Error {
+    pub fn at(self, place: &RecordLocation) -> Error {
         match self {
             Error::At { .. } => self,
             source => Error::At { place: Box::new(place.clone()), source: Box::new(source) },

@@ -35,7 +35,7 @@ use wal::{LogReader, Lsn};
 
 pub use ddl::overrides::revert as revert_temporary_changes;
 pub use ddl::{fuzz_statement, rewrite::APPLIER_COMMENT};
-pub use error::{Error, Place};
+pub use error::{Error, RecordLocation};
 pub use execute::barrier::DDL_SECONDS;
 pub use execute::prepared_xa::prepare_parked;
 pub(crate) use execute::prepared_xa::prepared_xids;
@@ -54,7 +54,7 @@ pub use position::checkpoint::{Checkpoint, Role, mark_source, place, read as rea
 pub use position::lock::APPLIER_IS_FREE;
 pub use position::names::applied_gtids;
 pub use position::names::missed_by_readers;
-pub use position::names::name_applied;
+pub use position::names::add_applied_gtids;
 pub(crate) use position::names::{add_gtids_through, remove_gtids};
 pub(crate) use position::parked::gtid_at;
 pub use position::parked::{Needs, needs};

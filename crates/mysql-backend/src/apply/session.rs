@@ -62,7 +62,7 @@ impl ReadySession {
         if let Some(power) = &parts.power
             && power.check(&mut session).await? == power_loss::Mark::PowerLost
         {
-            return Err(Error::Unplaced { example: power_loss::CAUSE.to_owned() });
+            return Err(Error::NoPosition { example: power_loss::CAUSE.to_owned() });
         }
         // Also where native replication has taken over since the last applier.
         overrides::revert(&mut session).await?;
@@ -222,7 +222,7 @@ async fn first_start(
         )
         .await?;
     if let Some(example) = example {
-        return Err(Error::Unplaced { example });
+        return Err(Error::NoPosition { example });
     }
     let cluster = parts.reader.cluster();
     checkpoint::place(session, cluster, &parts.options.member, None).await?;

@@ -6,7 +6,7 @@ use plimsoll_node::explain::{Code, of_log};
 use plimsoll_replication::archive;
 use wal::Lsn;
 
-use super::sql::Unsaid;
+use super::sql::Inexpressible;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -25,10 +25,10 @@ pub enum Error {
     },
     /// A change that cannot be expressed in SQL.
     #[error("LSN {lsn}")]
-    Unsaid {
+    Inexpressible {
         lsn: Lsn,
         #[source]
-        what: Unsaid,
+        what: Inexpressible,
     },
     /// DDL has given the values of excluded columns other names.
     #[error(
@@ -69,7 +69,7 @@ impl Error {
             Error::Archive(error) => error.class(),
             Error::Log(_)
             | Error::Changes { .. }
-            | Error::Unsaid { .. }
+            | Error::Inexpressible { .. }
             | Error::Exposed { .. }
             | Error::NotPrepared { .. }
             | Error::NoBeginning { .. } => ErrorClass::Fatal,
@@ -81,7 +81,7 @@ impl Error {
             Error::Log(error) => of_log(error),
             Error::Archive(error) => error.code(),
             Error::Changes { source, .. } => source.code(),
-            Error::Unsaid { .. } => Code::UNSAID,
+            Error::Inexpressible { .. } => Code::UNSAID,
             Error::Exposed { .. } => Code::FEED_FILTER,
             Error::NotPrepared { .. } | Error::NoBeginning { .. } => Code::LOG_GONE,
             Error::Ended(_) => Code::FEED_FULL,

@@ -9,7 +9,7 @@ use plimsoll_node::token::Token;
 use serde_json::json;
 use wal::Lsn;
 
-use super::sql::Unsaid;
+use super::sql::Inexpressible;
 use super::{Error, Language};
 
 /// The JSON line for a change, or the error that ends the feed there.
@@ -20,7 +20,7 @@ pub(super) fn json<'a>(envelope: &'a Envelope, one: &'a Numbered) -> Result<Line
 /// Ends a feed at a change that cannot be decoded. If its events are valid, it says how to continue.
 pub(super) fn undecodable(envelope: &Envelope, source: changes::Error) -> Error {
     match source {
-        changes::Error::Untellable { what } => untellable(envelope, &what),
+        changes::Error::Unrepresentable { what } => unrepresentable(envelope, &what),
         source => Error::Changes { lsn: envelope.lsn, source },
     }
 }
@@ -37,18 +37,18 @@ pub(super) fn format(
         "token": envelope.token, "lsn": envelope.lsn, "timestamp": envelope.timestamp,
         "index": one.index, "last": one.last, "op": "sql",
     });
-    let unsaid = |what| Error::Unsaid { lsn: envelope.lsn, what };
+    let inexpressible = |what| Error::Inexpressible { lsn: envelope.lsn, what };
     let encoded = match &one.change {
         Change::Statement { text, event, .. } if is_dml(text, event) => {
             line["statement"] = json!(changes::credentials::hide(text, event));
             let comment = format!("not applied: {}", describe(envelope, &excerpt(text)));
-            encoder.not_applied(&comment, event, text, dialect).map_err(unsaid)?
+            encoder.not_applied(&comment, event, text, dialect).map_err(inexpressible)?
         }
         // The rows that these undo are left out already.
         Change::Statement { text, .. } if is_rollback_marker(text) => {
             encoder.comment(&excerpt(text))
         }
-        _ => encoder.say(one, dialect).map_err(unsaid)?,
+        _ => encoder.say(one, dialect).map_err(inexpressible)?,
     };
     line["joins"] = json!(encoded.joins);
     line["sql"] = match std::str::from_utf8(&encoded.sql) {
@@ -67,8 +67,8 @@ pub(super) fn statement_error(language: &Language, envelope: &Envelope, statemen
         describe(envelope, statement)
     );
     match language {
-        Language::Json => Error::Changes { lsn: *lsn, source: changes::Error::Untellable { what } },
-        Language::Sql(_) => Error::Unsaid { lsn: *lsn, what: Unsaid(what) },
+        Language::Json => Error::Changes { lsn: *lsn, source: changes::Error::Unrepresentable { what } },
+        Language::Sql(_) => Error::Inexpressible { lsn: *lsn, what: Inexpressible(what) },
     }
 }
 
@@ -81,13 +81,13 @@ pub(super) fn savepoint_error(envelope: &Envelope, name: &str) -> Error {
         place(envelope),
         envelope.token
     );
-    Error::Changes { lsn: envelope.lsn, source: changes::Error::Untellable { what } }
+    Error::Changes { lsn: envelope.lsn, source: changes::Error::Unrepresentable { what } }
 }
 
 /// Ends a feed at a change that cannot be decoded, and says how to continue.
-pub(super) fn untellable(Envelope { token, lsn, .. }: &Envelope, what: &str) -> Error {
+pub(super) fn unrepresentable(Envelope { token, lsn, .. }: &Envelope, what: &str) -> Error {
     let what = format!("{what}, in the transaction that the token {token} skips,");
-    Error::Changes { lsn: *lsn, source: changes::Error::Untellable { what } }
+    Error::Changes { lsn: *lsn, source: changes::Error::Unrepresentable { what } }
 }
 
 /// The line that reports how far the log has been read. `text` is its token.

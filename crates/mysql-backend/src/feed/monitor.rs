@@ -41,7 +41,7 @@ impl Monitor {
         let Some(reader) = &self.reader else { return Ok(()) };
         if self.stop.is_cancelled() || reader.is_closed() {
             // No reader sees this: the feed reports that the agent is stopping.
-            return Err(changes::Error::Untellable { what: "a cancelled read".to_owned() });
+            return Err(changes::Error::Unrepresentable { what: "a cancelled read".to_owned() });
         }
         if let Some((line, due)) = self.progress().as_mut().filter(|it| it.1 <= Instant::now()) {
             *due = Instant::now() + PROGRESS_EVERY;

@@ -150,7 +150,7 @@ impl History {
         match (local, &self.archive) {
             (Some(Ok(found)), _) => Ok(found),
             (_, Some(archive)) => {
-                let catalog = runtime.block_on(archive.look_at_all())?;
+                let catalog = runtime.block_on(archive.list_all())?;
                 let from = first_needed(runtime, archive, &catalog, start)?;
                 // Back to a record with the executed GTID set.
                 let from = from.map(|from| back(from, MAX_DISTANCE).max(catalog.begins(from)));

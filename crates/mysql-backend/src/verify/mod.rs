@@ -42,6 +42,6 @@ pub use message::{
     Ask, Catalog, Chunk, Column, Held, Nothing, Object, ObjectKind, Refusal, Request, RowPrint,
     Rows, Snapshot, Table, TableName,
 };
-pub use place::place_of_gtids;
-pub use place::{Place, UpTo, place, same_data};
+pub use place::position_of_gtids;
+pub use place::{SnapshotPosition, UpTo, place, same_data};
 pub use reading::{Reading, settle};

@@ -18,7 +18,7 @@ pub enum UpTo {
 
 /// A snapshot's position in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct SnapshotPosition {
     /// The last transaction (or start of the epoch) that is shown.
     pub lsn: Lsn,
     /// Where that transaction ends in the source's binlog.
@@ -31,16 +31,16 @@ pub struct Place {
 
 /// Finds the position among the current epoch's records. With a `hint`, earlier records are not searched. Returns
 /// `None` if the epoch has no record at or before `up_to`, or if `up_to` lies inside a transaction.
-pub fn place(reader: &LogReader, up_to: &UpTo, hint: Option<Lsn>) -> Result<Option<Place>, Error> {
+pub fn place(reader: &LogReader, up_to: &UpTo, hint: Option<Lsn>) -> Result<Option<SnapshotPosition>, Error> {
     search(reader, up_to, None, hint)
 }
 
 /// As [`place`], for a snapshot that shows exactly `executed`, none of it after the record `through`.
-pub fn place_of_gtids(
+pub fn position_of_gtids(
     reader: &LogReader,
     executed: &MysqlGtidSet,
     through: Lsn,
-) -> Result<Option<Place>, Error> {
+) -> Result<Option<SnapshotPosition>, Error> {
     search(reader, &UpTo::Lsn(through), Some(executed), None)
 }
 
@@ -49,7 +49,7 @@ fn search(
     up_to: &UpTo,
     executed: Option<&MysqlGtidSet>,
     hint: Option<Lsn>,
-) -> Result<Option<Place>, Error> {
+) -> Result<Option<SnapshotPosition>, Error> {
     let (Some(first), Some(last)) = (reader.first_lsn(), reader.written()) else {
         return Ok(None);
     };
@@ -95,7 +95,7 @@ struct Search<'a> {
     up_to: &'a UpTo,
     /// Transactions outside this set are not shown either.
     executed: Option<&'a MysqlGtidSet>,
-    found: Option<Place>,
+    found: Option<SnapshotPosition>,
     next: Option<Lsn>,
     torn: bool,
     going: bool,
@@ -134,7 +134,7 @@ impl Search<'_> {
         };
         if shown && self.executed.zip(gtid.as_ref()).is_none_or(|(set, gtid)| set.contains(gtid)) {
             let (end, gtid) = (end.clone(), gtid.clone());
-            self.found = Some(Place { lsn: record.lsn, end, gtid, next: None });
+            self.found = Some(SnapshotPosition { lsn: record.lsn, end, gtid, next: None });
             return;
         }
         self.next = Some(record.lsn);
@@ -142,9 +142,9 @@ impl Search<'_> {
         self.going = false;
     }
 
-    fn done(self) -> Option<Place> {
+    fn done(self) -> Option<SnapshotPosition> {
         let found = self.found.filter(|_| !self.torn)?;
-        Some(Place { next: self.next, ..found })
+        Some(SnapshotPosition { next: self.next, ..found })
     }
 }
 

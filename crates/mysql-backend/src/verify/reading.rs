@@ -53,7 +53,7 @@ impl Reading {
     }
 
     /// The same at a replica of a server with this version.
-    pub async fn begin_behind(session: Session, source_version: &str) -> Result<Reading, Error> {
+    pub async fn begin_at_replica(session: Session, source_version: &str) -> Result<Reading, Error> {
         let has_old_source = is_mysql_5_7(session.flavor(), source_version);
         Ok(Reading { has_old_source, ..Reading::begin(session).await? })
     }

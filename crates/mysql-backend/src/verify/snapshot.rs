@@ -12,7 +12,7 @@ use plimsoll_node::explain::Code;
 use wal::{BinlogPosition, Gtid};
 
 use super::error;
-use super::place::Place;
+use super::place::SnapshotPosition;
 
 /// The longest that COMMITs are held up while MySQL quiesces.
 const QUIESCE_TIMEOUT: Duration = Duration::from_millis(30);
@@ -53,7 +53,7 @@ pub async fn open_mariadb(session: &mut Session) -> Result<BinlogPosition, Error
 /// MariaDB's GTID state is the same at both (a new binlog file that is still empty).
 pub async fn nothing_between(
     session: &mut Session,
-    found: &Place,
+    found: &SnapshotPosition,
     snapshot: &BinlogPosition,
 ) -> Result<bool, Error> {
     if found.end == *snapshot || found.next.is_some() {

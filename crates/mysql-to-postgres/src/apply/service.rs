@@ -85,7 +85,7 @@ fn is_gap(error: &Error) -> bool {
                 feed::Error::Log(wal::Error::Gone { .. })
                     | feed::Error::NotPrepared { .. }
                     | feed::Error::NoBeginning { .. }
-                    | feed::Error::Changes { source: changes::Error::Untellable { .. }, .. }
+                    | feed::Error::Changes { source: changes::Error::Unrepresentable { .. }, .. }
             )
     )
 }

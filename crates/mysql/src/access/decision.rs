@@ -64,19 +64,19 @@ pub struct Refusal {
     pub reason: Reason,
     /// Whether the client may be given the reason. A server does not reveal its accounts to a client with a wrong
     /// password.
-    pub may_tell: bool,
+    pub may_disclose: bool,
 }
 
 impl Refusal {
     fn silent(reason: Reason) -> Refusal {
-        Refusal { reason, may_tell: false }
+        Refusal { reason, may_disclose: false }
     }
 
     /// The error number and SQLSTATE that a server would send.
     pub fn number(&self, is_mariadb: bool) -> (u16, &'static str) {
         match self.reason {
-            Reason::Locked if self.may_tell => (if is_mariadb { 4151 } else { 3118 }, "HY000"),
-            Reason::Expired if self.may_tell => (1862, "HY000"),
+            Reason::Locked if self.may_disclose => (if is_mariadb { 4151 } else { 3118 }, "HY000"),
+            Reason::Expired if self.may_disclose => (1862, "HY000"),
             _ => (1045, "28000"),
         }
     }
@@ -86,7 +86,7 @@ impl Refusal {
         let denied =
             format!("Access denied for user '{user:.128}'@'{}'", client.address.to_canonical());
         match client.credential {
-            _ if self.may_tell => format!("{denied}: {}", self.reason),
+            _ if self.may_disclose => format!("{denied}: {}", self.reason),
             Credential::Password(none) if none.reveal().is_empty() => {
                 format!("{denied} (using password: NO)")
             }
@@ -128,7 +128,7 @@ impl AccountList {
     pub fn admit(&self, client: &Client<'_>, own: IpAddr) -> Result<Admission, Refusal> {
         let address = Client::seen_as(client.address, own);
         let (Some(theirs), Some(ours)) = (self.matching(address), self.matching(own)) else {
-            return Err(Refusal { reason: Reason::Unresolved, may_tell: true });
+            return Err(Refusal { reason: Reason::Unresolved, may_disclose: true });
         };
         let (chosen, used) = (first(&theirs), first(&ours));
         let Some(account) = chosen.first().filter(|account| !account.is_anonymous) else {
@@ -171,7 +171,7 @@ impl AccountList {
         } else {
             return Ok(Admission { hosts, is_substitute: true });
         };
-        Err(Refusal { reason, may_tell: true })
+        Err(Refusal { reason, may_disclose: true })
     }
 
     /// Admits the client to our account from any address, unless its own account is locked or requires TLS, or the
@@ -194,10 +194,10 @@ impl AccountList {
             .find(|reason| *reason != Reason::Expired)
         {
             Some(reason) => {
-                let may_tell = chosen
+                let may_disclose = chosen
                     .iter()
                     .any(|one| one.counts_failures || self.has_password(one, client.credential));
-                Err(Refusal { reason, may_tell })
+                Err(Refusal { reason, may_disclose })
             }
             None => Ok(Admission::default()),
         }

@@ -25,14 +25,14 @@ pub enum Error {
     },
     /// Something that is not a change of rows and not a statement.
     #[error("{what} cannot be represented as row changes")]
-    Untellable { what: String },
+    Unrepresentable { what: String },
 }
 
 impl Error {
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Binlog(error) => error.class(),
-            Error::Log(_) | Error::Value { .. } | Error::Untellable { .. } => ErrorClass::Fatal,
+            Error::Log(_) | Error::Value { .. } | Error::Unrepresentable { .. } => ErrorClass::Fatal,
         }
     }
 
@@ -41,7 +41,7 @@ impl Error {
             Error::Binlog(error) => error.code(),
             Error::Log(error) => of_log(error),
             Error::Value { .. } => Code::EVENT_MALFORMED,
-            Error::Untellable { .. } => Code::EVENT_UNSUPPORTED,
+            Error::Unrepresentable { .. } => Code::EVENT_UNSUPPORTED,
         }
     }
 }

@@ -88,7 +88,7 @@ struct TableName<'a> {
 }
 
 impl<'a> Line<'a> {
-    /// Fails with [`Error::Untellable`] if the binlog does not say whether a value is signed.
+    /// Fails with [`Error::Unrepresentable`] if the binlog does not say whether a value is signed.
     pub fn new(envelope: &'a Envelope, one: &'a Numbered) -> Result<Line<'a>, Error> {
         let mut line = Line {
             envelope,
@@ -139,7 +139,7 @@ fn check_integers(row: &RowChange) -> Result<(), Error> {
         column.name,
         row.table.display()
     );
-    Err(Error::Untellable { what })
+    Err(Error::Unrepresentable { what })
 }
 
 impl Display for Line<'_> {

@@ -71,7 +71,7 @@ impl Outline {
                 QueryRole::Rollback => whole = true,
                 QueryRole::RollbackTo if rollbacks == ROLLBACKS_MAX => {
                     let what = format!("a transaction with over {ROLLBACKS_MAX} ROLLBACK TO");
-                    return Err(Error::Untellable { what });
+                    return Err(Error::Unrepresentable { what });
                 }
                 QueryRole::RollbackTo => {
                     rollbacks += 1;
@@ -116,7 +116,7 @@ impl Outline {
                 let key = savepoint::key(query.text);
                 let Some(Some(target)) = targets.get(&key) else {
                     let text = excerpt(&String::from_utf8_lossy(query.text));
-                    return Err(Error::Untellable {
+                    return Err(Error::Unrepresentable {
                         what: format!("{text} without its SAVEPOINT"),
                     });
                 };

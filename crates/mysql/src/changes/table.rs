@@ -151,7 +151,7 @@ impl Table {
         if let Some(declared) = declared {
             if detail != Detail::Full
                 && let Some(defined) =
-                    declared.define(&table).map_err(|what| Error::Untellable { what })?
+                    declared.define(&table).map_err(|what| Error::Unrepresentable { what })?
             {
                 defined.complete(&mut table, dialect.mariadb);
             }
@@ -183,7 +183,7 @@ impl Table {
             self.display(),
             column.name
         );
-        Err(Error::Untellable { what })
+        Err(Error::Unrepresentable { what })
     }
 
     /// Keeps values as they are stored, for callers that write them back: text that is not UTF-8 stays in its

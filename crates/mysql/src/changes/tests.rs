@@ -104,7 +104,7 @@ fn a_statement_among_rows_is_an_error() {
     raw.extend_from_slice(&[0; 4]);
     let event = Event::new(Bytes::from(raw)).unwrap();
     let error = lines(&transaction(&[event]), false).unwrap_err();
-    assert!(matches!(error, Error::Untellable { .. }), "{error}");
+    assert!(matches!(error, Error::Unrepresentable { .. }), "{error}");
 }
 
 proptest! {

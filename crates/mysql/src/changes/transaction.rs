@@ -259,9 +259,9 @@ impl Changes {
             | EventKind::ANNOTATE_ROWS => {}
             EventKind::INCIDENT => {
                 let what = "a gap in the log (an INCIDENT event; take a new snapshot)".to_owned();
-                return Err(Error::Untellable { what });
+                return Err(Error::Unrepresentable { what });
             }
-            kind => return Err(Error::Untellable { what: format!("event {kind}") }),
+            kind => return Err(Error::Unrepresentable { what: format!("event {kind}") }),
         }
         Ok(None)
     }
@@ -294,7 +294,7 @@ impl Changes {
             | QueryRole::XaRollback => return Ok(None),
             QueryRole::Rollback if self.outline.is_none() => {
                 let what = "a rolled-back transaction that changed non-transactional tables";
-                return Err(Error::Untellable { what: what.to_owned() });
+                return Err(Error::Unrepresentable { what: what.to_owned() });
             }
             QueryRole::Savepoint | QueryRole::RollbackTo | QueryRole::Rollback => {
                 let text = String::from_utf8_lossy(query.text).into_owned();
@@ -310,7 +310,7 @@ impl Changes {
         let text = statement_text::decode(event, &query, self.class, self.dialect);
         if !self.report_statements && is_dml(&text, event) {
             let what = format!("the statement-format change {}", excerpt(&text));
-            return Err(Error::Untellable { what });
+            return Err(Error::Unrepresentable { what });
         }
         Ok(Some(statement(event, &query, text)))
     }

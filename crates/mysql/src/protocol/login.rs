@@ -64,7 +64,7 @@ pub(crate) fn refusal_notes(server: &ServerConfig, port: u16) -> String {
 
 /// The session options that are chosen at login.
 #[derive(Debug, Clone)]
-pub struct Manner {
+pub struct LoginOptions {
     /// Beyond what the login itself needs.
     pub capabilities: CapabilityFlags,
     /// MariaDB's extended capabilities. It reads them only if `CLIENT_LONG_PASSWORD` is not set.
@@ -75,9 +75,9 @@ pub struct Manner {
     pub attributes: Option<HashMap<String, String>>,
 }
 
-impl Default for Manner {
-    fn default() -> Manner {
-        Manner {
+impl Default for LoginOptions {
+    fn default() -> LoginOptions {
+        LoginOptions {
             capabilities: CapabilityFlags::CLIENT_LONG_PASSWORD
                 | CapabilityFlags::CLIENT_LONG_FLAG
                 | CapabilityFlags::CLIENT_TRANSACTIONS,
@@ -101,7 +101,7 @@ pub struct Connection {
 
 impl Connection {
     /// Connects and logs in. Tries the fallback port if the main port has no connection left.
-    pub async fn connect(server: &ServerConfig, manner: &Manner) -> Result<Connection, Error> {
+    pub async fn connect(server: &ServerConfig, manner: &LoginOptions) -> Result<Connection, Error> {
         let attempt = |server: ServerConfig| async move {
             match (Self::open_at(&server, manner, server.port).await, server.fallback_port) {
                 (Err(error), Some(port)) if error.is_full() => {
@@ -132,7 +132,7 @@ impl Connection {
 
     async fn open_at(
         server: &ServerConfig,
-        manner: &Manner,
+        manner: &LoginOptions,
         port: u16,
     ) -> Result<Connection, Error> {
         let (mut connection, _) = Self::greeted(server, port).await?;
@@ -172,7 +172,7 @@ impl Connection {
         &mut self,
         server: &ServerConfig,
         port: u16,
-        manner: &Manner,
+        manner: &LoginOptions,
     ) -> Result<(), Error> {
         let transport = server.socket_for(port).map_or(Transport::Tcp, |_| Transport::Socket);
         self.login(transport, server, manner).await
@@ -189,7 +189,7 @@ impl Connection {
         stream: Box<dyn Stream>,
         transport: Transport,
         server: &ServerConfig,
-        manner: &Manner,
+        manner: &LoginOptions,
     ) -> Result<Connection, Error> {
         let mut connection = Connection::new(stream);
         connection.read_greeting().await?;
@@ -251,7 +251,7 @@ impl Connection {
         &mut self,
         transport: Transport,
         server: &ServerConfig,
-        manner: &Manner,
+        manner: &LoginOptions,
     ) -> Result<(), Error> {
         let greeting = &self.greeting;
         let plugin = if server.password_sha1.is_some() { NATIVE } else { &greeting.plugin };

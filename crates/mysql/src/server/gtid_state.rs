@@ -95,7 +95,7 @@ fn same_origin(one: &Gtid, other: &Gtid) -> bool {
 ///
 /// # Errors
 /// [`Error::Foreign`] if a MySQL server has executed other GTIDs; as [`Session::execute`].
-pub async fn stand_at(session: &mut Session, gtids: &str) -> Result<(), Error> {
+pub async fn set_gtid_position(session: &mut Session, gtids: &str) -> Result<(), Error> {
     let sql = match session.flavor() {
         Flavor::Mariadb => format!("SET GLOBAL gtid_slave_pos={}", quote(gtids)),
         Flavor::Mysql => {

@@ -47,9 +47,9 @@ pub use connection::session_state;
 pub use connection::tunnel::Tunnel;
 pub use error::Error;
 pub use flavor::Flavor;
-pub use gtid_state::{executed_gtids, gtids_before, gtids_in_use, reset_binlog, stand_at};
+pub use gtid_state::{executed_gtids, gtids_before, gtids_in_use, reset_binlog, set_gtid_position};
 pub use identity::{ServerIdentity, identity};
-pub use mode::{hold_writes, is_read_only, let_write, make_replica, set_read_only};
+pub use mode::{hold_writes, is_read_only, unblock_writes, make_replica, set_read_only};
 pub use mysql_async::InfileData;
 pub use native::{Native, Upstream, native, replicate, resume, stop_replicating, withdraw};
 pub use release::{

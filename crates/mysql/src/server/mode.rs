@@ -31,7 +31,7 @@ pub async fn set_read_only(session: &mut Session, read_only: bool) -> Result<(),
     done.map(drop).map_err(|error| error.or_privilege("change read_only", ADMIN))
 }
 
-/// Lets running COMMITs finish, and blocks all other writes until [`let_write`] or the session's end. It is meant to
+/// Lets running COMMITs finish, and blocks all other writes until [`unblock_writes`] or the session's end. It is meant to
 /// last milliseconds, and no client gets an error.
 ///
 /// # Errors
@@ -46,7 +46,7 @@ pub async fn hold_writes(session: &mut Session) -> Result<(), Error> {
 }
 
 /// Ends [`hold_writes`]. The end of the session also releases the lock.
-pub async fn let_write(session: &mut Session) -> Result<(), Error> {
+pub async fn unblock_writes(session: &mut Session) -> Result<(), Error> {
     session.execute("UNLOCK TABLES").await.map(drop)
 }
 

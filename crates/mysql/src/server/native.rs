@@ -129,7 +129,7 @@ fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
-/// Starts the I/O thread from `upstream`, after the server's GTIDs (`stand_at`), or at `from` if GTIDs are off.
+/// Starts the I/O thread from `upstream`, after the server's GTIDs (`set_gtid_position`), or at `from` if GTIDs are off.
 /// Returns when the source is sending. Nothing is applied yet.
 ///
 /// # Errors

@@ -8,7 +8,7 @@ use plimsoll_node::config::ServerConfig;
 
 use super::session_state;
 use crate::protocol::Error;
-use crate::protocol::login::{Connection, Manner};
+use crate::protocol::login::{Connection, LoginOptions};
 
 /// In one packet, so that the server also runs the second statement without us.
 const LOCK: [&str; 2] = ["FLUSH LOCAL TABLES WITH READ LOCK", "SET GLOBAL read_only=1"];
@@ -20,7 +20,7 @@ pub struct ReadLock(Connection);
 impl ReadLock {
     /// Logs in and sends the request. While it is queued, no write statement starts.
     pub async fn request(server: &ServerConfig) -> Result<ReadLock, Error> {
-        let mut manner = Manner::default();
+        let mut manner = LoginOptions::default();
         manner.capabilities |=
             CapabilityFlags::CLIENT_MULTI_STATEMENTS | CapabilityFlags::CLIENT_MULTI_RESULTS;
         let mut lock = ReadLock(Connection::connect(server, &manner).await?);

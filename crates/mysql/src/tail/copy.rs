@@ -9,7 +9,7 @@ use super::session;
 use super::stream::dumped;
 use super::{Error, TailOptions};
 use crate::binlog::{Event, EventFlags, EventKind};
-use crate::protocol::login::{Connection, Manner};
+use crate::protocol::login::{Connection, LoginOptions};
 
 /// The largest `max_allowed_packet`, and room for headers.
 const PACKET_MAX: usize = (1 << 30) + (1 << 20);
@@ -26,7 +26,7 @@ impl RawDump {
         options.semi_sync = false;
         let login = async {
             let mut connection =
-                Box::pin(Connection::connect(&options.server, &Manner::default())).await?;
+                Box::pin(Connection::connect(&options.server, &LoginOptions::default())).await?;
             Box::pin(session::start_dump(&mut connection, &options)).await?;
             connection.packets.set_limit(PACKET_MAX);
             Ok(RawDump { connection, silence: options.silence })

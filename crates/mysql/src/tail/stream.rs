@@ -15,7 +15,7 @@ use crate::binlog::{
     Assembled, Assembler, AssemblerOptions, Checksum, EVENT_MAX, GtidState, take_chunk,
 };
 use crate::protocol;
-use crate::protocol::login::{Connection, Manner};
+use crate::protocol::login::{Connection, LoginOptions};
 use crate::protocol::packets::{PacketBuffer, refused};
 use crate::protocol::transport::ReadHalf;
 
@@ -67,7 +67,7 @@ impl Tail {
     ) -> Result<(Tail, AckSender), Error> {
         let login = async {
             let mut connection =
-                Box::pin(Connection::connect(&options.server, &Manner::default())).await?;
+                Box::pin(Connection::connect(&options.server, &LoginOptions::default())).await?;
             if let Some(id) = server_id {
                 Box::pin(session::expect_server(&mut connection, id)).await?;
             }

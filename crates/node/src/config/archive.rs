@@ -13,7 +13,7 @@ pub struct ArchiveConfig {
     /// As configured. It contains no secret.
     pub url: String,
     /// The store that `url` names.
-    pub place: ArchivePlace,
+    pub place: ArchiveStore,
     /// The prefix of every object name. May be empty.
     pub prefix: String,
     /// Settings under the names of the store's usual environment variables, which they override.
@@ -22,7 +22,7 @@ pub struct ArchiveConfig {
 
 /// The kind of store, and its directory, bucket or container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ArchivePlace {
+pub enum ArchiveStore {
     /// A folder, on a disk that is not the log's.
     Folder(PathBuf),
     /// A bucket of Amazon S3 or a compatible store.
@@ -39,18 +39,18 @@ impl ArchiveConfig {
     pub fn of(url: &str) -> Option<ArchiveConfig> {
         let (kind, rest) = url.split_once("://")?;
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        let named = |make: fn(String) -> ArchivePlace| {
+        let named = |make: fn(String) -> ArchiveStore| {
             // Text before an @ could be a credential.
             let legal = !name.is_empty() && !name.contains(['@', '?', ':']);
             legal.then(|| make(name.to_owned()))
         };
         let (place, prefix) = match kind {
             "file" if name.is_empty() && !prefix.is_empty() => {
-                (ArchivePlace::Folder(PathBuf::from(format!("/{prefix}"))), "")
+                (ArchiveStore::Folder(PathBuf::from(format!("/{prefix}"))), "")
             }
-            "s3" => (named(ArchivePlace::S3)?, prefix),
-            "gs" => (named(ArchivePlace::Google)?, prefix),
-            "az" => (named(ArchivePlace::Azure)?, prefix),
+            "s3" => (named(ArchiveStore::S3)?, prefix),
+            "gs" => (named(ArchiveStore::Google)?, prefix),
+            "az" => (named(ArchiveStore::Azure)?, prefix),
             _ => return None,
         };
         let prefix = prefix.trim_matches('/');
@@ -111,11 +111,11 @@ mod tests {
     #[test]
     fn urls_are_taken_apart() {
         for (url, place, prefix) in [
-            ("s3://logs/a/b/", ArchivePlace::S3("logs".to_owned()), "a/b"),
-            ("s3://logs", ArchivePlace::S3("logs".to_owned()), ""),
-            ("gs://logs/a", ArchivePlace::Google("logs".to_owned()), "a"),
-            ("az://logs/a", ArchivePlace::Azure("logs".to_owned()), "a"),
-            ("file:///mnt/logs", ArchivePlace::Folder("/mnt/logs".into()), ""),
+            ("s3://logs/a/b/", ArchiveStore::S3("logs".to_owned()), "a/b"),
+            ("s3://logs", ArchiveStore::S3("logs".to_owned()), ""),
+            ("gs://logs/a", ArchiveStore::Google("logs".to_owned()), "a"),
+            ("az://logs/a", ArchiveStore::Azure("logs".to_owned()), "a"),
+            ("file:///mnt/logs", ArchiveStore::Folder("/mnt/logs".into()), ""),
         ] {
             let config = ArchiveConfig::of(url).unwrap();
             assert_eq!((config.place, &*config.prefix), (place, prefix), "{url}");

@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 
 pub use address::check as check_address;
 pub use agent::{AgentConfig, AgentServer, Backend, Keep, Promotion};
-pub use archive::{ArchiveConfig, ArchivePlace};
+pub use archive::{ArchiveConfig, ArchiveStore};
 pub use binlog::BinlogConfig;
 pub use coordinator::{
     CoordinatorConfig, JoinConfig, ManagedEtcd, MemberConfig, Promote, StoreConfig,

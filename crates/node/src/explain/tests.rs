@@ -197,13 +197,13 @@ fn the_scan_reads_log_lines_as_they_are_written() {
 #[test]
 fn every_warn_or_error_line_has_a_code_whose_page_lists_it() {
     let names: BTreeMap<&str, Code> = NAMES.iter().copied().collect();
-    let mut unsaid: BTreeMap<&str, BTreeSet<Code>> = BTreeMap::new();
+    let mut inexpressible: BTreeMap<&str, BTreeSet<Code>> = BTreeMap::new();
     for (code, page) in PAGES {
         for message in listed(page) {
-            unsaid.entry(message).or_default().insert(*code);
+            inexpressible.entry(message).or_default().insert(*code);
         }
     }
-    let pages = unsaid.clone();
+    let pages = inexpressible.clone();
     let mut wrong = Vec::new();
     for LogLine { place, code, message } in log_lines() {
         let (Some(code), Some(message)) = (code, message) else {
@@ -222,10 +222,10 @@ fn every_warn_or_error_line_has_a_code_whose_page_lists_it() {
             }
             None => {}
         }
-        unsaid.remove(message.as_str());
+        inexpressible.remove(message.as_str());
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(unsaid.is_empty(), "listed, but said nowhere: {unsaid:?}");
+    assert!(inexpressible.is_empty(), "listed, but said nowhere: {inexpressible:?}");
 }
 
 /// A code that nothing gives is a page that nobody is ever sent to.

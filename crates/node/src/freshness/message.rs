@@ -22,7 +22,7 @@ pub mod kind {
     /// JSON [`super::Server`]: first on every connection of a router.
     pub const SERVER: u8 = 96;
     /// [`super::ServerFreshness`]: sent unsolicited, and in reply to [`ASK`].
-    pub const STANDING: u8 = 97;
+    pub const FRESHNESS: u8 = 97;
     /// [`super::encode_names`]: transactions that the quorum has.
     pub const NAMED: u8 = 98;
     /// A request number: asks for the server's current freshness.

@@ -20,7 +20,7 @@ pub fn fill(
     through: Option<Lsn>,
     mut go_on: impl FnMut(Lsn) -> bool,
 ) -> Result<(), Error> {
-    let last = runtime.block_on(archive.look())?.last();
+    let last = runtime.block_on(archive.catalog())?.last();
     let end = through.min(last).or(last);
     loop {
         let next = log.tail().map_or(from, |tail| tail.lsn.next());

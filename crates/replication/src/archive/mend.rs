@@ -11,7 +11,7 @@ impl Archive {
     ///
     /// # Errors
     /// The records are not in the archive, cannot be read, or do not fit the segment.
-    pub async fn mend(&self, damage: Damage) -> Result<RepairedSegment, Error> {
+    pub async fn repair(&self, damage: Damage) -> Result<RepairedSegment, Error> {
         let (first, last) = damage.records();
         let mut frames = self.frames(first, last);
         let mut repair = damage.begin()?;

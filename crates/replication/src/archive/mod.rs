@@ -40,12 +40,12 @@ pub use error::Gap;
 pub use fill::fill;
 pub use next::{Due, due, due_in, proven, reached};
 
-use plimsoll_node::config::{ArchiveConfig, ArchivePlace};
+use plimsoll_node::config::{ArchiveConfig, ArchiveStore};
 use plimsoll_node::metrics as names;
 
 /// The uncompressed size of an archive object, which is held in memory and sent in one request. A larger frame gets
 /// its own object.
-pub const PARCEL_RAW: u64 = 64 << 20;
+pub const OBJECT_RAW_BYTES: u64 = 64 << 20;
 
 /// The Zstandard level, the same as for recompressed segments (`agent/storage/recompression.rs`).
 pub const LEVEL: i32 = 3;
@@ -96,14 +96,14 @@ impl Archive {
         }
         let opened = place::open(&self.config)?;
         // A directory is reopened each time, so that a missing disk is not mistaken for an empty archive.
-        let lasts = !matches!(self.config.place, ArchivePlace::Folder(_));
+        let lasts = !matches!(self.config.place, ArchiveStore::Folder(_));
         Ok(if lasts { self.store.get_or_init(|| opened).clone() } else { opened })
     }
 
     /// The same. In a file system, only its owner can open the cluster's directory.
     fn store_for_writing(&self) -> Result<Arc<dyn ObjectStore>, Error> {
         let store = self.store()?;
-        if let ArchivePlace::Folder(root) = &self.config.place {
+        if let ArchiveStore::Folder(root) = &self.config.place {
             plimsoll_node::private::create_dir(&root.join(self.folder.as_ref()))
                 .map_err(|error| object_store::Error::Generic {
                     store: "file",
@@ -147,8 +147,8 @@ impl Archive {
     }
 
     /// The current catalog. Lists only objects after the known ones, so a deleted object is noticed only when it is
-    /// read, or by [`Archive::look_at_all`].
-    pub async fn look(&self) -> Result<Catalog, Error> {
+    /// read, or by [`Archive::list_all`].
+    pub async fn catalog(&self) -> Result<Catalog, Error> {
         let known = self.known().clone();
         let mut catalog = match known {
             Some(known) => known,
@@ -160,8 +160,8 @@ impl Archive {
         Ok(catalog)
     }
 
-    /// As [`Archive::look`], but from a full listing of the names.
-    pub async fn look_at_all(&self) -> Result<Catalog, Error> {
+    /// As [`Archive::catalog`], but from a full listing of the names.
+    pub async fn list_all(&self) -> Result<Catalog, Error> {
         let mut catalog = Catalog::default();
         catalog.extend(self.list(None).await?.into_iter().map(|one| one.label));
         *self.known() = Some(catalog.clone());
@@ -249,7 +249,7 @@ impl Archive {
                 got => return got,
             }
         }
-        let catalog = self.look_at_all().await?;
+        let catalog = self.list_all().await?;
         match catalog.holding(lsn) {
             Some(label) => self.get(label).await,
             None => Err(Gap { url: self.config.url.clone(), lsn }.into()),
@@ -258,7 +258,7 @@ impl Archive {
 
     /// The first record at or after the timestamp `wanted`, and that record's timestamp.
     pub async fn find(&self, wanted: Timestamp) -> Result<(Lsn, Timestamp), Error> {
-        let label = self.look().await?.at(wanted).copied();
+        let label = self.catalog().await?.at(wanted).copied();
         let none = || {
             Error::fatal(
                 Code::ARCHIVE_GAP,

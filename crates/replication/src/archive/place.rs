@@ -12,7 +12,7 @@ use object_store::{ObjectStore, RetryConfig};
 use plimsoll_node::Error;
 use plimsoll_node::certificate;
 use plimsoll_node::cluster::causes;
-use plimsoll_node::config::{ArchiveConfig, ArchivePlace};
+use plimsoll_node::config::{ArchiveConfig, ArchiveStore};
 use plimsoll_node::explain::Code;
 
 use super::requests::Requests;
@@ -48,17 +48,17 @@ pub(super) fn open(config: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, Error
         }};
     }
     Ok(match &config.place {
-        ArchivePlace::Folder(folder) => {
+        ArchiveStore::Folder(folder) => {
             // A missing directory is not created, because it may be an unmounted disk.
             let missing = format!("{} is not a directory; mount or create it", folder.display());
             let opened = LocalFileSystem::new_with_prefix(folder).map_err(|_| refused(missing))?;
             Arc::new(opened.with_fsync(true))
         }
-        ArchivePlace::S3(name) => build!(AmazonS3Builder::from_env().with_bucket_name(name)),
-        ArchivePlace::Google(name) => {
+        ArchiveStore::S3(name) => build!(AmazonS3Builder::from_env().with_bucket_name(name)),
+        ArchiveStore::Google(name) => {
             build!(GoogleCloudStorageBuilder::from_env().with_bucket_name(name))
         }
-        ArchivePlace::Azure(name) => {
+        ArchiveStore::Azure(name) => {
             build!(MicrosoftAzureBuilder::from_env().with_container_name(name))
         }
     })

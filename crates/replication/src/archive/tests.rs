@@ -13,16 +13,16 @@ use crate::log::fixtures::{End, frame};
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([1; 16]);
 
-struct Place {
+struct Fixture {
     runtime: Runtime,
     folder: TempDir,
 }
 
-impl Place {
-    fn new() -> Place {
+impl Fixture {
+    fn new() -> Fixture {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join("archive")).unwrap();
-        Place { runtime: Runtime::new().unwrap(), folder }
+        Fixture { runtime: Runtime::new().unwrap(), folder }
     }
 
     /// As a process sees it that has just started.
@@ -79,11 +79,11 @@ impl Place {
 
     /// Uploads what is due, as an agent does; how many objects were new.
     fn upload(&self, archive: &Archive, reader: &LogReader) -> Result<usize, Error> {
-        let mut catalog = self.runtime.block_on(archive.look_at_all())?;
+        let mut catalog = self.runtime.block_on(archive.list_all())?;
         let committed = reader.written().map(|written| written.lsn);
         let mut new = 0;
         while let Some(due) = due(&reader.segments(), &catalog, committed) {
-            let parcel = reader.parcel(due.first, due.through, PARCEL_RAW, LEVEL, |_| true)?;
+            let parcel = reader.archive_object(due.first, due.through, OBJECT_RAW_BYTES, LEVEL, |_| true)?;
             new += usize::from(self.runtime.block_on(archive.put(parcel.as_ref().unwrap()))?);
             catalog.extend([*parcel.unwrap().label()]);
         }
@@ -116,12 +116,12 @@ fn flip(path: &Path) {
 
 #[test]
 fn a_log_goes_there_and_comes_back() {
-    let place = Place::new();
+    let place = Fixture::new();
     let log = place.log("s1", &[(1, 60), (3, 60)]);
     let (reader, archive) = (log.reader(), place.archive());
     assert!(place.upload(&archive, &reader).unwrap() > 2);
     assert_eq!(place.upload(&place.archive(), &reader).unwrap(), 0, "all of it is there");
-    let catalog = place.runtime.block_on(place.archive().look()).unwrap();
+    let catalog = place.runtime.block_on(place.archive().catalog()).unwrap();
     let end = log.tail().map(|tail| tail.lsn);
     assert_eq!(proven(&reader, &archive, &catalog, end).unwrap(), sealed(&reader));
     // One that lags behind the archive still knows what of it is its own.
@@ -151,7 +151,7 @@ fn a_log_goes_there_and_comes_back() {
 #[test]
 fn only_the_owner_can_open_a_clusters_directory() {
     use std::os::unix::fs::PermissionsExt;
-    let place = Place::new();
+    let place = Fixture::new();
     place.upload(&place.archive(), &place.log("a", &[(1, 300)]).reader()).unwrap();
     let directory = place.folder.path().join(format!("archive/{CLUSTER}"));
     assert_eq!(fs::metadata(directory).unwrap().permissions().mode() & 0o777, 0o700);
@@ -160,7 +160,7 @@ fn only_the_owner_can_open_a_clusters_directory() {
 /// Nothing that an adoption may still cut off, and nothing that is still written.
 #[test]
 fn only_what_is_committed_and_sealed_is_due() {
-    let place = Place::new();
+    let place = Fixture::new();
     let log = place.log("s1", &[(1, 60)]);
     let segments = log.reader().segments();
     let due = |committed: u64| due(&segments, &Catalog::default(), Lsn::new(committed));
@@ -176,12 +176,12 @@ fn only_what_is_committed_and_sealed_is_due() {
 /// Both upload the same records, cut in other places: the segments of a successor may be others.
 #[test]
 fn two_that_upload_do_each_other_no_harm() {
-    let place = Place::new();
+    let place = Fixture::new();
     let log = place.log("s1", &[(1, 60), (2, 60)]);
     let (reader, first, second) = (log.reader(), place.archive(), place.archive());
     let tail = log.tail().unwrap().lsn;
     let cut = |from: u64, raw: u64| {
-        let parcel = reader.parcel(Lsn::new(from).unwrap(), tail, raw, LEVEL, |_| true);
+        let parcel = reader.archive_object(Lsn::new(from).unwrap(), tail, raw, LEVEL, |_| true);
         parcel.unwrap().unwrap()
     };
     let (one, longer) = (cut(1, 500), cut(1, 2000));
@@ -201,7 +201,7 @@ fn two_that_upload_do_each_other_no_harm() {
 
 #[test]
 fn a_damaged_or_lost_object_is_named_and_put_there_again() {
-    let place = Place::new();
+    let place = Fixture::new();
     let log = place.log("s1", &[(1, 120)]);
     let (reader, archive) = (log.reader(), place.archive());
     place.upload(&archive, &reader).unwrap();
@@ -215,7 +215,7 @@ fn a_damaged_or_lost_object_is_named_and_put_there_again() {
     assert!(plimsoll_node::cluster::causes(&error).contains(name), "{error:?}");
     let had = made.tail().unwrap().lsn;
     let whole = reader.segments()[1].last_lsn.unwrap();
-    let again = reader.parcel(had.next(), whole, PARCEL_RAW, LEVEL, |_| true).unwrap().unwrap();
+    let again = reader.archive_object(had.next(), whole, OBJECT_RAW_BYTES, LEVEL, |_| true).unwrap().unwrap();
     place.runtime.block_on(archive.put(&again)).unwrap();
     assert_eq!(fs::read(&objects[1]).unwrap(), sound);
     place.fill(&archive, &mut made, Lsn::FIRST).unwrap();
@@ -232,11 +232,11 @@ fn a_damaged_or_lost_object_is_named_and_put_there_again() {
 /// Nobody may let go of it for the sake of an object that nobody can read.
 #[test]
 fn what_has_not_come_back_is_not_there() {
-    let place = Place::new();
+    let place = Fixture::new();
     let log = place.log("s1", &[(1, 120)]);
     let (reader, archive) = (log.reader(), place.archive());
     place.upload(&archive, &reader).unwrap();
-    let look = || place.runtime.block_on(archive.look_at_all()).unwrap();
+    let look = || place.runtime.block_on(archive.list_all()).unwrap();
     let whole = look();
     let second = whole.labels()[1];
     // As an attempt leaves it that read something else back.
@@ -250,11 +250,11 @@ fn what_has_not_come_back_is_not_there() {
 
 #[test]
 fn a_lost_or_damaged_manifest_is_made_anew() {
-    let place = Place::new();
+    let place = Fixture::new();
     let log = place.log("s1", &[(1, 120)]);
     let reader = log.reader();
     place.upload(&place.archive(), &reader).unwrap();
-    let look = || place.runtime.block_on(place.archive().look()).unwrap();
+    let look = || place.runtime.block_on(place.archive().catalog()).unwrap();
     let catalog = look();
     let file = place.objects()[0].with_file_name("manifest.json");
     let noted = fs::read(&file).unwrap();
@@ -271,11 +271,11 @@ fn a_lost_or_damaged_manifest_is_made_anew() {
 /// A copy of the whole cluster, which goes on under the same id.
 #[test]
 fn another_history_is_never_mixed_with_this_one() {
-    let place = Place::new();
+    let place = Fixture::new();
     let (ours, theirs) = (place.log("s1", &[(1, 60)]), place.log("copy", &[(1, 30), (2, 120)]));
     place.upload(&place.archive(), &ours.reader()).unwrap();
     let archive = place.archive();
-    let catalog = place.runtime.block_on(archive.look()).unwrap();
+    let catalog = place.runtime.block_on(archive.catalog()).unwrap();
     let end = theirs.tail().map(|tail| tail.lsn);
     let differs = proven(&theirs.reader(), &archive, &catalog, end).unwrap_err();
     assert_eq!(differs.code(), plimsoll_node::explain::Code::ARCHIVE_DIFFERS);
@@ -284,7 +284,7 @@ fn another_history_is_never_mixed_with_this_one() {
 
 #[test]
 fn a_folder_that_is_not_there_is_not_taken_for_an_empty_one() {
-    let place = Place::new();
+    let place = Fixture::new();
     let log = place.log("s1", &[(1, 60)]);
     let (archive, mount) = (place.archive(), place.folder.path().join("archive"));
     fs::remove_dir(&mount).unwrap();
@@ -299,7 +299,7 @@ fn a_folder_that_is_not_there_is_not_taken_for_an_empty_one() {
 fn a_storage_that_answers_501_to_a_conditional_put_gets_a_plain_one() {
     use axum::http::{HeaderMap, StatusCode};
 
-    let place = Place::new();
+    let place = Fixture::new();
     let uploads: Arc<Mutex<Vec<(bool, Bytes)>>> = Arc::default();
     let (written, read) = (uploads.clone(), uploads.clone());
     let headers = [("etag", "\"1\""), ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT")];
@@ -314,7 +314,7 @@ fn a_storage_that_answers_501_to_a_conditional_put_gets_a_plain_one() {
     let log = place.log("log", &[(1, 3), (2, 1)]);
     let through = sealed(&log.reader()).unwrap();
     let parcel =
-        log.reader().parcel(Lsn::FIRST, through, PARCEL_RAW, LEVEL, |_| true).unwrap().unwrap();
+        log.reader().archive_object(Lsn::FIRST, through, OBJECT_RAW_BYTES, LEVEL, |_| true).unwrap().unwrap();
     assert!(place.runtime.block_on(archive.put(&parcel)).unwrap());
     let bytes = parcel.bytes();
     assert_eq!(*uploads.lock().unwrap(), [(true, bytes.clone()), (false, bytes.clone())]);
@@ -324,9 +324,9 @@ fn a_storage_that_answers_501_to_a_conditional_put_gets_a_plain_one() {
 fn a_manifest_that_may_not_be_replaced_is_no_error() {
     use axum::http::StatusCode;
 
-    let place = Place::new();
+    let place = Fixture::new();
     place.upload(&place.archive(), &place.log("log", &[(1, 3), (2, 1)]).reader()).unwrap();
-    let catalog = place.runtime.block_on(place.archive().look_at_all()).unwrap();
+    let catalog = place.runtime.block_on(place.archive().list_all()).unwrap();
     for (status, passes) in [(StatusCode::FORBIDDEN, true), (StatusCode::BAD_REQUEST, false)] {
         let methods = axum::routing::put(move || async move { status });
         let methods = methods.get(|| async { StatusCode::NOT_FOUND });

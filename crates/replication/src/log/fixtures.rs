@@ -59,5 +59,5 @@ pub fn start(folder: &std::path::Path) -> LogHandle {
 
 /// The end of an empty log: its chain is tied to its cluster.
 pub async fn origin(log: &LogHandle) -> End {
-    End { point: None, chain: log.standing().await.unwrap().chain }
+    End { point: None, chain: log.current_state().await.unwrap().chain }
 }

@@ -105,7 +105,7 @@ impl LogHandle {
     }
 
     /// Flushes the log, and returns its end and history.
-    pub async fn standing(&self) -> Result<LogState, Error> {
+    pub async fn current_state(&self) -> Result<LogState, Error> {
         self.ask(Request::LogState).await
     }
 
@@ -123,7 +123,7 @@ impl LogHandle {
     }
 
     /// Installs a repaired segment, durably. Returns `false` if the segment was truncated meanwhile.
-    pub async fn mend(&self, repaired: RepairedSegment) -> Result<bool, Error> {
+    pub async fn repair(&self, repaired: RepairedSegment) -> Result<bool, Error> {
         self.ask(|reply| Request::Fix(Box::new(repaired), reply)).await
     }
 

@@ -144,7 +144,7 @@ impl LogService {
             Request::LogState(reply) => {
                 self.flush()?;
                 self.publish();
-                let _ = reply.send(self.standing());
+                let _ = reply.send(self.current_state());
             }
             Request::Cut(shipper, keep, reply) => {
                 let answer = self.cut_for(shipper, keep)?;
@@ -176,7 +176,7 @@ impl LogService {
         }
         self.flush()?;
         self.publish();
-        Ok(Ok(self.standing()))
+        Ok(Ok(self.current_state()))
     }
 
     /// The promise is durable before it takes effect. Earlier writes are flushed and published first, so that the
@@ -212,7 +212,7 @@ impl LogService {
         }
     }
 
-    fn standing(&self) -> LogState {
+    fn current_state(&self) -> LogState {
         LogState {
             tail: self.log.flushed(),
             epochs: self.history.to_vec(),

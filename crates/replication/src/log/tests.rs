@@ -17,7 +17,7 @@ async fn append(
     let (refusals, mut refused) = mpsc::channel(1);
     let commit = commit.and_then(Lsn::new);
     log.append(Append { shipper: shipper(by), before, frames, commit, refusals }).await.unwrap();
-    log.standing().await.unwrap();
+    log.current_state().await.unwrap();
     refused.try_recv().ok()
 }
 
@@ -41,7 +41,7 @@ async fn frames_are_written_once_and_visible_when_committed() {
     assert_eq!(number(progress.visible), 4);
     assert_eq!(append(&log, 1, middle.point, vec![second], Some(5)).await, None);
     assert_eq!(number(log.progress().borrow().visible), 5);
-    assert_eq!(log.standing().await.unwrap().tail, end.point);
+    assert_eq!(log.current_state().await.unwrap().tail, end.point);
 }
 
 #[tokio::test]

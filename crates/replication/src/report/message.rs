@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn, Timestamp};
 
 use super::{Consumer, ConsumerAsk, Knowledge};
-use crate::timestamp::{self, Place, Roster, Succession};
+use crate::timestamp::{self, ServerLocation, Roster, Succession};
 
 /// Agent to coordinator: [`Request`].
 pub const REQUEST: u8 = 64;
@@ -215,10 +215,10 @@ impl View {
     /// The active timestamp servers, with the addresses of their members.
     pub fn roster(&self) -> Option<Roster> {
         let now = self.timestamps.in_force.as_ref()?;
-        let place = |seat: &timestamp::Seat| {
+        let place = |seat: &timestamp::ServerEntry| {
             let (member, address) =
                 (seat.member.clone(), self.member(&seat.member)?.listen.clone());
-            Some(Place { member, address, id: seat.id, instance: seat.instance })
+            Some(ServerLocation { member, address, id: seat.id, instance: seat.instance })
         };
         let servers = now.servers.iter().map(place).collect::<Option<_>>()?;
         Some(Roster { number: now.number, servers })

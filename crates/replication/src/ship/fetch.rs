@@ -29,7 +29,7 @@ pub async fn adopt(
     archive: Option<&Archive>,
     identity: &Identity,
 ) -> Result<(), Error> {
-    let own = log.standing().await?;
+    let own = log.current_state().await?;
     let common = history::last_common(&own.epochs, &chosen.epochs);
     log.cut(shipper, common).await?;
     let Some(tail) = chosen.tail.filter(|&tail| Some(tail) != common) else {
@@ -40,7 +40,7 @@ pub async fn adopt(
     };
     let missing = Missing { after: common, to: tail.lsn, of: None };
     receive(log, shipper, missing, member, archive, identity).await?;
-    let got = log.standing().await?.tail;
+    let got = log.current_state().await?.tail;
     if got == Some(tail) {
         return Ok(());
     }
@@ -183,7 +183,7 @@ impl Appending<'_> {
     /// Returns this log's end after all appends.
     async fn end(mut self) -> Result<Option<LogPoint>, Error> {
         // The log takes requests in order: an answer to this one comes after every append was tried.
-        let tail = self.log.standing().await?.tail;
+        let tail = self.log.current_state().await?.tail;
         self.refused().map(|()| tail)
     }
 }

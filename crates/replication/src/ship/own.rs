@@ -191,13 +191,13 @@ async fn catch_up(context: SenderContext, others: Arc<[MemberAddress]>) -> Resul
 
 /// Appends some missing frames. Returns `true` if the log accepted them and the window has the rest.
 async fn append_missing(context: &SenderContext, others: &[MemberAddress]) -> Result<bool, Error> {
-    let tail = context.log.standing().await?.tail;
+    let tail = context.log.current_state().await?.tail;
     if let Some(frames) = context.window.after(tail.map(|tail| tail.lsn)) {
         let (refusals, mut refused) = mpsc::channel(1);
         let first = frames.into_iter().take(1).collect();
         context.log.append(append(context, tail, first, &refusals)).await?;
         // The log answers this only after it has handled the append.
-        context.log.standing().await?;
+        context.log.current_state().await?;
         return match refused.try_recv() {
             Ok(refusal) => Err(log::Error::Refused(refusal).into()),
             Err(_) => Ok(true),

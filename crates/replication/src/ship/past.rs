@@ -20,7 +20,7 @@ pub async fn check_archived(
     let removed = || error::removed(member, needed, first);
     let lacks = |source| error::only_archived(member, needed, source);
     let archive = archive.ok_or_else(removed)?.clone();
-    let catalog = archive.look().await.map_err(lacks)?;
+    let catalog = archive.catalog().await.map_err(lacks)?;
     if catalog.begins(first) > needed {
         return Err(removed());
     }

@@ -124,7 +124,7 @@ impl Serving {
                 self.attached = Some(ask.shipper);
                 self.applied_at_once = ask.applied_at_once;
                 self.reported = None;
-                let log = self.log.standing().await?;
+                let log = self.log.current_state().await?;
                 self.stand(kind::ATTACHED, log).await
             }
             kind::APPEND => self.append(message).await,

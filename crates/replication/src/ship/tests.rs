@@ -18,7 +18,7 @@ use super::fence::Fencing;
 use super::message::MemberLog;
 use super::sender::{self, PeerEvent, SenderContext};
 use super::{Window, fetch, serve};
-use crate::archive::{Archive, LEVEL, PARCEL_RAW};
+use crate::archive::{Archive, LEVEL, OBJECT_RAW_BYTES};
 use crate::log::fixtures::{End, frame, origin, shipper, start};
 use crate::log::{Append, LogHandle};
 
@@ -152,7 +152,7 @@ async fn fill(log: &LogHandle, by: Shipper, end: &mut End, frames: usize) {
         let frame = frame(by.epoch.get(), end, 3);
         append(log, by, before, frame).await;
     }
-    log.standing().await.unwrap();
+    log.current_state().await.unwrap();
 }
 
 #[tokio::test]
@@ -170,8 +170,8 @@ async fn a_member_catches_up_from_disk_and_then_follows_live() {
     let visible = progress.wait_for(|progress| progress.visible == Lsn::new(125));
     timeout(TIMEOUT, visible).await.expect("the commit point arrives").unwrap();
     assert_eq!(
-        replica.log.standing().await.unwrap().epochs,
-        source.log.standing().await.unwrap().epochs
+        replica.log.current_state().await.unwrap().epochs,
+        source.log.current_state().await.unwrap().epochs
     );
     shipping.stop.cancel();
 }
@@ -189,8 +189,8 @@ async fn a_conflicting_tail_is_replaced_and_a_newer_promise_ends_the_shipper() {
     fill(&source.log, by, &mut end, 1).await;
     let mut shipping = Shipping::to(&source, &replica, grant(by, &[&source, &replica]), end);
     shipping.reported(9).await;
-    let standing = replica.log.standing().await.unwrap();
-    assert_eq!(standing.epochs, source.log.standing().await.unwrap().epochs);
+    let standing = replica.log.current_state().await.unwrap();
+    assert_eq!(standing.epochs, source.log.current_state().await.unwrap().epochs);
     replica.log.promise(shipper(3)).await.unwrap();
     shipping.ship(1).await;
     let fenced = async {
@@ -200,7 +200,7 @@ async fn a_conflicting_tail_is_replaced_and_a_newer_promise_ends_the_shipper() {
         ) {}
     };
     timeout(TIMEOUT, fenced).await.expect("the shipper learns that it is fenced");
-    assert_eq!(replica.log.standing().await.unwrap().tail, standing.tail, "nothing was written");
+    assert_eq!(replica.log.current_state().await.unwrap().tail, standing.tail, "nothing was written");
     shipping.stop.cancel();
 }
 
@@ -256,13 +256,13 @@ async fn a_new_epoch_adopts_the_greatest_log_of_its_fence() {
     // If the other member has the newest record, its log is fetched and this one is truncated.
     let mut longer = other;
     fill(&ahead.log, shipper(6), &mut longer, 1).await;
-    let theirs = ahead.log.standing().await.unwrap();
+    let theirs = ahead.log.current_state().await.unwrap();
     let theirs =
         MemberLog { voter: voter(&ahead), tail: theirs.tail, epochs: theirs.epochs.clone() };
     fetch::adopt(&source.log, shipper(7), &theirs, Some(&ahead.address), None, &identity("s1"))
         .await
         .unwrap();
-    assert_eq!(source.log.standing().await.unwrap().epochs, theirs.epochs);
+    assert_eq!(source.log.current_state().await.unwrap().epochs, theirs.epochs);
 }
 
 /// Otherwise no epoch could start at a member that was down while the others deleted archived segments.
@@ -283,9 +283,9 @@ async fn what_the_chosen_log_has_no_more_comes_from_the_archive() {
     let url = format!("file://{}", folder.path().display());
     let archive = Archive::new(&ArchiveConfig::of(&url).unwrap(), reader.cluster());
     let through = reader.segments()[1].last_lsn.unwrap();
-    let parcel = reader.parcel(Lsn::FIRST, through, PARCEL_RAW, LEVEL, |_| true).unwrap().unwrap();
+    let parcel = reader.archive_object(Lsn::FIRST, through, OBJECT_RAW_BYTES, LEVEL, |_| true).unwrap().unwrap();
     ahead.log.remove_before(through.next()).unwrap().finish().unwrap();
-    let theirs = ahead.log.standing().await.unwrap();
+    let theirs = ahead.log.current_state().await.unwrap();
     let theirs = MemberLog { voter: voter(&ahead), tail: theirs.tail, epochs: theirs.epochs };
     let adopt = async |archive| {
         let (log, from, me) = (&source.log, Some(&ahead.address), identity("s1"));
@@ -297,5 +297,5 @@ async fn what_the_chosen_log_has_no_more_comes_from_the_archive() {
     }
     archive.put(&parcel).await.unwrap();
     adopt(Some(&archive)).await.unwrap();
-    assert_eq!(source.log.standing().await.unwrap().epochs, theirs.epochs);
+    assert_eq!(source.log.current_state().await.unwrap().epochs, theirs.epochs);
 }

@@ -24,12 +24,12 @@ pub struct Configuration {
     /// A counter. Its servers issue greater ones only.
     pub above: u64,
     /// An odd number of them, with different ids.
-    pub servers: Vec<Seat>,
+    pub servers: Vec<ServerEntry>,
 }
 
 /// One server of a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seat {
+pub struct ServerEntry {
     /// Low byte of every timestamp that it issues.
     pub id: u8,
     /// The member whose agent hosts it.
@@ -45,13 +45,13 @@ pub struct Roster {
     /// Increases with each change.
     pub number: u64,
     /// Its servers.
-    pub servers: Vec<Place>,
+    pub servers: Vec<ServerLocation>,
 }
 
 /// A timestamp server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "TimestampServer")]
-pub struct Place {
+pub struct ServerLocation {
     /// The member whose agent runs it.
     pub member: MemberName,
     /// `host:port` of that agent.
@@ -65,7 +65,7 @@ pub struct Place {
 impl Roster {
     /// Whether there is an odd number of distinct servers, which a client's safety depends on.
     pub fn is_whole(&self) -> bool {
-        let known = |index: usize, place: &Place| {
+        let known = |index: usize, place: &ServerLocation| {
             let earlier = &self.servers[..index];
             earlier.iter().any(|other| other.id == place.id || other.instance == place.instance)
         };
@@ -100,7 +100,7 @@ pub struct Change {
     /// Its number. Every server makes way for it.
     pub number: u64,
     /// Its servers.
-    pub servers: Vec<Seat>,
+    pub servers: Vec<ServerEntry>,
     /// Servers of the active configuration that have made way.
     pub made_way: Vec<TimestampState>,
 }
@@ -136,9 +136,9 @@ impl Configuration {
     }
 }
 
-fn seats(servers: impl IntoIterator<Item = (MemberName, Incarnation)>) -> Vec<Seat> {
-    let seat = |(id, (member, instance))| Seat { id, member, instance };
-    let servers: Vec<Seat> = (0..=u8::MAX).zip(servers).map(seat).collect();
+fn seats(servers: impl IntoIterator<Item = (MemberName, Incarnation)>) -> Vec<ServerEntry> {
+    let seat = |(id, (member, instance))| ServerEntry { id, member, instance };
+    let servers: Vec<ServerEntry> = (0..=u8::MAX).zip(servers).map(seat).collect();
     assert!(!servers.len().is_multiple_of(2), "N = 2M - 1 timestamp servers (I10)");
     servers
 }
@@ -172,7 +172,7 @@ impl Succession {
             above = above.max(standing.limit);
         }
         let (number, above) = (number + 1, above.saturating_add(RAISE_MAX));
-        let servers = vec![Seat { id: 0, member, instance }];
+        let servers = vec![ServerEntry { id: 0, member, instance }];
         self.in_force = Some(Configuration { number, above, servers });
         self.change = None;
     }
@@ -208,8 +208,8 @@ impl Succession {
         if now.servers.len() == 1 && member == with {
             return Replaced::Only;
         }
-        let seat = |seat: &Seat| match seat.member == *member {
-            true => Seat { id: seat.id, member: with.clone(), instance },
+        let seat = |seat: &ServerEntry| match seat.member == *member {
+            true => ServerEntry { id: seat.id, member: with.clone(), instance },
             false => seat.clone(),
         };
         let (number, servers) = (now.number + 1, now.servers.iter().map(seat).collect());
@@ -218,7 +218,7 @@ impl Succession {
     }
 
     /// Records a server's reported state. Returns `true` if that changed something.
-    pub fn hear(&mut self, standing: TimestampState) -> bool {
+    pub fn observe(&mut self, standing: TimestampState) -> bool {
         let (Some(now), Some(change)) = (&self.in_force, &mut self.change) else { return false };
         let known = change.made_way.iter().any(|known| known.instance == standing.instance);
         let counts = now.id_of(standing.instance).is_some();
@@ -274,12 +274,12 @@ mod tests {
         assert_eq!(succession.replace(&name(1), &name(1), life(8)), Replaced::Busy(2));
         // Not yet made way, no server of it, and the new one itself.
         for none in [stands(1, 1, 99), stands(7, 2, 99), stands(9, 2, 99), stands(1, 3, 99)] {
-            assert!(!succession.hear(none), "{none:?}");
+            assert!(!succession.observe(none), "{none:?}");
         }
-        assert!(succession.hear(stands(3, 2, 40)));
-        assert!(!succession.hear(stands(3, 2, 40)), "heard twice");
+        assert!(succession.observe(stands(3, 2, 40)));
+        assert!(!succession.observe(stands(3, 2, 40)), "heard twice");
         assert_eq!(succession.in_force.as_ref().map(|now| now.number), Some(1));
-        assert!(succession.hear(stands(1, 2, 70)));
+        assert!(succession.observe(stands(1, 2, 70)));
         let now = succession.in_force.clone().unwrap();
         assert_eq!((now.number, now.above, succession.change.clone()), (2, 70, None));
         let ids: Vec<_> = now.servers.iter().map(|seat| (seat.id, seat.instance)).collect();
@@ -293,8 +293,8 @@ mod tests {
         assert_eq!(succession.replace(&name(4), &name(4), life(4)), Replaced::HostsNone);
         assert_eq!(succession.replace(&name(1), &name(2), life(2)), Replaced::HostsAnother);
         assert_eq!(succession.replace(&name(1), &name(4), life(4)), Replaced::Begun(2));
-        succession.hear(stands(2, 2, 5));
-        succession.hear(stands(3, 2, 5));
+        succession.observe(stands(2, 2, 5));
+        succession.observe(stands(3, 2, 5));
         assert_eq!(succession.in_force.as_ref().unwrap().servers[0].member, name(4));
         assert_eq!(succession.replace(&name(1), &name(4), life(4)), Replaced::Serves(2));
     }
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!((now.number, now.above, now.needed()), (3, 70 + RAISE_MAX, 1));
         succession.follow((1..=3).map(|number| (name(number), life(number))));
         assert_eq!(succession.change.as_ref().unwrap().number, 4);
-        assert!(succession.hear(stands(1, 4, now.above + 5)));
+        assert!(succession.observe(stands(1, 4, now.above + 5)));
         let now = succession.in_force.unwrap();
         assert_eq!((now.above, now.servers.len()), (75 + RAISE_MAX, 3));
     }
@@ -320,7 +320,7 @@ mod tests {
         let mut succession = of(1);
         assert_eq!(succession.replace(&name(1), &name(1), life(9)), Replaced::Only);
         assert_eq!(succession.replace(&name(1), &name(2), life(2)), Replaced::Begun(2));
-        assert!(succession.hear(stands(1, 2, 6)));
+        assert!(succession.observe(stands(1, 2, 6)));
         assert_eq!(succession.in_force.unwrap().above, 6);
     }
 }

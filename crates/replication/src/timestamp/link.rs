@@ -18,7 +18,7 @@ use super::clock::Reading;
 use super::error;
 use super::message::{Answer, BYTES_MAX, Refusal, TICK, Tick, Welcome};
 use super::panel::Taking;
-use super::{Place, Server, SilentServer};
+use super::{ServerLocation, Server, SilentServer};
 
 /// Requests that wait for this link. Each session has at most one at a time, and sessions are bounded
 /// to fewer; a full queue counts as no answer.
@@ -68,7 +68,7 @@ pub(super) struct Status {
 }
 
 impl Status {
-    pub fn new(place: &Place) -> Status {
+    pub fn new(place: &ServerLocation) -> Status {
         let (member, address) = (place.member.clone(), place.address.clone());
         let (reason, clock) = (Mutex::new(None), Mutex::new(None));
         Status { member, address, up: AtomicBool::new(false), reason, clock }
@@ -102,7 +102,7 @@ impl Status {
 /// The task behind one server of a configuration.
 pub(super) struct Link {
     pub number: u64,
-    pub place: Place,
+    pub place: ServerLocation,
     pub me: Identity,
     pub status: Arc<Status>,
     /// The server that this process hosts, if it does.

@@ -34,7 +34,7 @@ mod tests;
 
 pub use client::TimestampClient;
 pub use configuration::{
-    Change, Configuration, Place, Replaced, Roster, Seat, Succession, TimestampState,
+    Change, Configuration, ServerLocation, Replaced, Roster, ServerEntry, Succession, TimestampState,
 };
 pub use error::{Backwards, SilentServer, Unavailable};
 pub use message::Refusal;

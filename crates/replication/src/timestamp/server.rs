@@ -127,8 +127,8 @@ impl Server {
     }
 
     /// Updates the server configuration. Updates may arrive late, twice and in any order.
-    pub fn hear(&self, succession: &Succession) {
-        self.shared.core().hear(succession, self.shared.instance);
+    pub fn observe(&self, succession: &Succession) {
+        self.shared.core().observe(succession, self.shared.instance);
         self.shared.unsaved.notify_one();
     }
 
@@ -138,7 +138,7 @@ impl Server {
     }
 
     /// The server's durable state.
-    pub fn standing(&self) -> TimestampState {
+    pub fn current_state(&self) -> TimestampState {
         self.shared.disk.borrow().standing
     }
 

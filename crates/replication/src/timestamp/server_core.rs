@@ -81,7 +81,7 @@ impl ServerCore {
     /// Updates the server configuration. Clients of older configurations are refused from now on. The active one is
     /// served once this server's ID in it is durable, with a limit above that configuration's start. Updates may
     /// arrive late, twice and in any order.
-    pub fn hear(&mut self, succession: &Succession, instance: Incarnation) {
+    pub fn observe(&mut self, succession: &Succession, instance: Incarnation) {
         if let Some(now) = &succession.in_force {
             self.take_place(now, instance);
         }
@@ -159,7 +159,7 @@ impl ServerCore {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::{Change, Seat};
+    use super::super::{Change, ServerEntry};
     use super::*;
     use plimsoll_node::cluster::MemberName;
 
@@ -182,7 +182,7 @@ mod tests {
 
     fn in_force(number: u64, above: u64) -> Succession {
         let member = MemberName::new("s1").unwrap();
-        let servers = vec![Seat { id: 7, member, instance: ME }];
+        let servers = vec![ServerEntry { id: 7, member, instance: ME }];
         Succession { in_force: Some(Configuration { number, above, servers }), change: None }
     }
 
@@ -242,13 +242,13 @@ mod tests {
     fn a_new_state_serves_nobody_before_it_is_counted_in() {
         let mut core = ServerCore::start(Kept::default());
         assert_eq!(core.tick(0, None, 1), Err(NotIssued::OtherConfiguration));
-        core.hear(&in_force(4, 1000), ME);
+        core.observe(&in_force(4, 1000), ME);
         assert_eq!(core.serves(), None, "its place is not durable yet");
         save(&mut core);
         assert_eq!(core.serves(), Some((4, 7)));
         assert_eq!(counter(core.tick(4, None, 1)), 1001);
         // The same again changes nothing; a restart begins above the start too.
-        core.hear(&in_force(4, 1000), ME);
+        core.observe(&in_force(4, 1000), ME);
         assert_eq!(core.unsaved(), None);
         assert!(ServerCore::start(core.disk).issued > 1000);
     }
@@ -262,18 +262,18 @@ mod tests {
         core.tick(1, None, 1).unwrap_err();
         save(&mut core);
         core.tick(1, None, 1).unwrap();
-        core.hear(&succession, ME);
+        core.observe(&succession, ME);
         assert_eq!(core.tick(1, None, 1), Err(NotIssued::OtherConfiguration));
         let kept = save(&mut core).unwrap();
         assert_eq!((kept.configuration, kept.id), (2, None));
         let mut core = ServerCore::start(kept);
-        core.hear(&in_force(1, 0), ME);
+        core.observe(&in_force(1, 0), ME);
         assert_eq!((core.serves(), core.unsaved()), (None, None), "an old view changes nothing");
         // Into force without it, then with it.
         let other = Incarnation::from_bytes([9; 16]);
-        core.hear(&in_force(2, 0), other);
+        core.observe(&in_force(2, 0), other);
         assert_eq!(core.unsaved(), None);
-        core.hear(&in_force(3, 0), ME);
+        core.observe(&in_force(3, 0), ME);
         save(&mut core);
         assert_eq!(core.serves(), Some((3, 7)));
     }

@@ -173,7 +173,7 @@ impl Sim {
     /// A disk is gone with all that was on it. Never so many that nobody knows the time any more.
     fn lose(&mut self) {
         let now = self.in_force();
-        let there = |seat: &&super::Seat| {
+        let there = |seat: &&super::ServerEntry| {
             self.servers.iter().any(|server| server.instance == seat.instance)
         };
         if now.servers.iter().filter(there).count() <= now.needed() {
@@ -215,7 +215,7 @@ impl Sim {
         self.said.push(TimestampState { instance, configuration, limit });
         let at = self.below(self.said.len());
         let mut succession = self.succession().clone();
-        if succession.hear(self.said[at]) {
+        if succession.observe(self.said[at]) {
             if self.bug == Bug::NoSeed {
                 succession.in_force.as_mut().unwrap().above = 0;
             }
@@ -230,7 +230,7 @@ impl Sim {
         let (at, chance) = (self.below(self.servers.len()), self.below(10));
         let Server { core, disk, instance } = &mut self.servers[at];
         let Some(running) = core else { return };
-        running.hear(&self.stored[news], *instance);
+        running.observe(&self.stored[news], *instance);
         let Some(kept) = running.unsaved() else { return };
         match chance {
             0 => *core = None,

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use wal::{Epoch, Timestamp};
 
 use super::message::{Answer, Refusal, TICK, Tick, Welcome};
-use super::{Place, Replaced, Reservation, Roster, Server, Succession, TimestampClient};
+use super::{ServerLocation, Replaced, Reservation, Roster, Server, Succession, TimestampClient};
 
 fn me(role: PeerRole) -> Identity {
     let cluster = ClusterConfig {
@@ -92,7 +92,7 @@ impl Cluster {
         }
         let (rosters, _) = watch::channel(None);
         let mut cluster = Cluster { running, succession: Succession::default(), rosters };
-        let lives = cluster.servers().map(|(number, one)| (name(number), one.standing().instance));
+        let lives = cluster.servers().map(|(number, one)| (name(number), one.current_state().instance));
         let lives: Vec<_> = lives.collect();
         cluster.succession.begin(lives);
         cluster.tell().await;
@@ -109,19 +109,19 @@ impl Cluster {
         let now = self.succession.in_force.as_ref().unwrap();
         let newest = self.succession.change.as_ref().map_or(now.number, |change| change.number);
         for (_, server) in self.servers() {
-            server.hear(&self.succession);
-            while server.standing().configuration != newest {
-                server.moved(server.standing().configuration).await;
+            server.observe(&self.succession);
+            while server.current_state().configuration != newest {
+                server.moved(server.current_state().configuration).await;
             }
             // Its id is stored after the configuration's number.
             while self.succession.change.is_none() && server.welcome().id.is_none() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
-        let place = |seat: &super::Seat| {
+        let place = |seat: &super::ServerEntry| {
             let number: usize = seat.member.as_str()[1..].parse().unwrap();
             let address = self.running[number].as_ref().unwrap().address.clone();
-            Place { member: seat.member.clone(), address, id: seat.id, instance: seat.instance }
+            ServerLocation { member: seat.member.clone(), address, id: seat.id, instance: seat.instance }
         };
         if self.running.iter().all(Option::is_some) {
             let servers = now.servers.iter().map(place).collect();
@@ -258,7 +258,7 @@ async fn a_server_that_lost_its_state_is_replaced_and_time_goes_on() {
     let place = cluster.stop(1).await;
     std::fs::remove_file(place.0.join("timestamp.state")).unwrap();
     cluster.start_again(1, place).await;
-    cluster.running[1].as_ref().unwrap().server.hear(&cluster.succession);
+    cluster.running[1].as_ref().unwrap().server.observe(&cluster.succession);
     last = last.max(client.take(1).await.unwrap().last());
     // It does not stand in for another one.
     let gone = cluster.stop(0).await;
@@ -266,15 +266,15 @@ async fn a_server_that_lost_its_state_is_replaced_and_time_goes_on() {
     assert!(text.contains("has lost its state"), "{text}");
     cluster.start_again(0, gone).await;
 
-    let instance = cluster.running[1].as_ref().unwrap().server.standing().instance;
+    let instance = cluster.running[1].as_ref().unwrap().server.current_state().instance;
     let replaced = cluster.succession.replace(&name(1), &name(1), instance);
     assert_eq!(replaced, Replaced::Begun(2));
     cluster.tell().await;
     let between = client.take(1).await.unwrap_err();
     assert_eq!(between.class(), ErrorClass::Retry, "whoever has made way serves nobody");
-    let standings: Vec<_> = cluster.servers().map(|(_, server)| server.standing()).collect();
+    let standings: Vec<_> = cluster.servers().map(|(_, server)| server.current_state()).collect();
     for standing in standings {
-        cluster.succession.hear(standing);
+        cluster.succession.observe(standing);
     }
     assert_eq!(cluster.succession.change, None);
     cluster.tell().await;

@@ -185,7 +185,7 @@ impl Link {
                     }
                 });
             }
-            kind::STANDING => {
+            kind::FRESHNESS => {
                 let freshness = ServerFreshness::decode(body.clone()).ok_or_else(bad)?;
                 self.shared.note_report(&self.name, freshness);
                 // A former source's gate stays closed until it is the source again.

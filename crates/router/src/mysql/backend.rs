@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mysql_common::constants::CapabilityFlags;
 use plimsoll_mysql::protocol::Error;
-use plimsoll_mysql::protocol::login::{Connection, Greeting, Manner};
+use plimsoll_mysql::protocol::login::{Connection, Greeting, LoginOptions};
 use plimsoll_mysql::protocol::packets::refused;
 use plimsoll_mysql::protocol::server::answer::{Answer, Expected, Seen};
 use plimsoll_mysql::protocol::server::command::{
@@ -68,7 +68,7 @@ pub struct Backend {
 pub(super) struct Login<'a> {
     pub target: &'a Target,
     pub user: &'a User,
-    pub manner: &'a Manner,
+    pub manner: &'a LoginOptions,
     /// Queries have attributes.
     pub attributes: bool,
     /// It is not the client's own attempt, so it must not lock the account.
@@ -103,7 +103,7 @@ impl Backend {
         shared: &Shared,
         target: &Target,
         user: &User,
-        manner: &Manner,
+        manner: &LoginOptions,
         number: ConnectionNumber,
     ) -> Result<(Backend, Outcome), Error> {
         let tls = &shared.config.server_tls;
@@ -149,7 +149,7 @@ impl Backend {
         target: &Target,
         user: &User,
     ) -> Result<Vec<u8>, Error> {
-        let (manner, tls) = (Manner::default(), &shared.config.server_tls);
+        let (manner, tls) = (LoginOptions::default(), &shared.config.server_tls);
         let is_repeated = !user.is_server_account();
         let login = Login { target, user, manner: &manner, attributes: false, is_repeated };
         let mut backend = Backend::log_in(shared, login, user.at(target, tls)).await?;
@@ -164,7 +164,7 @@ impl Backend {
     }
 
     /// A connection on which nothing has run yet.
-    fn new(target: &Target, connection: Connection, manner: &Manner) -> Backend {
+    fn new(target: &Target, connection: Connection, manner: &LoginOptions) -> Backend {
         Backend {
             target: target.clone(),
             pipe: Pipe::new(connection.stream),

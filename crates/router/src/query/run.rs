@@ -17,7 +17,7 @@ use super::transactions::{Location, Open};
 use super::{Api, Error, limits};
 use crate::fleet::{Commit, Need, Reading, Requirement, Seen, Target};
 use crate::level::{BadReadOptions, Level, ReadOptions};
-use crate::statement::{Facts, Impact, Place, calls_nothing, classify};
+use crate::statement::{Facts, Impact, Destination, calls_nothing, classify};
 
 /// Between retries while servers change roles.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -62,12 +62,12 @@ impl Api {
         let deadline = Instant::now() + options.max_wait.unwrap_or(self.config.max_wait);
         self.guard_replication(ask, &facts, deadline).await?;
         match (verdict.place, &ask.key) {
-            (Place::Read, _) => self.read(ask, &options, page, deadline).await,
-            (Place::Source { .. }, None) => self.write(ask, page, deadline).await,
-            (Place::Source { .. }, Some(key)) if ask.stays_in_transaction() => {
+            (Destination::Read, _) => self.read(ask, &options, page, deadline).await,
+            (Destination::Source { .. }, None) => self.write(ask, page, deadline).await,
+            (Destination::Source { .. }, Some(key)) if ask.stays_in_transaction() => {
                 self.write_once(ask, key, page, deadline).await
             }
-            (Place::Source { .. }, Some(_)) => Err(Error::Statement(NO_ONCE)),
+            (Destination::Source { .. }, Some(_)) => Err(Error::Statement(NO_ONCE)),
             _ => Err(Error::Statement(NEEDS_SESSION)),
         }
     }
@@ -310,21 +310,21 @@ impl Api {
         &self,
         name: &str,
         ask: &Ask,
-        place: &Place,
+        place: &Destination,
         page: &mut Page,
     ) -> Result<Option<Token>, Error> {
         let mut turn = self.transactions.turn(name)?;
         let Some(open) = turn.as_mut() else { return Err(Error::NoTransaction(name.to_owned())) };
         match (place, &open.location) {
-            (Place::Read, Location::Reader(reading)) if self.needs_source(reading, ask).await? => {
+            (Destination::Read, Location::Reader(reading)) if self.needs_source(reading, ask).await? => {
                 return Err(Error::Statement(ONLY_READS));
             }
-            (Place::Read | Place::Last, _) => {}
-            (Place::Source { .. }, Location::Reader(_)) => {
+            (Destination::Read | Destination::Last, _) => {}
+            (Destination::Source { .. }, Location::Reader(_)) => {
                 return Err(Error::Statement(ONLY_READS));
             }
-            (Place::Source { .. }, Location::Source(_)) if ask.stays_in_transaction() => {}
-            (Place::Source { .. }, _) => return Err(Error::Statement(COMMITS)),
+            (Destination::Source { .. }, Location::Source(_)) if ask.stays_in_transaction() => {}
+            (Destination::Source { .. }, _) => return Err(Error::Statement(COMMITS)),
             _ => return Err(Error::Statement(NEEDS_SESSION)),
         }
         page.begin(&open.target().name, None);

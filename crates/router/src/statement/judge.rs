@@ -6,7 +6,7 @@ use super::facts::{Facts, Transaction, is_local};
 use super::set::{set, skip_statement_prefix};
 use super::tokens::{Tokens, took_unclear};
 use super::words::{Call, call};
-use super::{Own, Place, Trace, Why};
+use super::{Own, Destination, Trace, Why};
 use crate::level::BadReadOptions;
 
 /// How a read may begin.
@@ -41,7 +41,7 @@ pub fn is_refused_whole(sql: &[u8], facts: &Facts) -> bool {
     first_word(&tokens).is_some_and(does_what_it_says)
 }
 
-/// Whether a packet that is a [`Place::Read`] has certainly written nothing, whatever its names stand for: a view
+/// Whether a packet that is a [`Destination::Read`] has certainly written nothing, whatever its names stand for: a view
 /// may call a function that writes.
 pub fn cannot_write(sql: &[u8], facts: &Facts) -> bool {
     let mut tokens = facts.tokens(sql);
@@ -95,16 +95,16 @@ fn stays(first: Token<'_>) -> bool {
 }
 
 /// Classifies the next statement, and advances to its end. Fails for an invalid statement for the router.
-pub fn judge(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
+pub fn judge(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Destination, BadReadOptions> {
     let prefixed = skip_statement_prefix(tokens);
     Ok(match judge_plain(tokens, facts)? {
-        place @ (Place::Read | Place::Last | Place::Source { .. }) => place,
+        place @ (Destination::Read | Destination::Last | Destination::Source { .. }) => place,
         _ if prefixed => source(Why::Setting, Trace::Unknown),
         place => place,
     })
 }
 
-fn judge_plain(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
+fn judge_plain(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Destination, BadReadOptions> {
     let Some(first) = tokens.take() else { return Ok(source(Why::Write, Trace::None)) };
     Ok(match first {
         Token::Unclear(doubt) => source(why_unclear(doubt), Trace::Unknown),
@@ -114,7 +114,7 @@ fn judge_plain(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadO
         _ if first.is("SHOW") => return show(tokens, facts),
         _ if first.is("SET") => return set(tokens, facts),
         _ if first.is("DO") => match read(tokens, facts) {
-            Place::Read | Place::Last => source(Why::Write, Trace::None),
+            Destination::Read | Destination::Last => source(Why::Write, Trace::None),
             place => place,
         },
         _ if first.is("USE") => use_database(tokens),
@@ -126,12 +126,12 @@ fn judge_plain(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadO
     })
 }
 
-fn source(why: Why, trace: Trace) -> Place {
-    Place::Source { why, trace }
+fn source(why: Why, trace: Trace) -> Destination {
+    Destination::Source { why, trace }
 }
 
 /// `(SELECT …) UNION …`
-fn query(tokens: &mut Tokens<'_>, facts: &Facts) -> Place {
+fn query(tokens: &mut Tokens<'_>, facts: &Facts) -> Destination {
     let first = tokens.upcoming().find(|token| *token != Token::Symbol(b'('));
     match first {
         Some(first) if first.is_any(&READS) => read(tokens, facts),
@@ -158,7 +158,7 @@ impl Found {
 }
 
 /// Classifies a statement that is a read unless something in it does more.
-fn read(tokens: &mut Tokens<'_>, facts: &Facts) -> Place {
+fn read(tokens: &mut Tokens<'_>, facts: &Facts) -> Destination {
     let mut found = Found { why: None, trace: Trace::None, of_last: false, from: false };
     let mut before = Token::Symbol(b' ');
     while let Some(token) = tokens.take() {
@@ -169,8 +169,8 @@ fn read(tokens: &mut Tokens<'_>, facts: &Facts) -> Place {
         Found { why: Some(why), trace, .. } => source(why, trace),
         // The last statement's server may be too old for the tables that are read beside it.
         Found { of_last: true, from: true, .. } => source(Why::Server, Trace::None),
-        Found { of_last: true, .. } => Place::Last,
-        _ => Place::Read,
+        Found { of_last: true, .. } => Destination::Last,
+        _ => Destination::Read,
     }
 }
 
@@ -271,7 +271,7 @@ fn check_keyword(found: &mut Found, before: Token<'_>, token: Token<'_>, next: &
 }
 
 /// The catalog is the same on every server. Any other SHOW depends on the server.
-fn show(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
+fn show(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Destination, BadReadOptions> {
     if tokens.eat("PLIMSOLL") {
         let own = match tokens.take() {
             Some(word) if word.is("STATUS") => Own::Status,
@@ -279,7 +279,7 @@ fn show(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions>
             _ => return Err(BadReadOptions::Show),
         };
         return if tokens.take().is_none() {
-            Ok(Place::Own(own))
+            Ok(Destination::Own(own))
         } else {
             Err(BadReadOptions::Show)
         };
@@ -291,18 +291,18 @@ fn show(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions>
     }
     if what.is_any(&["COUNT", "ERRORS", "WARNINGS"]) {
         let rest = read(tokens, facts);
-        return Ok(if rest == Place::Read { Place::Last } else { rest });
+        return Ok(if rest == Destination::Read { Destination::Last } else { rest });
     }
     tokens.skip_statement();
     Ok(source(Why::Server, Trace::None))
 }
 
-fn use_database(tokens: &mut Tokens<'_>) -> Place {
+fn use_database(tokens: &mut Tokens<'_>) -> Destination {
     match (tokens.take(), tokens.take()) {
         (Some(Token::Word(name) | Token::Name(name)), None)
             if !name.iter().any(|byte| b"`\"".contains(byte)) =>
         {
-            Place::Use(name.to_vec())
+            Destination::Use(name.to_vec())
         }
         _ => {
             tokens.skip_statement();
@@ -311,31 +311,31 @@ fn use_database(tokens: &mut Tokens<'_>) -> Place {
     }
 }
 
-fn begin(tokens: &mut Tokens<'_>) -> Place {
+fn begin(tokens: &mut Tokens<'_>) -> Destination {
     tokens.eat("WORK");
     if tokens.take().is_none() {
-        return Place::Begin { read_only: false };
+        return Destination::Begin { read_only: false };
     }
     // BEGIN NOT ATOMIC: a program.
     while tokens.advance().is_some() {}
     source(Why::Write, Trace::Unknown)
 }
 
-fn start_transaction(tokens: &mut Tokens<'_>) -> Place {
+fn start_transaction(tokens: &mut Tokens<'_>) -> Destination {
     let read_only = tokens.statement().any(|token| token.is("ONLY"));
     tokens.skip_statement();
-    Place::Begin { read_only: read_only && !took_unclear(tokens) }
+    Destination::Begin { read_only: read_only && !took_unclear(tokens) }
 }
 
-fn end(tokens: &mut Tokens<'_>) -> Place {
+fn end(tokens: &mut Tokens<'_>) -> Destination {
     tokens.eat("WORK");
     let savepoint = tokens.eat("TO");
     tokens.skip_statement();
-    if savepoint { source(Why::Transaction, Trace::None) } else { Place::End }
+    if savepoint { source(Why::Transaction, Trace::None) } else { Destination::End }
 }
 
 /// The ids are the router's. At a server they would refer to another client.
-fn kill(tokens: &mut Tokens<'_>) -> Result<Place, BadReadOptions> {
+fn kill(tokens: &mut Tokens<'_>) -> Result<Destination, BadReadOptions> {
     tokens.eat("HARD|SOFT");
     let query = tokens.eat("QUERY");
     let _ = query || tokens.eat("CONNECTION");
@@ -344,11 +344,11 @@ fn kill(tokens: &mut Tokens<'_>) -> Result<Place, BadReadOptions> {
         _ => None,
     };
     let id = id.and_then(|id| id.parse().ok()).ok_or(BadReadOptions::Kill)?;
-    Ok(Place::Own(Own::Kill { query, id }))
+    Ok(Destination::Own(Own::Kill { query, id }))
 }
 
 /// Classifies a statement that is not a read.
-fn write(first: Token<'_>, tokens: &mut Tokens<'_>) -> Place {
+fn write(first: Token<'_>, tokens: &mut Tokens<'_>) -> Destination {
     let mut trace = match first {
         _ if first.is_any(&PLAIN) => Trace::None,
         _ if first.is_any(&KEPT) => Trace::Connection,
@@ -377,12 +377,12 @@ fn write(first: Token<'_>, tokens: &mut Tokens<'_>) -> Place {
 }
 
 /// The common route of two statements in one packet. Fails if one is for the router, which does not split packets.
-pub fn both(one: Place, next: Place) -> Result<Place, BadReadOptions> {
+pub fn both(one: Destination, next: Destination) -> Result<Destination, BadReadOptions> {
     Ok(match (one, next) {
-        (Place::Own(_), _) | (_, Place::Own(_)) => return Err(BadReadOptions::NotAlone),
+        (Destination::Own(_), _) | (_, Destination::Own(_)) => return Err(BadReadOptions::NotAlone),
         // The last statement is then the one before it, at the same server.
-        (Place::Read, Place::Read | Place::Last) => Place::Read,
-        (Place::Last, Place::Last) => Place::Last,
+        (Destination::Read, Destination::Read | Destination::Last) => Destination::Read,
+        (Destination::Last, Destination::Last) => Destination::Last,
         (one, next) => {
             let ((why, left), (also, also_left)) = (at_source(&one), at_source(&next));
             source(why.or(also).unwrap_or(Why::Write), left.max(also_left))
@@ -391,26 +391,26 @@ pub fn both(one: Place, next: Place) -> Result<Place, BadReadOptions> {
 }
 
 /// Why a statement needs the source, if it does, and what it leaves when it runs there among others.
-fn at_source(place: &Place) -> (Option<Why>, Trace) {
+fn at_source(place: &Destination) -> (Option<Why>, Trace) {
     match place {
-        Place::Source { why, trace } => (Some(*why), *trace),
-        Place::Settings(_) | Place::Use(_) => (Some(Why::Setting), Trace::Session),
-        Place::Begin { .. } | Place::End => (Some(Why::Transaction), Trace::None),
-        Place::Read | Place::Last | Place::Own(_) => (None, Trace::None),
+        Destination::Source { why, trace } => (Some(*why), *trace),
+        Destination::Settings(_) | Destination::Use(_) => (Some(Why::Setting), Trace::Session),
+        Destination::Begin { .. } | Destination::End => (Some(Why::Transaction), Trace::None),
+        Destination::Read | Destination::Last | Destination::Own(_) => (None, Trace::None),
     }
 }
 
 /// Adjusts a statement's route to the session's state.
-pub fn in_session(place: Place, facts: &Facts) -> Place {
+pub fn in_session(place: Destination, facts: &Facts) -> Destination {
     let writes = facts.transaction == Transaction::ReadWrite;
     let idle = facts.transaction == Transaction::None;
     match place {
-        Place::Read if writes || idle && !facts.autocommit => source(Why::Transaction, Trace::None),
-        Place::Read if idle && facts.pinned => source(Why::Pinned, Trace::None),
-        Place::Read if idle && facts.local_database => source(Why::Server, Trace::None),
+        Destination::Read if writes || idle && !facts.autocommit => source(Why::Transaction, Trace::None),
+        Destination::Read if idle && facts.pinned => source(Why::Pinned, Trace::None),
+        Destination::Read if idle && facts.local_database => source(Why::Server, Trace::None),
         // It first commits what is open.
-        Place::Begin { read_only } => {
-            Place::Begin { read_only: read_only && !writes && !facts.pinned }
+        Destination::Begin { read_only } => {
+            Destination::Begin { read_only: read_only && !writes && !facts.pinned }
         }
         place => place,
     }

@@ -44,14 +44,14 @@ use super::level::{BadReadOptions, ReadOptions};
 /// The classification of a statement, or of several in one packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
-    pub place: Place,
+    pub place: Destination,
     /// The read options in its hint.
     pub options: ReadOptions,
 }
 
 /// Where a statement runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum Destination {
     /// A read: at any server that is fresh enough, or where its read-only transaction runs.
     Read,
     /// It asks about the session's last statement (`SHOW WARNINGS`, `FOUND_ROWS()`): on the connection
@@ -67,11 +67,11 @@ pub enum Place {
     /// Sets session variables to what can be repeated: at the source, and again on each other connection before the
     /// session uses it.
     Settings(Vec<Setting>),
-    /// `USE`: as [`Place::Settings`]. The database's name, without quotes.
+    /// `USE`: as [`Destination::Settings`]. The database's name, without quotes.
     Use(Vec<u8>),
     /// Begins a transaction.
     Begin {
-        /// It may run at one replica. Statements other than a [`Place::Read`] cannot run there.
+        /// It may run at one replica. Statements other than a [`Destination::Read`] cannot run there.
         read_only: bool,
     },
     /// COMMIT or ROLLBACK: where the transaction is.
@@ -187,7 +187,7 @@ pub enum Own {
 /// An invalid hint, `SET plimsoll_…` or `SHOW PLIMSOLL …`. The SQL must not run.
 pub fn classify(sql: &[u8], facts: &Facts) -> Result<Verdict, BadReadOptions> {
     let mut tokens = facts.tokens(sql);
-    let mut place: Option<Place> = None;
+    let mut place: Option<Destination> = None;
     while tokens.begin_statement() {
         let next = judge::judge(&mut tokens, facts)?;
         place = Some(match place {
@@ -195,7 +195,7 @@ pub fn classify(sql: &[u8], facts: &Facts) -> Result<Verdict, BadReadOptions> {
             Some(before) => judge::both(before, next)?,
         });
     }
-    let nothing = Place::Source { why: Why::Write, trace: Trace::None };
+    let nothing = Destination::Source { why: Why::Write, trace: Trace::None };
     let place = judge::in_session(place.unwrap_or(nothing), facts);
     Ok(Verdict { place, options: tokens.filter.options.transpose()?.unwrap_or_default() })
 }

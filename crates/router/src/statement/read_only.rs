@@ -4,7 +4,7 @@ use plimsoll_mysql::lexer::Token;
 
 use super::tokens::Tokens;
 use super::words::{Call, call};
-use super::{Facts, Place, Setting, Trace, Transaction, classify};
+use super::{Facts, Destination, Setting, Trace, Transaction, classify};
 
 /// The server refuses these in a read-only transaction, or commits before it runs them.
 #[rustfmt::skip]
@@ -156,12 +156,12 @@ pub fn usage(sql: &[u8], facts: &Facts) -> Usage {
     let first_is = |words: &[&str]| head.first().is_some_and(|first| first.is_any(words));
     let listed = || parse(head.get(2..).unwrap_or_default()).filter(|_| head.len() < 12);
     match verdict.place {
-        Place::Read if facts.local_database => Usage::Portable { user_variables: false },
-        Place::Read => Usage::Read { tables: contents.tables },
-        Place::Last => Usage::Last,
-        Place::End => Usage::End,
-        Place::Begin { .. } => listed().map_or(Usage::Independent, Usage::Begin),
-        Place::Settings(_) | Place::Use(_) | Place::Own(_) if !contents.tables => {
+        Destination::Read if facts.local_database => Usage::Portable { user_variables: false },
+        Destination::Read => Usage::Read { tables: contents.tables },
+        Destination::Last => Usage::Last,
+        Destination::End => Usage::End,
+        Destination::Begin { .. } => listed().map_or(Usage::Independent, Usage::Begin),
+        Destination::Settings(_) | Destination::Use(_) | Destination::Own(_) if !contents.tables => {
             Usage::Independent
         }
         _ if contents.statements > 1 || contents.unclear => Usage::SourceOnly,
@@ -169,7 +169,7 @@ pub fn usage(sql: &[u8], facts: &Facts) -> Usage {
         _ if first_is(&["SAVEPOINT", "RELEASE", "ROLLBACK"]) => Usage::Savepoint,
         _ if starts("LOCK", "TABLES") || starts("LOCK", "TABLE") => Usage::LockTables,
         _ if first_is(&NEVER_READ) || contents.for_update => Usage::Independent,
-        Place::Source { trace, .. } if !contents.tables && trace != Trace::Unknown => {
+        Destination::Source { trace, .. } if !contents.tables && trace != Trace::Unknown => {
             let runs_sql = first_is(&["EXECUTE", "HANDLER"]);
             if runs_sql { Usage::SourceOnly } else { Usage::Independent }
         }

@@ -5,7 +5,7 @@ use plimsoll_mysql::server::Flavor;
 
 use super::facts::Facts;
 use super::tokens::{Tokens, took_unclear};
-use super::{Own, Place, Setting, Trace, Why};
+use super::{Own, Destination, Setting, Trace, Why};
 use crate::level::{BadReadOptions, ReadOptions};
 
 /// The prefix of the router's own variables. The name of one of the [`ReadOptions`] follows.
@@ -82,7 +82,7 @@ pub enum Value<'a> {
 
 /// Classifies what follows SET, and advances to the statement's end. Fails for a `plimsoll_…` that is invalid, or is
 /// set together with others.
-pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptions> {
+pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Destination, BadReadOptions> {
     let (mut settings, mut options, mut trace) = (Vec::new(), None, None);
     for (assignment, sql) in assignments(tokens, facts) {
         if let Assignment::Session(name, value) = &assignment
@@ -103,13 +103,13 @@ pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Place, BadReadOptio
         }
     }
     match (options, trace) {
-        (Some(options), None) if settings.is_empty() => Ok(Place::Own(Own::Set(options))),
+        (Some(options), None) if settings.is_empty() => Ok(Destination::Own(Own::Set(options))),
         (Some(_), _) => Err(BadReadOptions::NotAlone),
-        (None, None) => Ok(Place::Settings(settings)),
+        (None, None) => Ok(Destination::Settings(settings)),
         // Replayable settings are mixed with others.
         (None, Some(trace)) => {
             let trace = if settings.is_empty() { trace } else { Trace::Session };
-            Ok(Place::Source { why: Why::Setting, trace })
+            Ok(Destination::Source { why: Why::Setting, trace })
         }
     }
 }

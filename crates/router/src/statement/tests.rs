@@ -32,25 +32,25 @@ fn cases() -> Vec<Case> {
 fn describe(verdict: &Result<Verdict, BadReadOptions>) -> String {
     let Ok(verdict) = verdict else { return "error".to_owned() };
     match &verdict.place {
-        Place::Read => "read".to_owned(),
-        Place::Last => "last".to_owned(),
-        Place::Source { why: Why::ExecutableComment, trace } => {
+        Destination::Read => "read".to_owned(),
+        Destination::Last => "last".to_owned(),
+        Destination::Source { why: Why::ExecutableComment, trace } => {
             format!("source executable-comment {trace:?}").to_lowercase()
         }
-        Place::Source { why, trace } => format!("source {why:?} {trace:?}").to_lowercase(),
-        Place::Settings(settings) => {
+        Destination::Source { why, trace } => format!("source {why:?} {trace:?}").to_lowercase(),
+        Destination::Settings(settings) => {
             let names: Vec<&str> = settings.iter().map(|setting| setting.name.as_str()).collect();
             format!("settings {}", names.join(" "))
         }
-        Place::Use(name) => format!("use {}", String::from_utf8_lossy(name)),
-        Place::Begin { read_only: false } => "begin".to_owned(),
-        Place::Begin { read_only: true } => "begin read-only".to_owned(),
-        Place::End => "end".to_owned(),
-        Place::Own(Own::Status) => "own status".to_owned(),
-        Place::Own(Own::Timestamp) => "own timestamp".to_owned(),
-        Place::Own(Own::Kill { query: true, id }) => format!("own kill query {id}"),
-        Place::Own(Own::Kill { query: false, id }) => format!("own kill {id}"),
-        Place::Own(Own::Set(options)) => {
+        Destination::Use(name) => format!("use {}", String::from_utf8_lossy(name)),
+        Destination::Begin { read_only: false } => "begin".to_owned(),
+        Destination::Begin { read_only: true } => "begin read-only".to_owned(),
+        Destination::End => "end".to_owned(),
+        Destination::Own(Own::Status) => "own status".to_owned(),
+        Destination::Own(Own::Timestamp) => "own timestamp".to_owned(),
+        Destination::Own(Own::Kill { query: true, id }) => format!("own kill query {id}"),
+        Destination::Own(Own::Kill { query: false, id }) => format!("own kill {id}"),
+        Destination::Own(Own::Set(options)) => {
             let level = options.level.map(|level| format!(" consistency={level}"));
             let after = options.after.as_ref().map(|after| format!(" after={after}"));
             let wait = options.max_wait.map(|wait| format!(" max_wait={}s", wait.as_secs()));
@@ -238,7 +238,7 @@ fn settings_can_be_replayed() {
     let sql =
         b"SET NAMES utf8mb4 COLLATE utf8mb4_bin , @@session.sql_mode = 'a,b',SESSION autocommit=1;";
     let place = classify(sql, &Facts::new(Flavor::Mysql)).unwrap().place;
-    let Place::Settings(settings) = place else { panic!("{place:?}") };
+    let Destination::Settings(settings) = place else { panic!("{place:?}") };
     let again: Vec<_> = settings.iter().map(|one| String::from_utf8_lossy(&one.sql)).collect();
     let expected =
         ["NAMES utf8mb4 COLLATE utf8mb4_bin", "@@session.sql_mode = 'a,b'", "SESSION autocommit=1"];

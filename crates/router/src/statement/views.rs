@@ -10,7 +10,7 @@ use plimsoll_mysql::lexer::Token;
 use plimsoll_mysql::server::Flavor;
 
 use super::read_only::{Usage, usage};
-use super::{Facts, Place, Trace, Why, classify};
+use super::{Facts, Destination, Trace, Why, classify};
 
 /// What a read of such a view needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,8 +26,8 @@ impl Hidden {
 
     fn of(definition: &[u8], facts: &Facts) -> Option<Hidden> {
         let trace = match classify(definition, facts).map(|verdict| verdict.place) {
-            Ok(Place::Read) => return None,
-            Ok(Place::Source { trace, .. }) => trace,
+            Ok(Destination::Read) => return None,
+            Ok(Destination::Source { trace, .. }) => trace,
             _ => Trace::None,
         };
         Some(Hidden {
@@ -47,10 +47,10 @@ impl Hidden {
     }
 
     /// Where the read runs. The router does not read the definition for what it leaves, so the server is asked.
-    pub fn place(self) -> Place {
+    pub fn place(self) -> Destination {
         match self.trace {
-            Trace::None => Place::Source { why: Why::Server, trace: Trace::None },
-            _ => Place::Source { why: Why::Function, trace: Trace::Unknown },
+            Trace::None => Destination::Source { why: Why::Server, trace: Trace::None },
+            _ => Destination::Source { why: Why::Function, trace: Trace::Unknown },
         }
     }
 

@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 use wal::{ClusterId, Incarnation, Log, LogOptions, LogReader, Lsn};
 
-use crate::archive::{self, Archive, Catalog, LEVEL, PARCEL_RAW, due_in, proven, reached};
+use crate::archive::{self, Archive, Catalog, LEVEL, OBJECT_RAW_BYTES, due_in, proven, reached};
 use crate::client::discovery::Discovery;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
@@ -87,10 +87,10 @@ pub(super) fn upload(out: &mut impl Write, args: &Upload) -> anyhow::Result<Exit
     let (runtime, archive) = (runtime()?, Archive::new(&config, reader.cluster()));
     let (mut parcels, mut bytes) = (0, 0);
     let mut upload_due = |reader: &LogReader| -> anyhow::Result<Catalog> {
-        let mut catalog = runtime.block_on(archive.look_at_all())?;
+        let mut catalog = runtime.block_on(archive.list_all())?;
         proven(reader, &archive, &catalog, Some(committed))?;
         while let Some(due) = due_in(reader, &catalog, Some(committed)) {
-            let packed = reader.parcel(due.first, due.through, PARCEL_RAW, LEVEL, |_| true)?;
+            let packed = reader.archive_object(due.first, due.through, OBJECT_RAW_BYTES, LEVEL, |_| true)?;
             let Some(parcel) = packed else { break };
             runtime.block_on(archive.put(&parcel))?;
             catalog.extend([*parcel.label()]);
@@ -176,7 +176,7 @@ pub(super) fn fetch(args: &Fetch) -> anyhow::Result<()> {
         Log::create(&args.dir, cluster, incarnation, LogOptions::default())?
     };
     let archive = Archive::new(&config, log.cluster());
-    let catalog = runtime.block_on(archive.look_at_all())?;
+    let catalog = runtime.block_on(archive.list_all())?;
     let from = match (args.from, catalog.last()) {
         (Some(from), _) => from,
         (None, Some(last)) => catalog.begins(last.next()),

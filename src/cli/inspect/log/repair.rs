@@ -104,7 +104,7 @@ async fn fetch(
         }
     }
     if let Some(archive) = archive {
-        match archive.mend(damage.clone()).await {
+        match archive.repair(damage.clone()).await {
             Ok(mended) => return Ok((archive.url().to_owned(), mended)),
             Err(error) => reasons.push(causes(&error)),
         }

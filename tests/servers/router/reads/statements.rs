@@ -2,7 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
-use plimsoll::router::statement::{Facts, Place, classify, harmless};
+use plimsoll::router::statement::{Facts, Destination, classify, harmless};
 
 use crate::support::playground::Server;
 use crate::support::{Context, Flavor, Playground, Result, ensure, on_both_flavors, sql};
@@ -72,7 +72,7 @@ fn reads(flavor: Flavor) -> Result<Vec<String>> {
         } else if !line.is_empty() && (heading == "read" || heading == format!("read {flavor}")) {
             let read = line.replace("\\n", "\n").replace("\\t", "\t");
             let verdict = classify(read.as_bytes(), &Facts::new(own(flavor))).context("a wish")?;
-            ensure!(verdict.place == Place::Read, "{read:?} is no read");
+            ensure!(verdict.place == Destination::Read, "{read:?} is no read");
             reads.push(read);
         }
     }

@@ -21,7 +21,7 @@ use crate::engine::mysql::http::{
     self, adopt, applier, binlog_retention, eligibility, feed, gtid_mode, rejoin, resync, rewind,
 };
 use crate::engine::mysql::rejoin::{held_tail, replay};
-use crate::engine::native::request::{Ask as NativeAsk, Done as NativeDone, Place as NativePlace};
+use crate::engine::native::request::{Ask as NativeAsk, Done as NativeDone, NativePosition};
 use crate::engine::postgres::replica::slots::missing::MissingSlot;
 use crate::engine::postgres::restart::RestartOutlook;
 use crate::engine::postgres_replica::http as postgres_replica;
@@ -234,7 +234,7 @@ fn migration(api: &mut Routes<Engine>) {
     .details("Used by `plimsoll detach` and `plimsoll attach`.")
     .body::<NativeAsk>(true)
     .json::<NativeDone>(200, "")
-    .json::<Option<NativePlace>>(200, "Depends on `ask`.")
+    .json::<Option<NativePosition>>(200, "Depends on `ask`.")
     .errors(&[(409, "The step failed, or does not apply to this member.")]);
     api.post(
         "/v1/native/check",

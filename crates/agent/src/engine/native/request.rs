@@ -22,7 +22,7 @@ pub enum Ask {
         /// The source to replicate from.
         upstream: Upstream,
         /// The source's position, from which the replica derives its own.
-        from: Place,
+        from: NativePosition,
     },
     /// Source: stop managing the server.
     Leave,
@@ -35,7 +35,7 @@ pub enum Ask {
 /// The source's position at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "SourcePosition")]
-pub struct Place {
+pub struct NativePosition {
     /// The source.
     pub member: MemberName,
     /// With `ack = "applied"`: how many servers a COMMIT waits for.

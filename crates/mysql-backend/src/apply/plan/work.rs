@@ -4,7 +4,7 @@ use wal::{BinlogPosition, Gtid, TransactionClass};
 
 use super::changes::Changes;
 use super::schedule::{Item, Kind};
-use crate::apply::{Format, Place};
+use crate::apply::{Format, RecordLocation};
 
 /// What is to be done for a record.
 #[derive(Debug, Clone)]
@@ -24,7 +24,7 @@ pub struct Apply {
     pub changes: Changes,
     pub origin: Origin,
     /// For messages.
-    pub place: Place,
+    pub place: RecordLocation,
 }
 
 /// The transaction's GTID and position at the source.

@@ -44,7 +44,7 @@ impl FromStr for At {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<At, Error> {
-        let bad = || Error::BadPlace { text: text.to_owned() };
+        let bad = || Error::BadPosition { text: text.to_owned() };
         let text = text.trim();
         if let Ok(set) = text.parse::<GtidSet>() {
             return if set.is_empty() { Err(bad()) } else { Ok(At::Gtids(set)) };
@@ -61,7 +61,7 @@ impl FromStr for At {
 /// Finds the record that `at` names, and writes it into the server's checkpoint, so that the applier continues after
 /// it. Only committed records (up to `visible`) count.
 ///
-/// Fails with [`Error::Follows`] or [`Error::Busy`] while an applier runs, and with [`Error::NoSuchPlace`] or
+/// Fails with [`Error::Follows`] or [`Error::Busy`] while an applier runs, and with [`Error::NoSuchPosition`] or
 /// [`Error::GivenUp`] if the log does not match.
 pub async fn adopt(
     reader: &LogReader,

@@ -57,7 +57,7 @@ impl Backup {
                    FROM performance_schema.clone_status WHERE STATE = 'Completed'";
         let row = unless_missing(session.row(sql).await)?;
         if row.is_empty() {
-            return Err(Error::NoSuchPlace {
+            return Err(Error::NoSuchPosition {
                 wanted: "of the clone".to_owned(),
                 why: "performance_schema.clone_status shows no completed clone on this server"
                     .to_owned(),
@@ -85,7 +85,7 @@ impl Backup {
         let binlog_of = source.map(|owner| owner.member.as_str());
         let find = |text: &String| locate::find(reader, visible, &text.parse()?, binlog_of);
         if self.gtids.is_none() && self.has_checkpoint && owner.is_some_and(|it| it.mid_batch) {
-            return Err(Error::NoSuchPlace {
+            return Err(Error::NoSuchPosition {
                 wanted: self.to_string(),
                 why: "that is a position in a replica's own binlog. Pass --at with the result of \
                       SELECT BINLOG_GTID_POS('FILE', POS) on that replica"
@@ -93,7 +93,7 @@ impl Backup {
             });
         }
         let Some(first) = self.gtids.as_ref().or(self.position.as_ref()) else {
-            return Err(Error::NoSuchPlace {
+            return Err(Error::NoSuchPosition {
                 wanted: "of the backup".to_owned(),
                 why: "it records no binlog position, and has no replica's checkpoint of this \
                       cluster. Make a dump with --master-data=2 or --source-data=2"
@@ -101,12 +101,12 @@ impl Backup {
             });
         };
         match find(first) {
-            Err(Error::NoSuchPlace { why, .. }) => {
+            Err(Error::NoSuchPosition { why, .. }) => {
                 // A log may not know which GTIDs precede its first record.
                 let second = self.gtids.as_ref().and(self.position.as_ref());
                 let found = second.and_then(|at| find(at).ok());
                 let found = found.filter(|found| Some(found.lsn) <= reader.first_lsn());
-                found.ok_or(Error::NoSuchPlace { wanted: self.to_string(), why })
+                found.ok_or(Error::NoSuchPosition { wanted: self.to_string(), why })
             }
             Ok(found) if !(self.has_checkpoint && owner.is_some() || self.is_given) => {
                 self.unless_of_a_replica(found, first)
@@ -122,7 +122,7 @@ impl Backup {
             _ => None,
         };
         let Some(doubt) = found.doubt(recorded.as_ref()) else { return Ok(found) };
-        Err(Error::NoSuchPlace {
+        Err(Error::NoSuchPosition {
             wanted: self.to_string(),
             why: format!(
                 "{doubt}. A replica's backup needs the schema plimsoll, because its data may be newer than its position. \

@@ -41,7 +41,7 @@ impl Checkpoint {
             Role::Source { epoch, position } => Err(Error::former_source(epoch, &position)),
             Role::Replica if self.cluster == UNFINISHED_SEED => {
                 let example = "an incomplete copy, from seeding that was canceled";
-                Err(Error::Unplaced { example: example.to_owned() })
+                Err(Error::NoPosition { example: example.to_owned() })
             }
             Role::Replica if self.cluster != cluster.to_string() => {
                 let expected = cluster.to_string();

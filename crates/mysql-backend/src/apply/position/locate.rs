@@ -167,7 +167,7 @@ impl<'a> Search<'a> {
     }
 
     fn none(&self, why: &str) -> Error {
-        Error::NoSuchPlace { wanted: self.at.to_string(), why: why.to_owned() }
+        Error::NoSuchPosition { wanted: self.at.to_string(), why: why.to_owned() }
     }
 
     fn too_old(&self) -> Error {

@@ -75,7 +75,7 @@ async fn is_reliable(session: &mut Session, trust: &str) -> Result<bool, Error> 
 /// Moves the checkpoint to where an interrupted batch has got. The session holds the applier's lock.
 ///
 /// # Errors
-/// [`Error::Unplaced`] for a backup that was taken during a batch, and restored without its GTID state, or if
+/// [`Error::NoPosition`] for a backup that was taken during a batch, and restored without its GTID state, or if
 /// that state is not reliable.
 pub async fn recover(session: &mut Session, reader: &LogReader) -> Result<(), Error> {
     let sql = format!(
@@ -103,7 +103,7 @@ pub async fn recover(session: &mut Session, reader: &LogReader) -> Result<(), Er
     if !is_reliable(session, &batch.trust).await? {
         let example = "a batch that was interrupted by a restart while sync_binlog or \
                        innodb_flush_log_at_trx_commit was not 1, or that repeats a GTID";
-        return Err(Error::Unplaced { example: example.to_owned() });
+        return Err(Error::NoPosition { example: example.to_owned() });
     }
     let executed = ServerGtids::read(session).await?.executed;
     let advance = read_log(reader, move |log| batch.advance(log, &executed)).await?;
@@ -152,7 +152,7 @@ impl Batch {
             reached.is_none() && self.before.as_ref().is_some_and(|gtid| !executed.contains(gtid));
         if ahead || behind {
             let example = "a backup of a busy replica, without its GTID state".to_owned();
-            return Err(Error::Unplaced { example });
+            return Err(Error::NoPosition { example });
         }
         let Some((lsn, timestamp, transaction)) = reached else { return Ok(String::new()) };
         let epoch = log.point_at(lsn)?.ok_or(Error::ReaderGone)?.epoch;

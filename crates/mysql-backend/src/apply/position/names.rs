@@ -13,7 +13,7 @@ use crate::gtids::{lookup, server};
 
 /// Tells the server that it has executed all of the cluster's transactions. Semi-sync must be off, and its applier
 /// must not run.
-pub async fn name_applied(session: &mut Session, reader: &LogReader) -> Result<(), Error> {
+pub async fn add_applied_gtids(session: &mut Session, reader: &LogReader) -> Result<(), Error> {
     let executed = read_log(reader, lookup::executed_at_end).await?;
     add(session, reader, &executed.gtids).await?;
     if executed.recovering {

@@ -33,7 +33,7 @@ pub async fn at_rest(session: &mut Session, reader: &LogReader) -> Result<Rest, 
     }
     logged_batch::recover(session, reader).await?;
     let Some(found) = checkpoint::read(session).await? else {
-        return Err(Error::Unplaced { example: "plimsoll.checkpoint is empty".to_owned() });
+        return Err(Error::NoPosition { example: "plimsoll.checkpoint is empty".to_owned() });
     };
     let applied = found.replica_of(reader.cluster())?;
     session.without_binlog().await?;

@@ -15,7 +15,7 @@ use wal::{
 };
 
 use super::ahead::{self, Ahead};
-use crate::apply::error::Place;
+use crate::apply::error::RecordLocation;
 use crate::apply::plan::changes::{Changes, changes};
 use crate::apply::plan::packet::PacketLimit;
 use crate::apply::plan::pieces::Run;
@@ -329,7 +329,7 @@ fn item_of(
     kind: Kind,
     transaction: &Transaction,
     changes: Changes,
-    place: Place,
+    place: RecordLocation,
 ) -> Item<Work> {
     let origin = Origin { gtid: transaction.gtid.clone(), end: transaction.end.clone() };
     let (class, bytes) = (transaction.class, changes.len());
@@ -337,9 +337,9 @@ fn item_of(
     Item { mark, kind, bytes, work: Work::Apply(apply) }
 }
 
-fn place_of(mark: Mark, gtid: Option<Gtid>, position: Option<BinlogPosition>) -> Place {
+fn place_of(mark: Mark, gtid: Option<Gtid>, position: Option<BinlogPosition>) -> RecordLocation {
     let Mark { lsn, timestamp, .. } = mark;
-    Place { lsn, timestamp, gtid, position, tables: Vec::new() }
+    RecordLocation { lsn, timestamp, gtid, position, tables: Vec::new() }
 }
 
 fn without_beginning(mark: Mark) -> Error {

@@ -11,7 +11,7 @@ use wal::{Body, LogReader, Lsn, TransactionClass};
 
 use super::extent::Extent;
 use super::secrets::hide_credentials;
-use crate::apply::{Error, Format, Place};
+use crate::apply::{Error, Format, RecordLocation};
 
 /// Statements, and rows, that are shown (I14).
 const SHOWN_MAX: usize = 20;
@@ -48,7 +48,7 @@ pub struct FailedTransaction {
 /// `prepared`: the first record of the XA transaction that this one commits.
 pub(super) fn of(
     reader: &LogReader,
-    place: &Place,
+    place: &RecordLocation,
     extent: &Extent,
     prepared: Option<Lsn>,
 ) -> FailedTransaction {
@@ -101,7 +101,7 @@ impl FailedTransaction {
                 Ok(Change::Row(change)) => self.rows.push(row(&change)?),
                 Ok(Change::Statement { .. }) => {}
                 // A statement-format change is shown above. The error would quote it unfiltered.
-                Err(changes::Error::Untellable { .. }) if !self.statements.is_empty() => break,
+                Err(changes::Error::Unrepresentable { .. }) if !self.statements.is_empty() => break,
                 Err(error) => return Err(error.into()),
             }
         }

@@ -12,7 +12,7 @@ use wal::{Body, LogReader};
 
 use super::{DEADLINE, Stop, coded, locked_session, preview, secrets, unlock};
 use crate::apply::position::intent::{self, Intent, Step};
-use crate::apply::{Error, Place};
+use crate::apply::{Error, RecordLocation};
 use crate::gtids::server::is_logged;
 
 /// ER_PARSE_ERROR, whose message quotes the statement.
@@ -62,7 +62,7 @@ pub(in crate::apply) async fn check_intent(
         Body::Transaction(one) | Body::ChunkEnd(one) => (one.gtid, Some(one.start)),
         _ => (None, None),
     };
-    let place = Place { lsn, timestamp: record.timestamp, gtid, position, tables: Vec::new() };
+    let place = RecordLocation { lsn, timestamp: record.timestamp, gtid, position, tables: Vec::new() };
     Err(Error::Ambiguous.at(&place))
 }
 

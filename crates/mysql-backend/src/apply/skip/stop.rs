@@ -5,14 +5,14 @@ use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::Coded;
 
 use super::refused;
-use crate::apply::{Error, Place};
+use crate::apply::{Error, RecordLocation};
 
 /// Why an applier is stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stop {
     pub error: Coded,
     /// The record, if skipping its transaction would get past the error.
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<RecordLocation>,
     /// The server answered the transaction with an error, so its outcome is known.
     pub(super) rejected: bool,
 }
@@ -35,7 +35,7 @@ impl Stop {
                     | Error::StrayIntent { .. }
                     | Error::BadRow { .. }
             );
-            stop.place = (!other_cause).then(|| Place::clone(place));
+            stop.place = (!other_cause).then(|| RecordLocation::clone(place));
             stop.rejected = matches!(
                 **source,
                 Error::ExpectedError { .. }
@@ -50,7 +50,7 @@ impl Stop {
         let retry = format!("After a repair, run `plimsoll replica retry {member}`");
         let commands = match &self.place {
             None => retry,
-            Some(Place { lsn, .. }) => format!(
+            Some(RecordLocation { lsn, .. }) => format!(
                 "`plimsoll replica show {member}` prints the transaction. {retry}, or skip it with \
                  `plimsoll replica skip {member} --lsn {lsn} --reason TEXT`"
             ),
@@ -59,7 +59,7 @@ impl Stop {
         Coded::new(self.error.code, format!("{text}. {commands}"))
     }
 
-    pub(super) fn skippable(&self) -> Result<&Place, Coded> {
+    pub(super) fn skippable(&self) -> Result<&RecordLocation, Coded> {
         self.place.as_ref().ok_or_else(|| {
             refused(format!(
                 "the applier's error is not caused by one transaction, so a skip would not help: \
@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn only_the_error_of_one_transaction_offers_a_skip() {
         let (lsn, timestamp) = (Lsn::new(7).unwrap(), Timestamp::from_bits(513).unwrap());
-        let place = Place { lsn, timestamp, gtid: None, position: None, tables: Vec::new() };
+        let place = RecordLocation { lsn, timestamp, gtid: None, position: None, tables: Vec::new() };
         let missing =
             server::Error::Server { code: 1032, state: "HY000".into(), message: "".into() };
         for (error, skippable, rejected) in [
@@ -88,7 +88,7 @@ mod tests {
             (Error::Ambiguous.at(&place), true, false),
             (Error::NotApplicable { what: "INCIDENT".into() }.at(&place), true, false),
             (Error::StrayIntent { intent: 3, next: lsn }.at(&place), false, false),
-            (Error::Unplaced { example: "d.t".into() }, false, false),
+            (Error::NoPosition { example: "d.t".into() }, false, false),
         ] {
             let stop = Stop::of(&error);
             let alarm = stop.alarm(&MemberName::new("s2").unwrap()).text;

@@ -45,7 +45,7 @@ impl Reading {
         let mut is_first = true;
         for one in numbered {
             let mut one = one.map_err(|source| match source {
-                changes::Error::Untellable { .. } if self.definitions.take_missed() => NO_SERVER,
+                changes::Error::Unrepresentable { .. } if self.definitions.take_missed() => NO_SERVER,
                 source => line::undecodable(&envelope, source),
             })?;
             if std::mem::take(&mut is_first) {
@@ -55,7 +55,7 @@ impl Reading {
                 (Change::Row(row), Language::Json) if dialect.mariadb => {
                     self.numbered
                         .leave_out(row, &self.definitions, &mut self.out.warnings)
-                        .map_err(|what| line::untellable(&envelope, &what))?;
+                        .map_err(|what| line::unrepresentable(&envelope, &what))?;
                 }
                 (Change::Statement { database, text, event }, Language::Json) => {
                     let ddl = Ddl::of(database, text, event);

@@ -123,7 +123,7 @@ impl Shaping {
             );
             return Err(Error::Changes {
                 lsn: envelope.lsn,
-                source: changes::Error::Untellable { what },
+                source: changes::Error::Unrepresentable { what },
             });
         }
         let shape = Arc::new(self.shape.of(table, types));

@@ -115,7 +115,7 @@ impl CatchUp {
                  (set binlog_row_metadata and binlog_row_image to FULL, and take a new snapshot)",
                 row.table.display()
             );
-            Error::Untellable { what }
+            Error::Unrepresentable { what }
         };
         let is_delivered = |images: &[Option<&Row>]| match images[0] {
             Some(_) => key_of(&row.table.key, images).map(|own| own <= *key).ok_or_else(incomplete),

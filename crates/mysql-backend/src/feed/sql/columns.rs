@@ -6,7 +6,7 @@ use std::fmt::Write;
 use plimsoll_mysql::changes::{Detail, Table};
 use plimsoll_mysql::server::quote;
 
-use super::Unsaid;
+use super::Inexpressible;
 
 /// Why a column needs special SQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,16 +47,16 @@ impl Special {
 pub fn special(
     table: &Table,
     listed: Vec<(String, String)>,
-) -> Result<HashMap<String, Special>, Unsaid> {
+) -> Result<HashMap<String, Special>, Inexpressible> {
     if table.detail != Detail::Full {
         let what = "a change without column names (binlog_row_metadata is not FULL)";
-        return Err(Unsaid(format!("{}: {what}", table.display())));
+        return Err(Inexpressible(format!("{}: {what}", table.display())));
     }
     let mut found = HashMap::new();
     for (column, kind) in listed {
         let special = Special::of(&kind);
         let special = special.ok_or_else(|| {
-            Unsaid(format!("column {column} of {}, of type {kind},", table.display()))
+            Inexpressible(format!("column {column} of {}, of type {kind},", table.display()))
         })?;
         found.insert(column, special);
     }

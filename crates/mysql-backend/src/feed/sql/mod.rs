@@ -40,7 +40,7 @@ pub type Catalog = Arc<dyn Fn(&Table) -> Vec<(String, String)> + Send + Sync>;
 /// Describes a change that cannot be expressed as SQL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0} cannot be expressed as SQL")]
-pub struct Unsaid(pub String);
+pub struct Inexpressible(pub String);
 
 /// A change in SQL.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,7 +68,7 @@ impl SqlEncoder {
     }
 
     /// Encodes the next change.
-    pub fn say(&mut self, one: &Numbered, dialect: Dialect) -> Result<EncodedChange, Unsaid> {
+    pub fn say(&mut self, one: &Numbered, dialect: Dialect) -> Result<EncodedChange, Inexpressible> {
         match &one.change {
             Change::Row(row) => self.row(row, one.last),
             Change::Statement { event, text, .. } => self.statement(event, text, dialect),
@@ -90,7 +90,7 @@ impl SqlEncoder {
         event: &Event,
         text: &str,
         dialect: Dialect,
-    ) -> Result<EncodedChange, Unsaid> {
+    ) -> Result<EncodedChange, Inexpressible> {
         let mut encoded = self.comment(comment);
         if temporary::is_created_by(text)
             && let Some(sql) = statement::placeholder(event, dialect)?
@@ -106,9 +106,9 @@ impl SqlEncoder {
         event: &Event,
         text: &str,
         dialect: Dialect,
-    ) -> Result<EncodedChange, Unsaid> {
+    ) -> Result<EncodedChange, Inexpressible> {
         if is_dml(text, event) {
-            return Err(Unsaid(format!("a change in statement format ({})", excerpt(text))));
+            return Err(Inexpressible(format!("a change in statement format ({})", excerpt(text))));
         }
         let EncodedChange { sql, joins } =
             statement::encode(event, dialect, self.without_triggers)?;
@@ -120,7 +120,7 @@ impl SqlEncoder {
         Ok(EncodedChange { sql: [before.into_bytes(), sql].concat(), joins })
     }
 
-    fn row(&mut self, row: &RowChange, last: bool) -> Result<EncodedChange, Unsaid> {
+    fn row(&mut self, row: &RowChange, last: bool) -> Result<EncodedChange, Inexpressible> {
         let table = &row.table;
         let mut sql = String::new();
         let key = (table.database.clone(), table.name.clone());

@@ -7,7 +7,7 @@ use plimsoll_mysql::binlog::RowsEvent;
 use plimsoll_mysql::changes::{Column, Row, RowChange, Table, Value};
 use plimsoll_mysql::sql;
 
-use super::Unsaid;
+use super::Inexpressible;
 use super::columns::Special;
 use super::literal::{digits, literal, shown_as_hex};
 
@@ -35,7 +35,7 @@ pub fn checks(flags: u16) -> String {
 }
 
 /// Appends the statement that makes the change.
-pub fn encode(row: &RowChange, special: &Columns, out: &mut String) -> Result<(), Unsaid> {
+pub fn encode(row: &RowChange, special: &Columns, out: &mut String) -> Result<(), Inexpressible> {
     let table = &row.table;
     let table_name = format!("{}.{}", sql::quoted(&table.database), sql::quoted(&table.name));
     let saying = Saying { table, special };
@@ -72,9 +72,9 @@ struct Saying<'a> {
 }
 
 impl Saying<'_> {
-    fn column(&self, index: usize) -> Result<&Column, Unsaid> {
+    fn column(&self, index: usize) -> Result<&Column, Inexpressible> {
         let column = self.table.columns.get(index);
-        column.ok_or_else(|| Unsaid(format!("{}: column {index}", self.table.display())))
+        column.ok_or_else(|| Inexpressible(format!("{}: column {index}", self.table.display())))
     }
 
     fn special(&self, column: &Column) -> Option<Special> {
@@ -90,7 +90,7 @@ impl Saying<'_> {
         *value == Value::Integer(0) && column.is_some_and(|column| column.kind.code == ENUM)
     }
 
-    fn literal(&self, column: &Column, value: &Value) -> Result<String, Unsaid> {
+    fn literal(&self, column: &Column, value: &Value) -> Result<String, Inexpressible> {
         literal(column, self.special(column), value).ok_or_else(|| {
             let what = match value {
                 Value::Differences(_) => {
@@ -98,12 +98,12 @@ impl Saying<'_> {
                 }
                 _ => "a value of a type that has no SQL literal",
             };
-            Unsaid(format!("{}, column {}: {what}", self.table.display(), column.name))
+            Inexpressible(format!("{}, column {}: {what}", self.table.display(), column.name))
         })
     }
 
     /// The columns that can be assigned, with their values.
-    fn assigned(&self, row: &Row) -> Result<Vec<(String, String)>, Unsaid> {
+    fn assigned(&self, row: &Row) -> Result<Vec<(String, String)>, Inexpressible> {
         let mut all = Vec::with_capacity(row.values.len());
         for (index, value) in &row.values {
             let column = self.column(*index)?;
@@ -115,7 +115,7 @@ impl Saying<'_> {
     }
 
     /// Assigns the changed columns, and unchanged time columns too: the server might set those to the current time.
-    fn set(&self, before: &Row, after: &Row) -> Result<Vec<String>, Unsaid> {
+    fn set(&self, before: &Row, after: &Row) -> Result<Vec<String>, Inexpressible> {
         fn value(row: &Row, wanted: usize) -> Option<&Value> {
             row.values.iter().find(|(index, _)| *index == wanted).map(|(_, value)| value)
         }
@@ -143,7 +143,7 @@ impl Saying<'_> {
     }
 
     /// The condition that finds the row: by primary key, or else by all logged columns.
-    fn found_by(&self, row: &Row) -> Result<String, Unsaid> {
+    fn found_by(&self, row: &Row) -> Result<String, Inexpressible> {
         let has = |wanted: &usize| row.values.iter().any(|(index, _)| index == wanted);
         let key = Some(&self.table.key).filter(|key| !key.is_empty() && key.iter().all(has));
         let mut all = Vec::new();
@@ -158,12 +158,12 @@ impl Saying<'_> {
         }
         if all.is_empty() {
             let what = "a row without any column that identifies it";
-            return Err(Unsaid(format!("{}: {what}", self.table.display())));
+            return Err(Inexpressible(format!("{}: {what}", self.table.display())));
         }
         Ok(all.join(" AND "))
     }
 
-    fn exactly(&self, column: &Column, value: &Value) -> Result<String, Unsaid> {
+    fn exactly(&self, column: &Column, value: &Value) -> Result<String, Inexpressible> {
         let name = name(column);
         if *value == Value::Null {
             return Ok(format!("{name} IS NULL"));

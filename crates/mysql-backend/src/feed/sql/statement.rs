@@ -4,7 +4,7 @@ use plimsoll_mysql::binlog::{self, Event, QueryEvent, QueryRole, StatusVars};
 use plimsoll_mysql::changes::{Dialect, charset_of_collation, credentials};
 use plimsoll_mysql::server::{Flavor, quote_name};
 
-use super::{EncodedChange, SESSION, Unsaid};
+use super::{EncodedChange, SESSION, Inexpressible};
 use crate::apply::ddl::rewrite::{self, Rewrite};
 use crate::apply::sql::context;
 use crate::apply::sql::statement::Statement;
@@ -16,8 +16,8 @@ fn flavor(dialect: Dialect) -> Flavor {
     if dialect.mariadb { Flavor::Mariadb } else { Flavor::Mysql }
 }
 
-fn unreadable(error: binlog::Error) -> Unsaid {
-    Unsaid(format!("a statement ({error})"))
+fn unreadable(error: binlog::Error) -> Inexpressible {
+    Inexpressible(format!("a statement ({error})"))
 }
 
 /// Encodes a statement as the source ran it.
@@ -25,7 +25,7 @@ pub fn encode(
     event: &Event,
     dialect: Dialect,
     without_triggers: bool,
-) -> Result<EncodedChange, Unsaid> {
+) -> Result<EncodedChange, Inexpressible> {
     let flavor = flavor(dialect);
     let query = event.body(dialect.checksum).and_then(QueryEvent::decode).map_err(unreadable)?;
     if matches!(query.role(), QueryRole::Savepoint | QueryRole::RollbackTo) {
@@ -45,11 +45,11 @@ pub fn encode(
         }
         let what =
             "its effects on the source are already logged as rows and would be applied twice";
-        return Err(Unsaid(format!("a trigger or scheduled event ({:?}: {what})", head())));
+        return Err(Inexpressible(format!("a trigger or scheduled event ({:?}: {what})", head())));
     }
     if query.error_code != 0 && !rewrite::is_drop(&statement) {
         let error = query.error_code;
-        return Err(Unsaid(format!("a statement that failed partway ({:?}: {error})", head())));
+        return Err(Inexpressible(format!("a statement that failed partway ({:?}: {error})", head())));
     }
     let invoker = vars.invoker.map(|invoker| rewrite::account(invoker, flavor));
     // An object that the target lacks was missing at the source too.
@@ -64,7 +64,7 @@ pub fn encode(
 }
 
 /// Creates an empty table in the place of a `CREATE TEMPORARY TABLE … SELECT`, unless that failed.
-pub fn placeholder(event: &Event, dialect: Dialect) -> Result<Option<Vec<u8>>, Unsaid> {
+pub fn placeholder(event: &Event, dialect: Dialect) -> Result<Option<Vec<u8>>, Inexpressible> {
     let flavor = flavor(dialect);
     let query = event.body(dialect.checksum).and_then(QueryEvent::decode).map_err(unreadable)?;
     let vars = query.session().map_err(unreadable)?;

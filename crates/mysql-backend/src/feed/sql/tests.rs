@@ -87,7 +87,7 @@ fn a_column_of_an_unknown_kind_has_no_words() {
         Change::Statement { .. } => false,
     };
     let one = rows(file, dialect).into_iter().find(named).unwrap();
-    let Unsaid(what) = encoder(&[("u", "uuid /* old */")]).say(&one, dialect).unwrap_err();
+    let Inexpressible(what) = encoder(&[("u", "uuid /* old */")]).say(&one, dialect).unwrap_err();
     assert!(what.contains("uuid /* old */"), "{what}");
 }
 

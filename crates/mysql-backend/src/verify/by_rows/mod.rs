@@ -17,7 +17,7 @@ use wal::{BinlogPosition, LogReader, Lsn};
 use self::history::History;
 use self::probe::{Probe, Probes};
 use super::snapshot::OPEN;
-use super::{Place, UpTo, place};
+use super::{SnapshotPosition, UpTo, place};
 use crate::feed::Committed;
 use crate::gtids::lookup::{back, records, transaction};
 use crate::verify::error;
@@ -65,7 +65,7 @@ impl Window {
         session: &mut Session,
         log: &LogReader,
         read: &mut BTreeSet<(String, String)>,
-    ) -> Result<Option<Place>, Error> {
+    ) -> Result<Option<SnapshotPosition>, Error> {
         let Some((base, last)) = blocking(log, move |log| self.records(log)).await? else {
             return Ok(None);
         };

@@ -147,7 +147,7 @@ impl Command {
     }
 
     /// Takes over the read position of `own`, which [`Command::with`] has made and which may be partly relayed.
-    pub fn go_on_behind(&mut self, own: &Command) {
+    pub fn resume_after(&mut self, own: &Command) {
         (self.left, self.continues, self.sequence) = (own.left, own.continues, own.sequence);
     }
 
@@ -302,7 +302,7 @@ mod tests {
             let passed = passed.pass_rest(&mut client, Some(&mut server)).await;
             assert!(matches!(passed, Err(Side::Server(_))), "{passed:?}");
             if let Some(own) = own {
-                command.go_on_behind(&own);
+                command.resume_after(&own);
             }
             assert!(!command.is_whole());
             command.pass_rest(&mut client, None).await.unwrap();

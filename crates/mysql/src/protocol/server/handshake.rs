@@ -14,7 +14,7 @@ use super::pipe::Pipe;
 use super::rsa_key::LazyRsaKey;
 use super::tls::Tls;
 use crate::access::Accounts;
-use crate::protocol::login::{Greeting, Manner, native_mask, sha1};
+use crate::protocol::login::{Greeting, LoginOptions, native_mask, sha1};
 
 /// Connection attributes may be long. Nothing else in a login is.
 const LOGIN_PACKET_MAX: usize = 64 << 10;
@@ -109,7 +109,7 @@ pub struct Hello {
     pub plugin: Option<Vec<u8>>,
     /// Present if it was made for the greeting's plugin.
     pub proof: Option<Vec<u8>>,
-    pub manner: Manner,
+    pub manner: LoginOptions,
     /// It begins after the login's OK, and is not passed on to a server.
     pub compression: Option<Compression>,
 }
@@ -118,7 +118,7 @@ pub struct Hello {
 pub async fn greet<'a>(
     pipe: &'a mut Pipe,
     offer: Offer<'_>,
-) -> Result<(Hello, Trial<'a>), Failure> {
+) -> Result<(Hello, AuthExchange<'a>), Failure> {
     let (nonce, plugin) = (nonce(), usual_plugin(offer.server));
     let mut offered = offer.server.capabilities & (RELAYED | Compression::FLAGS);
     offered.set(CapabilityFlags::CLIENT_SSL, offer.tls.is_some());
@@ -168,7 +168,7 @@ pub async fn greet<'a>(
             .then(|| response.scramble_buf().to_vec()),
         plugin: named,
         compression,
-        manner: Manner {
+        manner: LoginOptions {
             capabilities: capabilities - Compression::FLAGS,
             mariadb_capabilities: response.mariadb_ext_capabilities() & mariadb,
             collation: response.collation(),
@@ -176,7 +176,7 @@ pub async fn greet<'a>(
             attributes: response.connect_attributes(),
         },
     };
-    Ok((hello, Trial { pipe, sequence, plugin: plugin.to_vec(), nonce }))
+    Ok((hello, AuthExchange { pipe, sequence, plugin: plugin.to_vec(), nonce }))
 }
 
 async fn login_packet(pipe: &mut Pipe) -> Result<(u8, BytesMut), Failure> {
@@ -207,7 +207,7 @@ pub fn usual_plugin(server: &Greeting) -> &'static [u8] {
 }
 
 /// The authentication exchange.
-pub struct Trial<'a> {
+pub struct AuthExchange<'a> {
     pub pipe: &'a mut Pipe,
     /// The sequence number of the last packet in either direction.
     pub sequence: u8,
@@ -215,7 +215,7 @@ pub struct Trial<'a> {
     pub nonce: [u8; NONCE],
 }
 
-impl Trial<'_> {
+impl AuthExchange<'_> {
     pub fn is_secure(&self) -> bool {
         self.pipe.is_secure()
     }
@@ -234,7 +234,7 @@ impl Trial<'_> {
         self.switch().await
     }
 
-    /// Asks for a proof by [`Trial::plugin`].
+    /// Asks for a proof by [`AuthExchange::plugin`].
     pub async fn switch(&mut self) -> Result<Vec<u8>, Failure> {
         let data = [&self.nonce[..], &[0]].concat();
         let mut payload = Vec::new();
@@ -254,7 +254,7 @@ impl Trial<'_> {
 
     /// The password's SHA-1, from a native proof. After a wrong proof it tries an account's next method, as MariaDB
     /// does. Without one it returns a random SHA-1, so that the server counts the failed login. `None` is as for
-    /// [`Trial::password`].
+    /// [`AuthExchange::password`].
     pub async fn after_native(
         &mut self,
         proof: &[u8],

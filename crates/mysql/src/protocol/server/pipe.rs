@@ -229,12 +229,12 @@ impl Pipe {
     }
 
     /// Whether the peer has sent data or disconnected, while nothing was expected from it.
-    pub fn is_disturbed(&mut self) -> bool {
+    pub fn has_unexpected_input(&mut self) -> bool {
         // No waker is needed: the next read sets its own.
         self.poll_disturbed(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
-    /// Ready when [`Pipe::is_disturbed`].
+    /// Ready when [`Pipe::has_unexpected_input`].
     pub fn poll_disturbed(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if !self.received.is_empty() {
             return Poll::Ready(());

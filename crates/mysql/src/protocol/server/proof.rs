@@ -4,11 +4,11 @@ use mysql_common::auth::plugins::caching_sha2_password::scramble_sha256;
 use mysql_common::auth::plugins::mysql_native_password::scramble_native;
 use ring::{digest, hmac};
 
-use super::handshake::{ASK_IN_FULL, Failure, NATIVE, Trial, nonce};
+use super::handshake::{ASK_IN_FULL, Failure, NATIVE, AuthExchange, nonce};
 
 const PROVEN: u8 = 3;
 
-impl Trial<'_> {
+impl AuthExchange<'_> {
     /// Whether `proof` is that of `password`. Under TLS, a wrong one is followed by a request for the password.
     pub async fn holds(&mut self, proof: &[u8], password: Option<&[u8]>) -> Result<bool, Failure> {
         // Compare with a dummy password, or the timing would reveal which users exist.

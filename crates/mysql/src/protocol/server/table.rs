@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 use mysql_common::constants::{CapabilityFlags, MariadbCapabilities};
 
 use super::ok::{Status, database_change};
-use crate::protocol::login::Manner;
+use crate::protocol::login::LoginOptions;
 use crate::protocol::packets::{put_lenenc, put_text};
 
 const UTF8MB4: u16 = 45;
@@ -25,7 +25,7 @@ pub fn table(
     rows: &[Vec<String>],
     protocol: Protocol,
     status: Status,
-    manner: &Manner,
+    manner: &LoginOptions,
 ) -> Vec<BytesMut> {
     let mut packets = vec![packet(|to| put_lenenc(to, columns.len() as u64))];
     packets.extend(definitions(columns, status, manner));
@@ -50,7 +50,7 @@ pub fn prepared(
     parameters: u16,
     columns: &[&str],
     status: Status,
-    manner: &Manner,
+    manner: &LoginOptions,
 ) -> Vec<BytesMut> {
     let mut packets = vec![packet(|to| {
         to.put_u8(0);
@@ -65,7 +65,7 @@ pub fn prepared(
     packets
 }
 
-fn definitions(names: &[&str], status: Status, manner: &Manner) -> Vec<BytesMut> {
+fn definitions(names: &[&str], status: Status, manner: &LoginOptions) -> Vec<BytesMut> {
     let extended = MariadbCapabilities::MARIADB_CLIENT_EXTENDED_METADATA;
     let extended = manner.mariadb_capabilities.contains(extended);
     let definition = |name: &&str| {
@@ -91,7 +91,7 @@ fn definitions(names: &[&str], status: Status, manner: &Manner) -> Vec<BytesMut>
     packets
 }
 
-fn deprecates_eof(manner: &Manner) -> bool {
+fn deprecates_eof(manner: &LoginOptions) -> bool {
     manner.capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF)
 }
 
@@ -107,7 +107,7 @@ fn eof(to: &mut BytesMut, status: Status) {
 }
 
 /// The OK packet of a login. A client that tracks its session learns its default database from it.
-pub fn logged_in(status: Status, message: &str, manner: &Manner) -> BytesMut {
+pub fn logged_in(status: Status, message: &str, manner: &LoginOptions) -> BytesMut {
     let tracks = manner.capabilities.contains(CapabilityFlags::CLIENT_SESSION_TRACK);
     let database = manner.database.as_deref().filter(|_| tracks);
     packet(|to| {

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::protocol::Error;
-use crate::protocol::login::{Connection, Manner};
+use crate::protocol::login::{Connection, LoginOptions};
 use crate::protocol::server::handshake::read_login;
 use crate::protocol::transport::Stream;
 
@@ -122,7 +122,7 @@ async fn log_in(driver: &mut UnixStream, shared: &Shared) -> Result<Box<dyn Stre
     send(driver, 0, &greeting).await?;
     let packet = receive(driver).await.map_err(broken)?;
     let login = read_login(&packet).ok_or(Error::Malformed { what: "the driver's login" })?;
-    let manner = Manner {
+    let manner = LoginOptions {
         capabilities: login.capabilities(),
         mariadb_capabilities: login.mariadb_ext_capabilities(),
         collation: login.collation(),

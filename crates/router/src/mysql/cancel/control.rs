@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::protocol::Error;
-use plimsoll_mysql::protocol::login::Manner;
+use plimsoll_mysql::protocol::login::LoginOptions;
 use tokio::time::timeout;
 
 use crate::fleet::Target;
@@ -33,7 +33,7 @@ pub struct Control(Backend);
 
 impl Control {
     pub async fn open(shared: &Shared, target: &Target, user: &User) -> Result<Control, Error> {
-        let manner = Manner::default();
+        let manner = LoginOptions::default();
         let opening = Box::pin(Backend::open(shared, target, user, &manner, ConnectionNumber(0)));
         Ok(Control(timeout(ANSWER_WITHIN, opening).await.map_err(|_| LATE)??.0))
     }

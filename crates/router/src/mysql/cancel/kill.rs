@@ -16,7 +16,7 @@ use crate::mysql::builtin::parse::{KillMode, integer};
 use crate::mysql::error::Error;
 use crate::mysql::session::registry::{Entry, Sessions};
 use crate::mysql::session::{Session, Stopped};
-use crate::statement::{Place, Trace, classify};
+use crate::statement::{Destination, Trace, classify};
 
 /// How long the `killed` lock stays for the victim's router, which checks it as soon as the connection closes.
 const NOTE_STAYS: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ impl Session {
         let sql = format!("SELECT CAST(CAST(({expression}) AS SIGNED) AS BINARY) LIMIT 1");
         // The servers do not allow stored functions in KILL either.
         let place = classify(sql.as_bytes(), &self.facts).map_err(Error::ReadOptions)?.place;
-        if matches!(place, Place::Source { trace, .. } if trace != Trace::None) {
+        if matches!(place, Destination::Source { trace, .. } if trace != Trace::None) {
             return Err(Error::ReadOptions(BadReadOptions::Kill).into());
         }
         let target = Box::pin(self.connect_source(self.deadline(&ReadOptions::default()))).await?;

@@ -11,7 +11,7 @@ use crate::mysql::backend::Backend;
 use crate::mysql::routing::places::CommandContext;
 use crate::mysql::session::Session;
 use crate::mysql::session::literal::number;
-use crate::statement::{Facts, Place, classify};
+use crate::statement::{Facts, Destination, classify};
 
 /// Only so much of a statement is searched for function names.
 const SEARCHED: usize = 4096;
@@ -145,7 +145,7 @@ fn releases(sql: &[u8], _: &Facts) -> bool {
 }
 
 fn reads_diagnostics(sql: &[u8], facts: &Facts) -> bool {
-    classify(sql, facts).is_ok_and(|verdict| verdict.place == Place::Last)
+    classify(sql, facts).is_ok_and(|verdict| verdict.place == Destination::Last)
 }
 
 impl Session {

@@ -44,7 +44,7 @@ impl Client {
     ) -> Option<Outcome> {
         let cancelled = self.activity.runs(Some(running));
         let waited = self.activity.began().is_some_and(|at| at.elapsed() >= CLIENT_CHECKED_AFTER);
-        let gone = waited && self.pipe.is_disturbed() && self.pipe.received().is_empty();
+        let gone = waited && self.pipe.has_unexpected_input() && self.pipe.received().is_empty();
         // The rest of a long command is still to be read, and the server must consume long data that it has.
         if !(command.held && context.only_at.is_none() && (cancelled || gone)) {
             return None;
@@ -92,7 +92,7 @@ impl Session {
         // KILL closes a connection cleanly.
         let orderly = !backend.pipe.is_broken();
         let cause =
-            if backend.pipe.is_disturbed() { self.cause(&running).await } else { Cause::Failure };
+            if backend.pipe.has_unexpected_input() { self.cause(&running).await } else { Cause::Failure };
         if cause == Cause::Killed {
             return Failure::Client;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mysql_common::collations::{Collation, CollationId};
 use mysql_common::constants::StatusFlags;
 use plimsoll_mysql::protocol;
-use plimsoll_mysql::protocol::login::{Connection, Greeting, Manner};
+use plimsoll_mysql::protocol::login::{Connection, Greeting, LoginOptions};
 use plimsoll_mysql::protocol::server::ok::Status;
 use plimsoll_mysql::server::Flavor;
 use plimsoll_node::cluster::causes;
@@ -47,7 +47,7 @@ pub async fn learn(
         Some(source) => source,
         None => shared.fleet.reader(Need::Any, &Seen::default(), deadline).await?.target.clone(),
     };
-    let manner = Manner::default();
+    let manner = LoginOptions::default();
     let mut failed = None;
     for user in shared.users.listed() {
         match Backend::open(shared, &target, user, &manner, ConnectionNumber(0)).await {
@@ -113,7 +113,7 @@ impl ServerProfile {
     }
 
     /// The facts needed to parse a new session's SQL.
-    pub fn facts(&self, manner: &Manner) -> Facts {
+    pub fn facts(&self, manner: &LoginOptions) -> Facts {
         let mut facts = Facts::new(if self.is_mariadb() { Flavor::Mariadb } else { Flavor::Mysql });
         facts.note_variable("sql_mode", &self.sql_mode);
         facts.autocommit = self.status.autocommit();

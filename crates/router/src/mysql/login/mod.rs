@@ -15,10 +15,10 @@ use std::net::IpAddr;
 
 use mysql_common::constants::StatusFlags;
 use plimsoll_mysql::binlog::reader::Reader;
-use plimsoll_mysql::protocol::login::Manner;
+use plimsoll_mysql::protocol::login::LoginOptions;
 use plimsoll_mysql::protocol::server::compressed::Compression;
 use plimsoll_mysql::protocol::server::handshake::{
-    Failure, Hello, NATIVE, NONCE, Offer, SHA2, Trial, greet, usual_plugin,
+    Failure, Hello, NATIVE, NONCE, Offer, SHA2, AuthExchange, greet, usual_plugin,
 };
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_node::explain::Code;
@@ -52,7 +52,7 @@ impl From<Failure> for Refused {
 #[derive(Debug, Clone)]
 pub struct Authenticated {
     pub user: User,
-    pub manner: Manner,
+    pub manner: LoginOptions,
     /// The sequence number of the last packet. The OK has the next.
     pub sequence: u8,
     /// The scramble of this connection.
@@ -90,14 +90,14 @@ impl LoginAttempt<'_> {
         &self,
         pipe: &mut Pipe,
         payload: &[u8],
-        before: &Manner,
+        before: &LoginOptions,
         nonce: [u8; NONCE],
     ) -> Result<Authenticated, Refused> {
         let request = read_change(payload).map_err(|error| refuse(0, error))?;
         let plugin = usual_plugin(&self.profile.greeting).to_vec();
-        let mut trial = Trial { pipe, sequence: 0, plugin, nonce };
+        let mut trial = AuthExchange { pipe, sequence: 0, plugin, nonce };
         let user = self.check(&mut trial, request.user, request.plugin, None).await?;
-        let manner = Manner {
+        let manner = LoginOptions {
             collation: request.collation.unwrap_or(before.collation),
             database: (!request.database.is_empty()).then(|| request.database.to_vec()),
             ..before.clone()
@@ -105,7 +105,7 @@ impl LoginAttempt<'_> {
         Ok(self.authenticated(user, manner, &trial))
     }
 
-    fn authenticated(&self, user: User, manner: Manner, trial: &Trial<'_>) -> Authenticated {
+    fn authenticated(&self, user: User, manner: LoginOptions, trial: &AuthExchange<'_>) -> Authenticated {
         let message = trial.certificate_proof(self.shared.tls.as_ref(), &user.credential());
         Authenticated {
             user,
@@ -120,7 +120,7 @@ impl LoginAttempt<'_> {
     /// `proof` is one that was made for the greeting's plugin.
     async fn check(
         &self,
-        trial: &mut Trial<'_>,
+        trial: &mut AuthExchange<'_>,
         name: &[u8],
         named: Option<&[u8]>,
         proof: Option<Vec<u8>>,
@@ -152,7 +152,7 @@ impl LoginAttempt<'_> {
     }
 
     /// For one of `router.users`. Any other failure at the servers is left to the session's first command.
-    async fn check_tls(&self, trial: &Trial<'_>, user: &User) -> Result<User, Refused> {
+    async fn check_tls(&self, trial: &AuthExchange<'_>, user: &User) -> Result<User, Refused> {
         let user = if trial.is_secure() { user.clone() } else { user.without_tls() };
         if user.lacks_tls()
             && self.shared.config.server_tls.is_required()

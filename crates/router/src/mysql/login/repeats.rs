@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use plimsoll_mysql::protocol::Error;
-use plimsoll_mysql::protocol::login::{Connection, Manner};
+use plimsoll_mysql::protocol::login::{Connection, LoginOptions};
 use plimsoll_mysql::protocol::server::handshake::Credential;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::ServerConfig;
@@ -44,7 +44,7 @@ pub async fn log_in(
     shared: &Shared,
     target: &Target,
     login: &ServerConfig,
-    manner: &Manner,
+    manner: &LoginOptions,
 ) -> Result<Connection, Error> {
     let counts_failures = shared.directory.counts_failures(&login.user);
     if counts_failures == Some(false) {

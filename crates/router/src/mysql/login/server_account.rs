@@ -11,7 +11,7 @@ use std::time::Duration;
 use plimsoll_mysql::access::{Accounts, Admission, Client};
 use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::login::sha1;
-use plimsoll_mysql::protocol::server::handshake::{Credential, Trial, recover};
+use plimsoll_mysql::protocol::server::handshake::{Credential, AuthExchange, recover};
 use plimsoll_node::config::Secret;
 use plimsoll_node::explain::Code;
 use tokio::time::{Instant, timeout};
@@ -34,7 +34,7 @@ impl LoginAttempt<'_> {
     /// `proof` is one that was made for the greeting's plugin.
     pub(super) async fn check_server_account(
         &self,
-        trial: &mut Trial<'_>,
+        trial: &mut AuthExchange<'_>,
         name: &str,
         proof: Option<Vec<u8>>,
     ) -> Result<User, Refused> {

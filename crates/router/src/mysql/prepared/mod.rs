@@ -23,7 +23,7 @@ use super::session::state::State;
 use super::session::{Session, Stopped};
 use crate::fleet::Target;
 use crate::level::ReadOptions;
-use crate::statement::{Place, Trace, Why, is_local};
+use crate::statement::{Destination, Trace, Why, is_local};
 
 const WRONG_ARGUMENTS: u16 = 1210;
 
@@ -44,9 +44,9 @@ impl Session {
             self.in_read_only_transaction(command, &context, &verdict.place, &verdict.options);
         let outcome = match (done.await?, verdict.place) {
             (Some(outcome), _) => outcome,
-            (_, Place::Read) => self.at_reader(command, &context, &verdict.options).await?,
-            (_, Place::Last) => self.at_last(command, &context).await?,
-            (_, Place::Own(_)) => return Err(Error::NotPrepared.into()),
+            (_, Destination::Read) => self.at_reader(command, &context, &verdict.options).await?,
+            (_, Destination::Last) => self.at_last(command, &context).await?,
+            (_, Destination::Own(_)) => return Err(Error::NotPrepared.into()),
             _ => self.route_to_source(command, &context).await?,
         };
         if let (Some((id, parameters)), Some(number)) = (outcome.prepared, self.last_number()) {
@@ -100,10 +100,10 @@ impl Session {
         // A cursor is read later, and long data is on the source connection.
         let bound = has_cursor || sent_ahead || !command.held;
         match verdict.place {
-            Place::Read if !bound && !local => {
+            Destination::Read if !bound && !local => {
                 self.at_reader(command, &context, &verdict.options).await?;
             }
-            Place::Last if !sent_ahead && command.held => {
+            Destination::Last if !sent_ahead && command.held => {
                 let outcome = self.at_last(command, &context).await?;
                 self.note_cursor(&context, &outcome);
             }
@@ -132,7 +132,7 @@ impl Session {
             effect: Effect::Writes,
             ..CommandContext::new(Expected::Results)
         };
-        let place = Place::Source { why: Why::Write, trace };
+        let place = Destination::Source { why: Why::Write, trace };
         let changes = self.changes_of_execution(command, &context, &place)?;
         let outcome = self.route_to_source(command, &context).await?;
         self.record(changes, &outcome).await;
@@ -169,7 +169,7 @@ impl Session {
         let Ok(mut own) = prepared else { return Ok(false) };
         server.pipe.put(&own.bytes);
         let passed = own.pass_rest(&mut self.client.pipe, Some(&mut server.pipe)).await;
-        command.go_on_behind(&own);
+        command.resume_after(&own);
         match passed {
             Ok(()) => Ok(server.pipe.flush().await.is_ok()),
             Err(Side::Client) => Err(Stopped::Gone),

@@ -1,6 +1,6 @@
 //! Whether the end of a result may acknowledge a commit although it carries no GTID. [pure]
 
-use crate::statement::{Place, Trace, Why};
+use crate::statement::{Destination, Trace, Why};
 
 /// What a command's text says about commits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,11 +14,11 @@ pub enum Effect {
 }
 
 impl Effect {
-    pub fn of(place: &Place) -> Effect {
+    pub fn of(place: &Destination) -> Effect {
         match place {
-            Place::Begin { .. } | Place::End => Effect::Boundary,
-            Place::Source { why: Why::Write, .. } => Effect::Writes,
-            Place::Source { trace, .. } if *trace >= Trace::Unknown => Effect::Writes,
+            Destination::Begin { .. } | Destination::End => Effect::Boundary,
+            Destination::Source { why: Why::Write, .. } => Effect::Writes,
+            Destination::Source { trace, .. } if *trace >= Trace::Unknown => Effect::Writes,
             _ => Effect::None,
         }
     }

@@ -27,7 +27,7 @@ use crate::mysql::prepared::statements::{ConnectionNumber, Execution};
 use crate::mysql::session::source_connection::{keeping_alive, pick};
 use crate::mysql::session::state::query;
 use crate::mysql::session::{Session, Stopped};
-use crate::statement::{Impact, Place, Trace, Transaction, is_refused_whole, stays_in_transaction};
+use crate::statement::{Impact, Destination, Trace, Transaction, is_refused_whole, stays_in_transaction};
 
 /// Between attempts to reach a server that should be up.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -70,10 +70,10 @@ impl CommandContext {
     }
 
     /// Adds the classification of its SQL.
-    pub fn judged(self, place: &Place) -> CommandContext {
+    pub fn judged(self, place: &Destination) -> CommandContext {
         let effect = Effect::of(place);
         match place {
-            Place::Source { why, trace } => {
+            Destination::Source { why, trace } => {
                 CommandContext { trace: *trace, may_write: why.may_write(), effect, ..self }
             }
             _ => CommandContext { effect, ..self },
@@ -457,7 +457,7 @@ impl Session {
             self.source_used = Instant::now();
         }
         if let Some(own) = own {
-            command.go_on_behind(&own);
+            command.resume_after(&own);
         }
         outcome
     }
@@ -467,7 +467,7 @@ impl Session {
     }
 
     fn is_alive(&mut self, target: &Target) -> bool {
-        self.backend(target).is_some_and(|backend| !backend.pipe.is_disturbed())
+        self.backend(target).is_some_and(|backend| !backend.pipe.has_unexpected_input())
     }
 
     pub(in crate::mysql) fn forget(&mut self, target: &Target) {

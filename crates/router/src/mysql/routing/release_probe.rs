@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_mysql::protocol::Error;
-use plimsoll_mysql::protocol::login::Manner;
+use plimsoll_mysql::protocol::login::LoginOptions;
 use plimsoll_mysql::server::{RELEASE_MARK_QUERY, RELEASE_VARIABLES, Variables, release_signal};
 use plimsoll_node::cluster::causes;
 use tokio::time::{sleep, timeout};
@@ -40,7 +40,7 @@ pub(in crate::mysql) async fn run(shared: Arc<Shared>) {
 
 /// As the first of the router's users whom the server accepts.
 async fn log_in(shared: &Shared, target: &Target) -> Option<Backend> {
-    let manner = Manner::default();
+    let manner = LoginOptions::default();
     let accepted = shared.users.last_accepted();
     for user in shared.users.listed().iter().chain(&accepted) {
         let opening = Backend::open(shared, target, user, &manner, ConnectionNumber(0));

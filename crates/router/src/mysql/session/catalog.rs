@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use plimsoll_mysql::protocol::Error;
-use plimsoll_mysql::protocol::login::Manner;
+use plimsoll_mysql::protocol::login::LoginOptions;
 use plimsoll_mysql::protocol::server::ok::Status;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -180,7 +180,7 @@ impl Connection {
             }
             kept.backend.close().await;
         }
-        let manner = Manner::default();
+        let manner = LoginOptions::default();
         let opened = Backend::open(shared, source, user, &manner, ConnectionNumber(0)).await;
         if opened.as_ref().is_err_and(Error::is_refused_login) {
             shared.users.forget(user);

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use mysql_common::constants::CapabilityFlags;
-use plimsoll_mysql::protocol::login::Manner;
+use plimsoll_mysql::protocol::login::LoginOptions;
 use plimsoll_mysql::protocol::server::handshake::NONCE;
 use plimsoll_mysql::protocol::server::ok::Wants;
 use plimsoll_mysql::protocol::server::pipe::Pipe;
@@ -27,7 +27,7 @@ pub struct Client {
     pub from: IpAddr,
     pub user: User,
     /// The options for its server connections.
-    pub manner: Manner,
+    pub manner: LoginOptions,
     /// The scramble of its login.
     pub nonce: [u8; NONCE],
     pub wants: Wants,

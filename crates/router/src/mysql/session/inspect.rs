@@ -18,7 +18,7 @@ use crate::level::ReadOptions;
 use crate::mysql::error::Error;
 use crate::mysql::routing::exchange::Outcome;
 use crate::statement::changes::Resource;
-use crate::statement::{Place, Setting, Verdict, plain_name, reads_unknown_variable};
+use crate::statement::{Destination, Setting, Verdict, plain_name, reads_unknown_variable};
 
 /// A former source that has not answered by then counts as lost.
 const FORMER_SOURCE_WITHIN: Duration = Duration::from_secs(5);
@@ -65,7 +65,7 @@ impl Session {
         }
         self.facts.pinned = false;
         let unpinned = self.judge(sql, from_attributes.clone()).map(|verdict| verdict.place);
-        if matches!(unpinned, Ok(Place::Read | Place::Begin { read_only: true })) {
+        if matches!(unpinned, Ok(Destination::Read | Destination::Begin { read_only: true })) {
             Box::pin(self.inspect(|_| true)).await;
         }
         self.facts.pinned = self.held.pins_reads();

@@ -37,7 +37,7 @@ use super::routing::read_only::ReadOnly;
 use super::routing::reads::Reads;
 use crate::fleet::{Need, Target, Unserved};
 use crate::level::ReadOptions;
-use crate::statement::{Facts, Place, Trace, Transaction, Verdict, Why, classify, is_local};
+use crate::statement::{Facts, Destination, Trace, Transaction, Verdict, Why, classify, is_local};
 use crate::unreplicated;
 
 /// Why a command is not carried out.
@@ -264,8 +264,8 @@ impl Session {
         }
         // A transaction stays on the source connection, even if it only reads.
         let bound = self.next_at_source || self.facts.transaction != Transaction::None;
-        if bound && verdict.place == Place::Read {
-            verdict.place = Place::Source { why: Why::Transaction, trace: Trace::None };
+        if bound && verdict.place == Destination::Read {
+            verdict.place = Destination::Source { why: Why::Transaction, trace: Trace::None };
         }
         Ok(verdict)
     }
@@ -277,7 +277,7 @@ impl Session {
             self.judge_free(sql, from_attributes).await?
         } else {
             // The command is too long to parse, so the server has to report any state that it leaves.
-            let place = Place::Source { why: Why::Unclear, trace: Trace::Unknown };
+            let place = Destination::Source { why: Why::Unclear, trace: Trace::Unknown };
             Verdict { place, options: ReadOptions::default() }
         };
         let context = CommandContext::new(Expected::Results).judged(&place);
@@ -285,17 +285,17 @@ impl Session {
             return Ok(());
         }
         match place {
-            Place::Read => drop(self.at_reader(command, &context, &options).await?),
-            Place::Last => drop(self.at_last(command, &context).await?),
-            Place::Source { .. } | Place::Begin { .. } | Place::End => {
+            Destination::Read => drop(self.at_reader(command, &context, &options).await?),
+            Destination::Last => drop(self.at_last(command, &context).await?),
+            Destination::Source { .. } | Destination::Begin { .. } | Destination::End => {
                 let changes = self.changes_of_query(command, &place)?;
                 self.wait_fresh_at_source(&context, &options).await?;
                 let outcome = self.route_to_source(command, &context).await?;
                 self.record(changes, &outcome).await;
             }
-            Place::Settings(_) => Box::pin(self.set(command, place)).await?,
-            Place::Use(name) => self.use_database(command, &context, &name).await?,
-            Place::Own(own) => self.answer(command, own).await?,
+            Destination::Settings(_) => Box::pin(self.set(command, place)).await?,
+            Destination::Use(name) => self.use_database(command, &context, &name).await?,
+            Destination::Own(own) => self.answer(command, own).await?,
         }
         Ok(())
     }

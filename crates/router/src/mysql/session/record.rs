@@ -15,10 +15,10 @@ use crate::mysql::routing::places::CommandContext;
 use crate::statement::changes::{
     Change, Changes, Context, Resource, StoredCode, changes, may_create_state,
 };
-use crate::statement::{Place, Setting, Transaction};
+use crate::statement::{Destination, Setting, Transaction};
 
 impl Session {
-    fn needs_reading(&self, sql: &[u8], place: &Place) -> bool {
+    fn needs_reading(&self, sql: &[u8], place: &Destination) -> bool {
         !self.held.is_empty() || self.next_at_source || may_create_state(sql, place, &self.facts)
     }
 
@@ -26,7 +26,7 @@ impl Session {
     pub(in crate::mysql) fn changes_of_query(
         &self,
         command: &Command,
-        place: &Place,
+        place: &Destination,
     ) -> Result<Option<Changes>, Error> {
         if !command.held {
             return Ok(Some(Changes::of(StoredCode::Unreadable)));
@@ -42,7 +42,7 @@ impl Session {
         &mut self,
         command: &Command,
         context: &CommandContext,
-        place: &Place,
+        place: &Destination,
     ) -> Result<Option<Changes>, Error> {
         let id = context.statement.unwrap_or_default();
         let sql = self.statements.get(id, "mysqld_stmt_execute")?.sql.clone();
@@ -67,9 +67,9 @@ impl Session {
     pub(in crate::mysql) async fn set(
         &mut self,
         command: &mut Command,
-        place: Place,
+        place: Destination,
     ) -> Result<(), Stopped> {
-        let Place::Settings(settings) = &place else { return Ok(()) };
+        let Destination::Settings(settings) = &place else { return Ok(()) };
         let changes = self.changes_of_query(command, &place)?.unwrap_or_default();
         let constant = |change: &Change| matches!(change, Change::Set(one) if !one.computed);
         let anywhere = changes.list.iter().all(constant) && self.state.has_room_for(settings);

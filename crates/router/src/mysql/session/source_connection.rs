@@ -47,7 +47,7 @@ impl Session {
     pub(in crate::mysql) fn source_backend(&mut self) -> Option<&mut Backend> {
         let (_, number) = self.source_connection.as_ref()?;
         let backend = self.backends.iter_mut().find(|backend| backend.number == *number)?;
-        (!backend.pipe.is_disturbed()).then_some(backend)
+        (!backend.pipe.has_unexpected_input()).then_some(backend)
     }
 
     /// Whether another server has become the source. A transaction ends where it began, unless the session relies

@@ -16,7 +16,7 @@ use super::expressions::{Also, scan};
 use super::judge::{READS, judge};
 use super::set::{plain_name, skip_statement_prefix};
 use super::tokens::{Tokens, took_unclear};
-use super::{Facts, Place, Setting, Trace, Why, version_comments};
+use super::{Facts, Destination, Setting, Trace, Why, version_comments};
 
 /// A packet with more changes is treated as unreadable. A dump's header has a dozen.
 const CHANGES_MAX: usize = 4096;
@@ -169,11 +169,11 @@ impl Changes {
 }
 
 /// Whether a packet can matter to a session that holds nothing. Spares ordinary statements a second pass.
-pub fn may_create_state(sql: &[u8], place: &Place, facts: &Facts) -> bool {
+pub fn may_create_state(sql: &[u8], place: &Destination, facts: &Facts) -> bool {
     match place {
-        Place::Settings(_) | Place::Source { why: Why::Setting, .. } => true,
-        Place::Source { why: Why::Write, trace: Trace::None } => facts.tokens(sql).is("CREATE"),
-        Place::Source { trace, .. } => *trace != Trace::None,
+        Destination::Settings(_) | Destination::Source { why: Why::Setting, .. } => true,
+        Destination::Source { why: Why::Write, trace: Trace::None } => facts.tokens(sql).is("CREATE"),
+        Destination::Source { trace, .. } => *trace != Trace::None,
         _ => false,
     }
 }
@@ -199,7 +199,7 @@ pub fn changes(sql: &[u8], context: &Context<'_>) -> Changes {
             break;
         }
         let (start, known) = (tokens.clone(), reader.changes.list.len());
-        let unclear = Place::Source { why: Why::Unclear, trace: Trace::Unknown };
+        let unclear = Destination::Source { why: Why::Unclear, trace: Trace::Unknown };
         let place = judge(&mut tokens, context.facts).unwrap_or(unclear);
         tokens.skip_statement();
         reader.statement(start, &place, took_unclear(&tokens));
@@ -247,12 +247,12 @@ impl Reader<'_> {
     }
 
     /// `tokens` is at the statement's start. `unclear`: the lexer gave up within it.
-    fn statement(&mut self, mut tokens: Tokens<'_>, place: &Place, unclear: bool) {
+    fn statement(&mut self, mut tokens: Tokens<'_>, place: &Destination, unclear: bool) {
         self.changes.statements += 1;
         skip_statement_prefix(&mut tokens);
         let mut all = tokens.clone();
         let Some(first) = tokens.take() else { return };
-        let trace = if let Place::Source { trace, .. } = place { *trace } else { Trace::None };
+        let trace = if let Destination::Source { trace, .. } = place { *trace } else { Trace::None };
         let shows = first.is_any(&["SHOW", "EXPLAIN", "DESCRIBE", "DESC"]);
         let query = first.is_any(&READS) || first == Token::Symbol(b'(');
         self.changes.ends_with_rows = query || shows;
@@ -301,13 +301,13 @@ impl Reader<'_> {
     }
 
     /// A statement other than a query, DO or SET.
-    fn command(&mut self, first: Token<'_>, tokens: &mut Tokens<'_>, place: &Place, trace: Trace) {
+    fn command(&mut self, first: Token<'_>, tokens: &mut Tokens<'_>, place: &Destination, trace: Trace) {
         let change = match first {
-            _ if matches!(place, Place::Begin { .. }) => Change::Release(Resource::TableLocks),
+            _ if matches!(place, Destination::Begin { .. }) => Change::Release(Resource::TableLocks),
             _ if first.is("USE") => {
                 self.selects_database = true;
                 self.database =
-                    if let Place::Use(name) = place { Some(name.clone()) } else { None };
+                    if let Destination::Use(name) = place { Some(name.clone()) } else { None };
                 return;
             }
             _ if first.is("LOCK") && tokens.eat("INSTANCE") => Change::Hold(Resource::BackupLock),

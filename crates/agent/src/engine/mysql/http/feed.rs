@@ -171,7 +171,7 @@ async fn earliest(parts: &MysqlParts) -> Result<Option<Lsn>, Refused> {
     let first = parts.log.reader().first_lsn();
     match (first.filter(|&first| first > Lsn::FIRST), &parts.archived) {
         (Some(first), Some(archived)) => {
-            let catalog = archived.archive.look().await.map_err(not_archived)?;
+            let catalog = archived.archive.catalog().await.map_err(not_archived)?;
             Ok(Some(catalog.begins(first)))
         }
         _ => Ok(first),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mysql_common::packets::ComRegisterSlave;
 use mysql_common::proto::MySerialize;
-use plimsoll_mysql::protocol::login::{Connection, Manner};
+use plimsoll_mysql::protocol::login::{Connection, LoginOptions};
 use plimsoll_mysql::protocol::server::command::QUIT;
 use plimsoll_mysql::server::{self, Flavor, Session, Upstream};
 use plimsoll_node::Error;
@@ -70,7 +70,7 @@ async fn log_in(own: &ServerConfig, upstream: &Upstream) -> Result<Connection, S
         },
         ..Default::default()
     };
-    let opened = Box::pin(Connection::connect(&source, &Manner::default())).await;
+    let opened = Box::pin(Connection::connect(&source, &LoginOptions::default())).await;
     opened
         .map_err(|error| format!("{}; check --user, --password-file and --source", causes(&error)))
 }

@@ -15,7 +15,7 @@ use wal::{Body, LogReader, Lsn, Timestamp};
 use crate::engine::mysql::applier::apply_through;
 use crate::engine::mysql::session::prepared;
 use crate::engine::native::NativeParts;
-use crate::engine::native::request::{Place, refused};
+use crate::engine::native::request::{NativePosition, refused};
 use crate::state::KeptOff;
 
 /// A replica that is further behind is late anyway.
@@ -34,7 +34,7 @@ pub(crate) async fn follow(
     parts: &NativeParts,
     server: &AgentServer,
     upstream: &Upstream,
-    from: Place,
+    from: NativePosition,
 ) -> Result<String, Error> {
     let name = &parts.config.name;
     let mut session = Session::open(&server.connection, DEADLINE).await?;
@@ -77,7 +77,7 @@ pub(crate) async fn follow(
     let place = place.map_err(|_| Error::task_failed())??;
     let named = !place.gtids.is_empty();
     if named {
-        server::stand_at(&mut session, &place.gtids).await?;
+        server::set_gtid_position(&mut session, &place.gtids).await?;
     }
     let position = (!named).then_some(&place.position);
     server::replicate(&mut session, upstream, tls, position).await?;
@@ -121,10 +121,10 @@ async fn end_applier<'a>(
 }
 
 /// The source's position at record `lsn`, computed forward from `from`.
-fn at(reader: &LogReader, from: Place, lsn: Option<Lsn>) -> Result<Place, Error> {
+fn at(reader: &LogReader, from: NativePosition, lsn: Option<Lsn>) -> Result<NativePosition, Error> {
     let Some(lsn) = lsn.filter(|lsn| *lsn > from.lsn) else { return Ok(from) };
     let unread = |error| Error::from(Error::from(error));
-    let mut place = Place { lsn, ..from.clone() };
+    let mut place = NativePosition { lsn, ..from.clone() };
     let mut gtids: GtidSet = place
         .gtids
         .parse()
@@ -223,7 +223,7 @@ pub(super) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
             session.execute("START REPLICA").await?;
         }
         let passes = error.code() == Code::NATIVE_REFUSED
-            || matches!(error.cause(), Some(apply::Error::NoSuchPlace { .. }));
+            || matches!(error.cause(), Some(apply::Error::NoSuchPosition { .. }));
         if !runs || !passes || Instant::now() >= until {
             return Err(error);
         }

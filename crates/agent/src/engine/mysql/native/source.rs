@@ -13,7 +13,7 @@ use wal::BinlogPosition;
 
 use crate::engine::mysql::startup;
 use crate::engine::native::NativeParts;
-use crate::engine::native::request::{Place, refused};
+use crate::engine::native::request::{NativePosition, refused};
 use crate::engine::native::source::{appliers, held, is_shipped, restart_epoch};
 use crate::state::Attachment;
 
@@ -36,7 +36,7 @@ const MARK: &str = "CREATE DATABASE IF NOT EXISTS plimsoll";
 pub(crate) async fn place(
     parts: &NativeParts,
     server: &AgentServer,
-) -> Result<Option<Place>, Error> {
+) -> Result<Option<NativePosition>, Error> {
     if parts.attachment.now() == Attachment::Detached {
         return Ok(None);
     }
@@ -47,11 +47,11 @@ pub(crate) async fn place(
         server::hold_writes(&mut session).await?;
         let gtids = server::gtids_in_use(&mut session).await?;
         let position = server::binlog_end(&mut session).await?;
-        server::let_write(&mut session).await?;
+        server::unblock_writes(&mut session).await?;
         if let Some(lsn) = record_at(parts, &position).await? {
             session.close().await;
             let (member, appliers) = (parts.config.name.clone(), appliers(parts));
-            return Ok(Some(Place { member, appliers, lsn, gtids, position }));
+            return Ok(Some(NativePosition { member, appliers, lsn, gtids, position }));
         }
     }
     refused(
@@ -94,7 +94,7 @@ pub(crate) async fn release(parts: &NativeParts, server: &AgentServer) -> Result
             parts.attachment.write(Attachment::Migrating)?;
             done = server::leave_semi_sync(&mut session).await;
             // On an error the lock goes with the session.
-            done = done.and(server::let_write(&mut session).await);
+            done = done.and(server::unblock_writes(&mut session).await);
         }
         if held || before == Attachment::Attached {
             // The new epoch checks for itself whether COMMITs wait.

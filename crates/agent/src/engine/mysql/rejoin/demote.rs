@@ -81,7 +81,7 @@ pub(crate) async fn rejoin(
     {
         // A restored backup of the source brings that server's checkpoint along.
         let example = format!("a copy of {}", owner.member);
-        return Err(Error::from(apply::Error::Unplaced { example }));
+        return Err(Error::from(apply::Error::NoPosition { example }));
     }
     closed(&mut session).await?;
     let identity = server::identity(&mut session).await?;

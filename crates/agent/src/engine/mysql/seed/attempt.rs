@@ -321,7 +321,7 @@ impl Attempt<'_, '_> {
                 format!("the donor has another transaction at LSN {lsn} than the cluster's log");
             return Err(Coded::new(Code::SEED_FAILED, text));
         }
-        let standing = log.standing().await.map_err(|error| interrupted(causes(&error)))?;
+        let standing = log.current_state().await.map_err(|error| interrupted(causes(&error)))?;
         Ok(standing.context.map(|context| context.server_uuid).unwrap_or_default())
     }
 }

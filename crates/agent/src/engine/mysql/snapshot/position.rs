@@ -116,7 +116,7 @@ async fn under_lock(
     parts: &VerifyParts,
     server: &ServerConfig,
     session: &mut Session,
-) -> Result<Option<verify::Place>, Error> {
+) -> Result<Option<verify::SnapshotPosition>, Error> {
     // Without a quorum, COMMITs that wait for their ACK would outlast the pause.
     logged(parts).await?;
     let Some(position) = Box::pin(locked::open(session, server)).await? else { return Ok(None) };

@@ -70,7 +70,7 @@ pub(crate) async fn drain(
     gtids::mode::follow_source(&mut session, &server.connection).await?;
     Box::pin(apply::prepare_for_promotion(&mut session, parts.log.reader(), &server.connection))
         .await?;
-    apply::name_applied(&mut session, parts.log.reader()).await?;
+    apply::add_applied_gtids(&mut session, parts.log.reader()).await?;
     let end = server::binlog_end(&mut session).await?;
     let logs = logs_applied(&parts.shared, &server);
     let local = parts.eligibility.local_write(&mut session, parts.log.reader(), logs, &end);

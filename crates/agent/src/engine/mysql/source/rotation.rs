@@ -79,7 +79,7 @@ impl Rotation {
 
     /// The end of the current file, if it should be rotated. `file` is its first record, and since when it is known.
     async fn due(&self, parts: &MysqlParts, file: &mut (Lsn, Instant)) -> Option<BinlogPosition> {
-        let context = parts.log.standing().await.ok()?.context?;
+        let context = parts.log.current_state().await.ok()?.context?;
         if context.format_lsn != file.0 {
             *file = (context.format_lsn, Instant::now());
         }

@@ -7,7 +7,7 @@ use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_mysql_backend::snapshot::Later;
 use plimsoll_mysql_backend::verify::xa_commit::Unfinished;
 use plimsoll_mysql_backend::verify::{
-    Place, Reading, UpTo, by_rows, place, place_of_gtids, same_data, settle, snapshot, unheld,
+    SnapshotPosition, Reading, UpTo, by_rows, place, position_of_gtids, same_data, settle, snapshot, unheld,
 };
 use plimsoll_node::Error;
 use plimsoll_node::config::{AgentServer, ServerConfig};
@@ -83,7 +83,7 @@ pub(crate) async fn try_source_snapshot(
     parts: &VerifyParts,
     session: &mut Session,
     attempt: u32,
-) -> Result<Option<Place>, Error> {
+) -> Result<Option<SnapshotPosition>, Error> {
     match session.flavor() {
         Flavor::Mariadb => mariadb(parts, session).await,
         Flavor::Mysql if session.is_external() || !has_ordered_gtids(session).await? => {
@@ -123,7 +123,7 @@ pub(crate) async fn logged(parts: &VerifyParts) -> Result<Lsn, Error> {
     logged.ok_or(verify::no_position("the log did not catch up with the binlog"))
 }
 
-async fn mariadb(parts: &VerifyParts, session: &mut Session) -> Result<Option<Place>, Error> {
+async fn mariadb(parts: &VerifyParts, session: &mut Session) -> Result<Option<SnapshotPosition>, Error> {
     let unfinished = Unfinished::read(session).await?;
     let position = snapshot::open_mariadb(session).await?;
     logged(parts).await?;
@@ -137,7 +137,7 @@ async fn mariadb(parts: &VerifyParts, session: &mut Session) -> Result<Option<Pl
 pub(crate) async fn mysql_by_rows(
     parts: &VerifyParts,
     session: &mut Session,
-) -> Result<Option<Place>, Error> {
+) -> Result<Option<SnapshotPosition>, Error> {
     let Some(window) = by_rows::open(session).await? else { return Ok(None) };
     logged(parts).await?;
     let mut read = BTreeSet::new();
@@ -152,17 +152,17 @@ pub(crate) async fn mysql_by_rows(
     Ok(found.filter(|_| !read.iter().any(|(database, table)| later.may_redefine(database, table))))
 }
 
-async fn mysql_unheld(parts: &VerifyParts, session: &mut Session) -> Result<Option<Place>, Error> {
+async fn mysql_unheld(parts: &VerifyParts, session: &mut Session) -> Result<Option<SnapshotPosition>, Error> {
     tokio::time::sleep(unheld::PAUSE).await;
     let Some(executed) = unheld::open(session).await? else { return Ok(None) };
     let through = logged(parts).await?;
     let reader = parts.log.reader().clone();
     let found =
-        tokio::task::spawn_blocking(move || place_of_gtids(&reader, &executed, through)).await;
+        tokio::task::spawn_blocking(move || position_of_gtids(&reader, &executed, through)).await;
     found.map_err(|_| verify::unexpected("reading the log"))?
 }
 
-async fn mysql(parts: &VerifyParts, session: &mut Session) -> Result<Option<Place>, Error> {
+async fn mysql(parts: &VerifyParts, session: &mut Session) -> Result<Option<SnapshotPosition>, Error> {
     // A commit needs no flush here: this log may lag what its quorum has acknowledged.
     let released = || {
         let (released, written) =
@@ -189,7 +189,7 @@ pub(crate) async fn find(
     parts: &VerifyParts,
     up_to: UpTo,
     hint: Option<Lsn>,
-) -> Result<Option<Place>, Error> {
+) -> Result<Option<SnapshotPosition>, Error> {
     let reader = parts.log.reader().clone();
     let found = tokio::task::spawn_blocking(move || place(&reader, &up_to, hint)).await;
     found.map_err(|_| verify::unexpected("reading the log"))?
@@ -233,9 +233,9 @@ pub(crate) async fn replica_snapshot(
             ),
         ));
     }
-    let context = parts.log.standing().await.ok().and_then(|standing| standing.context);
+    let context = parts.log.current_state().await.ok().and_then(|standing| standing.context);
     let source_version = context.map(|it| it.server_version).unwrap_or_default();
-    *slot.lock().await = Some(Reading::begin_behind(session, &source_version).await?);
+    *slot.lock().await = Some(Reading::begin_at_replica(session, &source_version).await?);
     parts.verifications.renew_and(id, member, || parts.hold.release())?;
     Ok(at)
 }

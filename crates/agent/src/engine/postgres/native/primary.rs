@@ -9,7 +9,7 @@ use plimsoll_replication::report::Commits;
 use tokio::time::{sleep, timeout};
 
 use crate::engine::native::NativeParts;
-use crate::engine::native::request::{Place, refused};
+use crate::engine::native::request::{NativePosition, refused};
 use crate::engine::native::source::{HANDED_BACK, appliers, held, is_shipped, restart_epoch};
 use crate::engine::postgres::former_settings::{self as settings, NAMES};
 use crate::engine::postgres::server::Server;
@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const CATCHES_UP: Duration = Duration::from_secs(540);
 
 /// The end of the WAL, and the last committed record. `None` if the server is detached.
-pub(crate) async fn place(parts: &NativeParts, server: &Server) -> Result<Option<Place>, Error> {
+pub(crate) async fn place(parts: &NativeParts, server: &Server) -> Result<Option<NativePosition>, Error> {
     if parts.attachment.now() == Attachment::Detached {
         return Ok(None);
     }
@@ -32,7 +32,7 @@ pub(crate) async fn place(parts: &NativeParts, server: &Server) -> Result<Option
     let position = catch_up(parts, server).await?;
     let lsn = (*parts.log.visible().borrow()).ok_or(Error::task_failed())?;
     let (member, appliers) = (parts.config.name.clone(), appliers(parts));
-    Ok(Some(Place { member, appliers, lsn, gtids: String::new(), position }))
+    Ok(Some(NativePosition { member, appliers, lsn, gtids: String::new(), position }))
 }
 
 /// Returns the end of the WAL, once the quorum has it.

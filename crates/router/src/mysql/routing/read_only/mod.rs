@@ -23,7 +23,7 @@ use crate::mysql::error::Error;
 use crate::mysql::prepared::statements::ConnectionNumber;
 use crate::mysql::session::{Session, Stopped};
 use crate::statement::read_only::{Characteristics, Isolation, Usage, usage};
-use crate::statement::{Place, Trace, Transaction, is_local};
+use crate::statement::{Destination, Trace, Transaction, is_local};
 
 /// A transaction with more savepoint statements cannot move any more.
 const SAVEPOINT_BYTES_MAX: usize = 64 << 10;
@@ -117,10 +117,10 @@ impl Session {
         &mut self,
         command: &mut Command,
         context: &CommandContext,
-        place: &Place,
+        place: &Destination,
         options: &ReadOptions,
     ) -> Result<Option<Outcome>, Stopped> {
-        let may_begin = matches!(place, Place::Begin { .. })
+        let may_begin = matches!(place, Destination::Begin { .. })
             || context.trace == Trace::Next
             || !self.facts.autocommit
                 && self.facts.transaction == Transaction::None
@@ -302,7 +302,7 @@ impl Session {
         let Some(open) = &self.read_only.open else { return Ok(Err(None)) };
         let (replica, number) = (open.replica.clone(), open.connection);
         let backend = self.backend(&replica).filter(|backend| backend.number == number);
-        if backend.is_none_or(|backend| backend.pipe.is_disturbed())
+        if backend.is_none_or(|backend| backend.pipe.has_unexpected_input())
             || self.connect(&replica, true).await.ok() != Some(number)
         {
             return Ok(Err(None));
