@@ -159,7 +159,7 @@ async fn run_member(
         Ok(Err(error)) = time_ended => Err(error).context("the timestamp server has stopped"),
         ended = log_ended => match ended {
             Ok(ended) => ended.context("the log has stopped; this member acknowledges nothing"),
-            Err(_) => Err(Error::RoleTask).context("the log's thread ended unexpectedly"),
+            Err(_) => Err(Error::task_failed()).context("the log's thread ended unexpectedly"),
         },
         role = role => match role.context("the agent's main task failed") {
             Ok(ended) => ended.map_err(Into::into),

@@ -339,14 +339,14 @@ async fn signatures_are_checked_and_conditions_kept() -> Result<()> {
         ensure!(archive.catalog().await?.labels().is_empty(), "{kind:?}: not empty");
         ensure!(archive.put(&parcel).await?, "{kind:?}: it is new");
         let again = open(&storage.credentials())?;
-        ensure!(again.look().await?.labels() == [*parcel.label()], "{kind:?}");
+        ensure!(again.catalog().await?.labels() == [*parcel.label()], "{kind:?}");
         ensure!(again.get(parcel.label()).await?.bytes() == parcel.bytes(), "{kind:?}");
         // Without conditions it is written again, and no harm is done.
         let new = again.put(&parcel).await?;
         ensure!(new == (kind == Kind::Signed), "{kind:?}: {new}");
         ensure!(again.get(parcel.label()).await?.bytes() == parcel.bytes(), "{kind:?}");
         if kind == Kind::Signed {
-            let refused = open(&storage.wrong_credentials()?)?.look().await;
+            let refused = open(&storage.wrong_credentials()?)?.catalog().await;
             let code = refused.err().context("taken")?.code();
             ensure!(code == Code::ARCHIVE_DENIED, "{code}");
         }

@@ -63,7 +63,7 @@ impl Source for Simulated {
             end_crc: context.filter(|_| !was_replica).and_then(|context| context.end_crc),
             format_description: events::format_description(),
         };
-        let config = parts.config.server().cloned().ok_or(Error::task_failed())?;
+        let config = parts.config.server().cloned().ok_or_else(Error::task_failed)?;
         let reader = Reader::new(config, server.uuid.to_string(), replica_uuid(&parts.log));
         self.dump = Some(Dump::new(
             &parts.shared,
@@ -96,7 +96,7 @@ impl Source for Simulated {
     ) -> Task<Connection<Tail>> {
         let next = self.dump.as_mut().map(Dump::next_connection);
         Box::pin(async move {
-            let (mut reader, from) = next.ok_or(Error::task_failed())?;
+            let (mut reader, from) = next.ok_or_else(Error::task_failed)?;
             released.await.map_err(|_| Error::task_failed())?;
             let opened = reader.open(&from).await?;
             Ok(connection(&reader, opened))

@@ -32,7 +32,7 @@ impl Progress {
     pub async fn shipped(&self, end: &BinlogPosition) -> Result<Lsn, Error> {
         let mut reached = self.watch();
         let found = reached.wait_for(|now| now.as_ref().is_some_and(|(at, _)| at >= end)).await;
-        found.ok().and_then(|found| Some(found.as_ref()?.1)).ok_or(Error::task_failed())
+        found.ok().and_then(|found| Some(found.as_ref()?.1)).ok_or_else(Error::task_failed)
     }
 
     /// Waits until everything up to `end` is committed.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, causes};
-use plimsoll_node::explain::Code;
 use plimsoll_node::explain::Coded;
 use plimsoll_replication::report;
 

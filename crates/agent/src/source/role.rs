@@ -15,7 +15,7 @@ use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::log::LogState;
 use plimsoll_replication::report::{Commits, MemberRole};
 use plimsoll_replication::ship::fence::Fencing;
-use plimsoll_replication::ship::{self, fetch, message};
+use plimsoll_replication::ship::{fetch, message};
 use plimsoll_replication::timestamp::TimestampClient;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use plimsoll_node::Error;
 use anyhow::Context;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::Keep;
@@ -92,7 +93,7 @@ fn run(
     Ok(log)
 }
 
-fn report_failure(error: &plimsoll_node::Error) {
+fn report_failure(error: &Error) {
     tracing::warn!(code = %error.code(), error = causes(error),
         "cannot fill the new log from the archive; the source sends the rest");
 }

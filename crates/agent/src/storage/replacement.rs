@@ -15,7 +15,7 @@ use plimsoll_node::explain::{Code, Coded, of_log};
 use plimsoll_node::poll;
 use plimsoll_node::wire::Identity;
 use plimsoll_replication::report::View;
-use plimsoll_replication::{log, timestamp};
+use plimsoll_replication::log;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use wal::Disk;

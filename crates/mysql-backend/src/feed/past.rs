@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use plimsoll_replication::archive::{self, Archive};
+use plimsoll_replication::archive::Archive;
 use tokio::runtime::Handle;
 use wal::{Body, Incarnation, Log, LogOptions, LogReader, Lsn};
 

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use plimsoll_mysql::binlog::begins_transaction;
 use plimsoll_mysql::changes::{self, Changes, Dialect};
 use plimsoll_node::token::Token;
-use plimsoll_replication::archive;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 use wal::{

@@ -13,9 +13,8 @@ use std::time::Duration;
 
 use plimsoll_node::Error;
 use plimsoll_node::config::ServerConfig;
-use plimsoll_node::explain::{Code, Coded, of_log};
+use plimsoll_node::explain::Coded;
 use plimsoll_node::freshness::Shown;
-use plimsoll_replication::archive;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -29,7 +28,7 @@ use self::server::{Server, Start};
 pub use self::target::{Entry, Plan, Point, Target, statement};
 use crate::apply::position::backup::Backup;
 use crate::apply::position::locate::Position;
-use crate::apply::{self, Applied, Applier, ApplierOptions, ApplierState, Exit, Limits, Seen};
+use crate::apply::{Applied, Applier, ApplierOptions, ApplierState, Exit, Limits, Seen};
 
 /// A server that stays away for this long ends the restore.
 const GIVE_UP: Duration = Duration::from_secs(30);

@@ -167,7 +167,7 @@ async fn definition(session: &mut Session, listed: &Listed) -> Result<String, Er
     // Release each metadata lock at once, as when reading rows.
     session.execute("ROLLBACK TO SAVEPOINT plimsoll_verify").await?;
     let row = found.map_err(|error| error::about(format!("table {name}"), error))?;
-    let text = row.into_iter().nth(1).flatten().ok_or(error::unexpected("SHOW CREATE"))?;
+    let text = row.into_iter().nth(1).flatten().ok_or_else(|| error::unexpected("SHOW CREATE"))?;
     Ok(without_counter(&String::from_utf8_lossy(&text)))
 }
 

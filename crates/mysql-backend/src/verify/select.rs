@@ -62,7 +62,7 @@ pub(super) fn chunk(
     let rows: u64 = rows.parse().map_err(|_| error::unexpected(WHAT))?;
     let sum = sum.unwrap_or("0");
     let (counted, digest) = match sum.len().checked_sub(UNIT_ZEROS) {
-        Some(cut) if cut > 0 => sum.split_at_checked(cut).ok_or(error::unexpected(WHAT))?,
+        Some(cut) if cut > 0 => sum.split_at_checked(cut).ok_or_else(|| error::unexpected(WHAT))?,
         _ => ("0", sum),
     };
     let counted: u64 = counted.parse().map_err(|_| error::unexpected(WHAT))?;

@@ -186,7 +186,7 @@ fn environment_token(given: &Credentials) -> Result<Option<Secret>, Error> {
         return read_token(file).map(Some);
     }
     if let Ok(text) = std::env::var("PLIMSOLL_HTTP_TOKEN") {
-        let token = first_token(&text).ok_or(error::token("PLIMSOLL_HTTP_TOKEN"))?;
+        let token = first_token(&text).ok_or_else(|| error::token("PLIMSOLL_HTTP_TOKEN"))?;
         return Ok(Some(token));
     }
     let file = std::env::var_os("PLIMSOLL_HTTP_TOKEN_FILE");
@@ -213,7 +213,7 @@ fn tls(given: &Credentials, access: &HttpAccess) -> Result<Option<TlsConfig>, Er
         return Ok(Some(tls_config(trusting(ClusterCa::derive(ca)?.roots()), None)));
     }
     let ca = given.ca.as_ref().or(configured.and_then(|tls| tls.ca.as_ref()));
-    let ca = ca.ok_or(error::no_authority())?;
+    let ca = ca.ok_or_else(error::no_authority)?;
     let own = match (&given.cert, &given.key) {
         (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
         (None, None) => configured

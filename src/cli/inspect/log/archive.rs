@@ -181,7 +181,7 @@ pub(super) fn fetch(args: &Fetch) -> anyhow::Result<()> {
         (Some(from), _) => from,
         (None, Some(last)) => catalog.begins(last.next()),
         (None, None) => {
-            return Err(archive::Gap { url: config.url, lsn: Lsn::FIRST }.into().into());
+            return Err(plimsoll_node::Error::from(archive::Gap { url: config.url, lsn: Lsn::FIRST }).into());
         }
     };
     archive::fill((runtime.handle(), &archive), &mut log, from, args.through, |_| true)?;

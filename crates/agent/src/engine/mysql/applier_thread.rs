@@ -157,7 +157,7 @@ impl Running {
     /// Fails if the thread has panicked.
     async fn exit(&self) -> Result<Exit, Error> {
         self.ended.cancelled().await;
-        lock(&self.exit).take().ok_or(Error::task_failed())
+        lock(&self.exit).take().ok_or_else(Error::task_failed)
     }
 
     /// Passes each change to `listener`, until the applier exits or until `stop`, which leaves it running.

@@ -113,7 +113,7 @@ impl<S: Source> EpochContext<'_, S> {
         bodies: Vec<Body>,
         timestamps: Vec<Timestamp>,
     ) -> Result<Vec<Stamped>, Error> {
-        let mut stamper = self.stamper.take().ok_or(Error::task_failed())?;
+        let mut stamper = self.stamper.take().ok_or_else(Error::task_failed)?;
         let bulk = bodies.iter().map(stamp::size).sum::<usize>() > BATCH_BYTES;
         let codec = if bulk { self.bulk_codec() } else { Codec::Lz4 };
         let stamping = move || {
@@ -150,7 +150,7 @@ impl<S: Source> EpochContext<'_, S> {
 
     pub(super) async fn heartbeat(&mut self) -> Result<(), Error> {
         // The stamper fills in the timestamp that it closes.
-        let closed = Timestamp::from_bits(1).ok_or(Error::task_failed())?;
+        let closed = Timestamp::from_bits(1).ok_or_else(Error::task_failed)?;
         self.ship(vec![Body::Heartbeat { closed }]).await.map(drop)
     }
 }

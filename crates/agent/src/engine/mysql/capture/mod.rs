@@ -11,11 +11,16 @@ pub(crate) mod reader;
 pub(crate) mod resume;
 
 /// Durably removes a file of the agent's, if it exists.
-pub(crate) fn remove(data_dir: &std::path::Path, name: &str) -> Result<(), crate::error::Error> {
+pub(crate) fn remove(data_dir: &std::path::Path, name: &str) -> Result<(), plimsoll_node::Error> {
     match std::fs::remove_file(data_dir.join(name)) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed
             .and_then(|()| std::fs::File::open(data_dir)?.sync_all())
             .map_err(error::state_file),
     }
+}
+
+pub(crate) fn bad_start(error: plimsoll_mysql::binlog::BadGtidSet) -> plimsoll_node::Error {
+    let code = plimsoll_node::explain::Code::CONFIG_VALUE;
+    plimsoll_node::Error::fatal(code, "agent.server.start").because(error)
 }

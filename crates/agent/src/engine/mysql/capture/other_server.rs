@@ -11,7 +11,7 @@ use plimsoll_mysql::server::{self, Flavor, Session};
 use plimsoll_mysql::tail::Tailed;
 use plimsoll_mysql_backend::gtids::{self, record::ExecutedSet};
 use plimsoll_node::Error;
-use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::explain::Code;
 use serde::{Deserialize, Serialize};
 use wal::{BinlogPosition, Disk, Gtid};
 

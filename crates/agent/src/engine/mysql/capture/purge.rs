@@ -96,7 +96,7 @@ impl ShippedLog {
             let trimmed = lsn.map(Lsn::next) < self.reader.first_lsn();
             Ok(Evidence { last, baseline, logged, trimmed, now })
         });
-        Ok(read.await.map_err(|_| Error::task_failed())?.map_err(Error::from)?)
+        read.await.map_err(|_| Error::task_failed())?
     }
 }
 

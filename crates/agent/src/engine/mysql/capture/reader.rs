@@ -484,6 +484,6 @@ async fn first(
             StartAt::Position(BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET))
         }
         ConfiguredStart::Position(position) => StartAt::Position(position.clone()),
-        ConfiguredStart::Gtid(text) => StartAt::Gtid(text.parse::<GtidSet>()?),
+        ConfiguredStart::Gtid(text) => StartAt::Gtid(text.parse().map_err(super::bad_start)?),
     })
 }

@@ -22,7 +22,6 @@ use plimsoll_node::cut::Cut;
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::Busy;
 use plimsoll_node::token::Token;
-use plimsoll_replication::archive;
 use plimsoll_replication::report::{Consumer, ConsumerAsk, FeedStart, Subscription};
 use schemars::JsonSchema;
 use serde::Deserialize;

@@ -12,6 +12,7 @@ use plimsoll_node::explain::Code;
 use tokio::time::{Instant, sleep, timeout};
 use wal::{Body, LogReader, Lsn, Timestamp};
 
+use crate::engine::mysql::capture::bad_start;
 use crate::engine::mysql::applier::apply_through;
 use crate::engine::mysql::session::prepared;
 use crate::engine::native::NativeParts;
@@ -128,7 +129,7 @@ fn at(reader: &LogReader, from: NativePosition, lsn: Option<Lsn>) -> Result<Nati
     let mut gtids: GtidSet = place
         .gtids
         .parse()
-        .map_err(|error| Error::fatal(Code::CONFIG_VALUE, "agent.server.start").because(error))?;
+        .map_err(bad_start)?;
     let mut cursor = reader.cursor(from.lsn.next()).map_err(unread)?;
     while let Some(frame) = cursor.next_frame(lsn).map_err(unread)? {
         let records = frame.records().map_err(unread)?;

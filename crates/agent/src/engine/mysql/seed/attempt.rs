@@ -257,7 +257,7 @@ impl Attempt<'_, '_> {
         &self,
         target: &mut Target,
         found: Found,
-    ) -> Result<(), crate::error::Error> {
+    ) -> Result<(), plimsoll_node::Error> {
         let parts = self.parts;
         if found != Found::Replica
             && !matches!(SourceMarker::load(&parts.config.data_dir), Ok(Some(_)))

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::binlog::GtidSet;
 use plimsoll_mysql::server::{self, Flavor, Session, own_gtid, text};
-use plimsoll_mysql_backend::verify::{self, snapshot};
+use plimsoll_mysql_backend::verify::snapshot;
 use plimsoll_node::freshness::Named;
 use tokio::sync::Mutex;
 use tokio::time::Instant;

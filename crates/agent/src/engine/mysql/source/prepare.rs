@@ -12,7 +12,7 @@ use plimsoll_mysql_backend::power_loss::{self, Mark};
 use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{AgentServer, StartAt};
-use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::explain::Code;
 use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::log::LogState;
 use plimsoll_replication::report::MemberRole;

@@ -221,7 +221,7 @@ impl Source for Mysql {
 
     async fn resume(&mut self, log: &LogState, term: &CancellationToken) -> Result<Resumed, Error> {
         let (control, prepared) =
-            self.control.borrow().clone().zip(self.prepared.take()).ok_or(Error::task_failed())?;
+            self.control.borrow().clone().zip(self.prepared.take()).ok_or_else(Error::task_failed)?;
         let mut control = control.lock().await;
         let logged = Executed::logged(self.parts.log.reader(), log.tail).await;
         let resuming = prepare::resume_at(
@@ -265,7 +265,7 @@ impl Source for Mysql {
             term.clone(),
         );
         Box::pin(async move {
-            let ((mut reader, from), control) = next.ok_or(Error::task_failed())?;
+            let ((mut reader, from), control) = next.ok_or_else(Error::task_failed)?;
             let opened =
                 open_tail(&mut *control.lock().await, &mut reader, from, released, term).await?;
             Ok(connection(&reader, opened))

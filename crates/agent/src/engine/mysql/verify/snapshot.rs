@@ -7,7 +7,7 @@ use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_mysql_backend::snapshot::Later;
 use plimsoll_mysql_backend::verify::xa_commit::Unfinished;
 use plimsoll_mysql_backend::verify::{
-    SnapshotPosition, Reading, UpTo, by_rows, place, position_of_gtids, same_data, settle, snapshot, unheld,
+    self,    SnapshotPosition, Reading, UpTo, by_rows, place, position_of_gtids, same_data, settle, snapshot, unheld,
 };
 use plimsoll_node::Error;
 use plimsoll_node::config::{AgentServer, ServerConfig};
@@ -120,7 +120,7 @@ pub(crate) async fn logged(parts: &VerifyParts) -> Result<Lsn, Error> {
         Some(lsn)
     };
     let logged = tokio::time::timeout(SEARCH_MAX, logged).await.ok().flatten();
-    logged.ok_or(verify::no_position("the log did not catch up with the binlog"))
+    logged.ok_or_else(|| verify::no_position("the log did not catch up with the binlog"))
 }
 
 async fn mariadb(parts: &VerifyParts, session: &mut Session) -> Result<Option<SnapshotPosition>, Error> {

@@ -30,7 +30,7 @@ pub(crate) async fn place(parts: &NativeParts, server: &Server) -> Result<Option
     }
     is_shipped(parts).await?;
     let position = catch_up(parts, server).await?;
-    let lsn = (*parts.log.visible().borrow()).ok_or(Error::task_failed())?;
+    let lsn = (*parts.log.visible().borrow()).ok_or_else(Error::task_failed)?;
     let (member, appliers) = (parts.config.name.clone(), appliers(parts));
     Ok(Some(NativePosition { member, appliers, lsn, gtids: String::new(), position }))
 }

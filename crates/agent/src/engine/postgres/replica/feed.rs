@@ -33,7 +33,7 @@ pub(crate) async fn run(
     parts: ReplicaParts,
     server: Server,
     stop: CancellationToken,
-) -> Result<(), crate::error::Error> {
+) -> Result<(), plimsoll_node::Error> {
     let log = LogProgress { visible: parts.log.visible(), written: watch::channel(None).1 };
     let (relay, seen) = Relay::new(log, parts.hold.clone(), parts.shared.readers.clone());
     let (relay, view) = (relay.with_epoch_start(server.committed.subscribe()), parts.view.clone());

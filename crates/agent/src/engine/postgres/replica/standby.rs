@@ -46,7 +46,7 @@ pub(crate) async fn run(
     parts: ReplicaParts,
     server: Server,
     stop: CancellationToken,
-) -> Result<(), crate::error::Error> {
+) -> Result<(), plimsoll_node::Error> {
     parts.shared.phase(MemberRole::Replica, "connecting to the server");
     // They end with this role's thread.
     tokio::spawn(drop_native_slot(parts.clone(), server.clone()));

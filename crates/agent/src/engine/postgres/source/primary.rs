@@ -45,7 +45,7 @@ pub(crate) async fn run(
     parts: SourceParts,
     server: Server,
     stop: CancellationToken,
-) -> Result<(), error::Error> {
+) -> Result<(), plimsoll_node::Error> {
     let protection = Protection { parts: parts.clone(), server: server.clone() };
     let (oldest, feedback) = watch::channel(Feedback::default());
     let shared = parts.shared.clone();
@@ -365,7 +365,7 @@ impl Source for Primary {
             Ok((capture, Some(Box::new(ack) as Box<dyn Ack>)))
         };
         Box::pin(async move {
-            term.run_until_cancelled(open).await.ok_or(plimsoll_node::Error::task_failed())?
+            term.run_until_cancelled(open).await.ok_or_else(plimsoll_node::Error::task_failed)?
         })
     }
 
