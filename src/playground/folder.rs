@@ -65,7 +65,7 @@ impl Folder {
     }
 
     /// The lock that the next playground in this folder waits for.
-    pub fn lock_for_cleanup(&self) -> Result<File> {
+    pub(crate) fn lock_for_cleanup(&self) -> Result<File> {
         let path = self.path.join(CLEANUP_LOCK);
         let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
         locked.with_context(|| format!("cannot lock {}", path.display()))

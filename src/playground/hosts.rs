@@ -45,7 +45,7 @@ impl Hosts {
     }
 
     /// Fails if a host's name is not one of `names`.
-    pub fn belong_to(&self, names: &[String]) -> Result<()> {
+    pub(crate) fn belong_to(&self, names: &[String]) -> Result<()> {
         match self.0.keys().find(|name| !names.contains(name)) {
             Some(name) => {
                 bail!("--host {name}: no such process; the processes are: {}", names.join(" "))

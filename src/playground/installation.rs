@@ -121,7 +121,7 @@ impl Installation {
     }
 
     /// Advice for a failure to initialize a data directory, if this machine gives reason for any.
-    pub fn confinement_hint(&self) -> Option<String> {
+    pub(crate) fn confinement_hint(&self) -> Option<String> {
         let profile = Path::new("/etc/apparmor.d/usr.sbin.mysqld");
         let packaged =
             self.flavor == ServerFlavor::Mysql && matches!(self.location, Location::System);

@@ -64,7 +64,7 @@ impl Process {
     }
 
     /// The last lines that it wrote, for an error message.
-    pub fn log_tail(&self) -> String {
+    pub(crate) fn log_tail(&self) -> String {
         let text = std::fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let lines: Vec<&str> = text.lines().collect();
@@ -77,7 +77,7 @@ impl Process {
     }
 
     /// As [`Process::stop`], with this signal in place of SIGTERM.
-    pub async fn stop_by(&self, signal: libc::c_int, grace: Duration) {
+    pub(crate) async fn stop_by(&self, signal: libc::c_int, grace: Duration) {
         self.signal(signal);
         // A process that was stopped with SIGSTOP could not handle the signal.
         self.signal(libc::SIGCONT);

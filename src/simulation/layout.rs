@@ -53,7 +53,7 @@ impl Layout {
     }
 
     /// The number of members and coordinators.
-    pub fn machines(self) -> usize {
+    pub(crate) fn machines(self) -> usize {
         self.members + self.coordinators
     }
 
@@ -74,7 +74,7 @@ impl Layout {
         index < self.servers
     }
 
-    pub fn agent_config(self, index: usize) -> AgentConfig {
+    pub(crate) fn agent_config(self, index: usize) -> AgentConfig {
         let (name, defaults) = (self.machine(index), defaults().into_agent().unwrap());
         let own = defaults.server().unwrap().clone();
         let connection =
@@ -97,7 +97,7 @@ impl Layout {
         }
     }
 
-    pub fn coordinator_config(self, index: usize) -> CoordinatorConfig {
+    pub(crate) fn coordinator_config(self, index: usize) -> CoordinatorConfig {
         let named = |index: usize| MemberConfig {
             name: MemberName::new(self.machine(index)).unwrap(),
             listen: format!("{}:7000", self.machine(index)),

@@ -120,7 +120,7 @@ impl Slot {
     }
 
     /// Ends an earlier dump with this `server_id`, as a server does. Its reader has usually lost the connection.
-    pub fn starts_dump(&self, server_id: u32) {
+    pub(crate) fn starts_dump(&self, server_id: u32) {
         let is_earlier = |entry: &&Entry| server_id != 0 && entry.server_id == Some(server_id);
         self.all
             .state()

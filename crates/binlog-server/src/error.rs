@@ -113,7 +113,7 @@ impl Error {
     }
 
     /// In place of the greeting, where clients expect no SQLSTATE.
-    pub fn first_packet(&self) -> BytesMut {
+    pub(crate) fn first_packet(&self) -> BytesMut {
         error_packet(self.number().0, &self.message())
     }
 }

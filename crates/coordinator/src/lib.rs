@@ -29,12 +29,11 @@ pub mod store;
 mod tests;
 
 pub use api::http::{bodies, describe};
-pub use database_engine::DatabaseEngine;
 pub use failover::choose::{Candidate, lines as successor_lines};
 pub use failover::forced::Outlook;
 pub use history::HistoryEvent;
 pub use managed::{SHARED_KEYS, etcd_is_installed, has_managed_store};
-pub use observed::coordinators::{CoordinatorState, CoordinatorStatus};
+pub use observed::coordinators::CoordinatorState;
 pub use recover::recover;
 pub use run::Coordinator;
 pub use status::{

@@ -63,7 +63,8 @@ impl Coordinator {
     }
 
     /// Where agents connect.
-    pub fn agents_address(&self) -> SocketAddr {
+    #[cfg(test)]
+    pub(crate) fn agents_address(&self) -> SocketAddr {
         self.agents.local_addr()
     }
 

@@ -46,7 +46,7 @@ fn signed(bytes: &[u8], checksum: Checksum) -> Vec<u8> {
 }
 
 /// Runs every decoder on the event, whatever its type.
-pub fn read_event(event: &Event, checksum: Checksum) {
+pub(crate) fn read_event(event: &Event, checksum: Checksum) {
     let Ok(body) = event.body(checksum) else { return };
     let of_kind = |kind| EventHeader { kind, ..event.header };
     let _ = event.verify(checksum);
@@ -215,7 +215,7 @@ pub fn cut(bytes: &[u8]) -> Vec<Event> {
 }
 
 /// Walks every row of `events` with the table map before it.
-pub fn walk_rows(events: &[Event], checksum: Checksum) {
+pub(crate) fn walk_rows(events: &[Event], checksum: Checksum) {
     let mut table = None;
     for event in events {
         let Ok(event) = expand_compressed(event, checksum, EXPANDED_MAX) else { continue };

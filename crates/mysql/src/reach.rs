@@ -12,7 +12,7 @@ use crate::protocol::login::{Connection, LoginOptions};
 use crate::protocol::transport::{Stream, Transport};
 
 /// The timeout of one probe of a suspected server's port (`View::doubted`).
-pub const REACH_WITHIN: Duration = Duration::from_millis(200);
+pub(crate) const REACH_WITHIN: Duration = Duration::from_millis(200);
 /// The name that port probes show in the server's log. No such account is needed.
 const PROBE_USER: &str = "plimsoll_port_probe";
 /// The servers' default `connect_timeout`.
@@ -110,7 +110,7 @@ impl LocalProbe {
 
 /// Ends a port probe with a complete login attempt, in the background. A dropped handshake counts towards
 /// `max_connect_errors`, after which the server blocks every client of this host; a refused login does not.
-pub fn finish_handshake(stream: TcpStream) {
+pub(crate) fn finish_handshake(stream: TcpStream) {
     attempt_login(Box::new(stream), Transport::Tcp);
 }
 

@@ -15,7 +15,7 @@ use x509_cert::der::Decode;
 use crate::explain::{Code, Coded};
 
 /// How long before a certificate expires the warnings start.
-pub const WARN_BEFORE: Duration = Duration::from_secs(14 * 86_400);
+pub(crate) const WARN_BEFORE: Duration = Duration::from_secs(14 * 86_400);
 
 /// A PEM file that cannot be used.
 #[derive(Debug, thiserror::Error)]

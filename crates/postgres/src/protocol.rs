@@ -30,7 +30,7 @@ pub fn take_message(buffer: &mut BytesMut) -> Result<Option<(u8, Bytes)>, Error>
 }
 
 /// Appends a message whose body `write` appends.
-pub fn put_message(out: &mut BytesMut, tag: u8, write: impl FnOnce(&mut BytesMut)) {
+pub(crate) fn put_message(out: &mut BytesMut, tag: u8, write: impl FnOnce(&mut BytesMut)) {
     out.put_u8(tag);
     let start = out.len();
     out.put_u32(0);
@@ -40,7 +40,7 @@ pub fn put_message(out: &mut BytesMut, tag: u8, write: impl FnOnce(&mut BytesMut
 }
 
 /// Appends each text with its final NUL.
-pub fn put_texts(out: &mut BytesMut, texts: &[&str]) {
+pub(crate) fn put_texts(out: &mut BytesMut, texts: &[&str]) {
     for text in texts {
         out.extend(text.bytes().filter(|byte| *byte != 0));
         out.put_u8(0);
@@ -122,7 +122,7 @@ pub enum Streamed {
 }
 
 /// Microseconds since 1970 UTC.
-pub fn now_micros() -> i64 {
+pub(crate) fn now_micros() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as i64)
 }
 

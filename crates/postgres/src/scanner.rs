@@ -92,7 +92,7 @@ impl Scanner {
     }
 
     /// Whether the last record is a shutdown checkpoint.
-    pub fn is_shut_down(&self) -> bool {
+    pub(crate) fn is_shut_down(&self) -> bool {
         self.shut_down
     }
 

@@ -137,7 +137,7 @@ impl Session {
     }
 
     /// A file of the server's data directory, if it exists.
-    pub async fn read_file(&self, path: &str) -> Result<Option<Vec<u8>>, Error> {
+    pub(crate) async fn read_file(&self, path: &str) -> Result<Option<Vec<u8>>, Error> {
         let (path, mut content) = (escape_literal(path), Vec::new());
         loop {
             let sql = format!(

@@ -87,7 +87,7 @@ pub fn is_agents(name: &str) -> bool {
 }
 
 /// The names in a value of [`AWAITED_SLOTS`], without the agent's.
-pub fn awaited_by_user(list: &str) -> Vec<&str> {
+pub(crate) fn awaited_by_user(list: &str) -> Vec<&str> {
     list.split(',').map(str::trim).filter(|name| !["", SLOT].contains(name)).collect()
 }
 

@@ -117,7 +117,7 @@ impl Instance {
     }
 
     /// Removes the System V segment that a killed server leaves behind. The server must not run.
-    pub fn remove_shared_memory(&self) {
+    pub(crate) fn remove_shared_memory(&self) {
         remove_shared_memory(&self.data());
     }
 

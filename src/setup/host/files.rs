@@ -77,12 +77,12 @@ impl Layout {
     }
 
     /// Whether root is setting up the packaged service.
-    pub fn is_packaged(&self) -> bool {
+    pub(crate) fn is_packaged(&self) -> bool {
         self.service.is_some()
     }
 
     /// The same paths for a service that must run as `owner`.
-    pub fn owned_by(&self, owner: Owner) -> Layout {
+    pub(crate) fn owned_by(&self, owner: Owner) -> Layout {
         Layout { service: rustix::process::geteuid().is_root().then_some(owner), ..self.clone() }
     }
 
@@ -90,12 +90,12 @@ impl Layout {
         self.data.join("agent")
     }
 
-    pub fn coordinator_dir(&self) -> PathBuf {
+    pub(crate) fn coordinator_dir(&self) -> PathBuf {
         self.data.join("coordinator")
     }
 
     /// `[router]` for a member, if it has one. Creates its directory.
-    pub fn router_table(
+    pub(crate) fn router_table(
         &self,
         router: Option<&RouterListeners>,
         coordinators: &[String],
@@ -111,7 +111,7 @@ impl Layout {
         Ok(directory)
     }
 
-    pub fn beside_config(&self, name: &str) -> PathBuf {
+    pub(crate) fn beside_config(&self, name: &str) -> PathBuf {
         self.config.with_file_name(name)
     }
 
@@ -120,7 +120,7 @@ impl Layout {
     }
 
     /// Refuses the data of a member whose configuration is gone, and secrets that this command did not write.
-    pub fn check_unused(&self, joining: bool) -> anyhow::Result<()> {
+    pub(crate) fn check_unused(&self, joining: bool) -> anyhow::Result<()> {
         if let Some(other) = self.neighbor() {
             return Err(host_refused(format!(
                 "{} has its secrets in this directory: pass --config with a directory of its own",
@@ -160,7 +160,7 @@ impl Layout {
     }
 
     /// No other `init` or `join` gets further until the result is dropped.
-    pub fn create_config_directory(&self) -> anyhow::Result<File> {
+    pub(crate) fn create_config_directory(&self) -> anyhow::Result<File> {
         let directory = self.config.parent().context("the configuration has no directory")?;
         create_dir(directory, self.service.map(|service| Owner { user: 0, ..service }))?;
         let lock = File::open(directory).with_context(|| cannot("read", directory))?;
@@ -185,7 +185,7 @@ impl Layout {
     }
 
     /// The last step of set-up. An unusable configuration is not written.
-    pub fn write_config(&self, text: &str) -> anyhow::Result<()> {
+    pub(crate) fn write_config(&self, text: &str) -> anyhow::Result<()> {
         Config::parse(text, &self.config, &|_| None)?;
         self.write(&self.config, text)
     }
@@ -211,12 +211,12 @@ impl Layout {
         }
     }
 
-    pub fn write_secret(&self, name: &str, secret: &str) -> anyhow::Result<()> {
+    pub(crate) fn write_secret(&self, name: &str, secret: &str) -> anyhow::Result<()> {
         self.write(&self.beside_config(name), &format!("{secret}\n"))
     }
 
     /// Writes a new secret, unless the file has one.
-    pub fn keep_secret(&self, name: &str, new: fn() -> String) -> anyhow::Result<String> {
+    pub(crate) fn keep_secret(&self, name: &str, new: fn() -> String) -> anyhow::Result<String> {
         let secret = self.secret(name)?.unwrap_or_else(new);
         self.write_secret(name, &secret)?;
         Ok(secret)

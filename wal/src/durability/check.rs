@@ -1,7 +1,8 @@
 //! Checks that a log keeps its guarantees after a crash.
 
 use crate::sim::{Fate, Platter, SimDisk};
-use crate::{Disk, Error, Frame, verify_on};
+use crate::read::verify::verify_on;
+use crate::{Disk, Error, Frame};
 
 use super::history::Mark;
 use super::{Random, create, dir, frames, next, open};

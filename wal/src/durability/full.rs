@@ -1,7 +1,8 @@
 //! Fills the disk at each byte that a log writes.
 
 use crate::sim::SimDisk;
-use crate::{Disk, Error, ErrorClass, Log, Lsn, verify_on};
+use crate::read::verify::verify_on;
+use crate::{Disk, Error, ErrorClass, Log, Lsn};
 
 use super::{create, dir, frames, next, open};
 

@@ -1,7 +1,8 @@
 //! Simulates a power loss during the recompression, repair and deletion of old segments.
 
 use crate::sim::SimDisk;
-use crate::{Codec, Disk, Frame, Log, Lsn, Repairer, verify_on};
+use crate::read::verify::verify_on;
+use crate::{Codec, Disk, Frame, Log, Lsn, Repairer};
 
 use super::check::{check, crash_randomly, is_same};
 use super::crash::{any_subset, each_step};

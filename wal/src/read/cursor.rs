@@ -190,7 +190,7 @@ impl Cursor {
     }
 
     /// Segment file and offset of the frame that comes next, where one is open.
-    pub fn file_and_offset(&self) -> Option<(&Path, u64)> {
+    pub(crate) fn file_and_offset(&self) -> Option<(&Path, u64)> {
         self.open.as_ref().map(|open| (open.source.path(), open.offset))
     }
 

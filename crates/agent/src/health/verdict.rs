@@ -159,11 +159,11 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    pub fn probe_started(&mut self) {
+    pub(crate) fn probe_started(&mut self) {
         self.running = Some(Elapsed::default());
     }
 
-    pub fn probe_ended(&mut self, result: Result<(), Finding>) {
+    pub(crate) fn probe_ended(&mut self, result: Result<(), Finding>) {
         // A server that keeps pausing answers quickly just after each pause.
         let follows_pauses = self.last.server >= SLOW && self.slow_in_a_row > self.last.total;
         (self.last, self.finding) = (self.running.take().unwrap_or_default(), result.err());
@@ -189,7 +189,7 @@ impl Evidence {
         }
     }
 
-    pub fn login_took(&mut self, time: Duration) {
+    pub(crate) fn login_took(&mut self, time: Duration) {
         self.slow_logins = if time >= SLOW { self.slow_logins.saturating_add(1) } else { 0 };
     }
 
@@ -251,7 +251,7 @@ impl Evidence {
         self.finding.as_ref()
     }
 
-    pub fn is_overloaded(&self) -> bool {
+    pub(crate) fn is_overloaded(&self) -> bool {
         self.tick.is_overloaded()
     }
 

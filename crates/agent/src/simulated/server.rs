@@ -166,7 +166,7 @@ impl Server {
     }
 
     /// Takes transactions of clients, each a number, and says when their COMMIT has returned.
-    pub async fn serve_clients(self, listener: TcpListener) -> io::Result<()> {
+    pub(crate) async fn serve_clients(self, listener: TcpListener) -> io::Result<()> {
         loop {
             let (mut stream, _) = listener.accept().await?;
             let server = self.clone();
@@ -303,7 +303,7 @@ impl Server {
     }
 
     /// As the agent's `commit_watch`.
-    pub async fn watch_commits(self) {
+    pub(crate) async fn watch_commits(self) {
         let mut history = History::default();
         loop {
             tokio::time::sleep(PERIOD).await;

@@ -28,12 +28,12 @@ impl History {
         &self.local
     }
 
-    pub fn first_local(&self) -> Lsn {
+    pub(crate) fn first_local(&self) -> Lsn {
         self.local.first_lsn().unwrap_or(Lsn::FIRST)
     }
 
     /// The first record of each archive object before the local log, ascending, as far back as there is no gap.
-    pub fn archived_starts(&self) -> Result<Vec<Lsn>, Error> {
+    pub(crate) fn archived_starts(&self) -> Result<Vec<Lsn>, Error> {
         let local = self.first_local();
         let Some(older) = self.archive.as_ref().filter(|_| local > Lsn::FIRST) else {
             return Ok(Vec::new());
@@ -49,7 +49,7 @@ impl History {
     }
 
     /// `lsn`, or the first available record if that is later.
-    pub fn first_from(&self, lsn: Lsn) -> Result<Lsn, Error> {
+    pub(crate) fn first_from(&self, lsn: Lsn) -> Result<Lsn, Error> {
         let local = self.first_local();
         if lsn >= local {
             return Ok(lsn);
@@ -58,7 +58,7 @@ impl History {
     }
 
     /// A log that has `lsn`. An earlier result from the archive may become unreadable.
-    pub fn log_with(&mut self, lsn: Lsn) -> Result<LogReader, Error> {
+    pub(crate) fn log_with(&mut self, lsn: Lsn) -> Result<LogReader, Error> {
         if lsn >= self.first_local() {
             return Ok(self.local.clone());
         }
@@ -96,7 +96,7 @@ impl Records {
         }
     }
 
-    pub fn next_lsn(&self) -> Lsn {
+    pub(crate) fn next_lsn(&self) -> Lsn {
         self.next
     }
 
@@ -106,7 +106,7 @@ impl Records {
 
     /// Reads the next frame from the local log, unless one is at hand. `false` if that takes [`Records::next`], or if
     /// the next record starts a file.
-    pub fn has_next_at_hand(&mut self, visible: Lsn) -> bool {
+    pub(crate) fn has_next_at_hand(&mut self, visible: Lsn) -> bool {
         // `next` meets an error again, and reports it.
         if self.frame.is_empty() && self.is_local {
             drop(self.read_frame(visible));

@@ -66,7 +66,7 @@ impl Mark {
     }
 
     /// Whether a reader at `position` needs nothing before this point.
-    pub fn is_at_or_before(&self, position: Position) -> bool {
+    pub(crate) fn is_at_or_before(&self, position: Position) -> bool {
         Position { file: self.file.lsn, offset: self.end.unwrap_or(0) } <= position
     }
 }

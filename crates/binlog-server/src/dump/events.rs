@@ -43,7 +43,7 @@ impl Builder {
     }
 
     /// Tells the reader where the next event is.
-    pub fn artificial_rotate(self, to: Position) -> Result<Bytes, Error> {
+    pub(crate) fn artificial_rotate(self, to: Position) -> Result<Bytes, Error> {
         let header = self.header(EventKind::ROTATE, 0, EventFlags::ARTIFICIAL);
         build_event(
             &header,
@@ -99,7 +99,7 @@ impl Builder {
     }
 
     /// Tells a MariaDB reader its offset after skipped transactions, or that its UNTIL condition is met.
-    pub fn gtid_list(
+    pub(crate) fn gtid_list(
         self,
         list: &MariadbGtidList,
         offset: u64,
@@ -139,7 +139,7 @@ impl Builder {
     }
 
     /// The events of a transaction that changes nothing, placed from `offset` on. Without a GTID, it is MySQL's.
-    pub fn empty_transaction(
+    pub(crate) fn empty_transaction(
         self,
         gtid: Option<&Gtid>,
         micros: u64,
@@ -170,7 +170,7 @@ impl Builder {
     }
 
     /// What an older MariaDB reader gets for a GTID event: a BEGIN of the same size, or nothing before DDL.
-    pub fn in_place_of_gtid(self, event: &Event) -> Result<Option<Bytes>, Error> {
+    pub(crate) fn in_place_of_gtid(self, event: &Event) -> Result<Option<Bytes>, Error> {
         let body = event.body(self.checksum)?;
         let gtid = MariadbGtidEvent::decode(&event.header, body)?;
         if gtid.has(MariadbGtidEvent::STANDALONE) {

@@ -31,7 +31,7 @@ impl Gtids {
 
     /// Fails if the reader has transactions of this cluster's servers that are not in `executed`. Others are its
     /// own, or come from another channel. `uuid` is its `server_uuid`.
-    pub fn check_within(&self, executed: &GtidState, uuid: &str) -> Result<(), Error> {
+    pub(crate) fn check_within(&self, executed: &GtidState, uuid: &str) -> Result<(), Error> {
         let extra = match self {
             Gtids::Mysql(set) => {
                 let extra = GtidState::from(set.subtract(executed.mysql()));

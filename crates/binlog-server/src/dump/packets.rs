@@ -35,7 +35,7 @@ impl Packets {
     }
 
     /// Leaves packets that go on at the same sequence number, in case the result is never written.
-    pub fn lend(&mut self) -> Packets {
+    pub(crate) fn lend(&mut self) -> Packets {
         let empty =
             Packets { parts: Vec::new(), open: BytesMut::new(), bytes: 0, unframed: None, ..*self };
         std::mem::replace(self, empty)
@@ -51,7 +51,7 @@ impl Packets {
     }
 
     /// `event` is a slice of `all`.
-    pub fn event_within(&mut self, all: &Bytes, event: &[u8]) {
+    pub(crate) fn event_within(&mut self, all: &Bytes, event: &[u8]) {
         match &mut self.unframed {
             Some(events) => {
                 events.push(all.slice_ref(event));

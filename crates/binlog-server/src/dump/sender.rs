@@ -67,7 +67,7 @@ impl Sender {
     }
 
     /// Whether the reader expects [`Sender::previous_gtids`] after a file's header.
-    pub fn takes_gtid_lists(&self) -> bool {
+    pub(crate) fn takes_gtid_lists(&self) -> bool {
         self.dialect.flavor == Flavor::Mariadb && self.dialect.gtid_events
     }
 
@@ -174,7 +174,7 @@ impl Sender {
     }
 
     /// The events of an empty transaction at `offset`.
-    pub fn empty_transaction(
+    pub(crate) fn empty_transaction(
         &self,
         gtid: Option<&Gtid>,
         micros: u64,
@@ -198,7 +198,7 @@ impl Sender {
     }
 
     /// Stops a MariaDB replica whose UNTIL condition is met.
-    pub fn until_reached(&mut self, list: &MariadbGtidList) -> Result<(), Error> {
+    pub(crate) fn until_reached(&mut self, list: &MariadbGtidList) -> Result<(), Error> {
         let offset = self.at.as_ref().map_or(0, |(_, offset)| *offset);
         self.packets.event(self.builder.gtid_list(list, offset, true)?);
         Ok(())

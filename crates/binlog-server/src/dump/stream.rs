@@ -74,7 +74,7 @@ impl Stream {
     }
 
     /// Call it at the start of the dump and of each file. Blocks.
-    pub fn find_previous_gtids(&mut self, visible: Lsn) -> Result<(), Error> {
+    pub(crate) fn find_previous_gtids(&mut self, visible: Lsn) -> Result<(), Error> {
         let header = Position { file: self.mark.file.lsn, offset: self.mark.file.header_end() };
         let gets_header =
             self.mark.end.is_none() && self.wanted.is_none_or(|wanted| wanted < header);
@@ -99,7 +99,7 @@ impl Stream {
         Progress { position: self.mark.position(), through: next.previous() }
     }
 
-    pub fn records_behind(&self, visible: Lsn) -> u64 {
+    pub(crate) fn records_behind(&self, visible: Lsn) -> u64 {
         visible.next().get().saturating_sub(self.records.next_lsn().get())
     }
 

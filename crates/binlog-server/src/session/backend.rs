@@ -111,7 +111,7 @@ impl Backend {
         Ok(self.own_table(sql).await?.rows)
     }
 
-    pub async fn own_table(&mut self, sql: &str) -> Result<Table, Error> {
+    pub(crate) async fn own_table(&mut self, sql: &str) -> Result<Table, Error> {
         let no_attributes: &[u8] = if self.has_attributes { &[0, 1] } else { &[] };
         self.table(&[&[command::QUERY], no_attributes, sql.as_bytes()].concat()).await
     }

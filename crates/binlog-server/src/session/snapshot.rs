@@ -37,7 +37,7 @@ pub struct Pin {
 }
 
 impl Pin {
-    pub fn end_snapshot(&mut self) {
+    pub(crate) fn end_snapshot(&mut self) {
         self.snapshot = None;
     }
 

@@ -107,7 +107,7 @@ impl Statement {
     }
 
     /// Whether the local server's own answer could be wrong.
-    pub fn is_about_binlogs(&self) -> bool {
+    pub(crate) fn is_about_binlogs(&self) -> bool {
         !matches!(self, Statement::Other { replacements, .. } if replacements.is_empty())
     }
 }

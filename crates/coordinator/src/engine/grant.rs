@@ -94,7 +94,7 @@ impl Engine {
     }
 
     /// The refusal of a store that is an older copy. It could issue an epoch or a generation number twice.
-    pub fn store_is_old(&self) -> Option<Coded> {
+    pub(crate) fn store_is_old(&self) -> Option<Coded> {
         let ahead = self.ahead.as_ref()?;
         let text = format!(
             "{ahead}, which this coordinator's store lacks: the store is an older copy, so the \

@@ -28,9 +28,10 @@ use wal::{ClusterId, Incarnation, LogPoint, Lsn};
 
 pub(crate) use admit::refusal;
 pub use change::Wanted;
-pub use finalize::Finalizing;
+pub(crate) use finalize::Finalizing;
 pub use state::{Granted, Member, Settings, State};
-pub use succession::{Accession, Fall, Step, Switching};
+pub use succession::Step;
+pub(crate) use succession::{Accession, Fall, Switching};
 
 /// The recipient of an answer, numbered by the runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

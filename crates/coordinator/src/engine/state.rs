@@ -179,7 +179,7 @@ impl State {
 
     /// Whether the policy was degraded, and nothing is known to be committed under the new one yet. Only then
     /// does `incoming` have the same policy and voters as `config`.
-    pub fn is_weakening(&self) -> bool {
+    pub(crate) fn is_weakening(&self) -> bool {
         let parts = |config: &QuorumConfig| (config.rule.clone(), config.voters.clone());
         self.incoming.is_some()
             && self.incoming.as_ref().map(parts) == self.config.as_ref().map(parts)
@@ -196,7 +196,7 @@ impl State {
     }
 
     /// Whether a degrade or a forced promotion left this member out, and it has not been added again.
-    pub fn is_left_out(&self, member: &MemberName) -> bool {
+    pub(crate) fn is_left_out(&self, member: &MemberName) -> bool {
         self.degraded.as_ref().is_some_and(|known| known.without.contains(member))
             && !self.counts(member)
     }
@@ -226,7 +226,7 @@ impl State {
 
     /// After a degrade, the fence needs all remaining members: any one of them may be the only one with the
     /// last acknowledged record (I7).
-    pub fn ask_all_that_are_left(&mut self) {
+    pub(crate) fn ask_all_that_are_left(&mut self) {
         let (Some(degraded), Some(config)) = (&self.degraded, &self.config) else { return };
         let (generation, voters) = (config.generation, degraded.asked.clone());
         self.fence.push(QuorumConfig { generation, rule: QuorumPolicy::Any { k: 1 }, voters });

@@ -60,7 +60,7 @@ pub enum Switching {
 
 impl Engine {
     /// Why this member's server cannot become the source, as far as the store knows (I16).
-    pub fn why_not_source(&self, to: &MemberName) -> Option<String> {
+    pub(crate) fn why_not_source(&self, to: &MemberName) -> Option<String> {
         if let Some(old) = self.store_is_old() {
             return Some(old.text);
         }

@@ -178,7 +178,7 @@ impl Failover {
     }
 
     /// Whether every running agent has had the time to find this coordinator.
-    pub fn agents_had_time_to_register(&self, now: Instant) -> bool {
+    pub(crate) fn agents_had_time_to_register(&self, now: Instant) -> bool {
         now.duration_since(self.began) >= REGISTERS_WITHIN
     }
 

@@ -34,18 +34,18 @@ impl<'a> Observed<'a> {
     }
 
     /// What the source's agent reports now, in that role.
-    pub fn source_report(self) -> Option<&'a Report> {
+    pub(crate) fn source_report(self) -> Option<&'a Report> {
         let entry = self.live(self.source())?;
         (entry.report.role == MemberRole::Source).then_some(&entry.report)
     }
 
     /// What that agent has measured at its server.
-    pub fn source_health(self) -> Option<&'a SourceHealth> {
+    pub(crate) fn source_health(self) -> Option<&'a SourceHealth> {
         self.source_report()?.health.as_ref()
     }
 
     /// Whether the source's COMMITs are meant to wait for the quorum, and nothing on record says that they did not.
-    pub fn source_is_protected(self) -> bool {
+    pub(crate) fn source_is_protected(self) -> bool {
         let Snapshot { controls, state, .. } = self.snapshot;
         !controls.observe
             && !state.loose
@@ -58,7 +58,7 @@ impl<'a> Observed<'a> {
     }
 
     /// Whether a voter is up, with the log that it votes with (I16).
-    pub fn can_vote(self, voter: &Voter) -> bool {
+    pub(crate) fn can_vote(self, voter: &Voter) -> bool {
         !self.snapshot.state.shortened.contains(voter)
             && self
                 .live(&voter.member)

@@ -46,12 +46,12 @@ impl<'a> Delays<'a> {
     }
 
     /// Microseconds for a COMMIT at `to` if the current source is lost. `None` if measurements are missing.
-    pub fn commit_at(&self, to: &MemberName) -> Option<u64> {
+    pub(crate) fn commit_at(&self, to: &MemberName) -> Option<u64> {
         self.commit_without(to, Some(&self.snapshot.state.source))
     }
 
     /// The same with all members up, including the current source.
-    pub fn commit_beside(&self, at: &MemberName) -> Option<u64> {
+    pub(crate) fn commit_beside(&self, at: &MemberName) -> Option<u64> {
         self.commit_without(at, None)
     }
 
@@ -87,7 +87,7 @@ impl<'a> Delays<'a> {
     }
 
     /// Why the weights should be recomputed. `None` also if the policy has no weights.
-    pub fn misweighed(&self) -> Option<String> {
+    pub(crate) fn misweighed(&self) -> Option<String> {
         let slower = || self.slower_and_heavier(self.snapshot.state.newest()?);
         let what = outweighed(&self.snapshot.state).or_else(slower)?;
         Some(format!("{what}: {REWEIGH_ADVICE}"))

@@ -123,7 +123,7 @@ impl Reports {
 
     /// Whether any probe reaches the doubted server of `source`, `asked` after the probes began. `None` while
     /// answers are outstanding.
-    pub fn reached_by(&self, source: &MemberName, asked: Duration, now: Instant) -> Option<bool> {
+    pub(crate) fn reached_by(&self, source: &MemberName, asked: Duration, now: Instant) -> Option<bool> {
         let others = self.members.iter().filter(|(name, entry)| *name != source && entry.live(now));
         let answers = others.map(|(_, entry)| entry.report.reaches);
         let answers: Vec<Option<bool>> =
@@ -136,11 +136,11 @@ impl Reports {
     }
 
     /// Why a failed source is not being replaced.
-    pub fn failover_alarm(&self) -> Option<&Coded> {
+    pub(crate) fn failover_alarm(&self) -> Option<&Coded> {
         self.failover_alarm.as_ref()
     }
 
-    pub fn set_failover_alarm(&mut self, failover_alarm: Option<Coded>) {
+    pub(crate) fn set_failover_alarm(&mut self, failover_alarm: Option<Coded>) {
         self.failover_alarm = failover_alarm;
     }
 
@@ -253,7 +253,7 @@ impl Reports {
     }
 
     /// Whether this source's COMMITs bypass the quorum. `None` unless it currently reports as the source.
-    pub fn is_loose(&self, source: &MemberName, now: Instant) -> Option<bool> {
+    pub(crate) fn is_loose(&self, source: &MemberName, now: Instant) -> Option<bool> {
         let entry = self.member(source).filter(|entry| entry.live(now))?;
         let report = &entry.report;
         let bypasses = report.alarms.iter().any(|alarm| alarm.code == Code::HANDED_BACK);
@@ -266,7 +266,7 @@ impl Reports {
     }
 
     /// The same, and not only in a burst between two pauses.
-    pub fn commits_steadily(&self, now: Instant) -> bool {
+    pub(crate) fn commits_steadily(&self, now: Instant) -> bool {
         self.commits(now) && self.resumed.is_none_or(|at| self.grew >= Some(at + STANDS_STILL))
     }
 
@@ -319,7 +319,7 @@ impl Reports {
     }
 
     /// How long ago the commit point passed `applied`: zero where nothing is missing.
-    pub fn behind_for(&self, applied: Option<Lsn>, now: Instant) -> Duration {
+    pub(crate) fn behind_for(&self, applied: Option<Lsn>, now: Instant) -> Duration {
         self.history.passed(applied).map_or(Duration::ZERO, |at| now.duration_since(at))
     }
 }

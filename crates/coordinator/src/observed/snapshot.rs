@@ -62,13 +62,13 @@ impl Snapshot {
     }
 
     /// Whether a timestamp server's agent has registered with another state than the configured one.
-    pub fn has_lost_state(&self, server: &ServerEntry) -> bool {
+    pub(crate) fn has_lost_state(&self, server: &ServerEntry) -> bool {
         let known = self.registered.get(&server.member).and_then(|known| known.timestamps);
         known.is_some_and(|server_state| server_state.instance != server.instance)
     }
 
     /// Whether the member votes with a log that its agent no longer has, and no change is replacing that (I16).
-    pub fn has_lost_log(&self, member: &MemberName) -> bool {
+    pub(crate) fn has_lost_log(&self, member: &MemberName) -> bool {
         let mut voters = self.state.newest().into_iter().flat_map(|config| &config.voters);
         voters.any(|voter| voter.member == *member && self.is_gone(voter))
     }

@@ -35,7 +35,8 @@ use wal::{LogReader, Lsn};
 
 pub use ddl::overrides::revert as revert_temporary_changes;
 pub use ddl::{fuzz_statement, rewrite::APPLIER_COMMENT};
-pub use error::{Error, RecordLocation};
+pub use error::Error;
+pub(crate) use error::RecordLocation;
 pub use execute::barrier::DDL_SECONDS;
 pub use execute::prepared_xa::prepare_parked;
 pub(crate) use execute::prepared_xa::prepared_xids;

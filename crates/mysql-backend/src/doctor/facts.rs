@@ -106,7 +106,7 @@ impl Account {
     }
 
     /// Whether it has this privilege on `plimsoll.*`.
-    pub fn may_here(&self, privilege: &str) -> bool {
+    pub(crate) fn may_here(&self, privilege: &str) -> bool {
         has(&self.global, privilege) || has(&self.schema, privilege)
     }
 }

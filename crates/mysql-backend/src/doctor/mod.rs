@@ -38,7 +38,7 @@ pub use connection_limit::connection_limit;
 pub use connections::FormatChange;
 pub use examine::examine;
 pub use external::{binlog_filter as external_binlog_filter, examine_external, missing_to_see_all};
-pub use facts::{Account, AfterRestart, Facts, Inventory, Listing, Reader, Role};
+pub use facts::{Account, Facts, Inventory, Listing, Reader, Role};
 pub use finding::{Finding, Fix, Verdict, sound};
 pub use fix::merged_option_file;
 pub use fix::{option_file, run, statements};

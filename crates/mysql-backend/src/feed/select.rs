@@ -32,7 +32,7 @@ impl Entry {
         self.database.matches(database) && self.table.matches(table)
     }
 
-    pub fn matches_in_any_case(&self, database: &str, table: &str) -> bool {
+    pub(crate) fn matches_in_any_case(&self, database: &str, table: &str) -> bool {
         self.database.matches_in_any_case(database) && self.table.matches_in_any_case(table)
     }
 

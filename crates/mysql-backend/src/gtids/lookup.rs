@@ -100,7 +100,7 @@ pub(crate) fn retained(log: &LogReader) -> Result<GtidState, Error> {
 }
 
 /// The GTIDs of the transactions that begin at these records.
-pub fn gtids_of(log: &LogReader, starts: impl Iterator<Item = Lsn>) -> Result<GtidState, Error> {
+pub(crate) fn gtids_of(log: &LogReader, starts: impl Iterator<Item = Lsn>) -> Result<GtidState, Error> {
     let mut gtids = GtidState::default();
     for start in starts {
         next_transaction(log, start)?.and_then(|one| one.gtid).inspect(|gtid| gtids.add(gtid));
@@ -109,7 +109,7 @@ pub fn gtids_of(log: &LogReader, starts: impl Iterator<Item = Lsn>) -> Result<Gt
 }
 
 /// The first transaction that ends at or after `from`.
-pub fn next_transaction(log: &LogReader, from: Lsn) -> Result<Option<Transaction>, Error> {
+pub(crate) fn next_transaction(log: &LogReader, from: Lsn) -> Result<Option<Transaction>, Error> {
     for record in records(log, from, log.written().map_or(from, |last| last.lsn))? {
         if let Some(found) = transaction(&record?) {
             return Ok(Some(found.clone()));

@@ -9,7 +9,7 @@ use super::server::NO_OP;
 use crate::apply::position::checkpoint::unless_missing;
 
 /// Persisted first: MySQL does not start with `gtid_mode=ON` alone.
-pub const ENFORCE: &str = "SET PERSIST enforce_gtid_consistency=ON";
+pub(crate) const ENFORCE: &str = "SET PERSIST enforce_gtid_consistency=ON";
 /// The same settings in an option file.
 pub const OPTIONS: [&str; 2] = ["enforce_gtid_consistency=ON", "gtid_mode=ON"];
 const BELOW_ON: [&str; 3] = ["OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE"];

@@ -10,7 +10,7 @@ const INTERVAL: u64 = 2048;
 /// Or after this many bytes of events.
 const INTERVAL_BYTES: usize = 4 << 20;
 /// A record follows a whole batch, so two are at most this far apart.
-pub const MAX_DISTANCE: u64 = 2 * INTERVAL;
+pub(crate) const MAX_DISTANCE: u64 = 2 * INTERVAL;
 /// The same in bytes, apart from one record of any size.
 pub const MAX_BYTES: usize = 2 * INTERVAL_BYTES;
 
@@ -31,7 +31,7 @@ impl ExecutedSet {
         serde_json::from_slice(json).ok()
     }
 
-    pub fn to_body(&self) -> Body {
+    pub(crate) fn to_body(&self) -> Body {
         Body::Membership(serde_json::to_vec(self).expect("plain data").into())
     }
 }

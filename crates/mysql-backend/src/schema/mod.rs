@@ -30,14 +30,16 @@ mod temporal;
 mod tests;
 
 pub use export::{context_of, from_record, is_record, table_of, to_record};
-pub use formula::Formula;
+pub(crate) use formula::Formula;
 pub use misleading::Misleading;
 pub use model::*;
-pub use partitions::{DateFunction, Partition, PartitionKey, Partitioning, Removed, Span, Values};
+pub use partitions::{DateFunction, Partitioning, Removed, Span, Values};
+pub(crate) use partitions::{Partition, PartitionKey};
 use plimsoll_mysql::binlog::{Checksum, Event, QueryEvent, StatusVars};
 use plimsoll_mysql::changes::statement::{excerpt, query_body};
 use plimsoll_mysql::changes::{self, Value};
-pub use table_map::{RowDefinition, has_type, may_hide_characters};
+pub use table_map::{RowDefinition, has_type};
+pub(crate) use table_map::may_hide_characters;
 
 use edit::Edit;
 use parse::Cursor;
@@ -113,7 +115,7 @@ pub fn follow(schema: &mut Schema, statement: &Statement<'_>) -> Outcome {
 ///
 /// # Errors
 /// The event is malformed.
-pub fn follow_event(
+pub(crate) fn follow_event(
     schema: &mut Schema,
     (database, text): (&str, &str),
     event: &Event,

@@ -88,7 +88,7 @@ impl Session {
     }
 
     /// The session in which `SHOW CREATE TABLE` is read.
-    pub fn showing(context: &Context) -> Session {
+    pub(crate) fn showing(context: &Context) -> Session {
         Session {
             mariadb: context.mariadb,
             version: context.version,

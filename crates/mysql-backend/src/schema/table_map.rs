@@ -107,7 +107,7 @@ impl RowDefinition {
     ///
     /// # Errors
     /// How `logged` differs.
-    pub fn fit_without_labels(&self, logged: &changes::Table) -> Result<Arc<Defined>, String> {
+    pub(crate) fn fit_without_labels(&self, logged: &changes::Table) -> Result<Arc<Defined>, String> {
         let count = self.kinds.len();
         let may_be_internal = |more: &[changes::Column]| {
             more.len() <= self.internal_max

@@ -311,7 +311,7 @@ impl Later {
     }
 
     /// Whether these records may have created, renamed or dropped an account or role with this name.
-    pub fn may_name_account(&self, user: &str) -> bool {
+    pub(crate) fn may_name_account(&self, user: &str) -> bool {
         let names = |ddl: &Ddl| {
             ["user", "role", "grant"].iter().any(|word| ddl.words.contains(*word))
                 && has_words(&ddl.words, user)

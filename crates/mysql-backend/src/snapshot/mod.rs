@@ -27,7 +27,7 @@ mod watchdog;
 mod writers;
 mod zone;
 
-pub use accounts::{GrantTable, grant_tables};
+pub(crate) use accounts::{GrantTable, grant_tables};
 pub use catalog::{Blob, Catalog, Contents, Database};
 pub use checks::Checks;
 pub use digest::Digest;
@@ -38,11 +38,12 @@ pub(crate) use plimsoll_mysql::sql::quoted;
 pub use prepared::prepared_at;
 pub(crate) use privileges::hides_objects;
 pub use privileges::unreadable_views;
-pub use programs::{Program, ProgramKind};
+pub use programs::Program;
+pub(crate) use programs::ProgramKind;
 pub use reader::{Batch, Scan, Snapshot, receiver_gone};
 pub use table::{Column, Storage, Table};
 pub use writers::has_writer;
-pub use zone::Zone;
+pub(crate) use zone::Zone;
 
 /// Each server has its own, as a list for `NOT IN`.
 pub(crate) const SYSTEM_DATABASES: &str =

@@ -82,7 +82,7 @@ impl Table {
 
     /// # Errors
     /// Its rows cannot be read.
-    pub fn check_supported(&self) -> Result<(), Error> {
+    pub(crate) fn check_supported(&self) -> Result<(), Error> {
         match &self.storage {
             Storage::Unsupported(why) => {
                 Err(Error::Refused(format!("table {} cannot be copied: {why}", self.quoted())))

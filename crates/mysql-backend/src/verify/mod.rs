@@ -36,7 +36,8 @@ pub mod xa_commit;
 pub use across_versions::fuzz_definition;
 pub use compare::{ObjectDifference, Presence, compare, unseen};
 pub use error::{Changed, no_position, unexpected};
-pub use key::{Key, KeyColumn, KeyKind, Range, Shown, shown};
+pub use key::{Key, Range, Shown, shown};
+pub(crate) use key::{KeyColumn, KeyKind};
 pub use locate::{Difference, Reader, RowDifference, locate};
 pub use message::{
     Ask, Catalog, Chunk, Column, Held, Nothing, Object, ObjectKind, Refusal, Request, RowPrint,

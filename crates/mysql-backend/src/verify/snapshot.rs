@@ -49,23 +49,6 @@ pub async fn open_mariadb(session: &mut Session) -> Result<BinlogPosition, Error
     }
 }
 
-/// Whether no transaction lies between the log's last one and the snapshot's position: the positions are equal, or
-/// MariaDB's GTID state is the same at both (a new binlog file that is still empty).
-pub async fn nothing_between(
-    session: &mut Session,
-    found: &SnapshotPosition,
-    snapshot: &BinlogPosition,
-) -> Result<bool, Error> {
-    if found.end == *snapshot || found.next.is_some() {
-        return Ok(true);
-    }
-    let at = |place: &BinlogPosition| {
-        format!("BINLOG_GTID_POS({},{})", quote(&place.file), place.offset)
-    };
-    let same = format!("SELECT {}={}", at(&found.end), at(snapshot));
-    Ok(session.value(same).await?.as_deref() == Some("1"))
-}
-
 /// Fails if a MySQL server lacks the settings that are needed to find a snapshot's position.
 pub async fn check_mysql(session: &mut Session) -> Result<(), Error> {
     if session.flavor() != Flavor::Mysql {

@@ -15,7 +15,7 @@ use crate::store::Catalog;
 ///
 /// # Errors
 /// A selected table cannot be read.
-pub fn schema_of(export: &Export, selection: &Selection) -> Result<Schema, Error> {
+pub(crate) fn schema_of(export: &Export, selection: &Selection) -> Result<Schema, Error> {
     let (schema, refusals) = read(export, selection);
     refusals.into_values().next().map_or(Ok(schema), |why| Err(Error::Refused(why)))
 }

@@ -11,9 +11,11 @@ use std::io::Write;
 
 use plimsoll_mysql::changes::Value;
 use plimsoll_mysql_backend::feed::sql::{address, uuid};
-pub use replace::{Replaced, Replacements};
-pub use row::{Cells, Converter, push_cell};
-pub use temporal::exists as date_exists;
+pub use replace::Replaced;
+pub(crate) use replace::Replacements;
+pub use row::Cells;
+pub(crate) use row::{Converter, push_cell};
+pub(crate) use temporal::exists as date_exists;
 
 use crate::layout::Type;
 use crate::schema::Kind;

@@ -239,13 +239,13 @@ impl Layout {
     }
 
     /// Makes an index's name unique. Indexes and tables share one name space, and an index outlives a RENAME.
-    pub fn number_index(&mut self, at: usize, counter: &Counter) {
+    pub(crate) fn number_index(&mut self, at: usize, counter: &Counter) {
         let counter = counter.next();
         self.indexes[at].name = names::with_suffix(&self.indexes[at].name, &format!("${counter}"));
     }
 
     /// Whether rows for `other` fit this table.
-    pub fn has_same_rows(&self, other: &Layout) -> bool {
+    pub(crate) fn has_same_rows(&self, other: &Layout) -> bool {
         (&self.columns, &self.key) == (&other.columns, &other.key)
     }
 
@@ -279,7 +279,7 @@ impl Layout {
         }
     }
 
-    pub fn drop_index(&self, index: &Index) -> String {
+    pub(crate) fn drop_index(&self, index: &Index) -> String {
         match index.method {
             Method::PrimaryKey => format!(
                 "ALTER TABLE {} DROP CONSTRAINT IF EXISTS {}",

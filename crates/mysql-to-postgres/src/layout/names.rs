@@ -15,7 +15,7 @@ pub fn literal(text: &str) -> String {
 }
 
 /// `name` and `suffix`, with as much of `name` as fits.
-pub fn with_suffix(name: &str, suffix: &str) -> String {
+pub(crate) fn with_suffix(name: &str, suffix: &str) -> String {
     format!("{}{suffix}", &name[..name.floor_char_boundary(BYTES_MAX - suffix.len())])
 }
 

@@ -101,7 +101,7 @@ impl Selection {
     }
 
     /// Whether `exclude` has the table's own name, which is the request to drop its copy.
-    pub fn excludes_by_name(&self, name: &TableName) -> bool {
+    pub(crate) fn excludes_by_name(&self, name: &TableName) -> bool {
         names(&name.database, &name.name).iter().any(|name| self.exclude.contains(name))
     }
 
@@ -111,12 +111,12 @@ impl Selection {
     }
 
     /// Whether a column's text is stored in its own character set.
-    pub fn stores_bytes(&self, table: &TableName, column: &str) -> bool {
+    pub(crate) fn stores_bytes(&self, table: &TableName, column: &str) -> bool {
         self.type_of(&table.database, &table.name, column) == Some(TypeOverride::Bytea)
     }
 
     /// The type that the configuration asks for, and the section that does.
-    pub fn wanted_type(
+    pub(crate) fn wanted_type(
         &self,
         table: &TableName,
         column: &Column,
@@ -133,7 +133,7 @@ impl Selection {
     }
 
     /// By the column's name. The longest pattern that matches decides.
-    pub fn type_of(&self, database: &str, table: &str, column: &str) -> Option<TypeOverride> {
+    pub(crate) fn type_of(&self, database: &str, table: &str, column: &str) -> Option<TypeOverride> {
         if self.types.is_empty() {
             return None;
         }

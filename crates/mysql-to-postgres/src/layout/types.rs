@@ -123,7 +123,7 @@ impl Type {
     }
 
     /// Whether PostgreSQL's own cast to `other` keeps each value that fits.
-    pub fn casts_exactly_to(self, other: Type) -> bool {
+    pub(crate) fn casts_exactly_to(self, other: Type) -> bool {
         let scale = |one| match one {
             Type::Smallint | Type::Integer | Type::Bigint => Some(0),
             Type::Numeric(size) => Some(size.map_or(u8::MAX, |(_, scale)| scale)),

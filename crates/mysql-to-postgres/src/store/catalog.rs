@@ -157,7 +157,7 @@ impl Catalog {
     }
 
     /// Marks a table's definition as uncertain. [`Catalog::spread_staleness`] must follow.
-    pub fn mark_stale(&mut self, name: &TableName, why: &str) {
+    pub(crate) fn mark_stale(&mut self, name: &TableName, why: &str) {
         if let Some(table) = self.schema.tables.get_mut(name).filter(|table| table.stale.is_none())
         {
             table.stale = Some(why.to_owned());
@@ -165,7 +165,7 @@ impl Catalog {
         }
     }
 
-    pub fn set_lost(&mut self, name: &TableName, lost: Option<Lost>) {
+    pub(crate) fn set_lost(&mut self, name: &TableName, lost: Option<Lost>) {
         if let Some(table) = self.schema.tables.get_mut(name) {
             table.lost = lost;
             self.touch(Some(name));
@@ -202,7 +202,7 @@ impl Catalog {
     }
 
     /// A table whose definition is in doubt may have unknown foreign keys, so nothing is known of what it cascades to.
-    pub fn spread_staleness(&mut self) {
+    pub(crate) fn spread_staleness(&mut self) {
         let doubted = self.schema.tables.values().filter(|table| table.stale.is_some());
         for (child, parent) in self.descendants(doubted.map(|table| &table.name)) {
             self.lose(

@@ -9,7 +9,7 @@ use crate::connect::Session;
 use crate::convert::{Replaced, Replacements};
 
 /// Records whether the table with this OID differs from the source's.
-pub async fn set_different(client: &Session, table: u32, differs: bool) -> Result<(), Error> {
+pub(crate) async fn set_different(client: &Session, table: u32, differs: bool) -> Result<(), Error> {
     let sql = match differs {
         true => "INSERT INTO plimsoll.differences VALUES ($1::oid) ON CONFLICT DO NOTHING",
         false => "DELETE FROM plimsoll.differences WHERE relation=$1::oid",
@@ -26,12 +26,12 @@ pub async fn different(client: &Session) -> Result<BTreeSet<(String, String)>, E
 }
 
 /// Forgets the differences of tables that are gone, whose OIDs may be used again.
-pub async fn forget_replaced_tables(client: &Session) -> Result<(), Error> {
+pub(crate) async fn forget_replaced_tables(client: &Session) -> Result<(), Error> {
     Ok(client.batch_execute(&client.own("DELETE FROM plimsoll.differences WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid=relation)")).await?)
 }
 
 /// Adds to the counts, in the open transaction.
-pub async fn add_replacements(client: &Session, all: Replacements) -> Result<(), Error> {
+pub(crate) async fn add_replacements(client: &Session, all: Replacements) -> Result<(), Error> {
     let sql = "INSERT INTO plimsoll.replacements AS r VALUES ($1,$2,$3,$4,$5,$6,now()) \
                ON CONFLICT (source_database, source_table, source_column) \
                DO UPDATE SET count=r.count+$4, last_row=$5, last_value=$6, last_time=now() RETURNING count=$4";

@@ -63,7 +63,7 @@ pub async fn lock(session: &Session) -> Result<(), Error> {
 }
 
 /// Drops what a copy has left, and ends its session. Then no other copy runs until this session ends, or `release`s.
-pub async fn drop_staging(session: &Session, release: bool) -> Result<(), Error> {
+pub(crate) async fn drop_staging(session: &Session, release: bool) -> Result<(), Error> {
     take(session, COPY_LOCK).await?;
     let left = "SELECT oid::regclass::text FROM pg_class WHERE relkind='r' AND starts_with(relname::text,$1) \
                 AND relowner=(SELECT oid FROM pg_roles WHERE rolname=current_user)";

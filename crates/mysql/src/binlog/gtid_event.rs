@@ -162,27 +162,19 @@ impl MariadbGtidEvent {
     /// One event follows and commits by itself; no COMMIT or XID.
     pub const STANDALONE: u8 = 1;
     /// A commit id follows.
-    pub const GROUP_COMMIT_ID: u8 = 2;
+    pub(crate) const GROUP_COMMIT_ID: u8 = 2;
     /// Can be rolled back.
     pub const TRANSACTIONAL: u8 = 4;
-    /// May run in parallel.
-    pub const ALLOW_PARALLEL: u8 = 8;
-    /// Waited for a lock.
-    pub const WAITED: u8 = 16;
     /// Contains DDL.
     pub const DDL: u8 = 32;
     /// XA PREPARE.
-    pub const PREPARED_XA: u8 = 64;
+    pub(crate) const PREPARED_XA: u8 = 64;
     /// XA COMMIT or XA ROLLBACK.
     pub const COMPLETED_XA: u8 = 128;
-    /// More than one engine took part.
-    pub const EXTRA_MULTI_ENGINE: u8 = 1;
     /// First half of a two-phase ALTER.
-    pub const EXTRA_START_ALTER: u8 = 2;
-    /// Second half of a two-phase ALTER.
-    pub const EXTRA_COMMIT_ALTER: u8 = 4;
+    pub(crate) const EXTRA_START_ALTER: u8 = 2;
     /// Second half of a two-phase ALTER that failed.
-    pub const EXTRA_ROLLBACK_ALTER: u8 = 8;
+    pub(crate) const EXTRA_ROLLBACK_ALTER: u8 = 8;
 
     pub fn has(&self, bits: u8) -> bool {
         self.flags & bits == bits

@@ -83,7 +83,7 @@ impl<'a> Reader<'a> {
 
     /// `width` bytes (at most 8), little-endian.
     #[inline]
-    pub fn uint(&mut self, width: usize) -> Result<u64, Error> {
+    pub(crate) fn uint(&mut self, width: usize) -> Result<u64, Error> {
         let mut bytes = [0; 8];
         let Some(low) = bytes.get_mut(..width) else {
             return Err(self.malformed());
@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
 
     /// An unsigned integer of MySQL's serialization library: the number of trailing one-bits of the
     /// first byte is the number of bytes that follow.
-    pub fn varlen(&mut self) -> Result<u64, Error> {
+    pub(crate) fn varlen(&mut self) -> Result<u64, Error> {
         let first = *self.rest.first().ok_or(self.truncated(1))?;
         let width = first.trailing_ones() as usize + 1;
         if width == 9 {
@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A signed integer of MySQL's serialization library: the lowest bit is the sign.
-    pub fn varlen_signed(&mut self) -> Result<i64, Error> {
+    pub(crate) fn varlen_signed(&mut self) -> Result<i64, Error> {
         let bits = self.varlen()?;
         let magnitude = (bits >> 1) as i64;
         Ok(if bits & 1 == 1 { -magnitude - 1 } else { magnitude })
@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Writes what [`Reader::varlen`] reads.
-pub fn write_varlen(to: &mut Vec<u8>, value: u64) {
+pub(crate) fn write_varlen(to: &mut Vec<u8>, value: u64) {
     let bits = 64 - value.leading_zeros() as usize;
     let width = bits.max(1).div_ceil(7);
     if width > 8 {

@@ -54,7 +54,7 @@ const PARTIAL_JSON: u64 = 1;
 
 impl<'a> RowsEvent<'a> {
     /// Flag: last rows event of its statement.
-    pub const STATEMENT_END: u16 = 1;
+    pub(crate) const STATEMENT_END: u16 = 1;
     /// Flag: written with `foreign_key_checks=0`.
     pub const NO_FOREIGN_KEY_CHECKS: u16 = 2;
     /// Flag: written with `unique_checks=0`.

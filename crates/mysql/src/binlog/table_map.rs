@@ -18,7 +18,7 @@ const OLD_FRACTION: u16 = 0x100;
 impl ColumnType {
     /// MariaDB 5.3 logs TIME, DATETIME and TIMESTAMP with a fraction under the type codes of those without, in another
     /// format. Only the table's definition has the `digits`.
-    pub fn with_old_fraction(self, digits: u8) -> ColumnType {
+    pub(crate) fn with_old_fraction(self, digits: u8) -> ColumnType {
         let applies = matches!(self.code, 7 | 11 | 12) && (1..=6).contains(&digits);
         ColumnType {
             meta: if applies { OLD_FRACTION | u16::from(digits) } else { self.meta },
@@ -86,11 +86,6 @@ impl TableMap {
         let nullable = reader.take(types.len().div_ceil(8))?.to_vec();
         let optional = reader.rest().to_vec();
         Ok(TableMap { table_id, flags, database, table, columns, nullable, optional })
-    }
-
-    /// `true` if the column may be NULL.
-    pub fn is_nullable(&self, column: usize) -> bool {
-        self.nullable.get(column / 8).is_some_and(|bits| bits >> (column % 8) & 1 == 1)
     }
 
     /// The optional metadata: `binlog_row_metadata` says how much of it the server writes.

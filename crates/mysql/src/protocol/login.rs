@@ -42,7 +42,7 @@ pub fn sha1(bytes: &[u8]) -> [u8; 20] {
 }
 
 /// For `mysql_native_password`: turns a password's SHA-1 into the proof, and back. `stored` is that SHA-1's SHA-1.
-pub fn native_mask(bytes: &[u8; 20], nonce: &[u8], stored: &[u8; 20]) -> [u8; 20] {
+pub(crate) fn native_mask(bytes: &[u8; 20], nonce: &[u8], stored: &[u8; 20]) -> [u8; 20] {
     let mask = sha1(&[nonce, stored].concat());
     std::array::from_fn(|index| bytes[index] ^ mask[index])
 }
@@ -439,7 +439,7 @@ impl Greeting {
     }
 
     /// With MariaDB's prefix, if there is one.
-    pub fn version_as_sent(&self) -> &str {
+    pub(crate) fn version_as_sent(&self) -> &str {
         &self.version
     }
 

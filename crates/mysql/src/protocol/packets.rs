@@ -30,7 +30,7 @@ impl PacketBuffer {
     }
 
     /// Changes the limit, for the packets after the login.
-    pub fn set_limit(&mut self, limit: usize) {
+    pub(crate) fn set_limit(&mut self, limit: usize) {
         self.limit = limit;
     }
 
@@ -96,7 +96,7 @@ pub fn frame(to: &mut BytesMut, sequence: u8, payload: &[u8]) -> Result<(), Erro
 }
 
 /// Adds a length-encoded integer.
-pub fn put_lenenc(to: &mut BytesMut, value: u64) {
+pub(crate) fn put_lenenc(to: &mut BytesMut, value: u64) {
     match value {
         0..=250 => to.put_u8(value as u8),
         251..=0xffff => {

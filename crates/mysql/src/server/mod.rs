@@ -40,7 +40,6 @@ pub use binlog_end::status as binlog_status;
 pub use binlog_end::{binlog_end, first_binlog_file};
 pub use commit_gate::CommitGate;
 pub use connection::external;
-pub use connection::row_stream::RowStream;
 pub(crate) use connection::session::LOGIN_REFUSED;
 pub use connection::session::{Row, Session, driver_options, text};
 pub use connection::session_state;

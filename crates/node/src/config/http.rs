@@ -52,7 +52,7 @@ impl HttpAccess {
     }
 
     /// The cluster's own CA, if clients are to use it.
-    pub fn own_ca(&self) -> Option<&CaSeeds> {
+    pub(crate) fn own_ca(&self) -> Option<&CaSeeds> {
         self.own_https.as_ref().filter(|own| own.encryption != Encryption::Off).map(|own| &own.ca)
     }
 

@@ -48,11 +48,12 @@ pub use coordinator::{
 };
 pub use error::{Error, Problem};
 pub use etcd::EtcdConfig;
-pub use http::{HttpAccess, HttpTls, OwnHttps};
+pub use http::{HttpAccess, OwnHttps};
+pub(crate) use http::HttpTls;
 pub use load::managed_marker::role_dir;
-pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners, SecretFiles};
+pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners};
 pub use origin::Origin;
-pub use password_file::PasswordFile;
+pub(crate) use password_file::PasswordFile;
 pub use postgres::{PostgresConfig, TypeOverride, UnfitValues};
 pub use postgres_server::PostgresServerConfig;
 pub use query::QueryConfig;
@@ -60,7 +61,7 @@ pub use raw::schema;
 pub use reference::reference;
 pub use router::{DefaultLevel, RouterConfig, RouterTls, RouterUser};
 pub use secret::Secret;
-pub use server::{ClientCertificate, LocalSocket, PasswordSha1, ServerConfig, TlsMode};
+pub use server::{ClientCertificate, PasswordSha1, ServerConfig, TlsMode};
 pub use start::StartAt;
 pub use units::size;
 pub use units::{duration, duration_text};
@@ -70,7 +71,7 @@ pub const EXAMPLE: &str = include_str!("example.toml");
 
 /// In a role's `data_dir`, this file makes `cluster.encryption` "required". `plimsoll encrypt` has the service create
 /// it, since that cannot write the configuration.
-pub const ENCRYPTION_MARKER: &str = "encryption-required";
+pub(crate) const ENCRYPTION_MARKER: &str = "encryption-required";
 
 /// A validated file: the roles that it has a table for.
 #[derive(Debug, Clone)]

@@ -17,7 +17,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use code::{BadCode, Code};
+pub use code::Code;
 pub use disk::of_log;
 pub use mysql_only::MysqlOnly;
 

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, oneshot};
 use wal::Timestamp;
 
 /// The limit on waiting requests. Each router has one outstanding at a time.
-pub const WAITING_MAX: usize = 1024;
+pub(crate) const WAITING_MAX: usize = 1024;
 
 /// Shared by the agent's shipper and the tasks that serve routers.
 #[derive(Debug, Clone, Default)]

@@ -15,7 +15,7 @@ pub mod message;
 pub mod names;
 pub mod shown;
 
-pub use closings::Closings;
+pub(crate) use closings::Closings;
 pub use names::{Named, Names};
 pub use shown::{Shown, Shows};
 

@@ -77,7 +77,7 @@ impl HttpAuth {
     }
 
     /// The certificates' expiry times; empty without HTTPS.
-    pub fn expiries(&self) -> Vec<Expiry> {
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
         self.keys().expiries.clone()
     }
 

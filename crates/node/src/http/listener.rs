@@ -57,7 +57,7 @@ impl BoundedListener {
 
     /// Closes idle connections sooner, for tests.
     #[cfg(test)]
-    pub fn with_idle(self, idle: Duration) -> BoundedListener {
+    pub(crate) fn with_idle(self, idle: Duration) -> BoundedListener {
         BoundedListener { idle, ..self }
     }
 

@@ -143,7 +143,7 @@ impl Identity {
     }
 
     /// When the certificates of `[cluster] tls` expire. Empty without that table.
-    pub fn expiries(&self) -> Vec<Expiry> {
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
         self.keys().tls.as_ref().map(|tls| tls.expiries.clone()).unwrap_or_default()
     }
 

@@ -30,20 +30,20 @@ pub use error::Error;
 pub use hello::{UPGRADE_STEP, VERSIONS, Versions};
 pub use identity::{Identity, Peer, PeerRole};
 pub use message::{Message, Receiver, Sender};
-pub use tls::TlsMaterial;
+pub(crate) use tls::TlsMaterial;
 
 /// The time that an accepted connection gets to authenticate.
-pub const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
+pub(crate) const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Bytes of any one handshake message. A hello has at most about 200.
-pub const HANDSHAKE_BYTES_MAX: usize = 4096;
+pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4096;
 
 /// The limit on a listener's unauthenticated connections. More wait in the kernel's queue: a cluster has a few dozen
 /// processes, and each slot is freed after [`HANDSHAKE_DEADLINE`].
-pub const UNAUTHENTICATED_MAX: usize = 64;
+pub(crate) const UNAUTHENTICATED_MAX: usize = 64;
 
 /// Largest message unless the receiver is given another limit: control messages are far smaller.
-pub const MESSAGE_BYTES_DEFAULT: usize = 1 << 20;
+pub(crate) const MESSAGE_BYTES_DEFAULT: usize = 1 << 20;
 
 /// The default timeout for sending one message, so that a peer that has stopped reading cannot block its sender for
 /// longer.

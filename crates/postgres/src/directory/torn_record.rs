@@ -15,7 +15,7 @@ use crate::timeline::Timeline;
 impl DataDirectory {
     /// The standby asks for `timeline` from `start` on. If that skips the fork, zeroes the older timelines' WAL beyond
     /// the fork, and fails with [`Kind::TornRecord`].
-    pub fn check_start(&self, timeline: &Timeline, start: u64) -> Result<(), Error> {
+    pub(crate) fn check_start(&self, timeline: &Timeline, start: u64) -> Result<(), Error> {
         let system = &timeline.system;
         let Some(fork) = timeline.ancestors.last().map(|parent| parent.end) else { return Ok(()) };
         let file = |number| self.path().join("pg_wal").join(system.segment_name(number, fork));

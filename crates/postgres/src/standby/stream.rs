@@ -64,7 +64,7 @@ impl Stream {
     }
 
     /// Whether the standby has records to replay.
-    pub fn is_replaying(&self) -> bool {
+    pub(crate) fn is_replaying(&self) -> bool {
         !self.marks.is_empty()
     }
 

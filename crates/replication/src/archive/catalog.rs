@@ -60,7 +60,7 @@ impl Catalog {
     }
 
     /// The same, of those that end with record `end` at the latest.
-    pub fn reaches_within(&self, from: Lsn, end: Lsn) -> Option<&Label> {
+    pub(crate) fn reaches_within(&self, from: Lsn, end: Lsn) -> Option<&Label> {
         let mut reached = None::<&Label>;
         for label in self.0.iter().filter(|label| label.last.lsn <= end) {
             let next = reached.map_or(from, |reached| reached.last.lsn.next());

@@ -15,7 +15,7 @@ pub fn last_common(ours: &[LogPoint], theirs: &[LogPoint]) -> Option<LogPoint> {
 }
 
 /// The epoch of the record `lsn`; `None` past the log's end.
-pub fn epoch_of(history: &[LogPoint], lsn: Lsn) -> Option<wal::Epoch> {
+pub(crate) fn epoch_of(history: &[LogPoint], lsn: Lsn) -> Option<wal::Epoch> {
     history.iter().find(|point| point.lsn >= lsn).map(|point| point.epoch)
 }
 

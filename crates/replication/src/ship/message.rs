@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use wal::{Epoch, Frame, FrameHeader, LogPoint, Lsn, MAX_FRAME_RAW, Timestamp};
 
 /// The target size of the frames in one message. A larger frame is sent alone.
-pub const MESSAGE_BYTES: usize = 1 << 20;
+pub(crate) const MESSAGE_BYTES: usize = 1 << 20;
 
 /// The largest message from an authenticated member: one frame of the maximum size.
 pub const LIMIT: usize = MAX_FRAME_RAW as usize + (2 << 20);

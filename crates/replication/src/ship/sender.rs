@@ -31,7 +31,7 @@ use crate::quorum::Reported;
 const IN_FLIGHT_BYTES: usize = 16 << 20;
 
 /// An idle shipper sends a keep-alive at least this often, and a member answers as often.
-pub const KEEP_ALIVE: Duration = Duration::from_millis(500);
+pub(crate) const KEEP_ALIVE: Duration = Duration::from_millis(500);
 
 /// The sender reconnects to a member that sends nothing for this long.
 const SILENCE: Duration = Duration::from_secs(10);

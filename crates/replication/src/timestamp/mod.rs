@@ -33,10 +33,10 @@ mod sim;
 mod tests;
 
 pub use client::TimestampClient;
-pub use configuration::{
-    Change, Configuration, ServerLocation, Replaced, Roster, ServerEntry, Succession, TimestampState,
-};
-pub use error::{Backwards, SilentServer, Unavailable};
+pub use configuration::{Change, Configuration, Replaced, Roster, ServerEntry, Succession, TimestampState};
+pub(crate) use configuration::ServerLocation;
+pub use error::{Backwards, Unavailable};
+pub(crate) use error::SilentServer;
 pub use message::Refusal;
 pub use reservation::Reservation;
 pub use run::RunOfTimestamps;
@@ -44,7 +44,7 @@ pub use server::Server;
 pub use server::WallClock;
 
 /// The maximum number of timestamps in one run.
-pub const RUN_COUNT_MAX: u32 = 1 << 16;
+pub(crate) const RUN_COUNT_MAX: u32 = 1 << 16;
 
 /// Unit tests and the simulation reserve few timestamps at a time, so that they often run out.
 /// Decided at run time: the binary that the server tests start also has the `sim` feature.

@@ -368,7 +368,7 @@ impl Fleet {
 
     /// Waits until the source satisfies `need`, for reads that no other server can answer. A source that is cut off
     /// never does. Fails as [`Fleet::reader`] does.
-    pub async fn shown_by_source(&self, need: Need, deadline: Instant) -> Result<(), Unserved> {
+    pub(crate) async fn shown_by_source(&self, need: Need, deadline: Instant) -> Result<(), Unserved> {
         let search = Search::new(need, &Seen::default(), Instant::now(), deadline);
         Box::pin(self.wait(&mut search.at_source())).await.map(drop)
     }
@@ -451,7 +451,7 @@ impl Fleet {
 
     /// Covers a write whose connection to `target` was just lost: everything committed by now, there or at its
     /// successor.
-    pub fn may_have_written(&self, target: &Target) -> Seen {
+    pub(crate) fn may_have_written(&self, target: &Target) -> Seen {
         let Seen(past_read) = self.saw(target);
         Seen(past_read.map(|past_read| PastRead { life: NO_LIFE, ..past_read }))
     }

@@ -102,7 +102,8 @@ pub(super) const NO_LIFE: u64 = u64::MAX;
 
 impl Seen {
     /// Whether the session has read nothing yet.
-    pub fn is_nothing(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_nothing(&self) -> bool {
         self.0.is_none()
     }
 

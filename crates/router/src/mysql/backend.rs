@@ -237,7 +237,7 @@ impl Backend {
     }
 
     /// As [`Backend::reset`], and takes the markers of this router user in the same round trip.
-    pub async fn reset_and_mark(
+    pub(crate) async fn reset_and_mark(
         &mut self,
         markers: Option<(Markers, &str)>,
         attributes: bool,
@@ -286,7 +286,7 @@ impl Backend {
 
     /// Restores session tracking, followed by the client's own `SET session_track_…`. A server does not report all
     /// variables that were set together with those, so it reports `sql_mode` and the character set again.
-    pub async fn track_with(
+    pub(crate) async fn track_with(
         &mut self,
         sets: Vec<Vec<u8>>,
         in_transaction: bool,
@@ -340,7 +340,7 @@ impl Backend {
 
     /// Makes the server report the session's changes since its last OK. Runs no statement, so `SHOW WARNINGS` still
     /// refers to the client's last one.
-    pub async fn ask_what_changed(&mut self, outcome: &mut Outcome) -> Result<(), Error> {
+    pub(crate) async fn ask_what_changed(&mut self, outcome: &mut Outcome) -> Result<(), Error> {
         self.pipe.put(&Command::of(&[PING]).bytes);
         let io = |source| Error::Io { during: "reading session state changes", source };
         self.pipe.flush().await.map_err(io)?;

@@ -203,7 +203,7 @@ impl Error {
     }
 
     /// Whether the session is closed after this error.
-    pub fn ends_session(&self) -> bool {
+    pub(crate) fn ends_session(&self) -> bool {
         matches!(
             self,
             Error::Denied { .. }
@@ -231,7 +231,7 @@ impl Error {
     }
 
     /// An error packet in place of the greeting, where clients expect no SQLSTATE.
-    pub fn packet_before_greeting(&self) -> BytesMut {
+    pub(crate) fn packet_before_greeting(&self) -> BytesMut {
         count(self.code());
         error_packet(self.number().0, &format!("{self} ({})", self.code()))
     }

@@ -28,7 +28,7 @@ mod routing;
 mod session;
 
 pub use error::Error;
-pub use listener::Front;
+pub(crate) use listener::Front;
 pub use session::registry::Sessions;
 
 use std::sync::Arc;

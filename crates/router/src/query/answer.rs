@@ -94,7 +94,7 @@ impl Page {
     }
 
     /// Writes every result of a statement, without the closing bracket.
-    pub async fn write_results(
+    pub(crate) async fn write_results(
         &mut self,
         result: &mut QueryResult<'_, 'static, BinaryProtocol>,
     ) -> Result<(), Error> {
@@ -200,7 +200,7 @@ impl Page {
     }
 
     /// The whole text of an answer that is to be stored.
-    pub fn into_text(mut self) -> Vec<u8> {
+    pub(crate) fn into_text(mut self) -> Vec<u8> {
         self.text.push(b'}');
         self.text
     }

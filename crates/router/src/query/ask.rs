@@ -135,12 +135,12 @@ impl Ask {
 /// Servers' settings do not change how SQL is read here: `Pools` sets them.
 impl Ask {
     /// See [`stays_in_transaction`].
-    pub fn stays_in_transaction(&self) -> bool {
+    pub(crate) fn stays_in_transaction(&self) -> bool {
         stays_in_transaction(self.sql.as_bytes(), &Facts::new(Flavor::Mysql))
     }
 
     /// See [`is_refused_whole`].
-    pub fn is_refused_whole(&self) -> bool {
+    pub(crate) fn is_refused_whole(&self) -> bool {
         is_refused_whole(self.sql.as_bytes(), &Facts::new(Flavor::Mysql))
     }
 }

@@ -67,19 +67,19 @@ impl Pools {
     }
 
     /// Notes a read. Returns whether the server's defaults are being followed.
-    pub fn note_read(&self, target: &Target) -> bool {
+    pub(crate) fn note_read(&self, target: &Target) -> bool {
         self.defaults().get_mut(target).map(|(read, _)| *read = Instant::now()).is_some()
     }
 
     /// The servers whose defaults are being followed.
-    pub fn read_lately(&self) -> Vec<Target> {
+    pub(crate) fn read_lately(&self) -> Vec<Target> {
         let mut all = self.defaults();
         all.retain(|_, (read, _)| read.elapsed() < IDLE);
         all.keys().cloned().collect()
     }
 
     /// Replaces the server's connections for reads if their defaults have changed.
-    pub fn set_defaults(&self, target: &Target, defaults: Option<Defaults>) {
+    pub(crate) fn set_defaults(&self, target: &Target, defaults: Option<Defaults>) {
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all = self.defaults();
         let (_, known) =

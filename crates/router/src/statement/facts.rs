@@ -36,7 +36,7 @@ impl Facts {
     }
 
     /// Records a session variable's new value. Variables that do not affect parsing are ignored.
-    pub fn note_variable(&mut self, variable: &str, value: &str) {
+    pub(crate) fn note_variable(&mut self, variable: &str, value: &str) {
         match variable {
             "sql_mode" => self.sql_mode = SqlMode::of(value),
             "character_set_client" => self.charset = Charset::of(value),

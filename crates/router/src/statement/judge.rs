@@ -55,13 +55,6 @@ pub fn cannot_write(sql: &[u8], facts: &Facts) -> bool {
     !took_unclear(&tokens)
 }
 
-/// Whether a packet is one SET and nothing else.
-pub fn is_one_set(sql: &[u8], facts: &Facts) -> bool {
-    let mut tokens = facts.tokens(sql);
-    let sets = tokens.begin_statement() && first_word(&tokens).is_some_and(|first| first.is("SET"));
-    sets && !tokens.next_statement()
-}
-
 /// Whether no statement of a packet is a CALL, or another whose text does not say what it does.
 pub fn calls_nothing(sql: &[u8], facts: &Facts) -> bool {
     every_statement(sql, facts, does_what_it_says)

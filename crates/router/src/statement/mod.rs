@@ -34,7 +34,7 @@ use std::fmt;
 pub(crate) use expressions::hex_literal;
 pub use facts::{Charset, Facts, SqlMode, Transaction, is_local};
 pub(crate) use impact::{Impact, is_process_list};
-pub use judge::{calls_nothing, cannot_write, is_one_set, is_refused_whole, stays_in_transaction};
+pub(crate) use judge::{calls_nothing, cannot_write, is_refused_whole, stays_in_transaction};
 pub(crate) use set::plain_name;
 pub(crate) use user_variables::reads_unknown_variable;
 pub use words::harmless;

@@ -199,20 +199,6 @@ fn a_call_is_found_wherever_it_stands() {
 }
 
 #[test]
-fn a_set_is_counted_only_if_it_is_one() {
-    let facts = Facts::new(Flavor::Mysql);
-    for (sql, expected) in [
-        ("SET @a = 1", true),
-        ("/* SELECT */ set @a = ';', NAMES utf8mb4;", true),
-        ("SET @a = 1; SET @b = 2", false),
-        ("SELECT 'SET'", false),
-        ("", false),
-    ] {
-        assert_eq!(is_one_set(sql.as_bytes(), &facts), expected, "{sql}");
-    }
-}
-
-#[test]
 fn a_hint_is_read_wherever_it_stands() {
     let options = |sql: &str| classify(sql.as_bytes(), &Facts::new(Flavor::Mysql)).unwrap().options;
     let hint = "/* plimsoll: consistency=bounded=500ms after=aYB max_wait=200ms */";

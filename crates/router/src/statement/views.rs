@@ -101,7 +101,7 @@ impl Views {
     }
 
     /// `None` if `sql` names none of them.
-    pub fn named_in(&self, sql: &[u8], facts: &Facts) -> Option<Hidden> {
+    pub(crate) fn named_in(&self, sql: &[u8], facts: &Facts) -> Option<Hidden> {
         let (mut tokens, mut found) = (facts.tokens(sql), None::<Hidden>);
         while let Some(token) = tokens.advance() {
             if let Token::Word(name) | Token::Name(name) = token

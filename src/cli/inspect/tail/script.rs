@@ -115,7 +115,7 @@ impl Script {
     }
 
     /// Stops the client if the target has a position already: a snapshot would insert its rows again.
-    pub fn require_new_target(&self, out: &mut impl Write) -> io::Result<()> {
+    pub(crate) fn require_new_target(&self, out: &mut impl Write) -> io::Result<()> {
         self.place.iter().try_for_each(|PositionRow { table, consumer }| {
             writeln!(out, "UPDATE {table} SET passed_over=0-lsn WHERE consumer='{consumer}';")
         })

@@ -122,7 +122,7 @@ impl Server {
         self.stored.borrow().step.clone()
     }
 
-    pub fn set_step(&self, step: Option<Step>) -> Result<(), Error> {
+    pub(crate) fn set_step(&self, step: Option<Step>) -> Result<(), Error> {
         self.store(|stored| stored.step = step)
     }
 
@@ -131,15 +131,15 @@ impl Server {
         self.stored.borrow().wrote.map(|wrote| wrote.tail)
     }
 
-    pub fn set_tail(&self, tail: Tail) -> Result<(), Error> {
+    pub(crate) fn set_tail(&self, tail: Tail) -> Result<(), Error> {
         self.store(|stored| stored.wrote.iter_mut().for_each(|wrote| wrote.tail = tail))
     }
 
-    pub fn set_overwrites(&self, overwrites: bool) -> Result<(), Error> {
+    pub(crate) fn set_overwrites(&self, overwrites: bool) -> Result<(), Error> {
         self.store(|stored| stored.overwrites = overwrites)
     }
 
-    pub fn set_slot_origin(&self, name: &str, origin: SlotOrigin) -> Result<(), Error> {
+    pub(crate) fn set_slot_origin(&self, name: &str, origin: SlotOrigin) -> Result<(), Error> {
         self.store(|stored| stored.slots.extend([(name.to_owned(), origin)]))
     }
 
@@ -155,7 +155,7 @@ impl Server {
     }
 
     /// The operator gives up what the server has beyond the log.
-    pub fn allow_rewind(&self) -> Result<(), Error> {
+    pub(crate) fn allow_rewind(&self) -> Result<(), Error> {
         self.set_tail(Tail::GivenUp)?;
         self.retry.notify_one();
         Ok(())
@@ -213,7 +213,7 @@ impl Server {
     }
 
     /// Opens a replication connection. After an SQL login, a refusal comes from this server's own `pg_hba.conf`.
-    pub async fn connect_for_replication(&self) -> Result<Client, Error> {
+    pub(crate) async fn connect_for_replication(&self) -> Result<Client, Error> {
         Client::connect(&self.config().connection).await.map_err(|error| match error.kind {
             Kind::Login => Error::new(Kind::Unfit, error.text),
             _ => error,
@@ -242,7 +242,7 @@ impl Server {
         })
     }
 
-    pub async fn connect_to_source(&self, controls: &Controls) -> Result<Session, Error> {
+    pub(crate) async fn connect_to_source(&self, controls: &Controls) -> Result<Session, Error> {
         Session::connect_to(&self.of_member(controls, None)?, &self.config().database).await
     }
 
@@ -260,7 +260,7 @@ impl Server {
     }
 
     /// What makes a standby get WAL from the agent alone. An archive could have WAL that a failover removes.
-    pub fn standby_settings(&self) -> Vec<(&'static str, String)> {
+    pub(crate) fn standby_settings(&self) -> Vec<(&'static str, String)> {
         vec![
             ("primary_slot_name", String::new()),
             ("wal_receiver_create_temp_slot", "off".to_owned()),
@@ -296,7 +296,7 @@ impl Server {
     }
 
     /// Makes the server's COMMITs wait for the agent whenever it is a primary, or for nobody.
-    pub async fn set_synchronous(&self, session: &Session, on: bool) -> Result<(), Error> {
+    pub(crate) async fn set_synchronous(&self, session: &Session, on: bool) -> Result<(), Error> {
         self.configure(
             session,
             &[("synchronous_standby_names", if on { NAME } else { "" }.to_owned())],

@@ -103,7 +103,7 @@ impl Rows<'_> {
     }
 
     /// Whether they come from one statement.
-    pub fn is_one_statement(&self) -> bool {
+    pub(crate) fn is_one_statement(&self) -> bool {
         self.groups().count() == 1
     }
 

@@ -62,7 +62,7 @@ impl Changes {
     }
 
     /// The tables of its row events, and every table that its statements may name.
-    pub fn possible_tables(&self) -> impl Iterator<Item = &TableName> {
+    pub(crate) fn possible_tables(&self) -> impl Iterator<Item = &TableName> {
         self.tables.iter().chain(self.statements.iter().flat_map(|statements| &statements.names))
     }
 

@@ -46,7 +46,7 @@ impl Work {
 
 impl Apply {
     /// Whether there is anything to execute now.
-    pub fn executes(&self) -> bool {
+    pub(crate) fn executes(&self) -> bool {
         !matches!(self.class, TransactionClass::XaPrepare | TransactionClass::XaRollback)
             && (!self.changes.parts.is_empty() || self.changes.first_chunk.is_some())
     }

@@ -61,17 +61,6 @@ pub async fn read(session: &mut Session) -> Result<Option<Checkpoint>, Error> {
     rows.first().map(parse).transpose()
 }
 
-/// As [`read`], and also `None` on a server without Plimsoll's schema.
-///
-/// # Errors
-/// As [`read`]. An unreadable checkpoint is an error, not an absent one.
-pub async fn read_if_any(session: &mut Session) -> Result<Option<Checkpoint>, Error> {
-    match read(session).await {
-        Err(Error::Server(error)) => Ok(unless_missing(Err(error))?),
-        found => found,
-    }
-}
-
 /// No such database; no such table.
 const MISSING: [u16; 2] = [1049, 1146];
 

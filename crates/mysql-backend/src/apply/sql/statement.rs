@@ -249,7 +249,7 @@ impl<'a> Statement<'a> {
     }
 
     /// Whether it creates, changes or drops a trigger or a scheduled event.
-    pub fn is_about_triggers(&self) -> bool {
+    pub(crate) fn is_about_triggers(&self) -> bool {
         self.does(&DEFINING, &["TRIGGER", "EVENT"])
     }
 }

@@ -120,7 +120,7 @@ pub struct Summary {
 
 impl Summary {
     /// Whether it may create, use or drop a temporary table. A ROLLBACK does not undo all of that.
-    pub fn uses_temporary_tables(&self) -> bool {
+    pub(crate) fn uses_temporary_tables(&self) -> bool {
         self.thread_specific || !self.temporary.is_empty()
     }
 }

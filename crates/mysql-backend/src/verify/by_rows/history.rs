@@ -75,7 +75,7 @@ impl History {
     }
 
     /// Removes the row that divides the candidates most evenly. `None` if none divides them.
-    pub fn take_decisive<'a>(
+    pub(crate) fn take_decisive<'a>(
         rows: &mut Vec<&'a RowStates>,
         candidates: &[usize],
     ) -> Option<&'a RowStates> {

@@ -54,7 +54,7 @@ impl MariadbGtidList {
 
     /// The later GTID of each domain.
     #[must_use]
-    pub fn union(&self, other: &MariadbGtidList) -> MariadbGtidList {
+    pub(crate) fn union(&self, other: &MariadbGtidList) -> MariadbGtidList {
         let mut union = self.clone();
         for gtid in other.iter() {
             union.add(&gtid);

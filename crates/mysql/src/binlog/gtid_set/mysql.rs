@@ -97,7 +97,7 @@ impl MysqlGtidSet {
     }
 
     #[must_use]
-    pub fn union(&self, other: &MysqlGtidSet) -> MysqlGtidSet {
+    pub(crate) fn union(&self, other: &MysqlGtidSet) -> MysqlGtidSet {
         let mut union = self.clone();
         for (source, intervals) in &other.sources {
             intervals.iter().for_each(|&part| union.add_interval(source.clone(), part));

@@ -46,7 +46,7 @@ pub const NOT_RELAYED: [(u8, &str); 8] = [
 
 /// A command up to this size is buffered until it is answered, so that its SQL can be parsed and it can be retried.
 /// Longer ones go to the source unparsed.
-pub const HELD_MAX: usize = 1 << 20;
+pub(crate) const HELD_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
 pub struct Command {

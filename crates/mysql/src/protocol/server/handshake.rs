@@ -20,7 +20,7 @@ use crate::protocol::login::{Greeting, LoginOptions, native_mask, sha1};
 const LOGIN_PACKET_MAX: usize = 64 << 10;
 /// An SSL request is a response that ends before the user's name.
 const SSL_REQUEST: usize = 32;
-pub const ASK_IN_FULL: u8 = 4;
+pub(crate) const ASK_IN_FULL: u8 = 4;
 const PUBLIC_KEY_REQUEST: [u8; 1] = [2];
 const NEEDED: CapabilityFlags =
     CapabilityFlags::CLIENT_PROTOCOL_41.union(CapabilityFlags::CLIENT_SECURE_CONNECTION);

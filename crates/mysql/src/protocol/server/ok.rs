@@ -61,12 +61,12 @@ impl Status {
     }
 
     /// For an OK packet that reports session state.
-    pub fn with_changes(self) -> Status {
+    pub(crate) fn with_changes(self) -> Status {
         Status(self.0 | Status::STATE_CHANGED)
     }
 
     /// For a packet that reports no session state.
-    pub fn without_changes(self) -> Status {
+    pub(crate) fn without_changes(self) -> Status {
         Status(self.0 & !Status::STATE_CHANGED)
     }
 
@@ -272,7 +272,7 @@ fn change(kind: u8, data: &[u8]) -> Option<Change<'_>> {
 }
 
 /// The session tracking entry for a new default database.
-pub fn database_change(name: &[u8]) -> BytesMut {
+pub(crate) fn database_change(name: &[u8]) -> BytesMut {
     let (mut entry, mut data) = (BytesMut::from(&[DATABASE][..]), BytesMut::new());
     put_text(&mut data, name);
     put_text(&mut entry, &data);

@@ -78,7 +78,7 @@ impl Pipe {
     }
 
     /// For changes to a packet that is passed on in place.
-    pub fn received_mut(&mut self) -> &mut [u8] {
+    pub(crate) fn received_mut(&mut self) -> &mut [u8] {
         &mut self.received
     }
 

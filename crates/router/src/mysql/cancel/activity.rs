@@ -104,23 +104,23 @@ impl Activity {
     }
 
     /// Records the thread ids by which the session can be killed.
-    pub fn known_as(&self, source: Option<Running>, learned: Option<u32>) {
+    pub(crate) fn known_as(&self, source: Option<Running>, learned: Option<u32>) {
         let mut state = self.state();
         (state.source, state.learned) = (source, learned);
     }
 
-    pub fn has_source_thread(&self, thread: &Running) -> bool {
+    pub(crate) fn has_source_thread(&self, thread: &Running) -> bool {
         self.state().source.as_ref() == Some(thread)
     }
 
     /// Its thread on this source, unless the client knows that from `CONNECTION_ID()` and may look for it.
-    pub fn unlearned_thread(&self, source: &Target) -> Option<u32> {
+    pub(crate) fn unlearned_thread(&self, source: &Target) -> Option<u32> {
         let state = self.state();
         let (target, thread) = state.source.as_ref()?;
         (target == source && state.learned != Some(*thread)).then_some(*thread)
     }
 
-    pub fn has_learned(&self, thread: u32) -> bool {
+    pub(crate) fn has_learned(&self, thread: u32) -> bool {
         self.state().learned == Some(thread)
     }
 }

@@ -55,7 +55,7 @@ impl Replay {
     }
 
     /// After [`Replay::note`], with the status that the command has left.
-    pub fn note_status(&mut self, status: Status) {
+    pub(crate) fn note_status(&mut self, status: Status) {
         if std::mem::replace(&mut self.in_transaction, status.in_transaction())
             && !self.in_transaction
         {

@@ -41,7 +41,7 @@ impl Deref for User {
 
 impl User {
     /// Not yet accepted by a server.
-    pub fn of_server_account(name: &str, credential: Credential, is_secure: bool) -> User {
+    pub(crate) fn of_server_account(name: &str, credential: Credential, is_secure: bool) -> User {
         let (password, sha1) = match credential {
             Credential::Password(password) => (password, None),
             Credential::Sha1(sha1) => (Secret::new(""), Some(sha1)),
@@ -69,7 +69,7 @@ impl User {
     }
 
     /// Its password is its client's, and not from the configuration.
-    pub fn is_server_account(&self) -> bool {
+    pub(crate) fn is_server_account(&self) -> bool {
         self.0.is_server_account
     }
 
@@ -87,7 +87,7 @@ impl User {
     }
 
     /// Whether its client is known to use no TLS.
-    pub fn lacks_tls(&self) -> bool {
+    pub(crate) fn lacks_tls(&self) -> bool {
         self.0.client_tls == Some(false)
     }
 

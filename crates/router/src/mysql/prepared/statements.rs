@@ -66,7 +66,7 @@ impl Statements {
     }
 
     /// Fails if `len` more bytes would exceed the limit.
-    pub fn room_for(&self, len: usize) -> Result<(), Error> {
+    pub(crate) fn room_for(&self, len: usize) -> Result<(), Error> {
         let limit = STATEMENTS_MAX;
         if self.bytes + len > limit { Err(Error::Statements { limit }) } else { Ok(()) }
     }
@@ -77,7 +77,7 @@ impl Statements {
     }
 
     /// As [`Statements::add`], for a session that has a database or settings.
-    pub fn add_in(
+    pub(crate) fn add_in(
         &mut self,
         context: ParseContext,
         sql: Bytes,
@@ -101,7 +101,7 @@ impl Statements {
     }
 
     /// The id -1 names no statement until the next one is added.
-    pub fn forget_latest(&mut self) {
+    pub(crate) fn forget_latest(&mut self) {
         self.latest = None;
     }
 
@@ -158,7 +158,7 @@ impl Statements {
 
 impl Statement {
     /// Its id on a connection.
-    pub fn id_at(&self, connection: ConnectionNumber) -> Option<u32> {
+    pub(crate) fn id_at(&self, connection: ConnectionNumber) -> Option<u32> {
         self.ids.iter().find(|(at, _)| *at == connection).map(|(_, id)| *id)
     }
 
@@ -173,7 +173,7 @@ impl Statement {
     }
 
     /// Records that long data was sent to connection `at`, or was lost if not `sent`.
-    pub fn sent_ahead(&mut self, sent: bool) {
+    pub(crate) fn sent_ahead(&mut self, sent: bool) {
         self.has_long_data = true;
         if !sent {
             // No connection has this number, so it cannot run. Long data left at a server is never used.
@@ -186,7 +186,7 @@ impl Statement {
     ///
     /// # Errors
     /// An option is invalid, or follows a long parameter that is not in the packet.
-    pub fn read_options(
+    pub(crate) fn read_options(
         &self,
         payload: &[u8],
         execution: &Execution,

@@ -52,7 +52,7 @@ impl Reads {
     }
 
     /// A forged token can lie in the future. It must not block the next user of a pooled connection.
-    pub async fn limit_given(&mut self, fleet: &Fleet) {
+    pub(crate) async fn limit_given(&mut self, fleet: &Fleet) {
         if let Some(given) = self.given {
             self.given = Some(Box::pin(fleet.at_most_now(given)).await);
         }
@@ -83,7 +83,7 @@ impl Reads {
     }
 
     /// Records a commit after which nothing was read. Its token covers all earlier reads, at any server.
-    pub fn wrote_last(&mut self, gtid: Vec<u8>, source: Target) {
+    pub(crate) fn wrote_last(&mut self, gtid: Vec<u8>, source: Target) {
         self.wrote(gtid, source);
         (self.seen, self.elsewhere) = (Seen::default(), Vec::new());
     }
@@ -104,7 +104,7 @@ impl Reads {
     }
 
     /// Records a possible read at the source. The next read still prefers the server of the last one.
-    pub fn saw_at_source(&mut self, seen: Seen) {
+    pub(crate) fn saw_at_source(&mut self, seen: Seen) {
         if seen.covers(&self.seen) {
             self.seen = seen;
         } else {
@@ -114,7 +114,7 @@ impl Reads {
     }
 
     /// Whether a read with these options must see all that the session has written and seen.
-    pub fn shows_all(&self, options: &ReadOptions) -> bool {
+    pub(crate) fn shows_all(&self, options: &ReadOptions) -> bool {
         matches!(options.level.unwrap_or(self.level()), Level::Session | Level::Strong)
     }
 
@@ -187,7 +187,7 @@ impl Reads {
 
     /// What must be visible at the source before it answers a read that no other server can. Only the level and the
     /// given tokens count, since the session's own writes are there. Fails for an invalid token.
-    pub fn need_at_source(&self, options: &ReadOptions, fleet: &Fleet) -> Result<Need, Unserved> {
+    pub(crate) fn need_at_source(&self, options: &ReadOptions, fleet: &Fleet) -> Result<Need, Unserved> {
         Ok(match self.demand(options, fleet)? {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
             (Level::Bounded(age), None) => Need::Within(age),

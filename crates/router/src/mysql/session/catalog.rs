@@ -66,7 +66,7 @@ impl Catalogs {
         lock(&self.0).entry(user.name.clone()).or_default().clone()
     }
 
-    pub fn invalidate(&self) {
+    pub(crate) fn invalidate(&self) {
         for catalog in lock(&self.0).values() {
             lock(&catalog.cache).changed = Some(Instant::now());
         }

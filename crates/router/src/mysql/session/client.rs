@@ -82,7 +82,7 @@ impl Client {
     }
 
     /// Restores the defaults: the client gets only what servers report unasked.
-    pub fn reset_wants(&mut self) {
+    pub(crate) fn reset_wants(&mut self) {
         let changes = self.manner.capabilities.contains(CapabilityFlags::CLIENT_SESSION_TRACK);
         self.wants = Wants { changes, charset: true, database: true, ..Wants::default() };
         self.hidden = EXTRA.into();

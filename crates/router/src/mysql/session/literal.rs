@@ -36,7 +36,7 @@ impl Rows {
 
     /// # Errors
     /// The row is truncated.
-    pub fn add_row(&mut self, packet: &[u8]) -> Result<(), Error> {
+    pub(crate) fn add_row(&mut self, packet: &[u8]) -> Result<(), Error> {
         let (mut reader, mut row) = (Reader::new(packet, "row"), Vec::new());
         for _ in &self.columns {
             row.push(match reader.rest().first() {

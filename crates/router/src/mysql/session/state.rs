@@ -87,22 +87,22 @@ impl State {
     }
 
     /// Whether a server has accepted the default database. That of a login may not exist at all.
-    pub fn database_existed(&self) -> bool {
+    pub(crate) fn database_existed(&self) -> bool {
         self.database_existed
     }
 
     /// A connection has logged in.
-    pub fn saw_database(&mut self) {
+    pub(crate) fn saw_database(&mut self) {
         self.database_existed = true;
     }
 
     /// The database to log in with. Access to it may depend on the role, which is set after the login.
-    pub fn login_database(&self) -> Option<&[u8]> {
+    pub(crate) fn login_database(&self) -> Option<&[u8]> {
         self.database().filter(|_| self.role.1.is_none())
     }
 
     /// The server has accepted `SET ROLE`. The default database is replayed after it.
-    pub fn set_role(&mut self, sql: Vec<u8>) {
+    pub(crate) fn set_role(&mut self, sql: Vec<u8>) {
         self.version += 1;
         self.role = (self.version, Some(sql));
         self.database.0 = self.version;
@@ -124,7 +124,7 @@ impl State {
     }
 
     /// How a statement that is prepared now is parsed.
-    pub fn parse_context(&self) -> ParseContext {
+    pub(crate) fn parse_context(&self) -> ParseContext {
         let list = |names: &[&str]| {
             let chosen = self.settings().filter(|setting| names.contains(&setting.name.as_str()));
             chosen.flat_map(|one| [b",", &one.sql[..]].concat()).collect()
@@ -142,7 +142,7 @@ impl State {
     }
 
     /// Whether these settings fit within the size limit.
-    pub fn has_room_for(&self, settings: &[Setting]) -> bool {
+    pub(crate) fn has_room_for(&self, settings: &[Setting]) -> bool {
         let known = self.settings.iter().map(|(_, setting)| setting);
         known.chain(settings).map(|setting| setting.sql.len()).sum::<usize>() <= SETTINGS_MAX
     }
@@ -157,18 +157,18 @@ impl State {
     }
 
     /// The server has made this the default database.
-    pub fn set_database(&mut self, name: &[u8]) {
+    pub(crate) fn set_database(&mut self, name: &[u8]) {
         self.version += 1;
         self.database = (self.version, Some(name.to_vec()));
     }
 
     /// The default database was dropped. Connections that still have it cannot be told.
-    pub fn leave_database(&mut self) {
+    pub(crate) fn leave_database(&mut self) {
         self.database = (self.version, None);
     }
 
     /// The server has taken this `COM_SET_OPTION`.
-    pub fn set_option(&mut self, option: [u8; 2]) {
+    pub(crate) fn set_option(&mut self, option: [u8; 2]) {
         self.version += 1;
         self.option = (self.version, Some(option));
     }

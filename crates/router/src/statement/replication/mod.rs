@@ -54,7 +54,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    pub fn has_edits(&self) -> bool {
+    pub(crate) fn has_edits(&self) -> bool {
         !self.edits.is_empty()
     }
 

@@ -78,7 +78,7 @@ impl Findings {
         Findings { start: Start::Settled, ..Findings::default() }
     }
 
-    pub fn lacks_objects(&self) -> bool {
+    pub(crate) fn lacks_objects(&self) -> bool {
         !self.missing.is_empty()
     }
 

@@ -34,11 +34,11 @@ impl Turns {
         Turns { sealed: run, ..Turns::default() }
     }
 
-    pub fn is_aborted(&self) -> bool {
+    pub(crate) fn is_aborted(&self) -> bool {
         self.aborted.is_some()
     }
 
-    pub fn abort_from(&mut self, run: u64) {
+    pub(crate) fn abort_from(&mut self, run: u64) {
         self.aborted = Some(self.aborted.map_or(run, |earlier| earlier.min(run)));
     }
 }

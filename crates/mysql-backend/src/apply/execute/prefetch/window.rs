@@ -41,7 +41,7 @@ impl Window {
 
     /// How many keys of one record are read. The applier's progress within a record is unknown, so more could
     /// evict each other.
-    pub fn record_keys_max(&self) -> usize {
+    pub(crate) fn record_keys_max(&self) -> usize {
         self.capacity
     }
 
@@ -51,7 +51,7 @@ impl Window {
     }
 
     /// How many records like the present ones fill the window.
-    pub fn records_that_fit(&self) -> Option<usize> {
+    pub(crate) fn records_that_fit(&self) -> Option<usize> {
         let fit = || (self.records.len() * self.capacity / self.keys).max(1);
         (self.keys > 0).then(fit)
     }
@@ -89,7 +89,7 @@ impl Window {
     }
 
     /// The most urgent statement.
-    pub fn next_lookup(&mut self) -> Option<Lookup> {
+    pub(crate) fn next_lookup(&mut self) -> Option<Lookup> {
         self.lookups.pop_front()
     }
 }

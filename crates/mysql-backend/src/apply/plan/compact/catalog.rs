@@ -42,7 +42,7 @@ impl Catalog {
     }
 
     /// The tables to compact in a batch. `changed` has each transaction's tables.
-    pub async fn for_batch(
+    pub(crate) async fn for_batch(
         &mut self,
         session: &mut Session,
         changed: &[&TableName],
@@ -52,7 +52,7 @@ impl Catalog {
     }
 
     /// The same for a run, and the relations of all its tables. `None` if it cannot be applied beside other runs.
-    pub async fn for_run(
+    pub(crate) async fn for_run(
         &mut self,
         session: &mut Session,
         changed: &[&TableName],

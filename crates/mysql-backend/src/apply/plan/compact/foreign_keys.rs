@@ -99,7 +99,7 @@ impl ForeignKeys {
     }
 
     /// A table without a [name](ForeignKeys::name) may be related to any other.
-    pub fn relations(&self, flavor: Flavor, table: &TableName) -> Relations {
+    pub(crate) fn relations(&self, flavor: Flavor, table: &TableName) -> Relations {
         let Some(table) = &self.name(flavor, table) else {
             let all: BTreeSet<Claim> = self.tables().map(claim).collect();
             return Relations {

@@ -83,7 +83,7 @@ impl ReadOnly {
     }
 
     /// Whether the open transaction survives the loss of the source connection.
-    pub fn is_only_at_replica(&self) -> bool {
+    pub(crate) fn is_only_at_replica(&self) -> bool {
         self.open.as_ref().is_some_and(|open| !open.at_source_too)
     }
 }

@@ -80,56 +80,56 @@ impl Held {
     }
 
     /// Whether the session must end with its source connection.
-    pub fn binds(&self) -> bool {
+    pub(crate) fn binds(&self) -> bool {
         !self.resources.is_empty() || !self.questions.is_empty()
     }
 
     /// Whether stored code has run on the source connection.
-    pub fn ran_stored_code(&self) -> bool {
+    pub(crate) fn ran_stored_code(&self) -> bool {
         self.ran_stored_code
     }
 
     /// The session goes on without its source connection.
-    pub fn forget_stored_code(&mut self) {
+    pub(crate) fn forget_stored_code(&mut self) {
         self.ran_stored_code = false;
     }
 
     /// The session leaves this server without knowing which user variables stored code has set.
-    pub fn leave_variables(&mut self, server: String) {
+    pub(crate) fn leave_variables(&mut self, server: String) {
         self.unlisted_at = Some(server);
     }
 
     /// The server of [`Held::leave_variables`].
-    pub fn left_variables_at(&self) -> Option<&str> {
+    pub(crate) fn left_variables_at(&self) -> Option<&str> {
         self.unlisted_at.as_deref()
     }
 
     /// Whether the router replays this user variable.
-    pub fn knows_variable(&self, name: &str) -> bool {
+    pub(crate) fn knows_variable(&self, name: &str) -> bool {
         self.variables.contains(name)
     }
 
     /// Whether plain reads must run on the source connection, whatever the answers to the questions are.
-    pub fn certainly_pins_reads(&self) -> bool {
+    pub(crate) fn certainly_pins_reads(&self) -> bool {
         // The variants that pin come first.
         self.resources.first().is_some_and(|resource| *resource <= Resource::Unknown)
     }
 
     /// Whether plain reads must run on the source connection now.
-    pub fn pins_reads(&self) -> bool {
+    pub(crate) fn pins_reads(&self) -> bool {
         let pins =
             |question: &Question| !matches!(question, Question::Lock(_) | Question::InsertId);
         self.certainly_pins_reads() || self.questions.iter().any(pins)
     }
 
     /// Whether `GET_LOCK()` was called, and the lock is not known to be released.
-    pub fn has_named_locks(&self) -> bool {
+    pub(crate) fn has_named_locks(&self) -> bool {
         let named = |one: &Resource| matches!(one, Resource::NamedLock(_) | Resource::UnknownLocks);
         self.resources.iter().any(named)
     }
 
     /// The server says that the session has no named lock.
-    pub fn has_no_locks(&mut self) {
+    pub(crate) fn has_no_locks(&mut self) {
         self.resources.retain(|one| {
             !matches!(one, Resource::NamedLock(_) | Resource::UnknownLocks | Resource::RoutineLocks)
         });
@@ -185,7 +185,7 @@ impl Held {
     }
 
     /// A user variable may have a new value.
-    pub fn ask_variable(&mut self, name: String) {
+    pub(crate) fn ask_variable(&mut self, name: String) {
         if self.track_variable(&name) {
             self.ask(Question::Variable(name));
         }
