@@ -11,15 +11,16 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::disk::Disk;
+use crate::folder::{self, FLUSHED, IDENTITY, Identity};
 use crate::format::codec::Input;
 use crate::format::compression::Codec;
 use crate::format::context::Trace;
 use crate::format::encoding::{Content, Encoded, take_record};
 use crate::format::frame::{MAGIC, chain, first_chain};
-use crate::segment::{self, Before, FIRST_VERSION, SegmentHeader};
+use crate::format::version::FIRST_VERSION;
+use crate::read::recover::Checker;
+use crate::segment::{self, Before, SegmentHeader};
 use crate::verify;
-use crate::write::folder::{self, FLUSHED, IDENTITY, Identity};
-use crate::write::recover::Checker;
 use crate::{
     ArchiveObject, ClusterId, Epoch, Error, Frame, FrameHeader, Incarnation, Log, LogOptions,
     LogReader, Lsn, MAX_FRAME_RECORDS, Record, Repairer, Timestamp,
@@ -58,7 +59,7 @@ fn read_frame(bytes: &[u8]) {
 pub fn parcel(bytes: &[u8]) {
     read_archive_object(bytes);
     let mut signed = bytes.to_vec();
-    if crate::format::parcel::sign(&mut signed, CLUSTER).is_some() {
+    if crate::parcel::sign(&mut signed, CLUSTER).is_some() {
         read_archive_object(&signed);
     }
 }

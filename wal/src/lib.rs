@@ -14,6 +14,8 @@
 
 mod ids;
 mod format;
+mod beginning;
+mod folder;
 mod write;
 mod read;
 mod disk;
@@ -23,21 +25,21 @@ mod error;
 pub mod fuzzing;
 mod index;
 mod parallel;
+mod parcel;
 pub mod postgres;
 mod segment;
 
+pub use beginning::Beginning;
 pub use disk::Disk;
 pub use disk::free_bytes;
 #[cfg(any(test, feature = "sim"))]
 pub use disk::sim;
 pub use error::{Error, ErrorClass, Fault};
-pub use format::beginning::Beginning;
 pub use format::builder::FrameBuilder;
 pub use format::compression::Codec;
 pub use format::context::SourceContext;
-pub use format::frame::{FRAME_TARGET_RAW, Frame, FrameHeader, MAX_FRAME_RAW};
 pub(crate) use format::frame::MAX_FRAME_RECORDS;
-pub use format::parcel::{ArchiveObject, Frames, Label};
+pub use format::frame::{FRAME_TARGET_RAW, Frame, FrameHeader, MAX_FRAME_RAW};
 pub use format::record::{Body, EpochStart, Record, Transaction, TransactionClass};
 pub use ids::epoch::{Epoch, LogPoint};
 pub use ids::gtid::Gtid;
@@ -45,6 +47,7 @@ pub use ids::identity::{ClusterId, Incarnation};
 pub use ids::lsn::Lsn;
 pub use ids::position::BinlogPosition;
 pub use ids::timestamp::Timestamp;
+pub use parcel::{ArchiveObject, Frames, Label};
 pub use read::cursor::Cursor;
 pub use read::find::Find;
 pub use read::reader::{LogReader, SegmentInfo};
@@ -57,4 +60,5 @@ pub use write::repair::{Damage, Repair, RepairedSegment, Repairer};
 
 /// The versions of the format that this build reads. It writes a later one only for a codec or a kind of
 /// record that needs it.
-pub const FORMATS: std::ops::RangeInclusive<u16> = segment::FIRST_VERSION..=segment::LAST_VERSION;
+pub const FORMATS: std::ops::RangeInclusive<u16> =
+    format::version::FIRST_VERSION..=format::version::LAST_VERSION;

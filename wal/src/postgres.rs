@@ -7,22 +7,9 @@
 use bytes::Bytes;
 
 use crate::format::codec::{Input, Sink};
-use crate::segment::WAL_VERSION;
-use crate::{BinlogPosition, Body, LogReader, Transaction, TransactionClass};
-
-/// The name of a binlog file never has a directory.
-const PREFIX: &str = "pg_wal/timeline.";
-
-/// A WAL location. These sort by timeline, then by `lsn`.
-pub fn position(timeline: u32, lsn: u64) -> BinlogPosition {
-    BinlogPosition::new(compact_str::format_compact!("{PREFIX}{timeline}"), lsn)
-}
-
-/// The timeline that a position's `file` names. `None` for a binlog file.
-pub fn timeline_of(file: &str) -> Option<u32> {
-    let digits = file.strip_prefix(PREFIX).filter(|digits| !digits.starts_with(['0', '+']))?;
-    digits.parse().ok()
-}
+use crate::format::version::WAL_VERSION;
+pub use crate::ids::position::{lsn_text, parse_lsn, timeline_of, wal_position as position};
+use crate::{Body, LogReader, Transaction, TransactionClass};
 
 /// Whether the source of this log is PostgreSQL. `false` before the first epoch.
 pub fn holds_wal(log: &LogReader) -> bool {
@@ -31,19 +18,6 @@ pub fn holds_wal(log: &LogReader) -> bool {
         view.segments.last().is_some_and(|newest| newest.header.version >= WAL_VERSION)
             || before.is_some_and(|position| timeline_of(&position.file).is_some())
     })
-}
-
-/// A WAL location as PostgreSQL writes it, such as `0/16B3748`.
-pub fn lsn_text(lsn: u64) -> String {
-    format!("{:X}/{:X}", lsn >> 32, lsn & 0xffff_ffff)
-}
-
-/// The reverse of [`lsn_text`].
-pub fn parse_lsn(text: &str) -> Option<u64> {
-    let half =
-        |digits: &str| u32::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'));
-    let (high, low) = text.split_once('/')?;
-    Some(u64::from(half(high)?) << 32 | u64::from(half(low)?))
 }
 
 /// Consecutive WAL bytes of one timeline. They may begin and end inside a WAL record.

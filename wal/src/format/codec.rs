@@ -2,7 +2,8 @@
 //!
 //! Little-endian; varints are LEB128. Reading borrows: it never allocates and never panics.
 
-use crate::{BinlogPosition, Gtid, postgres};
+use crate::ids::position::{timeline_of, wal_position};
+use crate::{BinlogPosition, Gtid};
 
 /// The maximum length of a name or version string. This bounds a segment header, which holds some of them.
 pub(crate) const MAX_TEXT: usize = 4096;
@@ -108,7 +109,7 @@ impl FileName<'_> {
     pub fn with<T>(self, read: impl FnOnce(&str) -> T) -> T {
         match self {
             FileName::Text(name) => read(name),
-            FileName::Timeline(timeline) => read(&postgres::position(timeline, 0).file),
+            FileName::Timeline(timeline) => read(&wal_position(timeline, 0).file),
         }
     }
 }
@@ -122,7 +123,7 @@ pub(crate) struct PositionRef<'a> {
 
 impl<'a> PositionRef<'a> {
     pub fn of(position: &'a BinlogPosition) -> PositionRef<'a> {
-        let timeline = postgres::timeline_of(&position.file);
+        let timeline = timeline_of(&position.file);
         let file = timeline.map_or(FileName::Text(&position.file), FileName::Timeline);
         PositionRef { file, offset: position.offset }
     }
@@ -130,7 +131,7 @@ impl<'a> PositionRef<'a> {
     pub fn position(self) -> BinlogPosition {
         match self.file {
             FileName::Text(name) => BinlogPosition::new(name, self.offset),
-            FileName::Timeline(timeline) => postgres::position(timeline, self.offset),
+            FileName::Timeline(timeline) => wal_position(timeline, self.offset),
         }
     }
 

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::codec::{Bad, Input, PositionRef, Sink};
 use crate::format::encoding::{Content, Head, Start};
-use crate::segment::{FIRST_VERSION, WAL_VERSION};
-use crate::{BinlogPosition, Fault, Gtid, Lsn, postgres};
+use crate::format::version::{FIRST_VERSION, WAL_VERSION};
+use crate::ids::position::timeline_of;
+use crate::{BinlogPosition, Fault, Gtid, Lsn};
 
 /// The state of the current source at some LSN. A shipper resumes from it without reading the log. There is
 /// none before the log's first EpochStart.
@@ -138,7 +139,7 @@ impl Trace {
     /// The segment version that a writer chooses for these records. The EpochStart of a PostgreSQL source
     /// counts too, so that it does not get a segment to itself.
     pub fn version(&self) -> u16 {
-        let timeline = self.position.as_ref().and_then(|at| postgres::timeline_of(&at.file));
+        let timeline = self.position.as_ref().and_then(|at| timeline_of(&at.file));
         if self.wal.is_some() || timeline.is_some() { WAL_VERSION } else { FIRST_VERSION }
     }
 

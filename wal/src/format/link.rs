@@ -1,6 +1,5 @@
 //! Checks that a frame continues the log (I13): LSN, running checksum, epoch and timestamp.
 
-use crate::segment::SegmentHeader;
 use crate::{Epoch, Fault, FrameHeader, LogPoint, Lsn, Timestamp};
 
 /// The end of a log, or of the part that was read.
@@ -20,13 +19,6 @@ pub(crate) struct Takes {
 }
 
 impl Link {
-    /// The state before a segment's first frame.
-    pub fn before(header: &SegmentHeader) -> Link {
-        let lsn = header.base.previous();
-        let last = header.before.epoch.zip(lsn).map(|(epoch, lsn)| LogPoint { epoch, lsn });
-        Link { last, chain: header.before.chain, timestamp: header.before.timestamp }
-    }
-
     pub fn next(&self) -> Lsn {
         Lsn::after(self.last.map(|point| point.lsn))
     }

@@ -1,6 +1,5 @@
 //! Records and frames as bytes, which `FORMAT.md` specifies.
 
-pub(crate) mod beginning;
 pub(crate) mod builder;
 pub(crate) mod codec;
 pub(crate) mod compression;
@@ -8,5 +7,5 @@ pub(crate) mod context;
 pub(crate) mod encoding;
 pub(crate) mod frame;
 pub(crate) mod link;
-pub(crate) mod parcel;
 pub(crate) mod record;
+pub(crate) mod version;

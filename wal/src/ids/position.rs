@@ -1,4 +1,4 @@
-//! Binlog positions.
+//! Binlog positions. A location in PostgreSQL's WAL is one whose file names a timeline.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -53,11 +53,38 @@ impl Ord for BinlogPosition {
 
 impl fmt::Display for BinlogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match crate::postgres::timeline_of(&self.file) {
+        match timeline_of(&self.file) {
             Some(timeline) => {
-                write!(f, "{} on timeline {timeline}", crate::postgres::lsn_text(self.offset))
+                write!(f, "{} on timeline {timeline}", lsn_text(self.offset))
             }
             None => write!(f, "{}:{}", self.file, self.offset),
         }
     }
+}
+
+/// The name of a binlog file never has a directory.
+const PREFIX: &str = "pg_wal/timeline.";
+
+/// A WAL location. These sort by timeline, then by `lsn`.
+pub fn wal_position(timeline: u32, lsn: u64) -> BinlogPosition {
+    BinlogPosition::new(compact_str::format_compact!("{PREFIX}{timeline}"), lsn)
+}
+
+/// The timeline that a position's `file` names. `None` for a binlog file.
+pub fn timeline_of(file: &str) -> Option<u32> {
+    let digits = file.strip_prefix(PREFIX).filter(|digits| !digits.starts_with(['0', '+']))?;
+    digits.parse().ok()
+}
+
+/// A WAL location as PostgreSQL writes it, such as `0/16B3748`.
+pub fn lsn_text(lsn: u64) -> String {
+    format!("{:X}/{:X}", lsn >> 32, lsn & 0xffff_ffff)
+}
+
+/// The reverse of [`lsn_text`].
+pub fn parse_lsn(text: &str) -> Option<u64> {
+    let half =
+        |digits: &str| u32::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'));
+    let (high, low) = text.split_once('/')?;
+    Some(u64::from(half(high)?) << 32 | u64::from(half(low)?))
 }

@@ -21,7 +21,7 @@ fn expand_unless_chunks(frame: &Frame) -> Result<Option<Bytes>, Error> {
 
 impl SegmentIndex {
     /// An empty index for the segment with this header.
-    pub(super) fn begin(header: &SegmentHeader) -> SegmentIndex {
+    pub(crate) fn begin(header: &SegmentHeader) -> SegmentIndex {
         SegmentIndex {
             epoch: header.epoch,
             base: header.base,
@@ -35,7 +35,7 @@ impl SegmentIndex {
     }
 
     /// Decompresses and adds the frame that starts at `self.end`. After [`Error::BadFrame`] the index is unchanged.
-    pub(super) fn add(&mut self, frame: &Frame) -> Result<(), Error> {
+    pub(crate) fn add(&mut self, frame: &Frame) -> Result<(), Error> {
         let header = frame.header();
         let (raw, mut contents) = (expand_unless_chunks(frame)?, Vec::new());
         // Check the whole frame before changing the index.

@@ -6,7 +6,7 @@
 //! An index never hides a record: a run that exceeds the index's limits matches everything. It is never
 //! trusted either: frames are read and checked before a result is returned. A sealed segment's index is a
 //! file beside it (`bytes.rs`, `FORMAT.md`), and is rebuilt if it is missing, corrupt or another segment's.
-//! The newest segment's index is extended in memory on each lookup (`store.rs`), so appends do not pay for
+//! The newest segment's index is extended in memory on each lookup (`read/indexing.rs`), so appends do not pay for
 //! it.
 
 mod bytes;
@@ -14,7 +14,7 @@ mod collect;
 mod store;
 mod summary;
 
-pub(crate) use store::{Indexes, forget, run_of};
+pub(crate) use store::{Growing, Indexes, Sealed, forget};
 pub(crate) use summary::Summary;
 
 use crate::{BinlogPosition, Epoch, Gtid, Lsn, Timestamp};
@@ -123,14 +123,14 @@ struct Run {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentIndex {
     epoch: Epoch,
-    base: Lsn,
+    pub base: Lsn,
     files: Vec<String>,
     sources: Vec<GtidSource>,
     runs: Vec<Run>,
     /// The last record added. Initially the one before `base`.
-    last: Option<Lsn>,
+    pub last: Option<Lsn>,
     /// The offset after the last frame added.
-    end: u64,
+    pub end: u64,
     /// The running checksums before the segment and at `end`.
     chains: (u32, u32),
 }

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::format::beginning::Beginning;
+use crate::beginning::Beginning;
 use crate::format::link::{Link, Takes};
-use crate::read::view::{Segment, Shared};
-use crate::segment::Source;
-use crate::{Error, FRAME_TARGET_RAW, Fault, Frame, FrameHeader, LogPoint, Lsn, index};
+use crate::read::view::{Shared, run_of};
+use crate::segment::{Segment, Source};
+use crate::{Error, FRAME_TARGET_RAW, Fault, Frame, FrameHeader, LogPoint, Lsn};
 
 /// Reads frames in order. Cheap to keep; holds at most one open segment.
 pub struct Cursor {
@@ -184,7 +184,7 @@ impl Cursor {
         drop(view);
         let hint = match segment.header.base {
             base if base == self.next => None,
-            base => index::run_of(&self.shared, base, self.next),
+            base => run_of(&self.shared, base, self.next),
         };
         Ok((segment, hint))
     }

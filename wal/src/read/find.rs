@@ -7,7 +7,7 @@ use crate::format::codec::PositionRef;
 use crate::format::encoding::{Content, Head};
 use crate::format::frame::visit;
 use crate::index::{SegmentIndex, Stretch, Summary};
-use crate::read::view::Segment;
+use crate::segment::Segment;
 use crate::{BinlogPosition, Cursor, Error, Frame, Gtid, LogReader, Lsn, Timestamp};
 
 /// What to look for.

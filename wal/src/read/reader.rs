@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::format::beginning::Beginning;
-use crate::read::view::{FormatKnown, Segment, Shared, View};
-use crate::write::folder;
-use crate::write::recover;
+use crate::beginning::Beginning;
+use crate::folder;
+use crate::format::link::Link;
+use crate::read::recover;
+use crate::read::view::{FormatKnown, Shared, View};
+use crate::segment::Segment;
 use crate::{
-    Body, ClusterId, Cursor, Disk, Epoch, Error, Frame, Incarnation, LogPoint, Lsn, Record,
+    Body, ClusterId, Cursor, Disk, Epoch, Error, Fault, Frame, Incarnation, LogPoint, Lsn, Record,
     SourceContext, Timestamp,
 };
 
@@ -321,4 +323,43 @@ fn format_in(frame: &Frame, lsn: Lsn) -> Result<Option<(Lsn, Bytes)>, Error> {
         }
     }
     Ok(found)
+}
+
+impl Beginning {
+    /// The state before `segment`. Fails as [`Beginning::after`] does.
+    pub(crate) fn before(reader: &LogReader, segment: &Segment) -> Result<Beginning, Error> {
+        let header = &segment.header;
+        Beginning::after(reader, Link::before(header), header.context.clone(), &segment.path)
+    }
+
+    /// The state after `link`, which lies in the segment at `path` or at its start.
+    ///
+    /// # Errors
+    /// [`Error::Gone`] if the format description in effect there is deleted.
+    pub(crate) fn after(
+        reader: &LogReader,
+        link: Link,
+        context: Option<SourceContext>,
+        path: &Path,
+    ) -> Result<Beginning, Error> {
+        let missing = |what| Error::damaged(path, 0, Fault::Field(what));
+        let last = link.last.ok_or_else(|| missing("epoch before"))?;
+        let context = context.ok_or_else(|| missing("source context"))?;
+        let gone = || Error::Gone { first: reader.first_archivable().unwrap_or(last.lsn.next()) };
+        let (_, format) = reader.format_of(&context, last.lsn)?.ok_or_else(gone)?;
+        let mut epochs = reader.epochs();
+        epochs.retain(|point| point.epoch <= last.epoch);
+        if let Some(point) = epochs.last_mut() {
+            *point = last;
+        }
+        Ok(Beginning {
+            cluster: reader.cluster(),
+            last,
+            chain: link.chain,
+            timestamp: link.timestamp.ok_or_else(|| missing("timestamp before"))?,
+            epochs,
+            context,
+            format: Bytes::copy_from_slice(&format),
+        })
+    }
 }

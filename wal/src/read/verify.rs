@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use crate::format::beginning::Beginning;
+use crate::beginning::Beginning;
+use crate::folder;
 use crate::format::link::Link;
-use crate::write::folder;
-use crate::write::recover;
+use crate::read::recover;
 use crate::{Disk, Error, LogPoint, parallel};
 
 /// The totals of an intact log.

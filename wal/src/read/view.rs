@@ -5,31 +5,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 
 use bytes::Bytes;
 
+use crate::beginning::Beginning;
 use crate::disk::Disk;
-use crate::format::beginning::Beginning;
-use crate::index::Indexes;
+use crate::folder::Identity;
+use crate::index::{Indexes, Sealed, SegmentIndex};
 use crate::read::chunk_frames::ChunkFrames;
-use crate::segment::SegmentHeader;
-use crate::write::folder::Identity;
+use crate::segment::Segment;
 use crate::{Epoch, LogPoint, Lsn};
-
-/// One segment of the view.
-#[derive(Debug, Clone)]
-pub(crate) struct Segment {
-    pub header: SegmentHeader,
-    pub path: PathBuf,
-    /// The bytes that readers may read: all of a sealed segment.
-    pub end: u64,
-    /// Never written again.
-    pub sealed: bool,
-}
-
-impl Segment {
-    /// Its length when it was sealed, which the next segment's header records.
-    pub fn sealed_bytes(&self) -> u64 {
-        self.header.rewritten.map_or(self.end, |rewritten| rewritten.sealed)
-    }
-}
 
 /// The log as of now.
 #[derive(Debug, Default)]
@@ -187,4 +169,33 @@ impl View {
         let after = self.index.partition_point(|&(first, _)| first <= lsn);
         self.index.get(after.checked_sub(1)?).map(|&(first, offset)| (offset, first))
     }
+}
+
+/// The offset and first record of the run with `lsn` in the sealed segment `base`. `None` if that would need
+/// a scan of the segment.
+pub(super) fn run_of(shared: &Arc<Shared>, base: Lsn, lsn: Lsn) -> Option<(u64, Lsn)> {
+    let sealed = sealed(shared, base)?;
+    let known = shared.indexes.known(sealed.generation).index(base);
+    let index = known.or_else(|| load_index(shared, &sealed))?;
+    index.run_of(lsn)
+}
+
+pub(super) fn sealed(shared: &Shared, base: Lsn) -> Option<Sealed> {
+    let view = shared.read();
+    let at = view.segment_of(base)?;
+    let next = view.segments.get(at + 1)?;
+    let segment = view.segments.get(at).filter(|segment| segment.header.base == base)?;
+    Some(Sealed {
+        generation: view.generation,
+        header: segment.header.clone(),
+        path: segment.path.clone(),
+        end: segment.end,
+        next: next.header.base,
+        after: next.header.before,
+    })
+}
+
+/// Loads the index file of `sealed`, if it is valid and belongs to that segment.
+pub(super) fn load_index(shared: &Shared, sealed: &Sealed) -> Option<Arc<SegmentIndex>> {
+    shared.indexes.load(&shared.disk, shared.identity.cluster, sealed)
 }

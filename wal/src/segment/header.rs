@@ -2,24 +2,12 @@
 
 use crate::disk::File;
 use crate::format::codec::{Bad, Input, Sink};
-use crate::format::link::Takes;
-use crate::{ClusterId, Epoch, Error, Fault, Lsn, SourceContext, Timestamp};
+use crate::format::link::{Link, Takes};
+use crate::format::version::{FIRST_VERSION, LAST_VERSION, REWRITTEN_VERSION};
+use crate::{ClusterId, Epoch, Error, Fault, LogPoint, Lsn, SourceContext, Timestamp};
 
 /// First eight bytes of every segment.
 pub(crate) const MAGIC: &[u8; 8] = b"PLIMSEG\n";
-
-/// The version of a log's first segments. A later one is written once a frame needs it (`Codec::version`,
-/// `Trace::version`), and from then on.
-pub(crate) const FIRST_VERSION: u16 = 1;
-
-/// The newest version that is read, and written.
-pub(crate) const LAST_VERSION: u16 = 3;
-
-/// The first version with PostgreSQL's WAL.
-pub(crate) const WAL_VERSION: u16 = 3;
-
-/// The first version whose segments may be rewritten.
-pub(crate) const REWRITTEN_VERSION: u16 = 2;
 
 /// Flag: the file was rewritten after it was sealed.
 const REWRITTEN: u16 = 1;
@@ -257,4 +245,13 @@ fn fields(mut input: Input<'_>, len: u64) -> Result<SegmentHeader, Bad> {
     };
     input.end("context length")?;
     Ok(SegmentHeader { version, cluster, epoch, base, before, context, rewritten, len })
+}
+
+impl Link {
+    /// The state before a segment's first frame.
+    pub fn before(header: &SegmentHeader) -> Link {
+        let lsn = header.base.previous();
+        let last = header.before.epoch.zip(lsn).map(|(epoch, lsn)| LogPoint { epoch, lsn });
+        Link { last, chain: header.before.chain, timestamp: header.before.timestamp }
+    }
 }

@@ -5,8 +5,5 @@
 mod header;
 mod source;
 
-pub(crate) use header::{
-    Before, FIRST_VERSION, LAST_VERSION, MAGIC, REWRITTEN_VERSION, Rewritten, SegmentHeader,
-    WAL_VERSION,
-};
-pub(crate) use source::Source;
+pub(crate) use header::{Before, MAGIC, Rewritten, SegmentHeader};
+pub(crate) use source::{Segment, Source};

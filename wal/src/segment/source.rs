@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use bytes::{Bytes, BytesMut};
 
 use crate::disk::{Disk, File};
-use crate::read::view::Segment;
 use crate::segment::SegmentHeader;
 use crate::{Error, Fault, Frame, FrameHeader};
 
@@ -13,6 +12,24 @@ use crate::{Error, Fault, Frame, FrameHeader};
 const READ_BYTES: u64 = 256 << 10;
 /// A sealed segment is mapped again after this much was read, so that passed pages do not stay resident.
 const REMAP_BYTES: u64 = 4 << 20;
+
+/// One segment of the view.
+#[derive(Debug, Clone)]
+pub(crate) struct Segment {
+    pub header: SegmentHeader,
+    pub path: PathBuf,
+    /// The bytes that readers may read: all of a sealed segment.
+    pub end: u64,
+    /// Never written again.
+    pub sealed: bool,
+}
+
+impl Segment {
+    /// Its length when it was sealed, which the next segment's header records.
+    pub fn sealed_bytes(&self) -> u64 {
+        self.header.rewritten.map_or(self.end, |rewritten| rewritten.sealed)
+    }
+}
 
 pub(crate) struct Source {
     path: PathBuf,

@@ -3,14 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::beginning::Beginning;
 use crate::disk::{Disk, File, Lock};
-use crate::format::beginning::Beginning;
+use crate::folder::{self, Flushed, FlushedFile, Identity};
 use crate::format::frame::first_chain;
 use crate::format::link::{Link, Takes};
-use crate::read::view::{Segment, Shared, View};
-use crate::segment::{Before, FIRST_VERSION, SegmentHeader};
-use crate::write::folder::{self, Flushed, FlushedFile, Identity};
-use crate::write::recover::{self, Checker, Scan};
+use crate::format::version::FIRST_VERSION;
+use crate::read::recover::{self, Checker, Scan};
+use crate::read::view::{Shared, View};
+use crate::segment::{Before, Segment, SegmentHeader};
 use crate::{
     ClusterId, Epoch, Error, Frame, FrameHeader, Incarnation, LogPoint, LogReader, Lsn,
     SourceContext, Timestamp,

@@ -11,9 +11,10 @@ use std::sync::Arc;
 use crate::disk::{Disk, File};
 use crate::format::compression::{Compressor, shrink};
 use crate::format::link::Link;
-use crate::read::view::{Segment, Shared};
-use crate::segment::{REWRITTEN_VERSION, Rewritten, SegmentHeader, Source};
-use crate::write::recover::{self, Checker};
+use crate::format::version::REWRITTEN_VERSION;
+use crate::read::recover::{self, Checker};
+use crate::read::view::Shared;
+use crate::segment::{Rewritten, Segment, SegmentHeader, Source};
 use crate::{Codec, Error, Fault, Frame, FrameHeader, Log, Lsn, index};
 
 /// The most bytes per fsync, so that an fsync of the writer never waits for more.

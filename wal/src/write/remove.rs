@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::format::beginning::Beginning;
+use crate::beginning::Beginning;
 use crate::read::view::Shared;
 use crate::{Disk, Error, Fault, Log, LogReader, Lsn, index};
 

@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 use crate::disk::{self, Disk, File};
 use crate::format::link::Link;
-use crate::read::view::Segment;
-use crate::segment::{FIRST_VERSION, LAST_VERSION, REWRITTEN_VERSION, Rewritten, SegmentHeader};
-use crate::write::recover::Checker;
+use crate::format::version::{FIRST_VERSION, LAST_VERSION, REWRITTEN_VERSION};
+use crate::read::recover::Checker;
+use crate::segment::{Rewritten, Segment, SegmentHeader};
 use crate::{Error, Fault, Frame, Log, Lsn, index};
 
 pub use repairer::Repairer;

@@ -8,11 +8,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::disk::{Disk, File};
-use crate::read::view::Segment;
-use crate::segment::SegmentHeader;
-use crate::write::folder::Flushed;
+use crate::folder::Flushed;
+use crate::read::recover::{self, Scan};
+use crate::segment::{Segment, SegmentHeader};
 use crate::write::log::{Live, drop_segments, origin};
-use crate::write::recover::{self, Scan};
 use crate::{Error, Log, LogPoint, Lsn, index};
 
 /// A prepared truncation.

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use super::{Damage, Goal, RepairedSegment};
 use crate::disk::{Disk, Lock};
+use crate::folder::{self, Flushed};
 use crate::format::link::Link;
-use crate::read::view::Segment;
-use crate::segment::{Before, FIRST_VERSION, SegmentHeader};
-use crate::write::folder::{self, Flushed};
+use crate::format::version::FIRST_VERSION;
+use crate::read::recover::{self, Scan};
+use crate::segment::{Before, Segment, SegmentHeader};
 use crate::write::log::empty_link;
-use crate::write::recover::{self, Scan};
 use crate::{ClusterId, Epoch, Error, Fault, FrameHeader, Lsn, SourceContext};
 
 /// Holds the lock of a log directory that no agent is writing.

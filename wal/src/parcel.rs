@@ -8,13 +8,13 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::format::beginning::Beginning;
+use crate::beginning::Beginning;
 use crate::format::codec::{Bad, Input, Sink};
 use crate::format::link::{Link, Takes};
-use crate::segment::LAST_VERSION;
+use crate::format::version::LAST_VERSION;
+use crate::read::recover::{self, Checker};
 use crate::write::log::empty_link;
 use crate::write::recompress::Smaller;
-use crate::write::recover::{self, Checker};
 use crate::{
     ClusterId, Codec, Epoch, Error, Fault, Frame, FrameHeader, Log, LogPoint, LogReader, Lsn,
     Timestamp,

@@ -7,15 +7,15 @@ use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::beginning::Beginning;
 use crate::disk::Disk;
-use crate::format::beginning::Beginning;
+use crate::folder::{self, Flushed};
 use crate::format::compression::{Codec, shrink};
 use crate::format::context::Trace;
 use crate::format::frame::visit;
 use crate::format::link::Link;
-use crate::read::view::{Segment, View};
-use crate::segment::{Rewritten, SegmentHeader, Source};
-use crate::write::folder::{self, Flushed};
+use crate::read::view::View;
+use crate::segment::{Rewritten, Segment, SegmentHeader, Source};
 use crate::{ClusterId, Error, Fault, Frame, FrameHeader, Lsn, SourceContext};
 
 /// The segments of a folder, checked against one another. The newest one's `end` is its file's.

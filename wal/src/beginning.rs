@@ -8,8 +8,8 @@ use bytes::Bytes;
 use crate::Disk;
 use crate::format::codec::{Bad, Input, Sink};
 use crate::format::link::Link;
-use crate::read::view::Segment;
-use crate::{ClusterId, Epoch, Error, Fault, LogPoint, LogReader, Lsn, SourceContext, Timestamp};
+use crate::segment::Segment;
+use crate::{ClusterId, Epoch, Error, Fault, LogPoint, Lsn, SourceContext, Timestamp};
 
 const NAME: &str = "beginning";
 const MAGIC: &[u8; 8] = b"PLIMBEG\n";
@@ -21,55 +21,18 @@ const MAX_BYTES: u64 = 1 << 20;
 /// The state of a log after its last missing record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Beginning {
-    cluster: ClusterId,
-    last: LogPoint,
-    chain: u32,
-    timestamp: Timestamp,
+    pub(crate) cluster: ClusterId,
+    pub(crate) last: LogPoint,
+    pub(crate) chain: u32,
+    pub(crate) timestamp: Timestamp,
     /// The last record of each earlier epoch, ascending. The final entry is `last`.
-    epochs: Vec<LogPoint>,
-    context: SourceContext,
+    pub(crate) epochs: Vec<LogPoint>,
+    pub(crate) context: SourceContext,
     /// The event that `context.format_lsn` names.
-    format: Bytes,
+    pub(crate) format: Bytes,
 }
 
 impl Beginning {
-    /// The state before `segment`. Fails as [`Beginning::after`] does.
-    pub(crate) fn before(reader: &LogReader, segment: &Segment) -> Result<Beginning, Error> {
-        let header = &segment.header;
-        Beginning::after(reader, Link::before(header), header.context.clone(), &segment.path)
-    }
-
-    /// The state after `link`, which lies in the segment at `path` or at its start.
-    ///
-    /// # Errors
-    /// [`Error::Gone`] if the format description in effect there is deleted.
-    pub(crate) fn after(
-        reader: &LogReader,
-        link: Link,
-        context: Option<SourceContext>,
-        path: &Path,
-    ) -> Result<Beginning, Error> {
-        let missing = |what| Error::damaged(path, 0, Fault::Field(what));
-        let last = link.last.ok_or_else(|| missing("epoch before"))?;
-        let context = context.ok_or_else(|| missing("source context"))?;
-        let gone = || Error::Gone { first: reader.first_archivable().unwrap_or(last.lsn.next()) };
-        let (_, format) = reader.format_of(&context, last.lsn)?.ok_or_else(gone)?;
-        let mut epochs = reader.epochs();
-        epochs.retain(|point| point.epoch <= last.epoch);
-        if let Some(point) = epochs.last_mut() {
-            *point = last;
-        }
-        Ok(Beginning {
-            cluster: reader.cluster(),
-            last,
-            chain: link.chain,
-            timestamp: link.timestamp.ok_or_else(|| missing("timestamp before"))?,
-            epochs,
-            context,
-            format: Bytes::copy_from_slice(&format),
-        })
-    }
-
     /// The record before the log's first one.
     pub fn last(&self) -> LogPoint {
         self.last
