@@ -146,6 +146,21 @@ fn bad(file: &Path, problem: &dyn std::fmt::Display, wanted: &'static str) -> Er
     Error { file: file.to_owned(), problem: problem.to_string(), wanted }
 }
 
+/// Where Debian, Red Hat, SUSE and Alpine keep the system's CAs.
+const SYSTEM_ROOTS: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// The PEM file of the CAs that this host trusts. As for OpenSSL, `SSL_CERT_FILE` names another.
+pub fn system_roots() -> PathBuf {
+    let usual = || SYSTEM_ROOTS.into_iter().find(|file| Path::new(file).exists());
+    let named = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty());
+    named.map_or_else(|| usual().unwrap_or(SYSTEM_ROOTS[0]).into(), PathBuf::from)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,10 +7,10 @@ use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SerialNumber,
 };
-use ring::{digest, hmac};
+use ring::digest;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::config::ClusterConfig;
+pub use crate::config::ca_seeds::CaSeeds;
 
 /// A certificate that could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -22,37 +22,6 @@ pub enum Error {
     Key,
     #[error("cannot create a certificate: {0}")]
     Certificate(#[from] rcgen::Error),
-}
-
-/// The secret input of a CA: a key for each cluster secret, the first secret's first.
-#[derive(Clone, PartialEq, Eq)]
-pub struct CaSeeds(Vec<Vec<u8>>);
-
-impl std::fmt::Debug for CaSeeds {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("<secret>")
-    }
-}
-
-impl CaSeeds {
-    /// For connections between the cluster's processes, and for HTTPS.
-    pub fn of(cluster: &ClusterConfig) -> CaSeeds {
-        CaSeeds::with_purpose(cluster, "cluster CA")
-    }
-
-    /// Each `purpose` has a CA of its own.
-    pub(crate) fn with_purpose(cluster: &ClusterConfig, purpose: &str) -> CaSeeds {
-        let text = format!("plimsoll {purpose} of {}", cluster.name);
-        let mut seeds = Vec::new();
-        for secret in &cluster.secrets {
-            let secret = hmac::Key::new(hmac::HMAC_SHA256, secret.cleaned().reveal().as_bytes());
-            let seed = hmac::sign(&secret, text.as_bytes()).as_ref().to_vec();
-            if !seeds.contains(&seed) {
-                seeds.push(seed);
-            }
-        }
-        CaSeeds(seeds)
-    }
 }
 
 /// One root for each secret. The first issues, and each signs the one before it, so two hosts trust each other

@@ -3,10 +3,6 @@
 
 use std::path::Path;
 
-use axum::body::Bytes;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
@@ -15,8 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::ClusterConfig;
-use crate::explain::{Code, Coded};
-use crate::http::HttpAuth;
+use crate::explain::Coded;
 
 /// One step of a change. Each can be repeated.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
@@ -107,29 +102,4 @@ impl Request {
         let names = format!("{:?} {:?}", self.subject, self.step).to_lowercase();
         format!("plimsoll {names} {}", self.value)
     }
-}
-
-/// The route's handler.
-pub async fn serve(Extension(http_auth): Extension<HttpAuth>, body: Bytes) -> Response {
-    let (status, Coded { code, text }) = match serde_json::from_slice(&body) {
-        Ok(request) => match run(&http_auth, request).await {
-            Ok(reply) => return Json(reply).into_response(),
-            Err(refusal) => (StatusCode::CONFLICT, refusal),
-        },
-        Err(error) => {
-            let text = format!("invalid request body: {error}");
-            (StatusCode::BAD_REQUEST, Coded::new(Code::HTTP_REQUEST, text))
-        }
-    };
-    crate::http::refuse(status, code, text)
-}
-
-async fn run(http_auth: &HttpAuth, request: Request) -> Result<Reply, Coded> {
-    let (answer, reply) = oneshot::channel();
-    let done = async {
-        http_auth.1.get()?.send((request, answer)).await.ok()?;
-        reply.await.ok()
-    };
-    let why = "this process is starting or stopping, or has no configuration file";
-    done.await.unwrap_or_else(|| Err(Coded::new(Code::ROTATION, why)))
 }

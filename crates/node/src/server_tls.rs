@@ -11,17 +11,10 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 
+pub use crate::certificate::system_roots;
 use crate::certificate::{self, read_pem};
 use crate::config::{ClientCertificate, ServerConfig, TlsMode};
 use crate::verifier::Verifier;
-
-/// Where Debian, Red Hat, SUSE and Alpine keep the system's CAs.
-const SYSTEM_ROOTS: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -31,13 +24,6 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub struct BadFile {
     pub path: PathBuf,
     pub source: BoxError,
-}
-
-/// The PEM file of the CAs that this host trusts. As for OpenSSL, `SSL_CERT_FILE` names another.
-pub fn system_roots() -> PathBuf {
-    let usual = || SYSTEM_ROOTS.into_iter().find(|file| Path::new(file).exists());
-    let named = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty());
-    named.map_or_else(|| usual().unwrap_or(SYSTEM_ROOTS[0]).into(), PathBuf::from)
 }
 
 /// Resolves [`TlsMode::Auto`] for `host`. Other modes are returned unchanged.

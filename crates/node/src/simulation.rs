@@ -2,8 +2,6 @@
 
 use std::cell::Cell;
 
-use crate::wall_clock::Time;
-
 thread_local! {
     /// The error of the simulated wall clocks, in microseconds. A simulation runs on one thread.
     static CLOCK_ERROR: Cell<i64> = const { Cell::new(0) };
@@ -14,10 +12,10 @@ pub fn is_running() -> bool {
     turmoil::in_simulation()
 }
 
-/// The simulated wall-clock time. `None` outside a simulation.
-pub(crate) fn now() -> Option<Time> {
+/// The simulated wall-clock time, in microseconds since 1970 UTC. `None` outside a simulation.
+pub(crate) fn now_micros() -> Option<i64> {
     let since = turmoil::in_simulation().then(turmoil::since_epoch)??;
-    Some(Time::from_micros(since.as_micros() as i64 + CLOCK_ERROR.get()))
+    Some(since.as_micros() as i64 + CLOCK_ERROR.get())
 }
 
 /// Sets the error of the simulated wall clocks, in microseconds.

@@ -22,8 +22,8 @@ impl Time {
     /// By this machine's clock.
     pub fn now() -> Time {
         #[cfg(feature = "sim")]
-        if let Some(now) = crate::simulation::now() {
-            return now;
+        if let Some(micros) = crate::simulation::now_micros() {
+            return Time(micros);
         }
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         Time(since.map_or(0, |since| i64::try_from(since.as_micros()).unwrap_or(i64::MAX)))

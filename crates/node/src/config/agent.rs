@@ -3,17 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use super::error::Problem;
-use super::load::{Fault, Files, at};
-use super::raw::{RawAgent, RawServer, RawTlsMode};
+use super::choices::Promotion;
+use super::connection::{client_certificate, non_empty, port, tls_mode};
+use super::error::{Fault, Problem, at};
+use super::files::Files;
+use super::raw::{RawAgent, RawServer};
 use super::units::{DurationText, SizeText, in_range};
 use super::{
-    ArchiveConfig, ClientCertificate, ClusterConfig, HttpAccess, PostgresConfig,
-    PostgresServerConfig, ServerConfig, StartAt, TlsMode, address, archive, http, postgres,
-    postgres_server,
+    ArchiveConfig, ClusterConfig, HttpAccess, PostgresConfig, PostgresServerConfig, ServerConfig,
+    StartAt, address, archive, http, postgres, postgres_server,
 };
 use crate::cluster::MemberName;
 
@@ -51,19 +49,6 @@ pub struct AgentConfig {
     pub auto_repair: bool,
     /// Its binlog server. Default: none.
     pub binlog: Option<super::BinlogConfig>,
-}
-
-/// Whether a member's server is promoted.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Promotion {
-    /// By its ranking.
-    #[default]
-    Normal,
-    /// Before the others, unless it needs more than 30 s to become writable.
-    Preferred,
-    /// Not even on request.
-    Never,
 }
 
 /// The kind of a member's server.
@@ -276,40 +261,6 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
     })
 }
 
-pub(super) fn tls_mode(
-    mode: RawTlsMode,
-    ca: Option<PathBuf>,
-    files: &Files,
-) -> Result<TlsMode, Problem> {
-    match (mode, ca.map(|ca| files.path(ca))) {
-        (RawTlsMode::VerifyCa, Some(ca)) => Ok(TlsMode::VerifyCa { ca }),
-        (RawTlsMode::VerifyCa, None) => Err(Problem::MissingCa("verify-ca")),
-        (RawTlsMode::VerifyFull, ca) => {
-            Ok(TlsMode::VerifyFull { ca: ca.unwrap_or_else(crate::server_tls::system_roots) })
-        }
-        (_, Some(_)) => Err(Problem::UnusedCa),
-        (RawTlsMode::Auto, None) => Ok(TlsMode::Auto),
-        (RawTlsMode::Disabled, None) => Ok(TlsMode::Disabled),
-        (RawTlsMode::Preferred, None) => Ok(TlsMode::Preferred),
-        (RawTlsMode::Required, None) => Ok(TlsMode::Required),
-    }
-}
-
-pub(super) fn client_certificate(
-    cert: Option<PathBuf>,
-    key: Option<PathBuf>,
-    files: &Files,
-) -> Result<Option<ClientCertificate>, Problem> {
-    match (cert, key) {
-        (None, None) => Ok(None),
-        (Some(cert), key) => {
-            let key = files.path(key.unwrap_or_else(|| cert.clone()));
-            Ok(Some(ClientCertificate { cert: files.path(cert), key }))
-        }
-        (None, Some(_)) => Err(Problem::MissingCertificate),
-    }
-}
-
 fn socket(path: PathBuf, files: &Files) -> Result<PathBuf, Problem> {
     if path.as_os_str().is_empty() {
         return Err(Problem::Empty("write the path of the server's socket (SELECT @@socket)"));
@@ -322,15 +273,6 @@ fn socket(path: PathBuf, files: &Files) -> Result<PathBuf, Problem> {
         return Err(Problem::Range { value, least, most });
     }
     Ok(path)
-}
-
-pub(super) fn port(port: u16) -> Result<(), Problem> {
-    let (least, most) = ("1".to_owned(), u16::MAX.to_string());
-    if port == 0 { Err(Problem::Range { value: port.to_string(), least, most }) } else { Ok(()) }
-}
-
-pub(super) fn non_empty(text: String, fix: &'static str) -> Result<String, Problem> {
-    if text.is_empty() { Err(Problem::Empty(fix)) } else { Ok(text) }
 }
 
 /// The upper half of the range, where hand-numbered servers are not.

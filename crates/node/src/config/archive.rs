@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use super::error::Problem;
-use super::load::Files;
-use super::{Secret, load};
+use super::Secret;
+use super::error::{Fault, Problem, at};
+use super::files::{Files, read_secret};
 use crate::text_file::BOM;
 
 /// The object store for the log's sealed segments, and its credentials.
@@ -69,10 +69,10 @@ pub(super) fn validate(
     url: Option<String>,
     credentials: Option<PathBuf>,
     files: &Files,
-) -> Result<Option<ArchiveConfig>, load::Fault> {
+) -> Result<Option<ArchiveConfig>, Fault> {
     let Some(url) = url else {
         let unused = "is set, but agent.archive is not";
-        return load::at(
+        return at(
             "agent.archive_credentials_file",
             match credentials {
                 Some(_) => Err(Problem::Credentials(unused.to_owned())),
@@ -81,10 +81,10 @@ pub(super) fn validate(
         );
     };
     let config = ArchiveConfig::of(&url).ok_or(Problem::Archive);
-    let mut config = load::at("agent.archive", config)?;
+    let mut config = at("agent.archive", config)?;
     if let Some(file) = credentials {
-        let options = load::read_secret(files.path(file)).and_then(|text| options(&text));
-        config.options = load::at("agent.archive_credentials_file", options)?;
+        let options = read_secret(files.path(file)).and_then(|text| options(&text));
+        config.options = at("agent.archive_credentials_file", options)?;
     }
     Ok(Some(config))
 }

@@ -1,11 +1,8 @@
 //! `[agent.binlog]`: the port on which an agent serves the log as a binlog.
 
-use schemars::JsonSchema;
-use serde::Deserialize;
-
-use super::error::Problem;
-use super::load::{Fault, Files, at};
-use super::raw::{RawAgent, RawRouterTls};
+use super::error::{Fault, Problem, at};
+use super::files::Files;
+use super::raw::RawAgent;
 use super::units::in_range;
 use super::{RouterTls, address};
 
@@ -19,23 +16,6 @@ pub struct BinlogConfig {
     pub connections: usize,
     /// Without it, a self-signed certificate is offered.
     pub tls: Option<RouterTls>,
-}
-
-/// Serves the committed log to native replicas and CDC tools, as a MySQL or MariaDB source would. Needs `[agent.server]`.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RawBinlog {
-    /// `host:port` on which readers connect.
-    pub listen: String,
-    /// Connections at a time, for dumps and for SQL, 1 to 256. Default: 100.
-    #[serde(default = "connections")]
-    pub connections: usize,
-    /// A certificate that readers can verify. Default: a self-signed one, generated at each start.
-    pub tls: Option<RawRouterTls>,
-}
-
-fn connections() -> usize {
-    100
 }
 
 pub(super) fn validate(agent: &RawAgent, files: &Files) -> Result<Option<BinlogConfig>, Fault> {

@@ -4,11 +4,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use schemars::JsonSchema;
-use serde::Deserialize;
-
-use super::error::Problem;
-use super::load::{Fault, Files, at};
+use super::choices::Promote;
+use super::error::{Fault, Problem, at};
+use super::files::Files;
 use super::raw::{RawCoordinator, RawMember, RawMode};
 use super::units::{DurationText, in_range};
 use super::{AgentConfig, ClusterConfig, EtcdConfig, HttpAccess, address, etcd, http};
@@ -101,16 +99,6 @@ pub struct JoinConfig {
 
 /// 9 is the largest number that TaaS was measured with.
 const TIMESTAMPS_MAX: usize = 9;
-/// Who promotes a replica when the source fails.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Promote {
-    /// The coordinator.
-    #[default]
-    Auto,
-    /// An operator, with `plimsoll switchover`.
-    Manual,
-}
 
 const SILENCE: (DurationText, DurationText) =
     (DurationText(Duration::from_millis(500)), DurationText(Duration::from_secs(60)));

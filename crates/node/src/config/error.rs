@@ -275,3 +275,11 @@ impl Problem {
         }
     }
 }
+
+/// A key and its problem. The caller that knows the file's name adds it.
+pub(super) type Fault = (&'static str, Problem);
+
+/// Names the key of a problem.
+pub(super) fn at<T>(key: &'static str, result: Result<T, Problem>) -> Result<T, Fault> {
+    result.map_err(|problem| (key, problem))
+}

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use super::error::Problem;
-use super::load::{Fault, Files, at};
+use super::error::{Fault, Problem, at};
+use super::files::Files;
 use super::raw::RawEtcd;
 use super::{Secret, address};
 

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use super::error::Problem;
-use super::load::{Fault, Files, at, check_length};
+use super::ca_seeds::CaSeeds;
+use super::error::{Fault, Problem, at};
+use super::files::{Files, check_length};
 use super::raw::RawHttp;
 use super::{ClusterConfig, Encryption, Origin, Secret};
-use crate::cluster_ca::CaSeeds;
 
 /// The credentials that a request needs. If tokens and `client_ca` are both set, it needs both. If neither is set, it
 /// needs none: only the playground does that, on loopback.

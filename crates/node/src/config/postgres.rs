@@ -8,9 +8,9 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
 use super::ServerConfig;
-use super::agent::{client_certificate, non_empty, port, tls_mode};
-use super::load::{Fault, Files, at};
-use super::raw::{RawTlsMode, host, user};
+use super::connection::{RawTlsMode, client_certificate, host, non_empty, port, tls_mode, user};
+use super::error::{Fault, at};
+use super::files::Files;
 use super::units::{OrOff, SizeText};
 
 /// Bytes per second.

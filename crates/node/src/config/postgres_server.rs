@@ -6,9 +6,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::ServerConfig;
-use super::agent::{non_empty, port, tls_mode};
-use super::load::{Fault, Files, at};
-use super::raw::{RawTlsMode, host, user};
+use super::connection::{RawTlsMode, host, non_empty, port, tls_mode, user};
+use super::error::{Fault, at};
+use super::files::Files;
 
 /// A PostgreSQL server that is the cluster's primary or one of its hot standbys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,11 +72,11 @@ pub(super) struct RawPostgresServer {
     /// Shell command that stops the server in fast mode, for a switchover, a rewind or a rebuild. Default: pg_ctl stop.
     stop_command: Option<String>,
     /// Start the server 5 s after its postmaster has died, unless failover is paused. Default: true.
-    #[serde(default = "super::raw::yes")]
+    #[serde(default = "super::connection::yes")]
     start_after_crash: bool,
     /// Keep logical replication slots through a failover (PostgreSQL 16 and later), and drop unused slots that a former
     /// primary has left. Default: true.
-    #[serde(default = "super::raw::yes")]
+    #[serde(default = "super::connection::yes")]
     failover_slots: bool,
 }
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use super::error::Problem;
-use super::load::{Fault, at};
+use super::error::{Fault, Problem, at};
 use super::raw::RawQuery;
 use super::units::{DurationText, in_range};
 use super::{DefaultLevel, HttpAccess, RouterUser, Secret, ServerConfig, TlsMode, address, http};

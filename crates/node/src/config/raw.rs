@@ -8,9 +8,9 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::router::DefaultLevel;
+use super::choices::{DefaultLevel, Promote, Promotion};
+use super::connection::{RawTlsMode, host, user, yes};
 use super::units::{DurationText, OrOff, SizeText};
-use super::{Promote, Promotion};
 use crate::cluster::{AckWhen, DomainName, MemberName};
 
 /// JSON schema of the file, pretty-printed: what `plimsoll config schema` prints.
@@ -165,7 +165,7 @@ pub(super) struct RawAgent {
     /// The agent's database server. Omit it for a witness.
     pub server: Option<RawServer>,
     /// The binlog server for native replicas and CDC tools. Default: off.
-    pub binlog: Option<super::binlog::RawBinlog>,
+    pub binlog: Option<RawBinlog>,
     /// A PostgreSQL replica of a MySQL or MariaDB source, in place of `server`.
     pub postgres: Option<super::postgres::RawPostgres>,
     /// The agent's server if the cluster's source is PostgreSQL, in place of `server`.
@@ -238,23 +238,17 @@ pub(super) struct RawServer {
     pub manage_settings: bool,
 }
 
-/// TLS for connections to a server.
-#[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum RawTlsMode {
-    /// As "preferred" for a server on another host, and as "disabled" on this host.
-    #[default]
-    Auto,
-    /// Plain TCP.
-    Disabled,
-    /// TLS if the server offers it; accepts any certificate.
-    Preferred,
-    /// TLS; accepts any certificate.
-    Required,
-    /// TLS; verifies the certificate chain.
-    VerifyCa,
-    /// TLS; verifies the certificate chain and the host name.
-    VerifyFull,
+/// Serves the committed log to native replicas and CDC tools, as a MySQL or MariaDB source would. Needs `[agent.server]`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RawBinlog {
+    /// `host:port` on which readers connect.
+    pub listen: String,
+    /// Connections at a time, for dumps and for SQL, 1 to 256. Default: 100.
+    #[serde(default = "binlog_connections")]
+    pub connections: usize,
+    /// A certificate that readers can verify. Default: a self-signed one, generated at each start.
+    pub tls: Option<RawRouterTls>,
 }
 
 /// For `plimsoll coordinator`, which manages epochs, membership, the quorum policy and failover.
@@ -491,6 +485,10 @@ fn connections() -> usize {
     1000
 }
 
+fn binlog_connections() -> usize {
+    100
+}
+
 fn query_connections() -> usize {
     32
 }
@@ -519,10 +517,6 @@ fn segment() -> SizeText {
     SizeText(64 << 20)
 }
 
-pub(super) fn yes() -> bool {
-    true
-}
-
 fn encryption() -> super::Encryption {
     super::Encryption::Required
 }
@@ -535,16 +529,8 @@ fn recompress_after() -> OrOff<DurationText> {
     OrOff(Some(DurationText(Duration::from_secs(3600))))
 }
 
-pub(super) fn host() -> String {
-    "127.0.0.1".to_owned()
-}
-
 fn port() -> u16 {
     3306
-}
-
-pub(super) fn user() -> String {
-    "plimsoll".to_owned()
 }
 
 fn start() -> String {

@@ -3,17 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use schemars::JsonSchema;
-use serde::Deserialize;
-
-use super::agent::{non_empty, tls_mode};
-use super::error::Problem;
-use super::load::{Fault, Files, at};
-use super::raw::{RawRouter, RawRouterUser};
+use super::choices::DefaultLevel;
+use super::connection::tls_mode;
+use super::error::{Fault, Problem, at};
+use super::files::Files;
+use super::raw::RawRouter;
+use super::router_user::{RouterUser, user};
 use super::units::{DurationText, in_range};
-use super::{
-    ClusterConfig, HttpAccess, QueryConfig, Secret, TlsMode, address, duration, http, query,
-};
+use super::{ClusterConfig, HttpAccess, QueryConfig, TlsMode, address, http, query};
 
 /// A router: where applications connect.
 #[derive(Debug, Clone)]
@@ -68,35 +65,6 @@ impl RouterConfig {
     }
 }
 
-/// A consistency level that can be a default. `token` cannot: every read without a token would fail.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(try_from = "String")]
-#[schemars(inline)]
-#[allow(missing_docs)]
-pub enum DefaultLevel {
-    Session,
-    Strong,
-    Bounded(Duration),
-    Eventual,
-}
-
-impl TryFrom<String> for DefaultLevel {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<DefaultLevel, String> {
-        match (text.as_str(), text.strip_prefix("bounded=")) {
-            (_, Some(age)) => duration(age).map(DefaultLevel::Bounded),
-            ("session", _) => Ok(DefaultLevel::Session),
-            ("strong", _) => Ok(DefaultLevel::Strong),
-            ("eventual", _) => Ok(DefaultLevel::Eventual),
-            _ => Err(format!(
-                "{text:?} is not a default consistency level; write \"session\", \"strong\", \
-                 \"bounded=500ms\" or \"eventual\""
-            )),
-        }
-    }
-}
-
 /// PEM files for TLS with clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouterTls {
@@ -104,21 +72,6 @@ pub struct RouterTls {
     pub cert: PathBuf,
     /// Its private key.
     pub key: PathBuf,
-}
-
-/// An application's account.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RouterUser {
-    /// The name with which the application logs in to the router.
-    pub name: String,
-    /// Its password there.
-    pub password: Secret,
-    /// Its account at the servers. Default: `name`.
-    pub server_user: String,
-    /// That account's password. Default: `password`.
-    pub server_password: Secret,
-    /// Its own default level. Default: the router's.
-    pub consistency: Option<DefaultLevel>,
 }
 
 /// A value beyond a machine's file descriptors is probably a typo.
@@ -194,22 +147,6 @@ pub(super) fn validate(
         self_signed_tls: raw.self_signed_tls.unwrap_or(true),
         transactions_on_replicas: raw.transactions_on_replicas.unwrap_or(true),
     })
-}
-
-fn user(raw: RawRouterUser, files: &Files) -> Result<RouterUser, Fault> {
-    let name = at("router.users.name", non_empty(raw.name, "write the account's name"))?;
-    let keys = ("password_file", "password_env");
-    let password = files.secret(raw.password_file, raw.password_env, keys);
-    let password = at("router.users.password_file", password)?;
-    let server_password = match (raw.server_password_file, raw.server_password_env) {
-        (None, None) => password.clone(),
-        (file, env) => {
-            let keys = ("server_password_file", "server_password_env");
-            at("router.users.server_password_file", files.secret(file, env, keys))?
-        }
-    };
-    let server_user = raw.server_user.unwrap_or_else(|| name.clone());
-    Ok(RouterUser { name, password, server_user, server_password, consistency: raw.consistency })
 }
 
 #[cfg(test)]

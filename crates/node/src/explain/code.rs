@@ -2,12 +2,9 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::str::FromStr;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-use super::codes::{PAGES, RANGES};
 
 /// Names one cause that a person can act on. Printed as `PLM501`. One that came over the wire from a
 /// newer build may have no page here.
@@ -15,17 +12,6 @@ use super::codes::{PAGES, RANGES};
 pub struct Code(pub(super) u16);
 
 impl Code {
-    /// What `plimsoll explain` prints; `None` if this build does not know the code.
-    pub fn page(self) -> Option<&'static str> {
-        PAGES.iter().find(|(code, _)| *code == self).map(|(_, page)| *page)
-    }
-
-    /// The page's heading without the code; empty if this build does not know it.
-    pub fn title(self) -> &'static str {
-        let heading = self.page().and_then(|page| page.lines().next()).unwrap_or_default();
-        heading.split_once(": ").map_or("", |(_, title)| title)
-    }
-
     pub(super) fn hundred(self) -> u16 {
         self.0 / 100
     }
@@ -60,7 +46,7 @@ pub enum BadCode {
 
 impl Code {
     /// Reads `PLM501`, `plm501` or `501`, whether this build knows it or not.
-    fn of_form(text: &str) -> Result<Code, BadCode> {
+    pub(super) fn of_form(text: &str) -> Result<Code, BadCode> {
         let bad = || BadCode::Form(text.to_owned());
         let prefixed = text.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("PLM"));
         let digits = if prefixed { text.get(3..).unwrap_or_default() } else { text };
@@ -68,31 +54,6 @@ impl Code {
             return Err(bad());
         }
         digits.parse().map(Code).map_err(|_| bad())
-    }
-
-    /// Describes the codes in the same hundred.
-    fn near(self) -> String {
-        let range = RANGES.iter().min_by_key(|(hundred, _)| hundred.abs_diff(self.hundred()));
-        let Some((hundred, what)) = range else { return String::new() };
-        let mut known = PAGES.iter().map(|(code, _)| code).filter(|c| c.hundred() == *hundred);
-        match (known.next(), known.next_back()) {
-            (Some(first), Some(last)) => format!("{what}: {first} to {last}"),
-            (Some(only), None) => format!("{what}: {only}"),
-            (None, _) => (*what).to_owned(),
-        }
-    }
-}
-
-impl FromStr for Code {
-    type Err = BadCode;
-
-    /// Only codes that have a page.
-    fn from_str(text: &str) -> Result<Code, BadCode> {
-        let code = Code::of_form(text.trim())?;
-        match code.page() {
-            Some(_) => Ok(code),
-            None => Err(BadCode::Unknown { code, near: code.near() }),
-        }
     }
 }
 

@@ -9,6 +9,7 @@
 
 mod code;
 mod codes;
+mod lookup;
 mod mysql_only;
 mod disk;
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::code::BadCode;
 use super::codes::{NAMES, PAGES, RANGES};
 use super::*;
 

@@ -17,7 +17,7 @@ use tokio_rustls::{Accept, TlsAcceptor};
 
 use super::HttpAuth;
 use super::own_certificate::OwnCertificates;
-use super::serve::UnderWay;
+use super::under_way::UnderWay;
 
 /// Connections that are kept alive. An eighth as many more are accepted for one request each: an application's is
 /// refused, and a health check's or an operator's is served.

@@ -18,8 +18,10 @@ mod listener;
 mod own_certificate;
 mod read_only;
 mod refusal;
+mod secrets;
 mod serve;
 mod throttle;
+mod under_way;
 
 #[cfg(test)]
 mod tests;
@@ -31,5 +33,7 @@ pub use described::refuse_unknown_input;
 pub use error::tls as tls_error;
 pub use listener::BoundedListener;
 pub use refusal::{Refusal, refuse};
-pub use serve::{Busy, serve};
+pub(crate) use secrets::change_secret;
+pub use serve::serve;
 pub use throttle::MaxLag;
+pub use under_way::Busy;

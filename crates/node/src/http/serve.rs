@@ -3,7 +3,6 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::Router;
@@ -19,6 +18,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::refusal::refuse;
+use super::under_way::UnderWay;
 use super::{Access, BoundedListener, HttpAuth, cross_site, read_only};
 use crate::explain::{Code, Coded};
 
@@ -43,69 +43,6 @@ fn is_for_applications(path: &str) -> bool {
 const BODY_MAX: usize = 2 << 20;
 /// How long the body of a refused request may keep arriving.
 const DISCARD_FOR: Duration = Duration::from_secs(2);
-
-/// Tracks a connection's requests in progress. While there is one, the connection is not idle.
-#[derive(Debug, Clone)]
-pub(super) struct UnderWay(Arc<Requests>);
-
-#[derive(Debug, Default)]
-struct Requests {
-    begun: AtomicUsize,
-    under_way: AtomicUsize,
-    /// The connection is unencrypted, and from another host.
-    exposed: AtomicBool,
-    encrypted: AtomicBool,
-    /// The connection is past the port's limit.
-    excess: bool,
-}
-
-impl UnderWay {
-    pub fn new(excess: bool) -> UnderWay {
-        UnderWay(Arc::new(Requests { excess, ..Requests::default() }))
-    }
-
-    pub fn set_exposed(&self, exposed: bool) {
-        self.0.exposed.store(exposed, Ordering::Relaxed);
-    }
-
-    pub fn set_encrypted(&self) {
-        self.set_exposed(false);
-        self.0.encrypted.store(true, Ordering::Relaxed);
-    }
-
-    pub fn any(&self) -> bool {
-        self.0.under_way.load(Ordering::Relaxed) > 0
-    }
-
-    /// The number of requests admitted so far.
-    pub fn begun(&self) -> usize {
-        self.0.begun.load(Ordering::Relaxed)
-    }
-
-    fn one(&self) -> Busy {
-        self.0.begun.fetch_add(1, Ordering::Relaxed);
-        self.0.under_way.fetch_add(1, Ordering::Relaxed);
-        Busy(self.clone())
-    }
-}
-
-/// A request that is being answered. A handler whose body goes on after its answer has begun keeps
-/// the one that is in the request's extensions for as long.
-#[derive(Debug)]
-pub struct Busy(UnderWay);
-
-impl Busy {
-    /// Whether the request came over TLS.
-    pub fn is_encrypted(&self) -> bool {
-        self.0.0.encrypted.load(Ordering::Relaxed)
-    }
-}
-
-impl Drop for Busy {
-    fn drop(&mut self) {
-        self.0.0.under_way.fetch_sub(1, Ordering::Relaxed);
-    }
-}
 
 impl Connected<IncomingStream<'_, BoundedListener>> for UnderWay {
     fn connect_info(stream: IncomingStream<'_, BoundedListener>) -> UnderWay {
@@ -143,7 +80,7 @@ async fn shed_excess(
     request: Request,
     next: Next,
 ) -> Response {
-    if !under_way.0.excess {
+    if !under_way.is_excess() {
         return next.run(request).await;
     }
     let mut response = if is_for_applications(request.uri().path()) {
@@ -165,7 +102,7 @@ async fn admit(
     mut request: Request,
     next: Next,
 ) -> Response {
-    if under_way.0.exposed.load(Ordering::Relaxed)
+    if under_way.is_exposed()
         && http_auth.requires_https()
         && !is_health_check(request.uri().path())
     {

@@ -6,7 +6,7 @@ use axum::routing::{self, MethodRouter};
 use serde_json::json;
 
 use super::{Document, Route};
-use crate::rotation;
+use crate::{http, rotation};
 
 /// Routes whose handlers have the state `S`.
 pub struct Routes<'a, S> {
@@ -36,7 +36,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<'_, S> {
         let route = self.get("/metrics", metrics, "metrics", "Get metrics");
         route.text(200, "text/plain", "Prometheus text format.");
         let summary = "Run one step of a change of secrets at this process";
-        self.post("/v1/secrets", rotation::serve, "changeSecret", summary)
+        self.post("/v1/secrets", http::change_secret, "changeSecret", summary)
             .details(
                 "For `plimsoll rotate`, `encrypt` and `invite`. It needs the cluster secret too.",
             )

@@ -4,7 +4,6 @@ use std::fmt;
 
 use ring::hmac;
 
-use super::PeerRole;
 use crate::cluster::MemberName;
 use crate::config::Secret;
 
@@ -19,6 +18,42 @@ pub const VERSIONS: Versions = Versions { least: 2, most: 2 };
 /// For a peer of 0.2.0, which speaks the same wire version as 0.3.0, or of an earlier release.
 pub const UPGRADE_STEP: &str =
     "upgrade every process to 0.3.0 first, or stop them all before the upgrade";
+
+/// A process's role. The numbers are part of the wire format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[repr(u8)]
+pub enum PeerRole {
+    /// `plimsoll agent`.
+    Member = 1,
+    /// `plimsoll coordinator`.
+    Coordinator = 2,
+    /// Takes timestamps, at the port of a member that hosts a timestamp server.
+    TimestampClient = 3,
+    /// A subcommand, which only sends requests.
+    Client = 4,
+    /// `plimsoll router`.
+    Router = 5,
+}
+
+impl PeerRole {
+    pub(super) fn from_byte(byte: u8) -> Option<PeerRole> {
+        use PeerRole::{Client, Coordinator, Member, Router, TimestampClient};
+        let all = [Member, Coordinator, TimestampClient, Client, Router];
+        all.into_iter().find(|role| *role as u8 == byte)
+    }
+}
+
+impl fmt::Display for PeerRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            PeerRole::Member => "member",
+            PeerRole::Coordinator => "coordinator",
+            PeerRole::TimestampClient => "timestamp client",
+            PeerRole::Client => "client",
+            PeerRole::Router => "router",
+        })
+    }
+}
 
 /// A range of protocol versions, both ends included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,51 +1,14 @@
 //! The identities of this process and its peers.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
-use super::{Error, TlsMaterial};
+use super::{Error, PeerRole, TlsMaterial};
 use crate::certificate::Expiry;
 use crate::cluster::MemberName;
 use crate::cluster_ca::CaSeeds;
 use crate::config::{ClusterConfig, Encryption, Secret};
-
-/// A process's role. The numbers are part of the wire format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[repr(u8)]
-pub enum PeerRole {
-    /// `plimsoll agent`.
-    Member = 1,
-    /// `plimsoll coordinator`.
-    Coordinator = 2,
-    /// Takes timestamps, at the port of a member that hosts a timestamp server.
-    TimestampClient = 3,
-    /// A subcommand, which only sends requests.
-    Client = 4,
-    /// `plimsoll router`.
-    Router = 5,
-}
-
-impl PeerRole {
-    pub(super) fn from_byte(byte: u8) -> Option<PeerRole> {
-        use PeerRole::{Client, Coordinator, Member, Router, TimestampClient};
-        let all = [Member, Coordinator, TimestampClient, Client, Router];
-        all.into_iter().find(|role| *role as u8 == byte)
-    }
-}
-
-impl fmt::Display for PeerRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            PeerRole::Member => "member",
-            PeerRole::Coordinator => "coordinator",
-            PeerRole::TimestampClient => "timestamp client",
-            PeerRole::Client => "client",
-            PeerRole::Router => "router",
-        })
-    }
-}
 
 /// This process's identity and credentials. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -27,8 +27,8 @@ use std::time::Duration;
 
 pub use connection::{Connection, Incoming, Listener, connect};
 pub use error::Error;
-pub use hello::{UPGRADE_STEP, VERSIONS, Versions};
-pub use identity::{Identity, Peer, PeerRole};
+pub use hello::{PeerRole, UPGRADE_STEP, VERSIONS, Versions};
+pub use identity::{Identity, Peer};
 pub use message::{Message, Receiver, Sender};
 pub(crate) use tls::TlsMaterial;
 

@@ -6,7 +6,9 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Fault, Files, encryption, encryption_markers, parse_raw, validate_cluster};
+use super::{encryption, encryption_markers, parse_raw, validate_cluster};
+use crate::config::error::Fault;
+use crate::config::files::Files;
 use crate::config::raw::{RawCluster, RawConfig, RawMode};
 use crate::config::{AgentConfig, ClusterConfig, Error, HttpAccess, Secret, agent, http};
 use crate::text_file;
