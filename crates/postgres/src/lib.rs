@@ -16,7 +16,6 @@ pub mod drift;
 mod error;
 pub mod facts;
 pub mod login;
-mod pooler;
 pub mod protocol;
 pub mod scanner;
 pub mod session;

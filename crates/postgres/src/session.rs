@@ -15,8 +15,9 @@ use wal::postgres::{lsn_text, parse_lsn, position};
 
 use super::error::{Error, Kind, within};
 use super::{NAME, REWIND_SLOT, SLOT, TEMPLATE_SLOT};
-use crate::directory::programs::major_of;
-use crate::login::{Failure, OPTIONS, expect_major, log_in, log_in_over, superuser_options};
+use crate::login::{
+    Failure, OPTIONS, expect_major, log_in, log_in_over, major_of, superuser_options,
+};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for statements that wait for the disk.

@@ -10,6 +10,7 @@ use tokio::process::Command;
 use super::config::OPTIONS;
 use super::{DataDirectory, failed};
 use crate::error::{Error, Kind};
+use crate::login::major_of;
 
 /// The environment variables that programs inherit. The agent's others can hold secrets, or redirect libpq.
 const INHERITED: [&str; 6] = ["PATH", "LANG", "LC_ALL", "TZ", "LD_LIBRARY_PATH", "HOME"];
@@ -46,10 +47,6 @@ pub(super) fn read_end(path: &Path) -> String {
         file.take(4096).read_to_end(&mut bytes).map(|_| bytes)
     };
     String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
-}
-
-pub(crate) fn major_of(data_directory: &Path) -> Option<u32> {
-    fs::read_to_string(data_directory.join("PG_VERSION")).ok()?.trim().parse().ok()
 }
 
 impl DataDirectory {
