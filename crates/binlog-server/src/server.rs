@@ -1,19 +1,16 @@
-//! The binlog port, and what its connections share.
+//! The state that the connections of the binlog port share.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use plimsoll_mysql::binlog::GtidState;
 use plimsoll_mysql::protocol::login::Greeting;
-use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_mysql::protocol::server::rsa_key::LazyRsaKey;
 use plimsoll_mysql::protocol::server::tls::Tls;
-use plimsoll_mysql::protocol::transport::keep_alive;
 use plimsoll_mysql_backend::feed::Older;
 use plimsoll_node::config::{BinlogConfig, ServerConfig};
 use plimsoll_replication::log::LogHandle;
 use plimsoll_replication::report::BinlogReader;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -23,7 +20,6 @@ use crate::binlog::{History, index};
 use crate::connections::{Connections, Entry};
 use crate::error::Error;
 use crate::member::Member;
-use crate::session;
 
 /// Each account lookup is a login of the agent at its server, and any client can cause one.
 const LOOKUPS_MAX: usize = 2;
@@ -81,34 +77,6 @@ impl BinlogServer {
     /// The SHA-256 of its TLS certificate.
     pub fn certificate(&self) -> [u8; 32] {
         self.tls.fingerprint()
-    }
-
-    /// Accepts connections until it is dropped. They end with the runtime.
-    pub async fn serve(self: Arc<Self>, listener: TcpListener) {
-        loop {
-            match listener.accept().await {
-                Ok((stream, _)) => drop(tokio::spawn(Box::pin(self.clone().connection(stream)))),
-                Err(error) => plimsoll_node::descriptors::after_failed_accept(error).await,
-            }
-        }
-    }
-
-    async fn connection(self: Arc<Self>, stream: TcpStream) -> std::io::Result<()> {
-        stream.set_nodelay(true)?;
-        keep_alive(&stream)?;
-        let slot =
-            self.connections.enter(stream.peer_addr()?, stream.local_addr()?.ip().to_canonical());
-        let mut client = Pipe::new(Box::new(stream));
-        match slot {
-            Ok(slot) => {
-                let session = Box::pin(session::run(&self, &slot, client));
-                slot.killed.run_until_cancelled(session).await.unwrap_or(Ok(()))
-            }
-            Err(error) => {
-                client.put_packet(0, &error.first_packet());
-                client.flush().await
-            }
-        }
     }
 
     /// The running dumps.
