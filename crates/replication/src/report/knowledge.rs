@@ -7,7 +7,6 @@ use plimsoll_node::cluster::{QuorumConfig, Shipper};
 use serde::{Deserialize, Serialize};
 use wal::ClusterId;
 
-use super::View;
 use crate::timestamp::Succession;
 
 /// Each field is compared separately: a restored store that has granted again has the greater epoch but the older
@@ -82,12 +81,6 @@ impl Knowledge {
         }
         newer(self.timestamps, store.timestamps)
             .then(|| format!("configuration {} of the timestamp servers", self.timestamps[1]))
-    }
-}
-
-impl From<&View> for Knowledge {
-    fn from(view: &View) -> Knowledge {
-        Knowledge::new(view.cluster, view.shipper, &view.config, &view.timestamps)
     }
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn, Timestamp};
 
 use super::{Consumer, ConsumerAsk, Knowledge};
-use crate::timestamp::{self, ServerLocation, Roster, Succession};
+use crate::timestamp::{self, Roster, ServerLocation, Succession};
 
 /// Agent to coordinator: [`Request`].
 pub const REQUEST: u8 = 64;
@@ -209,6 +209,12 @@ pub struct View {
     /// Tokens of these writes are refused.
     #[serde(default)]
     pub given_up: Vec<GivenUp>,
+}
+
+impl From<&View> for Knowledge {
+    fn from(view: &View) -> Knowledge {
+        Knowledge::new(view.cluster, view.shipper, &view.config, &view.timestamps)
+    }
 }
 
 impl View {

@@ -6,73 +6,18 @@ use std::time::Duration;
 use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{Grant, MemberAddress, MemberName, Shipper, causes};
-use plimsoll_node::explain::Code;
-use plimsoll_node::wire::{self, Connection, Identity, Receiver, Sender};
+use plimsoll_node::wire::Identity;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use super::adopt::{self, Fence};
 use super::error;
 use super::message::{Ask, MemberLog, kind};
-use super::sender;
-
-/// Timeouts for connecting to a member and for its answer. A promise takes at most two fsyncs.
-const CONNECT: Duration = Duration::from_secs(2);
-const ANSWER: Duration = Duration::from_secs(10);
+use super::request::{ask, connect};
 
 /// Pauses between attempts to reach a member that has not promised.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-
-/// Connects to a member's log port, and checks that the peer has the expected name.
-pub(super) async fn connect(
-    member: &MemberAddress,
-    identity: &Identity,
-) -> Result<Connection, Error> {
-    let connection = wire::connect(&member.listen, identity, sender::PEER, CONNECT)
-        .await
-        .map_err(|source| error::connection(&member.member, source))?;
-    let answered = &connection.peer().name;
-    if answered != member.member.as_str() {
-        let answered = answered.clone();
-        return Err(Error::reconnect(
-            Code::MEMBER_NAME,
-            format!("the member at {}'s address identifies itself as {answered:?}", member.member),
-        ));
-    }
-    Ok(connection)
-}
-
-/// Sends one request on behalf of a shipper. The member answers with the state of its log.
-pub(super) async fn ask(
-    member: &MemberAddress,
-    to: &mut Sender,
-    from: &mut Receiver,
-    question: u8,
-    answer: u8,
-    asked: Ask,
-) -> Result<MemberLog, Error> {
-    let name = &member.member;
-    let wire = |source| error::connection(name, source);
-    to.send_json(question, &asked).await.map_err(wire)?;
-    let silent = |_| error::silent(name, ANSWER.as_secs());
-    let message = timeout(ANSWER, from.next()).await.map_err(silent)?.map_err(wire)?;
-    let message = message.ok_or_else(|| error::closed(name))?;
-    if message.kind == kind::REFUSED {
-        return Err(sender::refusal(name, &message));
-    }
-    let bad = |reason| error::invalid_message(name, message.kind, reason);
-    if message.kind != answer {
-        return Err(bad(format!("expected {answer}")));
-    }
-    let member_log: MemberLog =
-        serde_json::from_slice(&message.body).map_err(|error| bad(error.to_string()))?;
-    if member_log.voter.member != *name {
-        return Err(bad(format!("it identifies itself as {}", member_log.voter.member)));
-    }
-    Ok(member_log)
-}
 
 async fn promise(
     member: &MemberAddress,

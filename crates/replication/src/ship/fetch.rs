@@ -12,7 +12,7 @@ use wal::{Beginning, Epoch, Frame, LogPoint, Lsn};
 
 use super::error;
 use super::message::{Fetch, LIMIT, MemberLog, kind};
-use super::{fence, sender};
+use super::request;
 use crate::archive::{self, Archive};
 use crate::log::{Append, LogHandle, Refusal, history};
 
@@ -92,7 +92,7 @@ async fn from_member(
     let name = &member.member;
     let wire = |source| error::connection(name, source);
     let bad = |kind, reason| error::invalid_message(name, kind, reason);
-    let (mut to, from) = fence::connect(member, identity).await?.split();
+    let (mut to, from) = request::connect(member, identity).await?.split();
     let mut fetching = Fetching::new(from.with_limit(LIMIT), name.clone());
     let mut appending = Appending::new(log, shipper, missing.after);
     let from = Lsn::after(missing.after.map(|point| point.lsn));
@@ -244,7 +244,7 @@ impl Fetching {
     }
 
     fn refused(&self, message: &Message) -> Error {
-        let refusal = sender::refusal(&self.member, message);
+        let refusal = request::refusal(&self.member, message);
         match refusal.cause() {
             Some(&crate::log::Error::Refused(Refusal::Removed { first })) => {
                 error::Trimmed { member: self.member.clone(), first }.into()

@@ -7,9 +7,9 @@ use tokio::task::spawn_blocking;
 use wal::{Damage, Frame, RepairedSegment};
 
 use super::error;
-use super::fence;
 use super::fetch::Fetching;
 use super::message::{Fetch, LIMIT, kind};
+use super::request;
 use crate::log;
 
 /// Fetches the records of a corrupt segment from `member`. The result is not yet part of the log.
@@ -21,7 +21,7 @@ pub async fn fetch(
     identity: &Identity,
     damage: Damage,
 ) -> Result<RepairedSegment, Error> {
-    receive(fence::connect(member, identity).await?, &member.member, damage).await
+    receive(request::connect(member, identity).await?, &member.member, damage).await
 }
 
 /// As [`fetch`], over a connection to member `name`.

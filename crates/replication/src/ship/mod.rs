@@ -24,6 +24,7 @@ pub mod mend;
 pub mod message;
 mod own;
 mod past;
+mod request;
 pub mod sender;
 pub mod serve;
 mod window;

@@ -12,7 +12,7 @@ use plimsoll_node::cluster::{
     AckWhen, ErrorClass, Grant, MemberAddress, MemberName, Shipper, Voter, causes,
 };
 use plimsoll_node::poll;
-use plimsoll_node::wire::{self, Identity, Message, PeerRole};
+use plimsoll_node::wire::{self, Identity, Message};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -22,9 +22,9 @@ use super::commit_delay::{self, CommitDelay};
 use super::error;
 use super::message::{self, AppendHead, Ask, MESSAGE_BYTES, MemberLog, Report, kind};
 use super::past::{self, Past};
-use super::{Window, adopt};
+use super::{Window, adopt, request};
 use crate::archive::Archive;
-use crate::log::{self, LogHandle, Refusal, history};
+use crate::log::{self, LogHandle, history};
 use crate::quorum::Reported;
 
 /// Bytes sent to a member and not yet reported flushed: bounds what waits in its queues.
@@ -162,11 +162,10 @@ impl Sender<'_> {
     }
 
     async fn session(&mut self, pause: &mut Backoff) -> Result<Never, Error> {
-        let (to, mut from) =
-            super::fence::connect(self.member, &self.context.identity).await?.split();
+        let (to, mut from) = request::connect(self.member, &self.context.identity).await?.split();
         let mut to = to.with_deadline(message_timeout(message::LIMIT));
         let applied_at_once = self.context.grant.ack == AckWhen::Applied;
-        let member_log = super::fence::ask(
+        let member_log = request::ask(
             self.member,
             &mut to,
             &mut from,
@@ -455,7 +454,7 @@ impl Sender<'_> {
     }
 
     fn refused(&self, message: &Message) -> Error {
-        refusal(&self.member.member, message)
+        request::refusal(&self.member.member, message)
     }
 
     fn bad(&self, kind: u8, reason: String) -> Error {
@@ -470,16 +469,3 @@ impl Sender<'_> {
         error::silent(&self.member.member, SILENCE.as_secs())
     }
 }
-
-/// A REFUSED message as an error.
-pub(super) fn refusal(member: &MemberName, message: &Message) -> Error {
-    let member = member.clone();
-    match serde_json::from_slice::<Refusal>(&message.body) {
-        Ok(Refusal::Fenced { promised }) => error::Fenced { member, promised }.into(),
-        Ok(refusal) => Error::from(crate::log::Error::Refused(refusal)),
-        Err(error) => error::invalid_message(&member, message::kind::REFUSED, error),
-    }
-}
-
-/// The role in which members connect to each other.
-pub(super) const PEER: PeerRole = PeerRole::Member;

@@ -1,4 +1,4 @@
-//! The timestamp client: adds timeouts and configuration changes to `panel`.
+//! The timestamp client: adds timeouts and configuration changes to `link`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,8 +14,7 @@ use wal::Timestamp;
 
 use super::clock::Reading;
 use super::error;
-use super::link::QUEUE;
-use super::panel::Panel;
+use super::link::{Panel, QUEUE};
 use super::{RUN_COUNT_MAX, Roster, RunOfTimestamps, Server};
 
 /// The limit on concurrent takes; further ones wait. It is below a link's queue size, so no request is rejected.

@@ -14,7 +14,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::Incarnation;
 
-use super::server_core::RAISE_MAX;
+/// The most by which a client may raise the counter: two hundred days at a million a second. A larger step can only be
+/// a mistake, and the counter cannot be lowered again. Up to the end of `CLOCK_COUNTERS` any step is allowed,
+/// whatever this host's clock shows.
+pub(super) const RAISE_MAX: u64 = 1 << 44;
 
 /// One generation of N = 2M - 1 servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

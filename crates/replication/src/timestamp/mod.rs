@@ -20,7 +20,6 @@ mod configuration;
 mod error;
 mod link;
 pub mod message;
-mod panel;
 mod reservation;
 mod run;
 mod server;
@@ -33,10 +32,12 @@ mod sim;
 mod tests;
 
 pub use client::TimestampClient;
-pub use configuration::{Change, Configuration, Replaced, Roster, ServerEntry, Succession, TimestampState};
 pub(crate) use configuration::ServerLocation;
-pub use error::{Backwards, Unavailable};
+pub use configuration::{
+    Change, Configuration, Replaced, Roster, ServerEntry, Succession, TimestampState,
+};
 pub(crate) use error::SilentServer;
+pub use error::{Backwards, Unavailable};
 pub use message::Refusal;
 pub use reservation::Reservation;
 pub use run::RunOfTimestamps;

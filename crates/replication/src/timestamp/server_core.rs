@@ -3,6 +3,7 @@
 use wal::{Incarnation, Timestamp};
 
 use super::clock::CLOCK_COUNTERS;
+use super::configuration::RAISE_MAX;
 use super::{Configuration, RUN_COUNT_MAX, Succession};
 
 /// Counters reserved by one durable write. A restart skips the rest of them, and 2^56 counters allow four billion
@@ -12,10 +13,6 @@ fn reserve_size() -> u64 {
 }
 /// With `max_clock_skew`, commits wait until the clock has passed what a restart has skipped: a second.
 const SHORT_RESERVE: u64 = 1 << 20;
-/// The most by which a client may raise the counter: two hundred days at a million a second. A larger step can only be
-/// a mistake, and the counter cannot be lowered again. Up to the end of [`CLOCK_COUNTERS`] any step is allowed,
-/// whatever this host's clock shows.
-pub(super) const RAISE_MAX: u64 = 1 << 44;
 
 /// The server's durable state, written as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
