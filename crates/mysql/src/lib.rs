@@ -5,6 +5,8 @@
 
 pub mod access;
 pub mod binlog;
+mod charset;
+mod flavor;
 pub mod sql;
 pub use sql::lexer;
 pub mod protocol;

@@ -3,10 +3,12 @@
 //! A server chooses the account by the address that it sees, which is ours and not the client's. `read` lists the
 //! accounts with one user name, `host` orders and matches them as the server does, and `decision` compares the client's
 //! account with ours. `password` checks a password against an account at which we cannot log in.
+//! `native_login` recovers a credential from a native proof.
 
 mod decision;
 mod host;
 mod names;
+mod native_login;
 mod password;
 mod read;
 mod spare;

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
+use super::number;
 use super::reader::Reader;
 use super::{ColumnType, Error, EventKind, QueryEvent};
-use crate::changes::number;
 
 /// A value that the next statement depends on.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::statement::unicode_session;
+use super::query_event::unicode_session;
 use crate::binlog::Event;
 use crate::lexer::{Lexer, Token};
 

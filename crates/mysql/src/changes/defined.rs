@@ -1,7 +1,7 @@
 //! Adds what only a table's definition says to a table map that lacks `binlog_row_metadata=FULL`.
 
-use super::charset::Charset;
 use super::{Column, Detail, Table};
+use crate::charset::Charset;
 
 /// A table's columns and key, as full metadata would give them.
 #[derive(Debug, Clone, PartialEq, Eq)]

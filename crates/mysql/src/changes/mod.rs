@@ -11,38 +11,37 @@
 //! `binlog_row_metadata`. [`Detail`] says how much they had.
 
 mod cascade;
-mod compressed;
-mod charset;
 mod charset_tables;
 pub mod credentials;
+mod declared;
 pub mod defined;
 mod error;
 pub mod json;
 mod legacy_charset;
 mod line;
-pub(crate) mod number;
 mod outline;
-mod row_hash;
+mod query_event;
 mod savepoint;
 pub mod selected;
 mod sql_type;
 pub mod statement;
 mod statement_text;
 mod table;
+mod table_metadata;
 mod temporal;
 #[cfg(test)]
 mod tests;
 mod transaction;
 mod value;
 
+pub use crate::charset::charset_of_collation;
 pub use cascade::CascadeSigns;
-pub use charset::charset_of_collation;
+pub use declared::DeclaredColumns;
 pub use error::Error;
 pub use json::{DECIMAL, Difference, Json};
 pub use legacy_charset::decode_legacy;
 pub use line::numbered_where;
 pub use line::{Envelope, Line, Numbered, numbered};
-pub use row_hash::DeclaredColumns;
 pub use savepoint::may_set_savepoint;
 pub use statement_text::THREAD_SPECIFIC;
 pub use table::{Column, Detail, Dialect, Table};

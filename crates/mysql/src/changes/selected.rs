@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use super::charset::Charset;
 use super::{Column, Detail, Row, Table, Value, value};
 use crate::binlog::{ColumnType, TableMap};
+use crate::charset::Charset;
 
 /// A column as `information_schema.COLUMNS` has it.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

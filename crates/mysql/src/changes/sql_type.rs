@@ -3,8 +3,8 @@
 //! It has only what both know: no display widths, labels, spatial subtypes or vector dimensions.
 
 use super::Column;
-use super::charset::Charset;
 use super::selected::Declared;
+use crate::charset::Charset;
 
 impl Column {
     /// Such as `decimal(10,2) unsigned`. Right only with `binlog_row_metadata=FULL`. MariaDB's UUID, INET4 and INET6

@@ -1,11 +1,8 @@
 //! Classifies the statements of a binlog: DML in statement format, or anything else.
 
-use bytes::Bytes;
-
-use super::Error;
-use crate::binlog::{self, Checksum, Event, EventKind, QueryEvent, StatusVars};
+pub use super::query_event::{query_body, unicode_session};
+use crate::binlog::Event;
 use crate::lexer::{Lexer, Token};
-use crate::server::Flavor;
 use crate::sql::Cursor;
 
 /// First keywords of statements that are logged because they changed rows. A call of a stored function
@@ -15,21 +12,6 @@ const DML: &[&str] =
 
 /// Characters of a statement that a message quotes.
 const EXCERPT_CHARS: usize = 200;
-
-/// The body of a QUERY event, or of an EXECUTE_LOAD_QUERY event in the same layout.
-pub fn query_body(event: &Event, checksum: Checksum) -> Result<Option<Bytes>, Error> {
-    /// Length of a QUERY event's fixed fields, and of the file fields that LOAD DATA adds.
-    const FIXED: usize = 13;
-    Ok(match event.header.kind {
-        EventKind::QUERY => Some(event.raw.slice_ref(event.body(checksum)?)),
-        EventKind::EXECUTE_LOAD_QUERY => {
-            let mut reader = binlog::reader::Reader::new(event.body(checksum)?, "LOAD DATA");
-            let (fixed, _file) = (reader.take(FIXED)?, reader.take(FIXED)?);
-            Some([fixed, reader.rest()].concat().into())
-        }
-        _ => None,
-    })
-}
 
 /// The tokens of the statement itself, without comments and MariaDB's `SET STATEMENT … FOR`.
 pub fn tokens(lexer: Lexer<'_>) -> impl Iterator<Item = Token<'_>> + Clone {
@@ -44,17 +26,6 @@ pub fn tokens(lexer: Lexer<'_>) -> impl Iterator<Item = Token<'_>> + Clone {
 pub fn is_dml(text: &str, event: &Event) -> bool {
     let (session, flavor) = unicode_session(event);
     changes_rows(Lexer::in_session(text.as_bytes(), &session, flavor))
-}
-
-/// The settings and flavor under which the statement of `event` is read, once it is converted to Unicode.
-pub fn unicode_session(event: &Event) -> (StatusVars<'static>, Flavor) {
-    // A checksum would only lengthen the event's own text, which is not used.
-    let body = query_body(event, Checksum::None).ok().flatten().unwrap_or_default();
-    let session = QueryEvent::decode(&body).and_then(|query| query.session()).unwrap_or_default();
-    // MySQL logs this variable with every statement.
-    let is_mysql = session.default_collation_for_utf8mb4.is_some();
-    let flavor = if is_mysql { Flavor::Mysql } else { Flavor::Mariadb };
-    (StatusVars { sql_mode: session.sql_mode, ..StatusVars::default() }, flavor)
 }
 
 /// As [`is_dml`], for the statement that `lexer` is about to read.

@@ -7,11 +7,11 @@
 use wal::TransactionClass;
 
 use super::Dialect;
-use super::charset::Charset;
 use super::legacy_charset::{characters, decode_legacy};
 use crate::binlog::{Event, EventFlags, QueryEvent, StatusVars};
+use crate::charset::Charset;
+use crate::flavor::Flavor;
 use crate::lexer::{Lexer, Token};
-use crate::server::Flavor;
 
 /// Flag of a QUERY event: the statement may depend on its connection, as through a temporary table.
 pub const THREAD_SPECIFIC: EventFlags = EventFlags(0x4);

@@ -2,8 +2,8 @@
 
 use plimsoll_node::wall_clock::Time;
 
-use super::number::{big_endian, signed, unsigned};
 use crate::binlog::ColumnType;
+use crate::binlog::number::{big_endian, signed, unsigned};
 
 /// What a MySQL TIME, DATETIME or DATE consists of, before it is text.
 struct Parts {

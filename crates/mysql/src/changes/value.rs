@@ -1,13 +1,16 @@
 //! Decodes one cell of a row into the value that a consumer sees.
 
+use std::io::Read;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use flate2::read::{DeflateDecoder, ZlibDecoder};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use super::charset::Charset;
 use super::json::{self, Difference, Json};
-use super::{Column, Detail, compressed, number, temporal};
-use crate::binlog::Cell;
+use super::{Column, Detail, EXPANDED_MAX, temporal};
+use crate::binlog::{Cell, number};
+use crate::charset::Charset;
 
 /// A column's value. `schemas/change.md` gives each column type's form, which never depends on the value's size.
 #[derive(Debug, Clone, PartialEq)]
@@ -94,7 +97,7 @@ impl Value {
             247 => enumerated(column, number::unsigned(bytes)?)?,
             248 => set(column, number::unsigned(bytes)?)?,
             255 => geometry(bytes)?,
-            140 | 141 => text(column, compressed::expand(bytes)?),
+            140 | 141 => text(column, expand_compressed(bytes)?),
             254 if column.charset.is_some_and(Charset::is_binary) => {
                 text(column, padded(kind.meta, bytes))
             }
@@ -220,4 +223,34 @@ impl Serialize for Value {
             }
         }
     }
+}
+
+/// Low bits of the first byte: bytes of the length. Then: raw deflate instead of zlib. High half: method.
+const LENGTH: u8 = 0x07;
+const RAW: u8 = 0x08;
+const ZLIB: u8 = 0x80;
+
+/// Decompresses the value of MariaDB's COMPRESSED column. `None` if it is malformed. Memory grows with the actual data,
+/// not with the declared length.
+fn expand_compressed(packed: &[u8]) -> Option<Vec<u8>> {
+    let Some((&head, rest)) = packed.split_first() else {
+        return Some(Vec::new());
+    };
+    if head & 0xf0 == 0 {
+        return Some(rest.to_vec());
+    }
+    let width = usize::from(head & LENGTH);
+    if head & 0xf0 != ZLIB || width > 4 {
+        return None;
+    }
+    let (declared, deflated) = rest.split_at_checked(width)?;
+    let declared = declared.iter().fold(0, |len, &byte| len << 8 | u64::from(byte));
+    // A row of the source, and so each of its values, is at most 1 GiB.
+    let limit = declared.min(EXPANDED_MAX) + 1;
+    let mut value = Vec::new();
+    let read = match head & RAW {
+        0 => ZlibDecoder::new(deflated).take(limit).read_to_end(&mut value),
+        _ => DeflateDecoder::new(deflated).take(limit).read_to_end(&mut value),
+    };
+    read.ok().filter(|&len| len as u64 == declared).map(|_| value)
 }

@@ -6,6 +6,9 @@ use std::path::PathBuf;
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
 
+/// Access denied; the account's plugin is unknown; the account is locked; the password expired.
+pub(crate) const LOGIN_REFUSED: [u16; 5] = [1045, 1524, 1698, 3118, 1862];
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No TCP connection.
@@ -97,7 +100,7 @@ impl Error {
 
     /// The server does not accept this user and password.
     pub fn is_refused_login(&self) -> bool {
-        matches!(self, Error::Server { code, .. } if crate::server::LOGIN_REFUSED.contains(code))
+        matches!(self, Error::Server { code, .. } if LOGIN_REFUSED.contains(code))
     }
 
     /// `Reconnect` if a new connection may succeed.

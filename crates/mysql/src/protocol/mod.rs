@@ -14,3 +14,4 @@ pub mod server;
 pub mod transport;
 
 pub use error::Error;
+pub(crate) use error::LOGIN_REFUSED;

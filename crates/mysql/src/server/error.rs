@@ -6,7 +6,13 @@ use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
 
 use super::version;
-use crate::server::connection::external;
+
+/// Marks the [`Error::Answer`] that refuses a server for its version.
+pub(super) const UNSUPPORTED: &str = "@@version";
+/// Marks the one that refuses a statement at an external source.
+pub(super) const REFUSED: &str = "a change of an external source";
+/// Marks the one for a session that has reached another server.
+pub(super) const MOVED: &str = "the identity of an external source";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -112,15 +118,15 @@ fn driver_text(error: &mysql_async::Error) -> String {
 /// The text of [`Error::Answer`].
 fn answer_text(what: &str, found: &str) -> String {
     match what {
-        version::UNSUPPORTED => format!(
+        UNSUPPORTED => format!(
             "unsupported server version: {found} is not supported, and nothing was changed on it; \
              upgrade the server. Supported: {}",
             version::SUPPORTED
         ),
-        external::REFUSED => {
+        REFUSED => {
             format!("the source is external, so Plimsoll only reads there; {found} was not sent")
         }
-        external::MOVED => format!("the source's address now leads to another server, {found}"),
+        MOVED => format!("the source's address now leads to another server, {found}"),
         _ => format!("the server's answer to {what} is not understood: {found:?}"),
     }
 }
@@ -157,7 +163,7 @@ impl Error {
             | Error::Full { .. }
             | Error::Lost { .. }
             | Error::Deadline { .. }
-            | Error::Answer { what: external::MOVED, .. } => ErrorClass::Reconnect,
+            | Error::Answer { what: MOVED, .. } => ErrorClass::Reconnect,
             Error::Server { code, .. } if TRANSIENT.contains(code) => ErrorClass::Retry,
             // Killed (1317 query, 1927 connection) or shutting down. A new session resumes from the checkpoint.
             Error::Server { code, .. } if GOING_DOWN.contains(code) || *code == 1317 => {
@@ -186,9 +192,9 @@ impl Error {
                 Code::NATIVE_REFUSED
             }
             Error::NoBinlog => Code::NOT_A_SOURCE,
-            Error::Answer { what: version::UNSUPPORTED, .. } => Code::SERVER_VERSION,
-            Error::Answer { what: external::REFUSED, .. } => Code::EXTERNAL_SOURCE,
-            Error::Answer { what: external::MOVED, .. } => Code::OTHER_SERVER,
+            Error::Answer { what: UNSUPPORTED, .. } => Code::SERVER_VERSION,
+            Error::Answer { what: REFUSED, .. } => Code::EXTERNAL_SOURCE,
+            Error::Answer { what: MOVED, .. } => Code::OTHER_SERVER,
             Error::Answer { .. } | Error::Driver { .. } => Code::SERVER_ANSWER,
         }
     }

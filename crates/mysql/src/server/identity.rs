@@ -26,13 +26,16 @@ pub async fn identity(session: &mut Session) -> Result<ServerIdentity, Error> {
         .map_err(|_| Error::Answer { what: "@@server_id", found: server_id.clone() })?;
     let uuid = match flavor {
         Flavor::Mysql => session.value("SELECT @@server_uuid").await?.unwrap_or_default(),
-        Flavor::Mariadb if session.is_external() => {
-            crate::server::connection::external::mariadb_uuid(server_id)
-        }
+        Flavor::Mariadb if session.is_external() => mariadb_uuid(server_id),
         Flavor::Mariadb => kept_uuid(session, server_id).await?,
     };
     let version = session.version().to_owned();
     Ok(ServerIdentity { uuid, version, flavor, server_id })
+}
+
+/// MariaDB has no `server_uuid`, and we cannot store one at an external source.
+fn mariadb_uuid(server_id: u32) -> String {
+    uuid::Uuid::from_u128(server_id.into()).to_string()
 }
 
 async fn kept_uuid(session: &mut Session, server_id: u32) -> Result<String, Error> {

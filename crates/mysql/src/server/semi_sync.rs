@@ -1,6 +1,6 @@
 //! Semi-synchronous replication at a source: COMMIT waits for our ACK, indefinitely if necessary.
 
-use super::variables::is_on;
+use super::connection::variables::is_on;
 use super::{Error, Session, Variables};
 
 /// The longest timeout that both flavors accept, in milliseconds (49 days). Each wait restarts it. With "wait without

@@ -1,9 +1,6 @@
 //! Which server versions are supported, untested or refused. Pure.
 
-use super::{Error, Flavor};
-
-/// Marks the [`Error::Answer`] that refuses a server for its version.
-pub(super) const UNSUPPORTED: &str = "@@version";
+use super::Flavor;
 
 /// The tested versions, for messages.
 pub const SUPPORTED: &str = "MariaDB 10.11 and 11.8, MySQL 8.0 (8.0.22 or later), 8.4 and 9.x";
@@ -53,26 +50,6 @@ pub fn numbers(version: &str) -> Option<(u32, u32, u32)> {
 /// Only an external source can be one.
 pub fn is_mysql_5_7(flavor: Flavor, version: &str) -> bool {
     flavor == Flavor::Mysql && matches!(numbers(version), Some((5, 7, _)))
-}
-
-fn is_mysql_5_7_or_later(version: &str) -> bool {
-    numbers(version) >= Some((5, 7, 0))
-}
-
-/// Every session calls this before it is handed out, so a refused server is never changed.
-pub(super) fn admit(flavor: Flavor, version: &str, external: bool) -> Result<(), Error> {
-    match support(flavor, version) {
-        Support::Refused
-            if external && flavor == Flavor::Mysql && is_mysql_5_7_or_later(version) =>
-        {
-            Ok(())
-        }
-        Support::Refused => Err(Error::Answer {
-            what: UNSUPPORTED,
-            found: format!("{flavor} {}", version.escape_debug()),
-        }),
-        Support::Supported | Support::Untested => Ok(()),
-    }
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use crate::binlog::StatusVars;
-use crate::changes::charset_of_collation;
-use crate::server::Flavor;
+use crate::charset::charset_of_collation;
+use crate::flavor::Flavor;
 
 /// Bits of `sql_mode`. MySQL has no MSSQL mode.
 const ANSI_QUOTES: u64 = 1 << 2;

@@ -5,7 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::{DECIMAL, DEPTH_MAX, Json};
 use crate::binlog::ColumnType;
-use crate::changes::{number, temporal};
+use crate::binlog::number;
+use crate::changes::temporal;
 
 /// Empty input is `null`. `None` if the document is malformed.
 pub fn document(bytes: &[u8]) -> Option<Json> {

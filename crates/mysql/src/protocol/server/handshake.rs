@@ -13,7 +13,6 @@ use super::compressed::Compression;
 use super::pipe::Pipe;
 use super::rsa_key::LazyRsaKey;
 use super::tls::Tls;
-use crate::access::Accounts;
 use crate::protocol::login::{Greeting, LoginOptions, native_mask, sha1};
 
 /// Connection attributes may be long. Nothing else in a login is.
@@ -250,24 +249,6 @@ impl AuthExchange<'_> {
             answer.ok_or_else(|| invalid(self.sequence, "no authentication response"))?;
         self.sequence = sequence;
         Ok(packet.to_vec())
-    }
-
-    /// The password's SHA-1, from a native proof. After a wrong proof it tries an account's next method, as MariaDB
-    /// does. Without one it returns a random SHA-1, so that the server counts the failed login. `None` is as for
-    /// [`AuthExchange::password`].
-    pub async fn after_native(
-        &mut self,
-        proof: &[u8],
-        accounts: &Accounts,
-        rsa_key: &LazyRsaKey,
-    ) -> Result<Option<Credential>, Failure> {
-        let found =
-            accounts.native_hashes.iter().find_map(|hash| recover(proof, &self.nonce, hash));
-        if found.is_none() && accounts.has_second_method {
-            self.proof(false, None).await?;
-            return self.password(rsa_key).await;
-        }
-        Ok(Some(Credential::Sha1(found.unwrap_or_else(|| PasswordSha1(rand::random())))))
     }
 
     /// Asks for the password itself, under TLS or RSA. `None` if the answer cannot be decrypted, or is not UTF-8.

@@ -1,7 +1,7 @@
 //! A SQL session, its state after the login, and what it may send to an external source.
 
-pub mod external;
-pub(super) mod row_stream;
+mod admission;
 pub(super) mod session;
 pub mod session_state;
 pub mod tunnel;
+pub(super) mod variables;

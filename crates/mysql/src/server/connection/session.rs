@@ -9,12 +9,13 @@ use mysql_async::{Conn, OptsBuilder, QueryResult, TextProtocol, Value};
 use plimsoll_node::config::{ServerConfig, TlsMode};
 use plimsoll_node::server_tls;
 
-use super::row_stream::RowStream;
-use super::session_state;
 use super::tunnel::Tunnel;
+use super::variables::Variables;
+use super::{admission, session_state};
+use crate::protocol::LOGIN_REFUSED;
 use crate::protocol::login::refusal_notes;
 use crate::server::error::address;
-use crate::server::{Error, Flavor, Variables};
+use crate::server::{Error, Flavor};
 
 /// A row as the server's text protocol gives it: bytes, or NULL.
 pub type Row = Vec<Option<Vec<u8>>>;
@@ -24,8 +25,6 @@ type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 /// Too many connections.
 const TOO_MANY_CONNECTIONS: u16 = 1040;
-/// Access denied; the account's plugin is unknown; the account is locked; the password expired.
-pub(crate) const LOGIN_REFUSED: [u16; 5] = [1045, 1524, 1698, 3118, 1862];
 /// TCP keep-alive detects a dead peer on an idle connection.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 /// The protocol's limit. The server enforces its own `max_allowed_packet`.
@@ -114,7 +113,7 @@ impl Session {
         let row = session.row("SELECT @@version, @@version_comment").await?;
         session.version = text(&row, 0);
         session.flavor = Flavor::detect(&session.version, &text(&row, 1));
-        crate::server::version::admit(session.flavor, &session.version, config.external)?;
+        admission::admit_version(session.flavor, &session.version, config.external)?;
         if config.external {
             session.execute("SET SESSION TRANSACTION READ ONLY").await?;
             session.external = true;
@@ -128,7 +127,7 @@ impl Session {
     }
 
     fn admit(&self, sql: &[u8]) -> Result<(), Error> {
-        if self.external { super::external::admit(sql) } else { Ok(()) }
+        if self.external { admission::admit_statement(sql) } else { Ok(()) }
     }
 
     /// Changes the deadline of later statements.
@@ -295,6 +294,25 @@ impl Session {
             Ok(())
         };
         Box::pin(within(self.deadline, String::new, quit))
+    }
+}
+
+/// The rows of all statements of one packet. Read it to its end before the session is used again.
+pub struct RowStream<'a>(QueryResult<'a, 'static, TextProtocol>);
+
+impl RowStream<'_> {
+    /// The next row, without a deadline. Not cancel-safe.
+    pub async fn next(&mut self) -> Result<Option<Row>, Error> {
+        let bytes = |value| if let Value::Bytes(bytes) = value { Some(bytes) } else { None };
+        loop {
+            // After the last result, one more call reports a failure of the last statement.
+            let last = self.0.is_empty();
+            match self.0.next().await.map_err(Error::from_driver)? {
+                Some(row) => return Ok(Some(row.unwrap().into_iter().map(bytes).collect())),
+                None if last => return Ok(None),
+                None => {}
+            }
+        }
     }
 }
 

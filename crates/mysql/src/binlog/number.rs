@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::binlog::{ColumnType, decimal_len};
+use super::{ColumnType, decimal_len};
 
 /// Little-endian, of up to 8 bytes, with its sign.
 pub fn signed(bytes: &[u8]) -> Option<i64> {

@@ -1,12 +1,9 @@
-//! The internal columns that MariaDB appends to a table for UNIQUE keys on long values. No statement can read or
-//! write them, but a table map lists them like any other.
+//! What decoding asks about a table beyond its table map.
 
 use std::sync::Arc;
 
 use super::Table;
 use super::defined::Defined;
-
-const BIGINT: u8 = 8;
 
 /// A source of table definitions.
 pub trait DeclaredColumns: std::fmt::Debug + Send + Sync {
@@ -39,22 +36,5 @@ pub trait DeclaredColumns: std::fmt::Debug + Send + Sync {
     /// Whether the column's text is wanted in its own character set.
     fn wants_bytes(&self, _database: &str, _table: &str, _column: &str) -> bool {
         false
-    }
-}
-
-/// Removes these columns from `table`. A user's last column can have the same name and type, which only `declared` can
-/// tell.
-pub(super) fn remove(table: &mut Table, declared: Option<&dyn DeclaredColumns>) {
-    while let Some(column) = table.columns.last()
-        && let Some(number) = column.name.strip_prefix("DB_ROW_HASH_")
-        && number.parse::<u16>().is_ok()
-        && !number.starts_with(['0', '+'])
-        && column.kind.code == BIGINT
-        && column.unsigned
-        && table.columns.len() > 1
-        && !table.key.contains(&(table.columns.len() - 1))
-        && !declared.is_some_and(|declared| declared.is_declared(table, &column.name))
-    {
-        table.columns.pop();
     }
 }

@@ -129,7 +129,7 @@ impl Charset {
     }
 
     /// By its name in SQL, in any case.
-    pub(super) fn named(name: &[u8]) -> Option<Charset> {
+    pub(crate) fn named(name: &[u8]) -> Option<Charset> {
         let name = if name.eq_ignore_ascii_case(b"utf8") { b"utf8mb3" } else { name };
         let run = RUNS.iter().find(|run| name.eq_ignore_ascii_case(run.2.as_bytes()))?;
         Some(Charset(run.2))
@@ -146,7 +146,7 @@ impl Charset {
     }
 
     /// The most bytes that a character takes.
-    pub(super) fn max_len(self) -> u16 {
+    pub(crate) fn max_len(self) -> u16 {
         match self.0 {
             "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" => 4,
             "utf8mb3" | "ujis" | "eucjpms" => 3,
