@@ -29,9 +29,9 @@ use wal::{ClusterId, Incarnation, LogPoint, Lsn};
 pub(crate) use admit::refusal;
 pub use change::Wanted;
 pub(crate) use finalize::Finalizing;
-pub use state::{Granted, Member, Settings, State};
-pub use succession::Step;
-pub(crate) use succession::{Accession, Fall, Switching};
+pub(crate) use state::{Accession, Fall};
+pub use state::{Granted, Member, Settings, State, Step};
+pub(crate) use succession::Switching;
 
 /// The recipient of an answer, numbered by the runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

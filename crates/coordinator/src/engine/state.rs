@@ -10,8 +10,6 @@ use plimsoll_replication::timestamp::Succession;
 use serde::{Deserialize, Serialize};
 use wal::{ClusterId, Epoch, LogPoint};
 
-use super::{Accession, Fall};
-
 /// The cluster as the configuration file describes it. A new cluster is created from this.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
@@ -310,4 +308,36 @@ impl State {
         }
         found
     }
+}
+
+/// A change of source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Accession {
+    /// The old source.
+    pub from: MemberName,
+    /// The new source.
+    pub to: MemberName,
+    pub step: Step,
+    /// When it began: microseconds since 1970 UTC, by the coordinator's clock.
+    pub at: i64,
+}
+
+/// The progress of a change of source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// In a switchover, the old source stops new writes and lets those in progress finish.
+    Closing,
+    /// The new source fences, fetches the log and applies it.
+    Opening,
+    /// The new source takes writes.
+    Open,
+}
+
+/// A failure of a source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fall {
+    pub member: MemberName,
+    /// When: microseconds since 1970 UTC.
+    pub at: i64,
 }

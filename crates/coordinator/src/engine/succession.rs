@@ -7,42 +7,10 @@
 use plimsoll_node::cluster::{MemberName, Shipper};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{Reply, VoterStatus};
-use serde::{Deserialize, Serialize};
 
+use super::state::{Accession, Fall, Step};
 use super::view::voter_status;
 use super::{Asker, Command, Engine};
-
-/// A change of source.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Accession {
-    /// The old source.
-    pub from: MemberName,
-    /// The new source.
-    pub to: MemberName,
-    pub step: Step,
-    /// When it began: microseconds since 1970 UTC, by the coordinator's clock.
-    pub at: i64,
-}
-
-/// The progress of a change of source.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Step {
-    /// In a switchover, the old source stops new writes and lets those in progress finish.
-    Closing,
-    /// The new source fences, fetches the log and applies it.
-    Opening,
-    /// The new source takes writes.
-    Open,
-}
-
-/// A failure of a source.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fall {
-    pub member: MemberName,
-    /// When: microseconds since 1970 UTC.
-    pub at: i64,
-}
 
 /// Older failures do not matter, because their penalty decays within hours.
 const FALLS_MAX: usize = 32;

@@ -4,7 +4,6 @@
 //! coordinator created. So a coordinator that was paused or partitioned for too long can no longer write, and one that
 //! leads again starts from the stored state. A write whose response was lost is retried, and takes effect once.
 
-mod answer;
 mod gateway;
 mod members;
 
@@ -15,10 +14,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use plimsoll_node::config::EtcdConfig;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use self::answer::{Granted, Kept, KeyValue, Range, Transaction};
 use self::gateway::Gateway;
 pub(crate) use self::members::EtcdMember;
 use super::{
@@ -286,5 +285,66 @@ impl DocumentStore for EtcdStore {
             (Some(found), Some(revision)) if found.value == value => Ok(revision),
             _ => Err(Error::Conflict { expected, found: revision }),
         }
+    }
+}
+
+// The fields of etcd's responses that the store uses. etcd omits fields that are zero, false or empty.
+
+/// The response to a lease grant. Also nested in [`Kept`].
+#[derive(Debug, Deserialize)]
+struct Granted {
+    #[serde(rename = "ID")]
+    id: String,
+    /// Seconds.
+    #[serde(rename = "TTL", default)]
+    ttl: String,
+}
+
+/// The response to a lease renewal.
+#[derive(Debug, Deserialize)]
+struct Kept {
+    result: Granted,
+}
+
+/// The response to a read of a key.
+#[derive(Debug, Default, Deserialize)]
+struct Range {
+    #[serde(default)]
+    kvs: Vec<KeyValue>,
+}
+
+#[derive(Debug, Deserialize)]
+struct KeyValue {
+    create_revision: String,
+    mod_revision: String,
+    /// Base64.
+    #[serde(default)]
+    value: String,
+}
+
+#[derive(Debug, Deserialize)]
+struct Transaction {
+    header: Header,
+    #[serde(default)]
+    succeeded: bool,
+    #[serde(default)]
+    responses: Vec<Response>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Header {
+    revision: String,
+}
+
+#[derive(Debug, Deserialize)]
+struct Response {
+    #[serde(default)]
+    response_range: Range,
+}
+
+impl Transaction {
+    /// The key found by the transaction's operation with this zero-based index.
+    fn found(&self, index: usize) -> Option<&KeyValue> {
+        self.responses.get(index)?.response_range.kvs.first()
     }
 }
