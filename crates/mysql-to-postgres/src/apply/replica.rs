@@ -14,10 +14,10 @@ use tokio::time::Instant;
 use wal::{LogReader, Lsn};
 
 use super::binding::Hints;
-use super::cascade::{Cascade, Orphans};
+use super::effects::{Cascade, Orphans};
 use super::foreign_keys::Links;
 use super::pending::Pending;
-use super::rows::Plan;
+use super::plan::Plan;
 use super::source::{Source, ZoneCheck};
 use super::statements::{Prepared, Statements};
 use crate::Error;

@@ -8,6 +8,7 @@ use plimsoll_mysql::changes::{self, RowChange, Value};
 
 use super::binding::Binding;
 use super::foreign_keys::Link;
+use super::plan::Plan;
 use super::replica::Replica;
 use super::statements::Statements;
 use crate::Error;
@@ -19,25 +20,6 @@ use crate::schema::{Action, Cause, IndexKind, Lost, Misleading, TableName, is_sy
 const FLUSH_BYTES: usize = 4 << 20;
 /// What a pending row costs in memory besides its cells.
 const ROW_OVERHEAD: usize = 128;
-
-/// How to apply the rows of one table map.
-#[derive(Debug)]
-pub(super) struct Plan {
-    logged: Arc<changes::Table>,
-    name: TableName,
-    /// `None` if its rows are ignored.
-    binding: Option<Binding>,
-    /// `None` if it is not replicated.
-    statements: Option<Arc<Statements>>,
-    links: Vec<Arc<Link>>,
-    /// The links on text that a change of it can reach.
-    collated: Vec<Arc<Link>>,
-    /// Its cascades can come back to it, so each must run before its next row is read.
-    is_cyclic: bool,
-    /// Of a system-versioned table: the end of the period. A DELETE changes only that, and a logged delete removes history.
-    row_end: Option<usize>,
-    misleading: Option<Misleading>,
-}
 
 impl Replica {
     fn plan(&mut self, logged: &Arc<changes::Table>) -> Arc<Plan> {

@@ -8,20 +8,17 @@ use std::time::Duration;
 use plimsoll_mysql::changes;
 use plimsoll_mysql_backend::feed;
 use plimsoll_node::backoff::Backoff;
-use plimsoll_node::cluster::{ErrorClass, MemberName, causes};
-use plimsoll_node::config::PostgresConfig;
+use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::explain::Code;
-use plimsoll_node::token::GivenUp;
-use plimsoll_node::wire::Identity;
 use plimsoll_replication::ship::latest::LatestCommit;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
-use wal::{LogReader, Lsn};
 
 use super::copy::Copier;
+use super::inputs::Inputs;
 use super::replica::{BATCH_TIME, Replica, Surroundings};
-use super::source::{Locate, Source};
+use super::source::Source;
 use super::status::Status;
 use super::summary::Summary;
 use crate::layout::{Counter, Selection};
@@ -32,26 +29,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// All tables wait so long for a lock on one of them.
 const LOCK_PATIENCE: Duration = Duration::from_secs(30);
-
-/// What the applier gets from its agent.
-pub struct Inputs {
-    pub config: PostgresConfig,
-    pub member: MemberName,
-    pub identity: Identity,
-    pub log: LogReader,
-    /// What may be applied (I4).
-    pub visible: watch::Receiver<Option<Lsn>>,
-    /// The source's agent.
-    pub source: Locate,
-    /// The agent to copy tables from, if that is another.
-    pub donor: Option<Locate>,
-    /// When the server last answered a poll, while it is polled.
-    pub last_answer: watch::Sender<Option<Instant>>,
-    /// Bytes of rows per second for a copy.
-    pub max_rate: Option<u64>,
-    /// The writes that forced failovers have lost, whose tokens are refused. `None` until the coordinator has answered.
-    pub given_up: Box<dyn Fn() -> Option<Vec<GivenUp>> + Send + Sync>,
-}
 
 /// The applier of one PostgreSQL replica. It reads the log on the thread that polls it.
 pub struct Applier {

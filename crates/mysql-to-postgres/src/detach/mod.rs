@@ -1,8 +1,7 @@
 //! Turns a replica into a standalone database, for `plimsoll detach NAME`. All of it is one transaction.
 //!
-//! `steps` has the statements that let applications write to a table, and `omissions` lists what they do not carry over.
+//! `steps` has the statements that let applications write to a table. An `Omission` is what they do not carry over.
 
-mod omissions;
 mod steps;
 
 use std::cmp::Ordering;
@@ -22,7 +21,7 @@ use crate::apply::definitions::schema_of;
 use crate::connect::Session;
 use crate::layout::{Layout, Selection};
 use crate::member::{Member, applied, copying, settled};
-use crate::schema::Table;
+use crate::schema::{IndexKind, Kind, Table};
 use crate::store::{self, Catalog, detached, findings};
 
 const POLL: Duration = Duration::from_millis(50);
@@ -200,7 +199,7 @@ async fn convert(
         created: [("tables".to_owned(), catalog.layouts.len() as u64)].into(),
         not_carried_over: BTreeMap::new(),
     };
-    let mut omitted = omissions::of_schema(&catalog, export);
+    let mut omitted = schema_omissions(&catalog, export);
     let stopped: Vec<_> = catalog
         .stale(&selection)
         .map(|table| ("later changes of stopped tables", table.name.to_string()))
@@ -222,7 +221,7 @@ async fn convert(
             shown: shown.tables.get(name),
             sql: definitions.get(name).map(|sql| &**sql),
         };
-        omitted.extend(omissions::of_table(original));
+        omitted.extend(table_omissions(original));
         for step in steps::of(session, original, layout).await? {
             match run(session, &step).await? {
                 Ok(()) => *report.created.entry(step.kind.to_owned()).or_default() += 1,
@@ -266,4 +265,71 @@ async fn run(session: &Session, step: &Step) -> Result<Result<(), String>, Error
         }
         done => done.map(Ok).map_err(|error| error.during(format_args!("change {}", step.name))),
     }
+}
+
+/// What the source has and a detached database lacks, as its kind and its name.
+type Omission = (&'static str, String);
+
+fn schema_omissions(catalog: &Catalog, export: Option<&Export>) -> Vec<Omission> {
+    let context = &catalog.schema.context;
+    let routines = export.map_or_else(
+        || context.functions.iter().cloned().collect(),
+        |export| export.routines.clone(),
+    );
+    let mut all: Vec<Omission> =
+        routines.into_iter().map(|name| ("stored routines", name)).collect();
+    all.extend(context.views.iter().map(|name| ("views", name.to_string())));
+    for table in
+        catalog.schema.tables.values().filter(|table| !catalog.layouts.contains_key(&table.name))
+    {
+        let kind = match table.without_rows.as_deref() {
+            Some("SEQUENCE") => "sequences",
+            Some(_) => "tables without rows of their own",
+            None => "excluded tables",
+        };
+        all.push((kind, table.name.to_string()));
+    }
+    all
+}
+
+fn table_omissions(Original { table, shown, sql }: Original<'_>) -> Vec<Omission> {
+    let named = |part: &str| format!("{}.{part}", table.name);
+    let mut all: Vec<Omission> =
+        table.foreign_keys.iter().map(|key| ("foreign keys", named(&key.name))).collect();
+    for column in &table.columns {
+        all.extend(
+            column.generated.map(|_| ("expressions of generated columns", named(&column.name))),
+        );
+        all.extend(
+            column.on_update_now.then(|| ("ON UPDATE CURRENT_TIMESTAMP", named(&column.name))),
+        );
+    }
+    for index in &table.indexes {
+        let kind = match index.kind {
+            IndexKind::Other => "FULLTEXT, SPATIAL, VECTOR and expression indexes",
+            IndexKind::Primary | IndexKind::Unique if index.details.partial => {
+                "prefix lengths and order of unique keys"
+            }
+            _ => continue,
+        };
+        all.push((kind, named(&index.name)));
+    }
+    let has_text = table
+        .columns
+        .iter()
+        .any(|column| matches!(column.kind, Kind::Text { .. } | Kind::Enum(_) | Kind::Set(_)));
+    // Each character set's default collation ignores case.
+    let ignores_case = sql.is_none_or(|sql| sql.contains("_ci") || !sql.contains(" COLLATE="));
+    for (kind, applies) in [
+        (
+            "CHECK constraints of tables",
+            !table.checks.is_empty() || sql.is_some_and(|sql| sql.contains(" CHECK (")),
+        ),
+        ("case-insensitive collations of tables", has_text && ignores_case),
+        ("triggers of tables", shown.unwrap_or(table).has_triggers),
+        ("system versioning of tables, whose history remains as ordinary rows", table.versioned),
+    ] {
+        all.extend(applies.then(|| (kind, table.name.to_string())));
+    }
+    all
 }

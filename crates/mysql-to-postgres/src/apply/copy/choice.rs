@@ -5,19 +5,20 @@ use std::time::Duration;
 
 use plimsoll_node::explain::{Code, Coded};
 
-use super::ranges;
 use super::setback::Setbacks;
 use super::snapshot::Snapshot;
 use crate::Error;
 use crate::apply::replica::Replica;
-use crate::layout::Layout;
-use crate::schema::{Cause, Schema, TableName};
+use crate::layout::{Layout, Type};
+use crate::schema::{Cause, Kind, Schema, Table, TableName};
 
 /// A round takes no further tables beyond this size. So a restart loses little, and the donor's snapshots stay short.
 const ROUND_BYTES: u64 = 1 << 30;
+/// In other character sets, two keys of the source can be the same text in Unicode. One would replace the other.
+const ONE_TO_ONE: [&str; 5] = ["utf8mb4", "utf8mb3", "utf8", "latin1", "ascii"];
 
 /// A table to copy.
-pub(super) struct Wanted {
+pub(in crate::apply) struct Wanted {
     pub name: TableName,
     /// Its index in the export.
     pub exported: usize,
@@ -29,7 +30,7 @@ pub(super) struct Wanted {
     pub in_ranges: bool,
 }
 
-pub(super) struct Choice {
+pub(in crate::apply) struct Choice {
     /// Those that are read whole come first. Otherwise a table follows those that cascade to it.
     pub tables: Vec<Wanted>,
     /// The number and the size of the tables that are left to later rounds.
@@ -40,6 +41,17 @@ impl Choice {
     pub fn sizes(&self) -> Vec<u64> {
         self.tables.iter().map(|one| one.bytes).collect()
     }
+}
+
+/// Whether the table can be loaded in ranges.
+pub(super) fn allows_ranges(table: &Table, layout: &Layout) -> bool {
+    let is_distinct = |at: &usize| match &table.columns[*at].kind {
+        Kind::Text { charset, .. } if layout.columns[*at].kind != Type::Bytea => {
+            ONE_TO_ONE.contains(&charset.as_str())
+        }
+        _ => true,
+    };
+    !layout.key.is_empty() && layout.key.iter().all(is_distinct)
 }
 
 /// The tables that a foreign key of `child` cascades from.
@@ -99,7 +111,7 @@ fn needs_copy(replica: &Replica, name: &TableName) -> bool {
 }
 
 /// A table that cannot be copied from this snapshot gets a setback.
-pub(super) async fn choose(
+pub(in crate::apply) async fn choose(
     replica: &Replica,
     snapshot: &Snapshot,
     setbacks: &mut Setbacks,
@@ -139,8 +151,7 @@ pub(super) async fn choose(
         let replaces = replica.catalog.layouts.get(&name).map(Layout::quoted);
         match layout {
             Ok(layout) => {
-                let in_ranges =
-                    setbacks.keeps_changing(&name) && ranges::are_possible(table, &layout);
+                let in_ranges = setbacks.keeps_changing(&name) && allows_ranges(table, &layout);
                 tables.push(Wanted {
                     name,
                     exported,

@@ -33,7 +33,7 @@ const DISCARDED_MAX: usize = 64 << 20;
 /// The applier waits for the rest if the copy has not caught up with it after so many passes over the log.
 const PASSES_MAX: u32 = 20;
 
-pub(super) struct Job {
+pub(in crate::apply) struct Job {
     pub config: PostgresConfig,
     pub around: Surroundings,
     pub counter: Counter,
@@ -42,7 +42,7 @@ pub(super) struct Job {
 }
 
 /// Where a round gets rows, and how far it may apply the log.
-pub(super) struct Origin {
+pub(in crate::apply) struct Origin {
     pub donor: Donor,
     pub max_rate: Option<u64>,
     /// The applier's committed record.
@@ -50,7 +50,7 @@ pub(super) struct Origin {
 }
 
 /// The result of a round.
-pub(super) struct Staged {
+pub(in crate::apply) struct Staged {
     /// Its layouts are those of the loaded tables.
     pub replica: Replica,
     /// For each table that was tried, how long it was read, and why it is not loaded.

@@ -2,17 +2,16 @@
 //!
 //! A round opens a `snapshot`, makes a `choice` of tables, and does their `load` under other names in a second session.
 //! That session then applies the log to them, and follows the snapshot's definitions too. When it is at the applier's
-//! record, the `swap` gives the applier the definitions and the tables. A table that fails has a `setback`, and the
+//! record, `apply::swap` gives the applier the definitions and the tables. A table that fails has a `setback`, and the
 //! others are kept. One that keeps changing is then loaded in `ranges`, from several snapshots. The initial copy is the
 //! case in which all tables are stale.
 
-mod choice;
-mod load;
+pub(super) mod choice;
+pub(super) mod load;
 mod ranges;
 mod rows;
 mod setback;
-mod snapshot;
-mod swap;
+pub(super) mod snapshot;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,12 +22,11 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use wal::Lsn;
 
-use self::load::{Job, Origin, Staged};
+use self::load::Staged;
 use self::setback::Setbacks;
-use self::snapshot::{Donor, Snapshot};
-use super::moves;
-use super::service::{Applier, Main};
-use super::status::{Done, Progress};
+use self::snapshot::Snapshot;
+use super::replica::Replica;
+use super::status::Done;
 use super::summary::Summary;
 use crate::Error;
 use crate::schema::TableName;
@@ -39,7 +37,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Definitions that are only imprecise are read for at most one part in so many of the time.
 const IDLE_SHARE: u32 = 20;
 
-enum Round {
+pub(super) enum Round {
     None,
     /// A task works on it, and returns the next state.
     Busy(AbortOnDropHandle<Round>),
@@ -49,31 +47,31 @@ enum Round {
     Failed(Error),
 }
 
-fn spawn(work: impl Future<Output = Result<Round, Error>> + Send + 'static) -> Round {
+pub(super) fn spawn(work: impl Future<Output = Result<Round, Error>> + Send + 'static) -> Round {
     Round::Busy(AbortOnDropHandle::new(tokio::spawn(async {
         work.await.unwrap_or_else(Round::Failed)
     })))
 }
 
 pub(super) struct Copier {
-    round: Round,
-    started: Instant,
+    pub round: Round,
+    pub started: Instant,
     /// A round that is due waits until the applier has this record, so that no snapshot stays open during a backlog.
-    due_at: Option<Lsn>,
+    pub due_at: Option<Lsn>,
     /// The applier's record when the round began.
-    needed: Option<Lsn>,
+    pub needed: Option<Lsn>,
     /// The applier's committed record.
-    applied: watch::Sender<Option<Lsn>>,
+    pub applied: watch::Sender<Option<Lsn>>,
     /// No round starts earlier, so that repeated copies load the source for at most half of the time.
     next_round: Instant,
     next_idle_round: Instant,
     /// Why the last round has failed as a whole, and the pause after it.
     failure: Option<(Coded, Duration)>,
-    setbacks: Setbacks,
+    pub setbacks: Setbacks,
     /// These are loaded together with the tables that cascade to them.
-    need_parents: BTreeSet<TableName>,
+    pub need_parents: BTreeSet<TableName>,
     /// What earlier rounds of the same copy have done.
-    done: Option<Done>,
+    pub done: Option<Done>,
 }
 
 impl Copier {
@@ -130,17 +128,17 @@ impl Copier {
         }
     }
 
-    fn is_due(&self, main: &Main) -> bool {
-        let (catalog, now) = (&main.replica.catalog, Instant::now());
-        let lacks_definitions = main.replica.position.is_none() || catalog.incomplete.is_some();
+    pub fn is_due(&self, replica: &Replica, summary: &Summary) -> bool {
+        let (catalog, now) = (&replica.catalog, Instant::now());
+        let lacks_definitions = replica.position.is_none() || catalog.incomplete.is_some();
         now >= self.next_round
             && (lacks_definitions
-                || main.summary.waiting.iter().any(|name| !self.setbacks.holds(name))
+                || summary.waiting.iter().any(|name| !self.setbacks.holds(name))
                 || catalog.imprecise && now >= self.next_idle_round)
     }
 
     /// `goes_on`: tables are left that the round has not tried.
-    fn end_round(&mut self, failure: Option<Error>, goes_on: bool) {
+    pub fn end_round(&mut self, failure: Option<Error>, goes_on: bool) {
         let (now, took) = (Instant::now(), self.started.elapsed());
         self.failure = failure.map(|error| {
             if self.failure.as_ref().is_none_or(|(last, _)| *last != error.coded()) {
@@ -158,77 +156,5 @@ impl Copier {
             );
         self.next_idle_round = now + took * IDLE_SHARE;
         self.done.take_if(|_| !goes_on);
-    }
-}
-
-impl Applier {
-    /// Takes the next step of a round, if it can. `main` has no open transaction.
-    pub(super) async fn advance_copy(&mut self, main: &mut Main) -> Result<(), Error> {
-        if matches!(&self.copier.round, Round::Busy(task) if task.is_finished()) {
-            self.copier.step_ends().await;
-        }
-        let applied = main.replica.position.map(|at| at.lsn);
-        match std::mem::replace(&mut self.copier.round, Round::None) {
-            Round::None if self.copier.is_due(main) => {
-                self.copier.due_at = self.copier.due_at.or(*self.inputs.visible.borrow());
-                if applied.is_some() && applied < self.copier.due_at {
-                    return Ok(());
-                }
-                self.copier.due_at = None;
-                (self.copier.started, self.copier.needed) = (Instant::now(), applied);
-                let donor = Donor::new(&self.inputs, &main.replica.selection);
-                self.copier.round =
-                    spawn(
-                        async move { Ok(Round::Opened(Box::new(Box::pin(donor.open()).await?))) },
-                    );
-            }
-            Round::Opened(snapshot)
-                if applied.is_none_or(|applied| applied >= snapshot.settled()) =>
-            {
-                self.start_loading(main, *snapshot).await?
-            }
-            Round::Loaded(staged) => Box::pin(self.finish_round(main, staged)).await?,
-            Round::Failed(error) => {
-                self.copier.end_round(Some(error), false);
-                self.commit(main).await?;
-            }
-            waiting => self.copier.round = waiting,
-        }
-        Ok(())
-    }
-
-    async fn start_loading(&mut self, main: &mut Main, snapshot: Snapshot) -> Result<(), Error> {
-        let (copier, replica) = (&mut self.copier, &main.replica);
-        copier.forget_setbacks(&main.summary);
-        let choice =
-            choice::choose(replica, &snapshot, &mut copier.setbacks, &copier.need_parents).await?;
-        // Here, since the applier would have to wait for a schema that the other session creates.
-        for schema in choice.tables.iter().map(|one| &one.layout.schema).collect::<BTreeSet<_>>() {
-            if let Err(error) = moves::create_schema(&replica.session, schema).await {
-                copier.end_round(Some(error), false);
-                return Ok(());
-            }
-        }
-        let progress = Progress::new(
-            &self.status,
-            snapshot.donor.as_str(),
-            (choice.sizes(), choice.deferred),
-            copier.done.take(),
-        );
-        let job = Job {
-            config: self.inputs.config.clone(),
-            around: replica.surroundings(),
-            counter: replica.catalog.counter.clone(),
-            origin: Origin {
-                donor: Donor::new(&self.inputs, &replica.selection),
-                max_rate: self.inputs.max_rate,
-                applied: copier.applied.subscribe(),
-            },
-            choice,
-        };
-        copier.round = spawn(async {
-            Ok(Round::Loaded(Box::new(Box::pin(job.run(snapshot, progress)).await?)))
-        });
-        Ok(())
     }
 }

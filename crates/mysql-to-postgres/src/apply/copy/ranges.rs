@@ -16,32 +16,20 @@ use plimsoll_replication::report::phase::SEED_COPYING;
 use tokio::time::{Instant, sleep};
 use wal::Lsn;
 
-use super::choice::{Wanted, ancestors};
+use super::choice::{Wanted, allows_ranges, ancestors};
 use super::load::{Origin, Staged, its_own};
 use super::rows::Overwrite;
 use super::snapshot::Snapshot;
 use crate::Error;
 use crate::apply::replica::Partial;
 use crate::convert::{Converter, Replacements};
-use crate::layout::{Layout, Type};
-use crate::schema::{Kind, Table, TableName};
+use crate::layout::Layout;
+use crate::schema::{Table, TableName};
 
 /// A table is given up, until the next round, after so many snapshots in a row that gave none of its rows.
 const STALLS_MAX: u32 = 20;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// In other character sets, two keys of the source can be the same text in Unicode. One would replace the other.
-const ONE_TO_ONE: [&str; 5] = ["utf8mb4", "utf8mb3", "utf8", "latin1", "ascii"];
-
-pub(super) fn are_possible(table: &Table, layout: &Layout) -> bool {
-    let is_distinct = |at: &usize| match &table.columns[*at].kind {
-        Kind::Text { charset, .. } if layout.columns[*at].kind != Type::Bytea => {
-            ONE_TO_ONE.contains(&charset.as_str())
-        }
-        _ => true,
-    };
-    !layout.key.is_empty() && layout.key.iter().all(is_distinct)
-}
 
 fn changed(name: &TableName, how: &str) -> Coded {
     Coded::new(Code::SEED_CHANGED, format!("table {name} was not copied: {how}"))
@@ -146,7 +134,7 @@ impl Staged {
         let (name, replica) = (&wanted.name, &self.replica);
         let table = replica.catalog.schema.tables.get(name).filter(|table| table.stale.is_none());
         let layout = table.and_then(|table| {
-            Layout::of(table, &replica.selection).ok().filter(|layout| are_possible(table, layout))
+            Layout::of(table, &replica.selection).ok().filter(|layout| allows_ranges(table, layout))
         });
         let Some(layout) = layout.map(|layout| self.temporary(layout)) else {
             return Ok(Err(changed(name, "it has changed, and cannot be read in ranges")));
@@ -191,7 +179,7 @@ impl Staged {
             .replica
             .catalog
             .current(&name)
-            .filter(|(table, layout)| are_possible(table, layout));
+            .filter(|(table, layout)| allows_ranges(table, layout));
         let Some(layout) = current.map(|(_, layout)| layout.clone()) else {
             let why = self.replica.catalog.schema.tables.get(&name).and_then(Table::why_stale);
             return Ok(Err(changed(&name, why.unwrap_or("its key has changed"))));

@@ -29,7 +29,7 @@ struct Setback {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Setbacks(BTreeMap<TableName, Setback>);
+pub(in crate::apply) struct Setbacks(BTreeMap<TableName, Setback>);
 
 impl Setbacks {
     /// `took`: how long the source has read the table.

@@ -15,7 +15,7 @@ use wal::{LogReader, Lsn, Timestamp};
 
 use crate::Error;
 use crate::apply::definitions;
-use crate::apply::service::Inputs;
+use crate::apply::inputs::Inputs;
 use crate::apply::source::Locate;
 use crate::layout::Selection;
 use crate::schema::{Schema, TableName};
@@ -23,7 +23,7 @@ use crate::schema::{Schema, TableName};
 /// A new member's log may have far to go. The donor keeps its snapshot open meanwhile.
 const LOG_WAIT: Duration = Duration::from_secs(120);
 
-pub(super) struct Snapshot {
+pub(in crate::apply) struct Snapshot {
     pub donor: MemberName,
     pub download: Download,
     pub export: Box<Export>,
@@ -45,7 +45,7 @@ impl Snapshot {
 
 /// Where snapshots come from.
 #[derive(Clone)]
-pub(super) struct Donor {
+pub(in crate::apply) struct Donor {
     locate: Locate,
     is_source: bool,
     identity: Identity,

@@ -5,15 +5,15 @@ use std::time::Duration;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{Instant, sleep};
 
-use super::load::Staged;
-use super::{Round, spawn};
+use super::copy::load::Staged;
+use super::copy::{Round, spawn};
+use super::definitions;
+use super::dependents::has_only_others_views;
+use super::moves::{self, Move, TOGETHER};
+use super::replica::Replica;
+use super::service::{Applier, Main};
+use super::waiting;
 use crate::Error;
-use crate::apply::definitions;
-use crate::apply::dependents::has_only_others_views;
-use crate::apply::moves::{self, Move, TOGETHER};
-use crate::apply::replica::Replica;
-use crate::apply::service::{Applier, Main};
-use crate::apply::waiting;
 use crate::schema::{Cause, Lost, TableName};
 use crate::store::{self, findings};
 
