@@ -11,8 +11,10 @@ pub mod mysql;
 pub mod query;
 mod unreplicated;
 mod defaults;
+mod error_count;
 pub mod statement;
 mod status;
+mod status_port;
 mod tls_requirement;
 
 use std::pin::Pin;
@@ -98,7 +100,7 @@ async fn run_router(
         let routes = watched.routes();
         if let Some((address, _)) = &http {
             let port =
-                status::Port::bind(address, http_auth.clone()).await.context("router.http")?;
+                status_port::Port::bind(address, http_auth.clone()).await.context("router.http")?;
             ports.spawn(port.serve(routes.clone(), serving.clone()));
         }
         if let Some(query) = query {

@@ -1,22 +1,18 @@
 //! What an operator sees of a router, at `router.http` and at the port of SQL over HTTP: health, status and metrics.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
-use metrics::{counter, gauge};
+use metrics::gauge;
 use plimsoll_node::certificate::CertificateStatus;
-use plimsoll_node::explain::Code;
-use plimsoll_node::http::{BoundedListener, HttpAuth};
+use plimsoll_node::metrics as names;
 use plimsoll_node::openapi::{Document, Routes};
 use plimsoll_node::renewal::ProcessCredentials;
-use plimsoll_node::{metrics as names, wire};
 use schemars::JsonSchema;
 use serde::Serialize;
-use tokio_util::sync::CancellationToken;
 
 use super::fleet::{Fleet, Role, ServerStatus};
 use super::mysql::Sessions;
@@ -57,40 +53,6 @@ pub(crate) fn routes(api: &mut Routes<Arc<Watched>>) {
         .text(503, "text/plain", "No server is usable, this router cannot reach a working source, or `router.connections` is reached.");
     api.get("/v1/status", status, "status", "Get the cluster as this router sees it")
         .json::<Status>(200, "The router's status.");
-}
-
-/// The port at `router.http`.
-pub struct Port {
-    listener: BoundedListener,
-    http_auth: HttpAuth,
-}
-
-impl Port {
-    /// Binds `router.http`.
-    pub async fn bind(address: &str, http_auth: HttpAuth) -> Result<Port, wire::Error> {
-        match BoundedListener::bind(address, http_auth.clone()).await {
-            Ok(listener) => Ok(Port { listener, http_auth }),
-            Err(source) => Err(wire::Error::Bind { address: address.to_owned(), source }),
-        }
-    }
-
-    /// Answers `/healthz` and `routes` until `stop`.
-    pub async fn serve(self, routes: Router, stop: CancellationToken) {
-        /// How long requests in progress may take when the router stops.
-        const GRACE: Duration = Duration::from_secs(2);
-        let routes =
-            routes.merge(Routes::collect(&mut Document::new("router"), |api| api.health()));
-        let routes = plimsoll_node::http::refuse_unknown_input(routes, &crate::query::describe());
-        let served = plimsoll_node::http::serve(self.listener, self.http_auth, routes, GRACE, stop);
-        if let Err(error) = served.await {
-            tracing::error!(code = %Code::ACCEPT_FAILED, error = %error, "the HTTP server has stopped");
-        }
-    }
-}
-
-/// Counts an error that the router itself has sent to a client.
-pub fn count(code: Code) {
-    counter!(names::ROUTER_ERRORS, "code" => code.to_string()).increment(1);
 }
 
 /// A missing source is no reason: every router would leave the load balancer during a failover.

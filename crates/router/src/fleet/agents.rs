@@ -15,10 +15,11 @@ use plimsoll_replication::quorum::read_index::Vote;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use wal::{Gtid, Timestamp};
+use wal::Timestamp;
 
 use super::Shared;
 use super::gate::Gate;
+use super::server::Ask;
 use super::topology::FRESH_FOR;
 
 /// A handshake that takes longer is retried.
@@ -28,23 +29,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Capacity of a link's request queue. A caller that finds it full retries.
 pub(super) const ASKS: usize = 256;
-
-/// A request to an agent. The reply sender is dropped if no reply comes.
-#[derive(Debug)]
-pub(super) enum Ask {
-    /// Asks for the server's current freshness.
-    ServerFreshness(oneshot::Sender<ServerFreshness>),
-    /// Closes a timestamp. `None` if this agent is not the shipper.
-    Close(oneshot::Sender<Option<Timestamp>>),
-    /// Asks which shipper the member's log is promised to.
-    Poll(oneshot::Sender<Vote>),
-    /// Looks up a commit timestamp. `None` if the GTID is not in this log.
-    Find(Gtid, oneshot::Sender<Option<Timestamp>>),
-    /// Confirms that the quorum has all of the server's commits. `None` if that is not known.
-    Confirm(oneshot::Sender<Option<Timestamp>>),
-    /// Asks whether this timestamp is visible at the server. The reply is a freshness report.
-    Show(Timestamp),
-}
 
 /// The task that keeps a connection to one agent.
 pub(super) struct Link {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wal::Timestamp;
 
-use super::agents::Ask;
+use super::server::Ask;
 use super::server::Server;
 use super::topology::Known;
 use super::{Shared, Wanted};

@@ -13,8 +13,8 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use wal::{Gtid, Timestamp};
 
-use super::agents::Ask;
 use super::names::named;
+use super::server::Ask;
 use super::{Fleet, NAMED_WITHIN, State, Target};
 
 /// Covers a restart of the agent. After this the client is told that the outcome is unknown.

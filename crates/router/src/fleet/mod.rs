@@ -69,6 +69,7 @@ mod server;
 #[cfg(test)]
 mod sim;
 mod status;
+mod target;
 mod views;
 
 use std::collections::BTreeMap;
@@ -91,10 +92,10 @@ pub(crate) use reachability::INIT_CONNECT_FAILED;
 pub use reading::Reading;
 pub(crate) use route::Requirement;
 pub use search::Need;
-pub use server::{Seen, Target};
+pub use server::Seen;
 pub use status::{Role, ServerStatus};
+pub use target::Target;
 
-use agents::Ask;
 use closed::Closed;
 use coordinators::Following;
 use names::{Names, named};
@@ -105,7 +106,7 @@ use plimsoll_node::token::Token;
 use plimsoll_node::wire::Identity;
 use plimsoll_replication::report::{RouterPorts, saved_coordinators};
 use search::{FreshnessRequest, Search, Step};
-use server::{NO_LIFE, PastRead, Server};
+use server::{Ask, NO_LIFE, PastRead, Server};
 use topology::Topology;
 
 /// A live agent answers a freshness request within this time.
@@ -368,7 +369,11 @@ impl Fleet {
 
     /// Waits until the source satisfies `need`, for reads that no other server can answer. A source that is cut off
     /// never does. Fails as [`Fleet::reader`] does.
-    pub(crate) async fn shown_by_source(&self, need: Need, deadline: Instant) -> Result<(), Unserved> {
+    pub(crate) async fn shown_by_source(
+        &self,
+        need: Need,
+        deadline: Instant,
+    ) -> Result<(), Unserved> {
         let search = Search::new(need, &Seen::default(), Instant::now(), deadline);
         Box::pin(self.wait(&mut search.at_source())).await.map(drop)
     }

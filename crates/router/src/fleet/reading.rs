@@ -3,7 +3,8 @@
 use tokio::time::Instant;
 
 use super::Fleet;
-use super::server::{PastRead, Seen, Target};
+use super::server::{PastRead, Seen};
+use super::target::Target;
 use super::topology::Found;
 
 /// Held while the read runs. It counts towards the server's load, and its duration is recorded.

@@ -1,4 +1,4 @@
-//! One server's address, load and read latency.
+//! One server's load and read latency, the requests to its agent, and what a session has read there.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -6,23 +6,31 @@ use std::time::Duration;
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::freshness::message::ServerFreshness;
-use tokio::sync::{Semaphore, mpsc};
+use plimsoll_replication::quorum::read_index::Vote;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
-use wal::Timestamp;
+use wal::{Gtid, Timestamp};
 
-use super::agents::Ask;
 use super::gate::Gate;
 
 /// Idle sessions that may keep their connection to one replica.
 const SPARE_CONNECTIONS: usize = 16;
 
-/// A server that can be connected to.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Target {
-    /// The member that the server belongs to.
-    pub name: MemberName,
-    pub host: String,
-    pub port: u16,
+/// A request to an agent. The reply sender is dropped if no reply comes.
+#[derive(Debug)]
+pub(super) enum Ask {
+    /// Asks for the server's current freshness.
+    ServerFreshness(oneshot::Sender<ServerFreshness>),
+    /// Closes a timestamp. `None` if this agent is not the shipper.
+    Close(oneshot::Sender<Option<Timestamp>>),
+    /// Asks which shipper the member's log is promised to.
+    Poll(oneshot::Sender<Vote>),
+    /// Looks up a commit timestamp. `None` if the GTID is not in this log.
+    Find(Gtid, oneshot::Sender<Option<Timestamp>>),
+    /// Confirms that the quorum has all of the server's commits. `None` if that is not known.
+    Confirm(oneshot::Sender<Option<Timestamp>>),
+    /// Asks whether this timestamp is visible at the server. The reply is a freshness report.
+    Show(Timestamp),
 }
 
 /// A member with a server; the same one for as long as the member is configured.

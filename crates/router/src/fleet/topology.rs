@@ -20,8 +20,9 @@ use super::Unserved;
 use super::acknowledged::Acknowledged;
 use super::delay::ApplyDelay;
 use super::observed::Observed;
-use super::server::{NO_LIFE, PastRead, Server, Target};
+use super::server::{NO_LIFE, PastRead, Server};
 use super::status::{Role, ServerStatus};
+use super::target::Target;
 
 /// An agent reports four times a second, so this is eight missed reports.
 pub(super) const FRESH_FOR: Duration = Duration::from_secs(2);

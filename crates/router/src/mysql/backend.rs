@@ -23,7 +23,6 @@ use super::cancel::Markers;
 use super::error::{CHECKING_LOGIN, LOGIN_OUTDATED};
 use super::login::repeats;
 use super::login::users::User;
-use super::prepared::statements::ConnectionNumber;
 use super::routing::exchange::Outcome;
 use super::session::literal::Rows;
 use super::session::state::query;
@@ -35,6 +34,10 @@ use crate::tls_requirement::{self, TlsRequired};
 
 /// A server whose login takes longer counts as unavailable.
 pub const LOGIN_WITHIN: Duration = Duration::from_secs(10);
+
+/// Identifies one of a session's connections. Numbers are not reused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ConnectionNumber(pub u32);
 
 /// A logged-in connection.
 pub struct Backend {

@@ -8,9 +8,9 @@ use plimsoll_mysql::protocol::server::table::error_packet;
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Code;
 
+use crate::error_count::count;
 use crate::fleet::Unserved;
 use crate::level::BadReadOptions;
-use crate::status::count;
 
 /// Marks an error in a server's form as PLM851.
 pub(super) const GUARDING_REPLICATION: &str = "checking a statement";
@@ -26,11 +26,7 @@ pub(super) const HANDING_OVER: &str = "looking for a binlog server";
 pub enum Error {
     /// An unknown user or a wrong password.
     #[error("Access denied for user '{user}'@'{host}' (using password: {})", yes(*.password))]
-    Denied {
-        user: String,
-        host: String,
-        password: bool,
-    },
+    Denied { user: String, host: String, password: bool },
     /// No session slot is free.
     #[error("Too many connections: the router's limit is {limit}")]
     Full {
@@ -39,14 +35,10 @@ pub enum Error {
     },
     /// An invalid login packet.
     #[error("Bad handshake: {what}")]
-    Handshake {
-        what: &'static str,
-    },
+    Handshake { what: &'static str },
     /// A packet that cannot be read.
     #[error("Malformed communication packet: {what}")]
-    Malformed {
-        what: &'static str,
-    },
+    Malformed { what: &'static str },
     /// A command that no router can pass on, or that does not exist.
     #[error("Unknown command: the router does not support {name} (0x{command:02x})")]
     Command {
@@ -66,16 +58,12 @@ pub enum Error {
         "the connection to {server} was lost while the statement ran, or the quorum did not \
          confirm its commit: it may or may not have taken effect"
     )]
-    Uncertain {
-        server: String,
-    },
+    Uncertain { server: String },
     /// The connection was lost between two statements of a transaction.
     #[error(
         "the connection to {server} was lost: the transaction is rolled back; try restarting transaction"
     )]
-    RolledBack {
-        server: String,
-    },
+    RolledBack { server: String },
     /// The connection was lost with session state that cannot be restored on another.
     #[error(
         "the connection to {server} was lost, and with it this session's {what}; connect again"
@@ -106,19 +94,13 @@ pub enum Error {
         "Can't prepare the statement: the session's prepared statements would exceed the router's \
          limit of {limit} bytes; close some, or send long values as parameters"
     )]
-    Statements {
-        limit: usize,
-    },
+    Statements { limit: usize },
     /// KILL names an unknown session.
     #[error("Unknown thread id: {id}")]
-    NoSuchSession {
-        id: u64,
-    },
+    NoSuchSession { id: u64 },
     /// KILL names another user's session.
     #[error("You are not owner of thread {id}")]
-    NotOwner {
-        id: u64,
-    },
+    NotOwner { id: u64 },
     /// A KILL has ended the session.
     #[error("Connection was killed")]
     Killed,
@@ -126,9 +108,7 @@ pub enum Error {
     #[error(
         "The client was disconnected by the router because of inactivity: {after:?} without a command"
     )]
-    Idle {
-        after: Duration,
-    },
+    Idle { after: Duration },
 }
 
 fn yes(password: bool) -> &'static str {

@@ -8,10 +8,12 @@ use plimsoll_node::explain::Code;
 use plimsoll_node::token;
 use serde_json::json;
 
-use super::limits;
+use crate::error_count::count;
 use crate::fleet::Unserved;
 use crate::level::BadReadOptions;
-use crate::status::count;
+
+/// The largest row of a result. The driver holds one whole row in memory.
+pub const ROW_MAX: usize = 16 << 20;
 
 /// Why a request got no result, or an incomplete one.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +46,7 @@ pub enum Error {
         message: String,
     },
     /// The connection could not be opened, or broke.
-    #[error("{}", limits::connection_failure(.0))]
+    #[error("{}", connection_failure(.0))]
     Connection(#[source] Box<mysql_async::Error>),
     /// The connection broke during a statement that may have written.
     #[error(
@@ -118,7 +120,7 @@ impl Error {
 
     /// Whether the router closed the connection at a row that is too large. A retry would end the same way.
     pub(super) fn is_row_too_large(&self) -> bool {
-        matches!(self, Error::Connection(error) if limits::is_row_too_large(error))
+        matches!(self, Error::Connection(error) if is_row_too_large(error))
     }
 
     pub fn code(&self) -> Code {
@@ -184,4 +186,21 @@ impl IntoResponse for Error {
         count(self.code());
         (self.status(), Json(self.json())).into_response()
     }
+}
+
+/// Whether the driver closed its connection at a row over [`ROW_MAX`]. It does not export the error's type.
+fn is_row_too_large(error: &mysql_async::Error) -> bool {
+    matches!(error, mysql_async::Error::Io(_)) && error.to_string().contains("max_allowed_packet")
+}
+
+/// The text of [`Error::Connection`].
+fn connection_failure(error: &mysql_async::Error) -> String {
+    if !is_row_too_large(error) {
+        return format!("the connection to the server failed: {error}");
+    }
+    format!(
+        "a row of the result exceeds the limit of {} MiB for SQL over HTTP; select less, or use a \
+         MySQL driver. If the statement writes, it may have taken effect",
+        ROW_MAX >> 20
+    )
 }

@@ -1,4 +1,4 @@
-//! Size limits of SQL over HTTP. A request over one is refused at once, and no other server is tried.
+//! The size limit of a request of SQL over HTTP. A request over it is refused at once, and no other server is tried.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
@@ -6,8 +6,6 @@ use mysql_async::{Conn, Value};
 use super::Error;
 use super::ask::Ask;
 
-/// The largest row of a result. The driver holds one whole row in memory.
-pub const ROW_MAX: usize = 16 << 20;
 /// The servers' default `net_buffer_length`. They check `max_allowed_packet` only for packets that exceed their buffer.
 const ALWAYS_FITS: u64 = 16 << 10;
 
@@ -37,21 +35,4 @@ fn largest_packet(ask: &Ask) -> u64 {
     let values: u64 = ask.params.iter().map(Value::bin_len).sum();
     let execute = 11 + count.div_ceil(8) + 2 * count + values;
     execute.max(1 + ask.sql.len() as u64)
-}
-
-/// Whether the driver closed its connection at a row over [`ROW_MAX`]. It does not export the error's type.
-pub fn is_row_too_large(error: &mysql_async::Error) -> bool {
-    matches!(error, mysql_async::Error::Io(_)) && error.to_string().contains("max_allowed_packet")
-}
-
-/// The text of [`Error::Connection`].
-pub fn connection_failure(error: &mysql_async::Error) -> String {
-    if !is_row_too_large(error) {
-        return format!("the connection to the server failed: {error}");
-    }
-    format!(
-        "a row of the result exceeds the limit of {} MiB for SQL over HTTP; select less, or use a \
-         MySQL driver. If the statement writes, it may have taken effect",
-        ROW_MAX >> 20
-    )
 }

@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::pools::Access;
 use super::{Api, Error};
+use crate::error_count::count;
 use crate::fleet::{Need, Seen, Target};
-use crate::status::count;
 use crate::tls_requirement::{self, QUERIES, TlsRequired};
 
 /// A changed requirement applies after this long.

@@ -11,7 +11,7 @@ use plimsoll_node::config::QueryConfig;
 use tokio::time::{Instant, timeout_at};
 
 use super::Error;
-use super::limits::ROW_MAX;
+use super::error::ROW_MAX;
 use crate::defaults::Variables;
 use crate::fleet::Target;
 

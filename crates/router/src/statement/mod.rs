@@ -14,7 +14,6 @@
 //! it at the source ([`cannot_write`] says which reads are beyond doubt).
 
 pub(crate) mod changes;
-mod expressions;
 mod facts;
 mod impact;
 mod judge;
@@ -31,11 +30,11 @@ mod words;
 
 use std::fmt;
 
-pub(crate) use expressions::hex_literal;
 pub use facts::{Charset, Facts, SqlMode, Transaction, is_local};
 pub(crate) use impact::{Impact, is_process_list};
 pub(crate) use judge::{calls_nothing, cannot_write, is_refused_whole, stays_in_transaction};
 pub(crate) use set::plain_name;
+pub(crate) use tokens::hex_literal;
 pub(crate) use user_variables::reads_unknown_variable;
 pub use words::harmless;
 

@@ -110,3 +110,10 @@ impl Filter for WithoutNeverRun {
         }
     }
 }
+
+/// `x'…'`, which no `sql_mode` or character set changes.
+pub fn hex_literal(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    let digits: String = digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect();
+    format!("x'{digits}'")
+}

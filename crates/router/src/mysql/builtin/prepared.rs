@@ -6,9 +6,10 @@ use plimsoll_mysql::protocol::server::table::{self, Protocol};
 use plimsoll_mysql::server::Flavor;
 
 use super::parse::{Request, parse};
+use crate::mysql::backend::ConnectionNumber;
 use crate::mysql::error::Error;
 use crate::mysql::prepared::parameters;
-use crate::mysql::prepared::statements::{ConnectionNumber, id_of};
+use crate::mysql::prepared::statements::id_of;
 use crate::mysql::session::{Session, Stopped};
 
 /// No server connection has this number.

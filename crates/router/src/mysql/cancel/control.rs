@@ -8,10 +8,9 @@ use tokio::time::timeout;
 
 use crate::fleet::Target;
 use crate::mysql::Shared;
-use crate::mysql::backend::Backend;
+use crate::mysql::backend::{Backend, ConnectionNumber};
 use crate::mysql::builtin::parse::KillMode;
 use crate::mysql::login::users::User;
-use crate::mysql::prepared::statements::ConnectionNumber;
 use crate::mysql::session::literal::number;
 
 /// For the login, and for each statement.

@@ -15,9 +15,8 @@ use tokio::time::{Instant, timeout};
 use super::users::User;
 use crate::fleet::{Need, Seen, Target};
 use crate::mysql::Shared;
-use crate::mysql::backend::Backend;
+use crate::mysql::backend::{Backend, ConnectionNumber};
 use crate::mysql::error::Error;
-use crate::mysql::prepared::statements::ConnectionNumber;
 use crate::statement::{Facts, is_local};
 
 /// A server's greeting, as the router repeats it.

@@ -12,8 +12,8 @@ use plimsoll_mysql::protocol::server::command::{
 };
 use plimsoll_mysql::server::Flavor;
 
-use self::statements::{ConnectionNumber, STATEMENTS_MAX, Statement, Statements, id_of, rename};
-use super::backend::Backend;
+use self::statements::{STATEMENTS_MAX, Statement, Statements, id_of, rename};
+use super::backend::{Backend, ConnectionNumber};
 use super::error::Error;
 use super::routing::commits::Effect;
 use super::routing::exchange::Failure;

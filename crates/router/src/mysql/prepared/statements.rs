@@ -12,6 +12,7 @@ use plimsoll_mysql::protocol::server::attributes;
 use super::parameters::{self, Value};
 use super::parse_context::ParseContext;
 use crate::level::ReadOptions;
+pub use crate::mysql::backend::ConnectionNumber;
 use crate::mysql::error::Error;
 use crate::mysql::routing::attributes::{OWN, read_options};
 
@@ -25,10 +26,6 @@ const COUNTED: u8 = 0x08;
 const BULK_FLAGS_AT: usize = 5;
 const BULK_HAS_TYPES: u8 = 0x80;
 const BULK_TYPES_AT: usize = 7;
-
-/// Identifies one of a session's connections. Numbers are not reused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ConnectionNumber(pub u32);
 
 #[derive(Debug, Default)]
 pub struct Statements {

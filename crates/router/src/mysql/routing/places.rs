@@ -17,23 +17,27 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::commits::Effect;
 use super::exchange::{Exchange, Failure, Outcome};
-use super::readers::{ATTEMPTS, is_outage};
 use crate::fleet::{Need, Seen, Target};
 use crate::level::{Level, ReadOptions};
-use crate::mysql::backend::{Backend, LOGIN_WITHIN};
+use crate::mysql::backend::{Backend, ConnectionNumber, LOGIN_WITHIN};
 use crate::mysql::error::Error;
 use crate::mysql::prepared::of_statement;
-use crate::mysql::prepared::statements::{ConnectionNumber, Execution};
+use crate::mysql::prepared::statements::Execution;
 use crate::mysql::session::source_connection::{keeping_alive, pick};
 use crate::mysql::session::state::query;
 use crate::mysql::session::{Session, Stopped};
-use crate::statement::{Impact, Destination, Trace, Transaction, is_refused_whole, stays_in_transaction};
+use crate::statement::{
+    Destination, Impact, Trace, Transaction, is_refused_whole, stays_in_transaction,
+};
 
 /// Between attempts to reach a server that should be up.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// While the source could serve the client instead.
 const REPLICA_LOGIN_WITHIN: Duration = Duration::from_secs(3);
+
+/// A read that loses this many connections fails. It may itself be the cause.
+pub(in crate::mysql) const ATTEMPTS: u32 = 3;
 
 const UNKNOWN_DATABASE: u16 = 1049;
 
@@ -565,4 +569,15 @@ impl Session {
 /// The server has answered: another try would end the same way.
 pub(in crate::mysql) fn is_refusal(error: &protocol::Error) -> bool {
     matches!(error, protocol::Error::Server { .. } | protocol::Error::Malformed { .. })
+}
+
+/// Whether the server is down for everyone. Only a new connection that fails before it has used anything of the
+/// session shows that. Any later failure may be caused by the session, and must not affect other sessions.
+pub(in crate::mysql) fn is_outage(error: &protocol::Error) -> bool {
+    use protocol::Error::{Closed, Io, Tls, Unreachable};
+    match error {
+        Unreachable { .. } | Tls { .. } => true,
+        Closed { during } | Io { during, .. } => *during == "logging in",
+        _ => false,
+    }
 }

@@ -1,20 +1,16 @@
 //! Reads at servers that are fresh enough for them.
 
-use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::server::answer::Expected;
 use plimsoll_mysql::protocol::server::command::Command;
 use plimsoll_node::cluster::ErrorClass;
 
 use super::exchange::{Failure, Outcome};
-use super::places::{CommandContext, is_refusal};
+use super::places::{ATTEMPTS, CommandContext, is_outage, is_refusal};
 use crate::fleet::{Need, Reading, Target};
 use crate::level::ReadOptions;
 use crate::mysql::error::Error;
 use crate::mysql::session::{Session, Stopped};
 use crate::statement::cannot_write;
-
-/// A read that loses this many connections fails. It may itself be the cause.
-pub(in crate::mysql) const ATTEMPTS: u32 = 3;
 
 impl Session {
     /// Runs a read at a server that is fresh enough.
@@ -129,16 +125,5 @@ impl Session {
         self.backend(target).is_some_and(|backend| backend.read_only)
             || context.expected == Expected::Prepared
             || self.sql(command, context, cannot_write) == Some(true)
-    }
-}
-
-/// Whether the server is down for everyone. Only a new connection that fails before it has used anything of the
-/// session shows that. Any later failure may be caused by the session, and must not affect other sessions.
-pub(in crate::mysql) fn is_outage(error: &protocol::Error) -> bool {
-    use protocol::Error::{Closed, Io, Tls, Unreachable};
-    match error {
-        Unreachable { .. } | Tls { .. } => true,
-        Closed { during } | Io { during, .. } => *during == "logging in",
-        _ => false,
     }
 }

@@ -11,8 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::fleet::Target;
 use crate::mysql::Shared;
-use crate::mysql::backend::Backend;
-use crate::mysql::prepared::statements::ConnectionNumber;
+use crate::mysql::backend::{Backend, ConnectionNumber};
 
 const EVERY: Duration = Duration::from_millis(500);
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);

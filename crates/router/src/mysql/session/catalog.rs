@@ -10,14 +10,12 @@ use plimsoll_mysql::protocol::login::LoginOptions;
 use plimsoll_mysql::protocol::server::ok::Status;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::defaults::Defaults;
-use super::state::query;
+use super::state::{Defaults, query};
 use crate::defaults::{Scope, Variables};
 use crate::fleet::Target;
 use crate::mysql::Shared;
-use crate::mysql::backend::Backend;
+use crate::mysql::backend::{Backend, ConnectionNumber};
 use crate::mysql::login::users::User;
-use crate::mysql::prepared::statements::ConnectionNumber;
 use crate::statement::replication::procedures::{Checked, Procedure};
 
 /// A client waits no longer for a source that hangs.

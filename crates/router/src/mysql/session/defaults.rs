@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use mysql_common::constants::CapabilityFlags;
 use plimsoll_mysql::protocol::Error;
-use plimsoll_mysql::protocol::server::ok::Status;
 use plimsoll_mysql::server::Flavor;
 
 use super::Session;
@@ -12,16 +11,6 @@ use super::state::query;
 use crate::defaults::{CHARSETS, Variables};
 use crate::mysql::backend::Backend;
 use crate::mysql::routing::exchange::Outcome;
-
-/// What a new session of one account has on the source.
-#[derive(Debug)]
-pub struct Defaults {
-    /// After `COM_RESET_CONNECTION`.
-    pub global: Variables,
-    /// After a login, which also runs `init_connect`.
-    pub login: Variables,
-    pub status: Status,
-}
 
 impl Session {
     /// At a login or a reset. `age`: how old the router's knowledge of the source may be.

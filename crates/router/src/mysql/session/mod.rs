@@ -28,16 +28,16 @@ use self::held::Held;
 use self::idle::Released;
 use self::state::State;
 use super::Shared;
-use super::backend::Backend;
+use super::backend::{Backend, ConnectionNumber};
 use super::error::Error;
-use super::prepared::statements::{ConnectionNumber, Statements};
+use super::prepared::statements::Statements;
 use super::routing::admission::Admission;
 use super::routing::places::CommandContext;
 use super::routing::read_only::ReadOnly;
 use super::routing::reads::Reads;
 use crate::fleet::{Need, Target, Unserved};
 use crate::level::ReadOptions;
-use crate::statement::{Facts, Destination, Trace, Transaction, Verdict, Why, classify, is_local};
+use crate::statement::{Destination, Facts, Trace, Transaction, Verdict, Why, classify, is_local};
 use crate::unreplicated;
 
 /// Why a command is not carried out.

@@ -13,9 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Session;
 use crate::fleet::Target;
-use crate::mysql::backend::Backend;
+use crate::mysql::backend::{Backend, ConnectionNumber};
 use crate::mysql::error::Error;
-use crate::mysql::prepared::statements::ConnectionNumber;
 use crate::mysql::routing::exchange::Outcome;
 use crate::statement::Transaction;
 use crate::statement::changes::Resource;

@@ -3,12 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_mysql::protocol::server::ok::Status;
 use plimsoll_node::cluster::MemberName;
 
-use super::defaults::Defaults;
 use crate::defaults::{Variables, literal};
 use crate::mysql::prepared::parse_context::{CHARSET_SETTINGS, EXPRESSION_SETTINGS, ParseContext};
 use crate::statement::Setting;
+
+/// What a new session of one account has on the source.
+#[derive(Debug)]
+pub struct Defaults {
+    /// After `COM_RESET_CONNECTION`.
+    pub global: Variables,
+    /// After a login, which also runs `init_connect`.
+    pub login: Variables,
+    pub status: Status,
+}
 
 /// Settings in the order in which they were last set, and the default database.
 #[derive(Debug, Clone, Default)]

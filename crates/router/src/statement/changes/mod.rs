@@ -4,6 +4,7 @@
 //! so that the router knows what to replay elsewhere and what depends on the source connection. Text that is not
 //! understood is never taken to end state.
 
+mod expressions;
 mod settings;
 mod tables;
 #[cfg(test)]
@@ -12,11 +13,11 @@ mod tests;
 use plimsoll_mysql::lexer::Token;
 use plimsoll_mysql::server::Flavor;
 
-use super::expressions::{Also, scan};
+use self::expressions::{Also, scan};
 use super::judge::{READS, judge};
 use super::set::{plain_name, skip_statement_prefix};
 use super::tokens::{Tokens, took_unclear};
-use super::{Facts, Destination, Setting, Trace, Why, version_comments};
+use super::{Destination, Facts, Setting, Trace, Why, version_comments};
 
 /// A packet with more changes is treated as unreadable. A dump's header has a dozen.
 const CHANGES_MAX: usize = 4096;
@@ -172,7 +173,9 @@ impl Changes {
 pub fn may_create_state(sql: &[u8], place: &Destination, facts: &Facts) -> bool {
     match place {
         Destination::Settings(_) | Destination::Source { why: Why::Setting, .. } => true,
-        Destination::Source { why: Why::Write, trace: Trace::None } => facts.tokens(sql).is("CREATE"),
+        Destination::Source { why: Why::Write, trace: Trace::None } => {
+            facts.tokens(sql).is("CREATE")
+        }
         Destination::Source { trace, .. } => *trace != Trace::None,
         _ => false,
     }
@@ -252,7 +255,8 @@ impl Reader<'_> {
         skip_statement_prefix(&mut tokens);
         let mut all = tokens.clone();
         let Some(first) = tokens.take() else { return };
-        let trace = if let Destination::Source { trace, .. } = place { *trace } else { Trace::None };
+        let trace =
+            if let Destination::Source { trace, .. } = place { *trace } else { Trace::None };
         let shows = first.is_any(&["SHOW", "EXPLAIN", "DESCRIBE", "DESC"]);
         let query = first.is_any(&READS) || first == Token::Symbol(b'(');
         self.changes.ends_with_rows = query || shows;
@@ -301,9 +305,17 @@ impl Reader<'_> {
     }
 
     /// A statement other than a query, DO or SET.
-    fn command(&mut self, first: Token<'_>, tokens: &mut Tokens<'_>, place: &Destination, trace: Trace) {
+    fn command(
+        &mut self,
+        first: Token<'_>,
+        tokens: &mut Tokens<'_>,
+        place: &Destination,
+        trace: Trace,
+    ) {
         let change = match first {
-            _ if matches!(place, Destination::Begin { .. }) => Change::Release(Resource::TableLocks),
+            _ if matches!(place, Destination::Begin { .. }) => {
+                Change::Release(Resource::TableLocks)
+            }
             _ if first.is("USE") => {
                 self.selects_database = true;
                 self.database =

@@ -2,8 +2,8 @@
 
 use plimsoll_mysql::protocol::server::command::Command;
 
+use crate::mysql::backend::ConnectionNumber;
 use crate::mysql::error::Error;
-use crate::mysql::prepared::statements::ConnectionNumber;
 use crate::mysql::routing::exchange::{Failure, Outcome};
 use crate::mysql::routing::places::CommandContext;
 use crate::mysql::session::{Session, Stopped};

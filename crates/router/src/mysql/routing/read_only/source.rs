@@ -8,8 +8,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::fleet::Need;
 use crate::level::ReadOptions;
+use crate::mysql::backend::ConnectionNumber;
 use crate::mysql::error::Error;
-use crate::mysql::prepared::statements::ConnectionNumber;
 use crate::mysql::session::state::query;
 use crate::mysql::session::{Session, Stopped};
 use crate::statement::Transaction;

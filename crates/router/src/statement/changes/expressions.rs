@@ -2,10 +2,10 @@
 
 use plimsoll_mysql::lexer::Token;
 
-use super::changes::{Change, Context, Resource, StoredCode};
-use super::set::user_variable_name;
-use super::tokens::Tokens;
-use super::words::{Call, call};
+use super::{Change, Context, Resource, StoredCode};
+use crate::statement::set::user_variable_name;
+use crate::statement::tokens::{Tokens, hex_literal};
+use crate::statement::words::{Call, call};
 
 /// Functions that give the same lock name whenever they run.
 const DETERMINISTIC: [&str; 9] =
@@ -58,13 +58,6 @@ pub fn scan(
         found.extend(change.filter(|change| found.last() != Some(change)));
         before = token;
     }
-}
-
-/// `x'…'`, which no `sql_mode` or character set changes.
-pub fn hex_literal(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    let digits: String = digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect();
-    format!("x'{digits}'")
 }
 
 fn is_stored(before: Token<'_>, name: Token<'_>, context: &Context<'_>) -> bool {
