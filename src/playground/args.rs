@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::cleanup::Leftovers;
 use super::hosts::Host;
 use super::installation::ServerFlavor;
 use crate::cluster::AckWhen;
@@ -137,6 +136,16 @@ pub(super) enum Verb {
     /// Wait for the end of standard input, then kill a playground's PostgreSQL servers.
     #[command(hide = true)]
     Cleanup(Leftovers),
+}
+
+/// What can outlive a playground.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Leftovers {
+    /// Data directories.
+    pub data: Vec<PathBuf>,
+    /// A directory of sockets outside the playground's.
+    #[arg(long)]
+    pub sockets: Option<PathBuf>,
 }
 
 /// Which child of which playground.

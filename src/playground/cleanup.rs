@@ -5,7 +5,7 @@
 
 use std::io::{self, Read};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use anyhow::{Context, Result};
 use rustix::process::{Signal, getpid, set_child_subreaper};
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::args::Leftovers;
 use super::folder::Folder;
 use super::postgres::{processes, remove_shared_memory};
 
@@ -20,16 +21,6 @@ use super::postgres::{processes, remove_shared_memory};
 const SETTLE: Duration = Duration::from_millis(100);
 /// A process that hangs in the kernel cannot be killed.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// What can outlive a playground.
-#[derive(Debug, Clone, clap::Args)]
-pub struct Leftovers {
-    /// Data directories.
-    pub data: Vec<PathBuf>,
-    /// A directory of sockets outside the playground's.
-    #[arg(long)]
-    pub sockets: Option<PathBuf>,
-}
 
 impl Leftovers {
     /// The work of `playground cleanup`.

@@ -1,13 +1,12 @@
 //! Writes the files that children need at their start: data directories, options, configurations and secrets.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
+use std::os::unix::fs::DirBuilderExt;
 
 use anyhow::{Context, Result};
 
+use super::folder::private_file;
 use super::installation::Installation;
 use super::layout::{Layout, Server};
 use super::postgres::{Instance, Passwords};
@@ -90,11 +89,4 @@ fn create_mysql_directories(
     let temporary = layout.temporary(server);
     std::fs::create_dir(&temporary)
         .with_context(|| format!("cannot create {}", temporary.display()))
-}
-
-/// Creates a file that only its owner may read, for a password.
-pub fn private_file(path: &Path) -> Result<File> {
-    let mut options = File::options();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    options.open(path).with_context(|| format!("cannot write {}", path.display()))
 }

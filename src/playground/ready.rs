@@ -229,7 +229,7 @@ impl ReadyFile {
         let name = file.file_name().with_context(|| format!("{shown} is not a file name"))?;
         let beside = file.with_file_name(format!(".{}.new", name.to_string_lossy()));
         let text = serde_json::to_string_pretty(content).context("cannot encode the ready file")?;
-        let mut new = super::files::private_file(&beside)?;
+        let mut new = super::folder::private_file(&beside)?;
         new.write_all(text.as_bytes())
             .with_context(|| format!("cannot write {}", beside.display()))?;
         new.write_all(b"\n").with_context(|| format!("cannot write {}", beside.display()))?;

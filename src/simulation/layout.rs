@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::faults::Random;
+use super::random::Random;
 use crate::cluster::MemberName;
 use crate::config::{
     AgentConfig, AgentServer, Backend, ClusterConfig, Config, CoordinatorConfig, HttpAccess, Keep,

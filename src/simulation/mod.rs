@@ -16,6 +16,7 @@ mod clocks;
 mod faults;
 mod layout;
 mod link_cuts;
+mod random;
 mod world;
 
 use std::process::Command;

@@ -13,8 +13,9 @@ use wal::sim::{Fate, Platter, SimDisk};
 use super::check;
 use super::clients::{self, Ledger};
 use super::clocks::{BEGIN, HostClock, Wrong};
-use super::faults::{self, Fault, Random};
+use super::faults::{self, Fault};
 use super::layout::Layout;
+use super::random::Random;
 use crate::agent::simulated::{self as agent, Host, Server, StrongReads};
 use crate::cluster::MemberName;
 use crate::coordinator::engine::Wanted;
@@ -163,7 +164,8 @@ impl World {
         let layout = layout(&mut random);
         // A single timestamp server would be lost with it.
         let may_lose_disk = layout.timestamps > 1 && random.below(2) == 0;
-        let (shelf, desk, ledger) = (SimStore::default(), SimOperator::default(), Ledger::default());
+        let (shelf, desk, ledger) =
+            (SimStore::default(), SimOperator::default(), Ledger::default());
         let reads = StrongReads::new(planted == Planted::ReadWithoutQuorum);
         let mut machines = Vec::new();
         for index in 0..layout.members {

@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::args::Start;
-use super::cleanup::{Cleanup, Leftovers};
+use super::args::{Leftovers, Start};
+use super::cleanup::Cleanup;
 use super::control::{self, Request};
 use super::folder::Folder;
 use super::installation::{Installation, find_program};

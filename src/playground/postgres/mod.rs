@@ -15,7 +15,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 pub use self::installation::Installation;
-use super::files::private_file;
+use super::folder::private_file;
 use super::layout::{AGENT_USER, USER};
 use super::template::{self, run};
 
