@@ -11,7 +11,8 @@ use super::installation::Installation;
 use super::layout::{Layout, Server};
 use super::postgres::{Instance, Passwords};
 use super::{roles, settings, template};
-use crate::setup::host::files::{PASSWORD, SECRET, create_dir, disk_size};
+use crate::setup::host::file_names::{PASSWORD, SECRET};
+use crate::setup::host::files::{create_dir, disk_size};
 
 /// Statements of a server's first start, in the folder of configurations.
 pub const ACCOUNTS: &str = "accounts.sql";

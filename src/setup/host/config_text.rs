@@ -8,8 +8,7 @@ use plimsoll_node::config::{
 
 use super::address::Address;
 use super::client_ports::RouterListeners;
-use super::files::{PASSWORD, SECRET, TOKEN};
-use super::server_certificates::{copied_keys, mode_keys};
+use super::file_names::{CLIENT, PASSWORD, SECRET, SERVER_CA, TOKEN, trusts_the_system};
 use crate::cluster::MemberName;
 
 /// The start of each generated file.
@@ -218,6 +217,37 @@ pub(crate) fn postgres_server(config: &PostgresServerConfig) -> String {
         directory = path(&config.data_directory),
         optional = optional.into_iter().flatten().collect::<String>(),
     )
+}
+
+/// The lines for `login`, with the copies that `ServerCertificates` writes.
+fn copied_keys(login: &ServerConfig) -> String {
+    let mut mode = login.tls.clone();
+    if !trusts_the_system(&mode)
+        && let TlsMode::VerifyCa { ca } | TlsMode::VerifyFull { ca } = &mut mode
+    {
+        *ca = SERVER_CA.into();
+    }
+    let more = [
+        login.client_certificate.as_ref().map(|_| format!("tls_cert = \"{CLIENT}\"\n")),
+        login.requires_channel_binding.then(|| "require_channel_binding = true\n".to_owned()),
+        login.startup_options.as_ref().map(|options| format!("options = {}\n", string(options))),
+    ];
+    mode_keys("tls", &mode) + &more.into_iter().flatten().collect::<String>()
+}
+
+/// The lines for `key`, and for the key of its CA.
+fn mode_keys(key: &str, mode: &TlsMode) -> String {
+    let name = match mode {
+        TlsMode::Auto => return String::new(),
+        TlsMode::Disabled => "disabled",
+        TlsMode::Preferred => "preferred",
+        TlsMode::Required => "required",
+        TlsMode::VerifyCa { .. } => "verify-ca",
+        TlsMode::VerifyFull { .. } => "verify-full",
+    };
+    let ca = mode.ca().filter(|_| !trusts_the_system(mode));
+    let ca = ca.map(|ca| format!("{key}_ca = {}\n", path(ca)));
+    format!("{key} = \"{name}\"\n{}", ca.unwrap_or_default())
 }
 
 pub(crate) fn string(text: &str) -> String {

@@ -12,16 +12,11 @@ use anyhow::Context;
 use plimsoll_node::config::{Config, Secret, TlsMode};
 
 use super::client_ports::RouterListeners;
-use super::{config_text, inherited};
+use super::config_text;
+use super::file_names::{FILES, JOIN_KEY, PASSWORD, SECRET, TOKEN};
 use crate::agent::SeedOptions;
 use crate::setup::{HostArgs, host_refused};
 use crate::terminal::default_config;
-
-pub(crate) const SECRET: &str = "secret";
-pub(crate) const TOKEN: &str = "http-token";
-pub(crate) const PASSWORD: &str = "password";
-/// Holds the hash of an invitation's secret, and the key that lets this host present it again.
-pub(crate) const JOIN_KEY: &str = "join-key";
 
 /// As in the systemd units.
 const SERVICE_USER: &str = "plimsoll";
@@ -134,7 +129,7 @@ impl Layout {
         if !joining {
             foreign.push(key);
         } else if !key.exists() {
-            let names = [SECRET, TOKEN, PASSWORD].into_iter().chain(inherited::FILES);
+            let names = [SECRET, TOKEN, PASSWORD].into_iter().chain(FILES);
             foreign.extend(names.map(|name| self.beside_config(name)));
         }
         let Some(found) = foreign.iter().find(|path| path.exists()) else { return Ok(()) };

@@ -6,32 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::certificates::{CertificateArgs, Identity, read_ca};
 use super::config_text::{Keys, string};
+use super::file_names::{
+    ARCHIVE_CREDENTIALS, CLIENT_CA, CLUSTER_CA, CLUSTER_FILES, HTTP_CA, HTTP_FILES, READ_TOKEN,
+    SERVER_CA, trusts_the_system,
+};
 use super::files::Layout;
-use super::server_certificates::{CLIENT, SERVER_CA, trusts_the_system};
 use crate::terminal::escape::clean;
 use crate::terminal::output::note;
-
-const CLUSTER_FILES: [&str; 2] = ["tls-cluster.pem", "tls-cluster.key"];
-const HTTP_FILES: [&str; 2] = ["tls-http.pem", "tls-http.key"];
-const CLUSTER_CA: &str = "tls-cluster-ca.pem";
-const HTTP_CA: &str = "tls-http-ca.pem";
-const CLIENT_CA: &str = "tls-http-client-ca.pem";
-pub(crate) const READ_TOKEN: &str = "http-read-token";
-const ARCHIVE_CREDENTIALS: &str = "archive-credentials";
-/// All that may be written beside the configuration.
-pub(crate) const FILES: [&str; 11] = [
-    CLUSTER_FILES[0],
-    CLUSTER_FILES[1],
-    HTTP_FILES[0],
-    HTTP_FILES[1],
-    CLUSTER_CA,
-    HTTP_CA,
-    CLIENT_CA,
-    SERVER_CA,
-    CLIENT,
-    READ_TOKEN,
-    ARCHIVE_CREDENTIALS,
-];
 
 /// What the coordinator sends. It holds no secret. Each CA is PEM text.
 #[derive(Serialize, Deserialize)]

@@ -38,7 +38,8 @@ use crate::setup::host::coordinator_table::shared_keys;
 use crate::setup::host::inherited::ClusterSettings;
 use crate::setup::mysql::plan::SourceSettings;
 use crate::setup::postgres_replica::database::{ClusterFacts, missing_settings};
-use crate::setup::postgres_source::primary::{Primary, check_engine};
+use crate::setup::postgres_source::primary::Primary;
+use crate::setup::postgres_source::standby::NOT_MYSQL;
 use crate::setup::{invitation_refused, sha256};
 use crate::terminal::failure::coded;
 use crate::wire::{self, Identity, PeerRole};
@@ -430,4 +431,13 @@ fn secrets(config: &Config, server: Option<&ServerConfig>) -> Secrets {
 
 fn lines(secrets: &[Secret]) -> String {
     secrets.iter().map(Secret::reveal).collect::<Vec<_>>().join("\n")
+}
+
+/// Refuses a server that cannot follow the source.
+fn check_engine(status: &Status, request: &Request) -> Result<(), Coded> {
+    let is_of_mysql = request.postgres || !request.witness && !request.standby;
+    match status.log_format.is_postgres() && is_of_mysql {
+        true => Err(Coded::new(Code::NOT_FOR_POSTGRES, NOT_MYSQL)),
+        false => Ok(()),
+    }
 }

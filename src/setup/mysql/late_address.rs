@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use crate::setup::host::files::{self, cannot};
+use crate::setup::host::systemd::{self, UNITS, systemctl};
 use crate::setup::host_refused;
-use crate::setup::postgres_source::systemd::{self, UNITS, systemctl};
 
 const NAME: &str = "plimsoll-address.conf";
 /// `$1` is the option file, `$2` the address, and `$3` the option that overrides ours.

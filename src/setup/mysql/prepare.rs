@@ -19,7 +19,7 @@ use crate::server::Session;
 use crate::setup::host::address::{Address, server_listens};
 use crate::setup::host::client_ports::{self, RouterListeners};
 use crate::setup::host::files;
-use crate::setup::postgres_source::systemd;
+use crate::setup::host::systemd;
 use crate::setup::{HostArgs, list, server_refused};
 use crate::terminal::escape::clean;
 use crate::terminal::output::{note, say, say_lines, with_progress};

@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use crate::setup::host::files;
+use crate::setup::host::systemd::systemctl;
 use crate::setup::host_refused;
-use crate::setup::postgres_source::systemd::systemctl;
 
 const UNIT: &str = "mariadb.socket";
 /// Beside the configuration, for `plimsoll leave`.

@@ -20,6 +20,7 @@ use std::path::PathBuf;
 
 pub(crate) use self::login::is_same_server;
 use super::HostArgs;
+use super::host::systemd::unit_name;
 use crate::terminal::failure::Usage;
 
 /// The options of `init` and `join` for a server that can be a PostgreSQL source.
@@ -35,7 +36,7 @@ pub(crate) struct Options {
     bin_directory: Option<PathBuf>,
     /// For a PostgreSQL source: the systemd unit that starts this host's server, such as
     /// postgresql@18-main. Default: that of the running server.
-    #[arg(long, value_name = "UNIT", value_parser = systemd::unit_name)]
+    #[arg(long, value_name = "UNIT", value_parser = unit_name)]
     postgres_unit: Option<String>,
 }
 

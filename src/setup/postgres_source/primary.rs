@@ -8,10 +8,7 @@ use plimsoll_postgres::session::Session;
 use plimsoll_postgres::timeline::System;
 use serde::{Deserialize, Serialize};
 
-use super::standby::NOT_MYSQL;
 use crate::cluster::reachable;
-use crate::explain::{Code, Coded};
-use crate::setup::invitations::channel::Request;
 
 /// The source's server. It holds no secret.
 #[derive(Clone, Serialize, Deserialize)]
@@ -85,13 +82,4 @@ impl Primary {
 /// The process ID, directory, start time and port.
 pub(crate) fn process(facts: &Facts) -> String {
     facts.pid_file.lines().take(4).collect::<Vec<_>>().join("\n")
-}
-
-/// Refuses a server that cannot follow the source.
-pub(crate) fn check_engine(status: &Status, request: &Request) -> Result<(), Coded> {
-    let is_of_mysql = request.postgres || !request.witness && !request.standby;
-    match status.log_format.is_postgres() && is_of_mysql {
-        true => Err(Coded::new(Code::NOT_FOR_POSTGRES, NOT_MYSQL)),
-        false => Ok(()),
-    }
 }

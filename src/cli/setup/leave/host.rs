@@ -12,11 +12,12 @@ use rustix::fs::{Access, access};
 
 use super::refused;
 use crate::setup::external::REPLICA_PASSWORD;
-use crate::setup::host::files::{JOIN_KEY, PASSWORD, SECRET, TOKEN, cannot};
-use crate::setup::host::inherited;
+use crate::setup::host::file_names::{FILES, JOIN_KEY, PASSWORD, SECRET, TOKEN};
+use crate::setup::host::files::cannot;
+use crate::setup::host::systemd::{self, systemctl};
 use crate::setup::mysql::socket_unit;
 use crate::setup::postgres_source::altered;
-use crate::setup::postgres_source::systemd::{self, systemctl};
+use crate::setup::postgres_source::systemd::written;
 use crate::terminal::default_config;
 use crate::terminal::output::note;
 
@@ -67,14 +68,14 @@ impl HostFiles {
             altered::FILE,
         ]
         .into_iter()
-        .chain(inherited::FILES)
+        .chain(FILES)
         .map(str::to_owned);
         let names =
             names.chain(config.agent.iter().map(|agent| format!("plimsoll-{}.json", agent.name)));
         let beside = names.map(|name| directory.join(name)).filter(|path| path.exists());
         let server = config.agent.as_ref().and_then(|agent| agent.postgres_server());
-        let for_systemd = server
-            .map(|server| systemd::written(server.start_command.as_deref(), is_packaged(config)));
+        let for_systemd =
+            server.map(|server| written(server.start_command.as_deref(), is_packaged(config)));
         Ok(HostFiles {
             kept_log: of_agent.filter(|_| keep_log).cloned(),
             directories: own.into_iter().filter(|path| path.exists()).collect(),
