@@ -8,6 +8,7 @@
 //! This module only dispatches: a subcommand's logic is in its own module.
 
 pub(crate) mod daemon;
+mod embedded;
 mod inspect;
 mod manual;
 mod membership;
@@ -49,7 +50,7 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Init(setup::init::Args),
-    Invite(setup::invite::Args),
+    Invite(secrets::invite::Args),
     Join(setup::join::Args),
     Leave(setup::leave::Args),
     /// Run all roles of the configuration file: agent, coordinator and router.
@@ -162,7 +163,7 @@ impl Cli {
 fn carry_out(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Init(args) => setup::init::run(args),
-        Command::Invite(args) => printed(setup::invite::run(args)),
+        Command::Invite(args) => printed(secrets::invite::run(args)),
         Command::Join(args) => setup::join::run(args),
         Command::Leave(args) => printed(setup::leave::run(args)),
         Command::Rotate(args) => printed(secrets::rotate(args)),

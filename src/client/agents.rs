@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 
 use super::api::{Api, CoordinatorAddress};
 use super::discovery::{Discovery, of_member};
+use crate::cluster::reachable;
 use crate::explain::{Code, Coded};
 use crate::http::Refusal;
 use crate::http::{Answer, Client};
@@ -133,4 +134,22 @@ pub(crate) fn has_server(member: &MemberStatus) -> bool {
 /// Where the member's agent serves HTTP; `None` until it has registered.
 pub(crate) fn http_address(member: &MemberStatus) -> Option<String> {
     Some(of_member(member.http.as_deref()?, &member.listen))
+}
+
+/// The host and port of the source's server: those `given` with --source, or else those that its agent reports.
+pub(crate) fn source_address(
+    source: &MemberStatus,
+    given: Option<&str>,
+) -> anyhow::Result<(String, u16)> {
+    let Some(given) = given else {
+        let server = source.server.as_ref().ok_or_else(|| {
+            let text = "the source's agent has not reported its server's address yet; pass --source HOST:PORT";
+            Coded::new(Code::WRONG_MEMBER, text)
+        })?;
+        return Ok((reachable(&server.host, &source.listen).to_owned(), server.port));
+    };
+    let parts = plimsoll_node::address::split(given);
+    let bad = || Coded::new(Code::CONFIG_ADDRESS, format!("--source {given}: expected HOST:PORT"));
+    let (host, port) = parts.ok_or_else(bad)?;
+    Ok((host.to_owned(), port))
 }

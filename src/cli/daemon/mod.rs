@@ -2,7 +2,6 @@
 
 pub(crate) mod agent;
 pub(crate) mod coordinator;
-pub(super) mod embedded;
 mod recovery_lock;
 pub(crate) mod role;
 pub(crate) mod up;

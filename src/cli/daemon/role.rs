@@ -1,9 +1,7 @@
 //! What the long-running roles have in common: configuration, log, signals, the runtime.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -13,14 +11,12 @@ use plimsoll_node::config::{Config, ConfigFile, Error};
 use plimsoll_postgres::directory::pid_file;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::field::RecordFields;
-use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 use crate::cluster::causes;
 use crate::explain::{Code, Coded};
 use crate::renewal::{Renewals, Renewer};
-use crate::terminal::escape;
+use crate::terminal::logging::start_log;
+use crate::terminal::signals::cancel_on_signal;
 
 /// Where a role's options come from.
 #[derive(Debug, clap::Args)]
@@ -77,42 +73,6 @@ pub(super) fn avoid_postmaster_id(config: &Config) -> Result<(), Coded> {
     server.map_or(Ok(()), |server| pid_file::avoid_id(&server.data_directory))
 }
 
-pub(super) fn start_log(json: bool) -> anyhow::Result<()> {
-    let filter = match std::env::var("PLIMSOLL_LOG") {
-        // The manual shows this target.
-        Ok(text) => {
-            EnvFilter::try_new(text.replace("plimsoll::ship", "plimsoll_replication::ship"))
-                .map_err(anyhow::Error::new)
-                .with_context(|| {
-                    let text = format!("PLIMSOLL_LOG={text:?}: write a level or target=level,...");
-                    Coded::new(Code::LOG_FILTER, text)
-                })?
-        }
-        Err(_) => EnvFilter::new("info"),
-    };
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
-    let builder = builder.with_ansi(io::IsTerminal::is_terminal(&io::stderr()));
-    // Otherwise a failed write, as to a closed pipe, is reported with `eprintln!`, which panics.
-    let builder = builder.log_internal_errors(false);
-    if json {
-        builder.json().init()
-    } else {
-        builder.fmt_fields(EscapedFields).init()
-    }
-    Ok(())
-}
-
-/// The default format of a log line's message and fields, with control characters escaped.
-struct EscapedFields;
-
-impl<'writer> FormatFields<'writer> for EscapedFields {
-    fn format_fields<R: RecordFields>(&self, mut out: Writer<'writer>, fields: R) -> fmt::Result {
-        let mut text = String::new();
-        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        out.write_str(&escape::line(text))
-    }
-}
-
 /// Reloads the file at each SIGHUP. An invalid file changes nothing.
 fn renew_on_hangup(
     file: PathBuf,
@@ -148,19 +108,4 @@ fn renew_on_hangup(
 fn keys_of(file: &Path, table: &str) -> Option<toml::Table> {
     let mut all: toml::Table = ConfigFile::read(file).ok()?.text().parse().ok()?;
     all.remove(table)?.try_into().ok()
-}
-
-/// The first SIGINT or SIGTERM cancels; a role that does not end then can still be killed.
-pub(crate) fn cancel_on_signal(
-    stop: CancellationToken,
-) -> anyhow::Result<tokio::task::JoinHandle<()>> {
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
-    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
-    Ok(tokio::spawn(async move {
-        tokio::select! {
-            _ = interrupt.recv() => tracing::info!(signal = "SIGINT", "stopping"),
-            _ = terminate.recv() => tracing::info!(signal = "SIGTERM", "stopping"),
-        }
-        stop.cancel();
-    }))
 }

@@ -10,7 +10,7 @@ use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
-use plimsoll_node::config::{Config, ConfigFile, CoordinatorConfig, StoreConfig};
+use plimsoll_node::config::{Config, ConfigFile, StoreConfig};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
@@ -21,9 +21,10 @@ use super::role;
 use crate::agent::SeedOptions;
 use crate::cli::inspect::seed_progress;
 use crate::client::api::CoordinatorAddress;
-use crate::client::discovery::of_member;
+use crate::client::discovery::dashboard;
 use crate::explain::{Code, Coded};
 use crate::terminal::default_config;
+use crate::terminal::logging::start_log;
 use crate::terminal::output::{note, say};
 
 /// As `RestartSec` in the systemd units.
@@ -69,7 +70,7 @@ pub(crate) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
     role::avoid_postmaster_id(&config)?;
     let roles = roles(&config);
     check_not_running(&roles, &file)?;
-    role::start_log(args.log_json)?;
+    start_log(args.log_json)?;
     if let Some(coordinator) = &config.coordinator {
         say(format!("Dashboard: {}", dashboard(coordinator)))?;
     }
@@ -86,12 +87,6 @@ pub(crate) fn run(args: role::Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("cannot start the runtime")?.block_on(supervise(roles, &launcher))?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// The dashboard's URL.
-pub(crate) fn dashboard(coordinator: &CoordinatorConfig) -> String {
-    let scheme = coordinator.access.scheme();
-    format!("{scheme}://{}/", of_member(&coordinator.http, &coordinator.listen))
 }
 
 /// Follows the seeding that `join` has requested, or a PostgreSQL replica's first copy, in the background.

@@ -4,6 +4,7 @@
 //! once `delivery` allows it. Of a script only the start is acknowledged, because only its target knows what it has
 //! applied. After the loss of an agent, the feed continues at the next one, and no line is printed twice.
 
+mod cluster_threads;
 mod content;
 mod delivery;
 mod follower;
@@ -22,7 +23,7 @@ use std::time::Duration;
 
 use plimsoll_coordinator::Status;
 
-use crate::cli::daemon::embedded;
+use crate::cli::embedded;
 use crate::client::agents::http_address;
 use crate::client::api::Api;
 use crate::client::discovery::{Discovery, is_foreign_loopback};

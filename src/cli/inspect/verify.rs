@@ -2,8 +2,8 @@
 //!
 //! Prints a verdict for each table and replica, and exits with 0 only if all are proven equal. The agents read the
 //! data, each in its own session; this command compares their answers and narrows differences down. `member` is the
-//! client of one agent, `session` opens and renews the snapshots, `table` compares one table, `ledger` collects the
-//! results, and `report` and `progress` print them.
+//! client of one agent, `session` opens and renews the snapshots, `table` compares one table, `ledger` collects each
+//! `verdict`, and `report` and `progress` print them.
 //!
 //! A table that DDL changed after the snapshot is read again in a new snapshot, up to a few times. A difference in
 //! definitions counts only when two rounds show it.
@@ -15,6 +15,7 @@ mod progress;
 mod report;
 mod session;
 mod table;
+mod verdict;
 
 use plimsoll_node::explain::MysqlOnly;
 use plimsoll_replication::report::MemberRole;

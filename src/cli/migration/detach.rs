@@ -10,9 +10,8 @@ use anyhow::Context;
 use plimsoll_coordinator::{MemberStatus, Status};
 
 use crate::agent::{NativeAsk as Ask, NativeDone as Done, NativePosition};
-use crate::client::agents::{Agents, has_server};
+use crate::client::agents::{Agents, has_server, source_address};
 use crate::client::api::CoordinatorAddress;
-use crate::cluster::reachable;
 use crate::explain::{Code, Coded};
 use crate::server::Upstream;
 use crate::terminal::output::{note, say};
@@ -71,7 +70,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         .with_context(|| format!("--password-file {}", password_file.display()))?;
     let agents = Agents::of(args.coordinator, WITHIN)?;
     let source = agents.with_server(&agents.status.source)?;
-    let (host, port) = address(source, args.source.as_deref())?;
+    let (host, port) = source_address(source, args.source.as_deref())?;
     let password = password.reveal().to_owned();
     let upstream = Upstream { host, port, user, password };
     let others = agents.status.members.iter().filter(|member| has_server(member));
@@ -153,18 +152,4 @@ fn check_appliers(status: &Status, leave: &[&MemberStatus], needed: usize) -> Re
          count: only {left} would be left. Add a replica first, or detach all servers"
     );
     Err(Coded::new(Code::NATIVE_REFUSED, text))
-}
-
-pub(crate) fn address(source: &MemberStatus, given: Option<&str>) -> anyhow::Result<(String, u16)> {
-    let Some(given) = given else {
-        let server = source.server.as_ref().ok_or_else(|| {
-            let text = "the source's agent has not reported its server's address yet; pass --source HOST:PORT";
-            Coded::new(Code::WRONG_MEMBER, text)
-        })?;
-        return Ok((reachable(&server.host, &source.listen).to_owned(), server.port));
-    };
-    let parts = plimsoll_node::address::split(given);
-    let bad = || Coded::new(Code::CONFIG_ADDRESS, format!("--source {given}: expected HOST:PORT"));
-    let (host, port) = parts.ok_or_else(bad)?;
-    Ok((host.to_owned(), port))
 }

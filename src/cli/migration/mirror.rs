@@ -8,7 +8,7 @@ use plimsoll_coordinator::Status;
 use plimsoll_mysql_backend::feed::matches;
 use plimsoll_replication::report::phase::SEED_STOPPED;
 
-use crate::cli::daemon::embedded::{self, Embedded, final_alarm, without_advice};
+use crate::cli::embedded::{self, Embedded, final_alarm, without_advice};
 use crate::cli::inspect::seed_progress::describe;
 use crate::cli::recovery::resync;
 use crate::client::agents::Agents;

@@ -14,13 +14,13 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_p
 use tokio_util::sync::CancellationToken;
 
 use self::replicas::Replicas;
-use crate::cli::daemon::role::cancel_on_signal;
 use crate::client::clusters;
 use crate::explain::{Code, Coded};
 use crate::http::Credentials;
 use crate::playground::die_with_parent;
 use crate::terminal::failure::Usage;
 use crate::terminal::output::{note, say};
+use crate::terminal::signals::cancel_on_signal;
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// The replicas stop this long before a time that was asked for.

@@ -15,12 +15,12 @@ use tokio_util::sync::CancellationToken;
 
 use self::options::{Login, Records};
 use super::backup_position::BackupPosition;
-use crate::cli::daemon::role;
 use crate::cli::inspect::log;
 use crate::cli::inspect::log::archive::runtime;
 use crate::explain::{Code, Coded};
 use crate::terminal::failure::Usage;
 use crate::terminal::output::say;
+use crate::terminal::signals::cancel_on_signal;
 
 /// Replay the log or the archive onto a restored backup, up to a point in time.
 ///
@@ -95,7 +95,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (start, last) = (restore.start.get(), restore.plan.last.clone());
     let bar = record_bar(last.as_ref().map_or(0, |last| last.lsn.get() - start));
     let stop = CancellationToken::new();
-    role::cancel_on_signal(stop.clone())?;
+    cancel_on_signal(stop.clone())?;
     let progress = |lsn: wal::Lsn| bar.set_position(lsn.get().saturating_sub(start));
     let finished = runtime.block_on(Box::pin(restore.run(stop, progress)));
     bar.finish_and_clear();

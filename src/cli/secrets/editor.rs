@@ -10,9 +10,9 @@ use plimsoll_node::rotation::{Reply, Request, Step, Subject};
 use plimsoll_postgres::session::Session as PostgresSession;
 use tokio::runtime::Handle;
 
-use super::refused;
 use super::secret_file::SecretFile;
-use crate::cli::setup::{enable_coordinator, invite};
+use super::{invite, refused};
+use crate::cli::setup::enable_coordinator;
 use crate::explain::{Code, Coded};
 use crate::server::Session;
 use crate::setup::set_agent_password;

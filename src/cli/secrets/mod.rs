@@ -2,9 +2,12 @@
 //!
 //! The command sends each step to all `processes` in turn. There `editor` changes the host's files, and the process
 //! reloads them. Between the steps both the old and the new value work, so an interruption harms nothing.
+//!
+//! `plimsoll invite` lets a new host get the secrets. A host without the agents' password asks one of the `processes`.
 
 pub(crate) mod coordinators;
 pub(crate) mod editor;
+pub(crate) mod invite;
 mod processes;
 mod secret_file;
 
@@ -15,7 +18,6 @@ use plimsoll_node::config::ConfigFile;
 use plimsoll_node::rotation::{Step, Subject};
 
 use self::processes::Processes;
-pub(super) use self::processes::remote_invitation;
 use self::secret_file::SecretFile;
 use crate::explain::{Code, Coded};
 use crate::setup::{confirm, new_password, random_secret};

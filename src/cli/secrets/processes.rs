@@ -136,10 +136,7 @@ impl<'a> Processes<'a> {
 }
 
 /// Has a running host with a server issue an invitation for a replica.
-pub(in crate::cli) fn remote_invitation(
-    file: &ConfigFile,
-    valid_for: &str,
-) -> anyhow::Result<String> {
+pub(super) fn remote_invitation(file: &ConfigFile, valid_for: &str) -> anyhow::Result<String> {
     let status = Api::new(CoordinatorAddress::of(file.path()))?.status()?;
     let has_coordinator = |name: &str| {
         status

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use plimsoll_node::config::Config;
 
+use crate::client::discovery::dashboard;
 use crate::cluster::MemberName;
 use crate::doctor::Verdict;
 use crate::server;
@@ -95,8 +96,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         say(format!("Point your applications at the router, {}.", router.listen))?;
     }
     if let Some(coordinator) = config.coordinator {
-        let (url, token) =
-            (crate::cli::daemon::up::dashboard(&coordinator), layout.beside_config(TOKEN));
+        let (url, token) = (dashboard(&coordinator), layout.beside_config(TOKEN));
         say(format!(
             "The dashboard is then at {url}. Sign in with the token in {}.",
             token.display()

@@ -1,8 +1,7 @@
-//! `plimsoll init`, `invite`, `join`, `leave`, `cutover` and `coordinator enable`. Their steps are in `crate::setup`.
+//! `plimsoll init`, `join`, `leave`, `cutover` and `coordinator enable`. Their steps are in `crate::setup`.
 
 pub(crate) mod cutover;
 pub(crate) mod enable_coordinator;
 pub(crate) mod init;
-pub(crate) mod invite;
 pub(crate) mod join;
 pub(crate) mod leave;

@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
-use plimsoll_node::config::Listeners;
+use plimsoll_node::config::{CoordinatorConfig, Listeners};
 
 /// The address, if it is `0.0.0.0:PORT` or `[::]:PORT`.
 fn wildcard(address: &str) -> Option<SocketAddr> {
@@ -50,6 +50,12 @@ pub fn is_among(address: &str, known: &[String]) -> bool {
         candidates.flat_map(|one| resolve(one)).any(|one| one == *socket)
     };
     !sockets.is_empty() && sockets.iter().all(is_known)
+}
+
+/// The dashboard's URL.
+pub(crate) fn dashboard(coordinator: &CoordinatorConfig) -> String {
+    let scheme = coordinator.access.scheme();
+    format!("{scheme}://{}/", of_member(&coordinator.http, &coordinator.listen))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::Context;
 use plimsoll_node::config::{Addresses, ConfigFile, HttpAccess};
 
-pub(crate) use self::address::of_member;
+pub(crate) use self::address::{dashboard, of_member};
 pub(crate) use self::leader::{Leader, is_foreign_loopback};
 use crate::cluster::causes;
 use crate::explain::{Code, Coded};

@@ -12,8 +12,9 @@ use plimsoll_node::explain::MysqlOnly;
 use serde_json::json;
 
 use super::Args;
+use super::cluster_threads;
 use super::delivery::Delivery;
-use super::inlet::{self, Batch, Shared};
+use super::inlet::{Batch, Shared};
 use super::merge::{Item, Merge, Next};
 use crate::client::agents::require_mysql;
 use crate::client::clusters::{self, Cluster, in_parallel};
@@ -49,7 +50,7 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     }
     let wanted = Arc::default();
     let feeds = clusters.iter().map(|cluster| {
-        let (lines, shared) = inlet::start(cluster, &args, &wanted)?;
+        let (lines, shared) = cluster_threads::start(cluster, &args, &wanted)?;
         Ok(Feed { label: cluster.label.clone(), lines, batch: Vec::new().into_iter(), shared })
     });
     let printer = Printer {

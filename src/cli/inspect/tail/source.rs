@@ -12,7 +12,7 @@ use wal::{LogReader, Lsn};
 
 use super::script::Script;
 use super::{Args, WITHIN, follower};
-use crate::cli::daemon::embedded::{Embedded, final_alarm};
+use crate::cli::embedded::{Embedded, final_alarm};
 use crate::client::agents::Agents;
 use crate::client::api::CoordinatorAddress;
 use crate::client::discovery::Discovery;

@@ -5,10 +5,10 @@ use plimsoll_mysql_to_postgres::verify::{
 };
 
 use super::Args;
-use super::ledger::{Found, Verdict};
 use super::member::Member;
 use super::report::{DefinitionReport, Report, TableReport};
 use super::session::{Keeper, RENEW};
+use super::verdict::{Found, Verdict};
 use crate::explain::{Code, Coded};
 use crate::terminal::escape::clean;
 use crate::terminal::output::note;

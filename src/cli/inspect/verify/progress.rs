@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
-use super::ledger::Verdict;
+use super::verdict::Verdict;
 use crate::terminal::escape;
 use crate::terminal::output::{PROGRESS_EVERY, note};
 

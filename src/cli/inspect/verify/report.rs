@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde::Serialize;
 use wal::Lsn;
 
-use super::ledger::Verdict;
+use super::verdict::Verdict;
 use crate::explain::Code;
 use crate::terminal::escape;
 use crate::verify::{ObjectDifference, ObjectKind, Presence};

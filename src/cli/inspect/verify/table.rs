@@ -7,9 +7,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-use super::ledger::{Found, Verdict};
 use super::member::{Failure, Member};
 use super::progress::Progress;
+use super::verdict::{Found, Verdict};
 use crate::explain::Code;
 use crate::verify::{Chunk, Difference, Range, Reader, RowDifference, Shown, Table, locate, shown};
 

@@ -10,7 +10,7 @@ use plimsoll_node::config::{Secret, ServerConfig, TlsMode};
 
 use super::refused;
 use crate::agent::replay::Step;
-use crate::cli::migration::detach::address;
+use crate::client::agents::source_address;
 use crate::feed::sql::SESSION;
 use crate::server::{self, Session, quote};
 
@@ -47,7 +47,7 @@ pub(super) fn run(
         .context("--replay needs --user and --password-file")?;
     let password =
         Secret::from_password_file(file).with_context(|| format!("--password-file {file:?}"))?;
-    let (host, port) = address(source, login.source.as_deref())?;
+    let (host, port) = source_address(source, login.source.as_deref())?;
     let tls = login.source_ca.clone().map_or(TlsMode::Auto, |ca| TlsMode::VerifyCa { ca });
     let server = ServerConfig { host, port, user, password, tls, ..Default::default() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -18,6 +18,7 @@ use crate::renewal::Renewals;
 use crate::setup::external::state_dir::StateDir;
 use crate::setup::invitations::service::JoinableCoordinator;
 use crate::terminal::escape::clean;
+use crate::terminal::logging::start_log;
 use crate::terminal::output::{PROGRESS_EVERY, note};
 
 /// The polling interval until capture has started.
@@ -31,7 +32,7 @@ const FINAL: [Code; 3] = [Code::BINLOG_PURGED, Code::BINLOG_POSITION, Code::LOST
 /// The options that both commands share.
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "embedded_options")]
-pub(in crate::cli) struct Options {
+pub(super) struct Options {
     /// File with the password of the source's account. Default: $PLIMSOLL_PASSWORD, or a prompt.
     #[arg(long, value_name = "FILE", requires = "source")]
     pub password_file: Option<PathBuf>,
@@ -41,7 +42,7 @@ pub(in crate::cli) struct Options {
     pub state_dir: Option<PathBuf>,
 }
 
-pub(in crate::cli) struct Embedded {
+pub(super) struct Embedded {
     pub state: StateDir,
     /// Advice to the user about a gap.
     past_gap: String,
@@ -62,7 +63,7 @@ impl Embedded {
         past_gap: String,
     ) -> anyhow::Result<Embedded> {
         if std::env::var_os("PLIMSOLL_LOG").is_some() {
-            super::role::start_log(false)?;
+            start_log(false)?;
         }
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         // Dropping it would wait for the roles.
@@ -163,12 +164,12 @@ impl Embedded {
 }
 
 /// The alarm that reports that capture has stopped permanently.
-pub(in crate::cli) fn final_alarm(source: &MemberStatus) -> Option<Coded> {
+pub(super) fn final_alarm(source: &MemberStatus) -> Option<Coded> {
     let alarm = source.alarms.iter().find(|alarm| FINAL.contains(&alarm.code))?;
     Some(Coded::new(alarm.code, without_advice(alarm)))
 }
 
 /// These commands have their own way past a gap.
-pub(in crate::cli) fn without_advice(alarm: &Coded) -> String {
+pub(super) fn without_advice(alarm: &Coded) -> String {
     clean(alarm.text.split(". `plimsoll resync`").next().unwrap_or_default())
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use plimsoll_node::config::{self, Config, ConfigFile, JoinConfig};
 use plimsoll_node::explain::MysqlOnly;
 
-use crate::cli::secrets::remote_invitation;
+use super::processes::remote_invitation;
 use crate::setup::invitation_refused;
 use crate::setup::invitations::invitation::Invitation;
 use crate::setup::invitations::service::check_joinable;
@@ -106,7 +106,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// A replica's invitation, for `plimsoll invite` on a host that has no server.
-pub(in crate::cli) fn for_another_host(config: &Config, valid_for: &str) -> anyhow::Result<String> {
+pub(super) fn for_another_host(config: &Config, valid_for: &str) -> anyhow::Result<String> {
     let issued = issue(config, (1, 0), validity(valid_for).map_err(invitation_refused)?)?;
     Ok(issued.iter().map(Invitation::encode).collect())
 }
