@@ -28,15 +28,17 @@ mod process;
 mod ready;
 mod roles;
 mod settings;
-mod several;
 mod template;
 mod view;
 
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 
+use self::args::Start;
+use self::folder::Folder;
 use self::ready::ReadyFile;
 pub use args::Args;
 pub use installation::ServerFlavor;
@@ -66,7 +68,7 @@ pub fn run(args: Args) -> Result<ExitCode> {
                 return Ok(ExitCode::from(2));
             }
             let ended = match args.start.cluster_count() {
-                Some(count) => runtime.block_on(Box::pin(several::run(args.start, count))),
+                Some(count) => runtime.block_on(Box::pin(run_several(args.start, count))),
                 None => {
                     let (file, stop) = (
                         ReadyFile::own(args.start.ready_file.as_deref())?,
@@ -80,4 +82,21 @@ pub fn run(args: Args) -> Result<ExitCode> {
             ended
         }
     }
+}
+
+/// `--clusters N`: independent playgrounds in numbered directories, with one ready file.
+///
+/// Runs until SIGINT or SIGTERM, or until one cluster fails.
+async fn run_several(start: Start, count: usize) -> Result<ExitCode> {
+    let folder = Folder::prepare(start.dir.as_deref(), start.keep)?;
+    let (files, stop) =
+        (ReadyFile::shared(start.ready_file.as_deref(), count)?, CancellationToken::new());
+    let all = files.into_iter().enumerate().map(|(index, file)| {
+        let (start, stop) = (start.of_cluster(index, folder.path()), stop.clone());
+        async move {
+            let _others_too = stop.clone().drop_guard();
+            Box::pin(cluster::run(start, file, &stop)).await
+        }
+    });
+    join_all(all).await.into_iter().collect::<Result<Vec<_>>>().map(|_| ExitCode::SUCCESS)
 }

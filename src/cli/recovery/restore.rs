@@ -2,16 +2,17 @@
 
 mod options;
 pub(crate) mod position;
-mod postgres;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use plimsoll_mysql_backend::restore::{Finished, Plan, Point, Restore, Target};
+use plimsoll_mysql_backend::restore::{Finished, LogDirectory, Plan, Point, Restore, Target};
 use plimsoll_node::explain::MysqlOnly;
 use tokio_util::sync::CancellationToken;
+use wal::postgres::{Piece, lsn_text};
+use wal::{LogReader, Lsn};
 
 use self::options::{Login, Records};
 use super::backup_position::BackupPosition;
@@ -19,7 +20,7 @@ use crate::cli::inspect::log;
 use crate::cli::inspect::log::archive::runtime;
 use crate::explain::{Code, Coded};
 use crate::terminal::failure::Usage;
-use crate::terminal::output::say;
+use crate::terminal::output::{note, say};
 use crate::terminal::signals::cancel_on_signal;
 
 /// Replay the log or the archive onto a restored backup, up to a point in time.
@@ -75,7 +76,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         let is_cut = matches!(target.point, Point::Timestamp(_));
         let history = is_cut.then(|| args.records.open(&runtime, args.assume_committed, false));
         return match history.transpose()?.and_then(|history| history.log) {
-            Some(log) if wal::postgres::holds_wal(log.reader()) => postgres::print_target(&log, &target),
+            Some(log) if wal::postgres::holds_wal(log.reader()) => print_recovery_target(&log, &target),
             _ if is_postgres => Err(MysqlOnly::Restore.refusal().into()),
             _ => Err(Usage("pass --server URL; or for a PostgreSQL source, --log DIR and --until timestamp:TIME".to_owned()).into()),
         };
@@ -134,4 +135,44 @@ pub(super) fn record_bar(records: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("[{bar:24}] {pos} of {len} records, {eta} left");
     let style = style.expect("the template is valid").progress_chars("#.");
     ProgressBar::new(records).with_style(style).with_finish(ProgressFinish::AndClear)
+}
+
+/// With a PostgreSQL source: turns a timestamp into the server's own recovery target, as lines for postgresql.conf.
+fn print_recovery_target(log: &LogDirectory, target: &Target) -> anyhow::Result<ExitCode> {
+    let Some(piece) = last_piece(log.reader(), log.last_record(target)?)? else {
+        let text = "the log has no WAL before the target; pass an older log with --log, from `plimsoll log fetch`";
+        return Err(Coded::new(Code::RESTORE_TARGET, text).into());
+    };
+    // The point's own timeline may end there, and its last segment is then archived only as part of the next.
+    let end = log.last_record(&Target { point: Point::End, inclusive: true })?;
+    let timeline = last_piece(log.reader(), end)?.map_or(piece.timeline, |newest| newest.timeline);
+    note(
+        "restore a base backup from before this point, and start it with recovery.signal and these settings:",
+    );
+    // Recovery stops before the first WAL record that begins here or later.
+    say(format!("recovery_target_lsn = '{}'", lsn_text(piece.complete)))?;
+    say("recovery_target_inclusive = off")?;
+    say(format!("recovery_target_timeline = '{timeline}'"))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Reads backwards in growing steps, because an idle source logs only heartbeats.
+fn last_piece(log: &LogReader, mut last: Lsn) -> Result<Option<Piece>, wal::Error> {
+    let Some(first) = log.first_lsn() else { return Ok(None) };
+    for step in 2..u64::BITS {
+        let from =
+            Lsn::new(last.get().saturating_sub(1 << step)).map_or(first, |from| from.max(first));
+        let (mut cursor, mut found) = (log.cursor(from)?, None);
+        while let Some(frame) = cursor.next_frame(last)? {
+            let records = frame.records()?;
+            let pieces =
+                records.iter().filter(|one| one.lsn <= last).filter_map(|one| Piece::of(&one.body));
+            found = pieces.last().or(found);
+        }
+        if found.is_some() || from == first {
+            return Ok(found);
+        }
+        last = from;
+    }
+    Ok(None)
 }

@@ -1,23 +1,27 @@
 //! `plimsoll protect on|off`, `plimsoll pause` and `plimsoll resume`.
 
-mod gtids;
 mod limits;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use plimsoll_coordinator::Status;
+use plimsoll_mysql_backend::doctor::gtid_mode::{GtidChange, HAS_READERS};
 use plimsoll_replication::report::phase::GONE;
 use serde::de::IgnoredAny;
 
+use crate::client::agents::Agents;
 use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
 use crate::quorum::explain::Explanation;
 use crate::report::Protection;
 use crate::setup::mysql::protection::ManagedServer;
+use crate::terminal::escape::clean;
 use crate::terminal::output::{note, say};
 
 const POLL: Duration = Duration::from_millis(50);
+/// The agent waits up to 30 s for the transactions without a GTID.
+const GTIDS_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long members that have just joined get to become voters, before protection begins.
 const GROWTH: Duration = Duration::from_secs(20);
 /// A problem that was corrected just before a command may still be reported for this long.
@@ -75,7 +79,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         let Status { source, protection, reasons, members, .. } = api.get_json("/v1/status")?;
         if on && protection == Protection::Protected {
             say(format!("protection is on: COMMITs at {source} wait for the quorum"))?;
-            if let Err(error) = gtids::enable(&api) {
+            if let Err(error) = enable_gtids(&api) {
                 note(format!(
                     "warning: cannot make sure that GTIDs are on; run this command again: {error:#}"
                 ));
@@ -155,4 +159,38 @@ pub fn resume(coordinator: CoordinatorAddress) -> anyhow::Result<ExitCode> {
     api.post_json::<IgnoredAny>("/v1/resume")?;
     say("automatic failover is no longer paused")?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Asks a protected source's agent to enable MySQL's GTIDs. The replicas follow when they apply one.
+fn enable_gtids(api: &Api) -> anyhow::Result<()> {
+    let agents = Agents::known(&api.discovery, api.status()?, GTIDS_TIMEOUT)?;
+    if agents.status.log_format.is_postgres() {
+        return Ok(());
+    }
+    let source = agents.with_database(&agents.status.source)?;
+    let request = serde_json::json!({ "obstacle": gtid_obstacle(&agents.status) });
+    let change: GtidChange = agents.post(source, "/v1/gtids/enable", &request)?;
+    if let Some(why) = change.obstacle {
+        let why = clean(&why);
+        note(format!(
+            "warning: gtid_mode stays as it is, because {why}. See `plimsoll explain PLM914`"
+        ));
+    } else if change.enabled {
+        say(format!(
+            "{}: gtid_mode is now ON, and the replicas follow. Statements that are unsafe with GTIDs are refused",
+            source.name
+        ))?;
+    }
+    Ok(())
+}
+
+/// An obstacle that the source's agent cannot detect by itself.
+fn gtid_obstacle(status: &Status) -> Option<String> {
+    if let Some(absent) = status.members.iter().find(|one| one.server.is_some() && !one.live) {
+        return Some(format!("{} is not connected, and may have native replicas", absent.name));
+    }
+    let has_readers = status.members.iter().any(|member| {
+        member.replica_binlog || member.binlog.as_ref().is_some_and(|port| !port.readers.is_empty())
+    });
+    has_readers.then(|| HAS_READERS.to_owned())
 }

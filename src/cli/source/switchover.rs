@@ -1,22 +1,28 @@
 //! `plimsoll switchover`: another member's server becomes the source.
 
-mod slots;
-
+use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use plimsoll_coordinator::Status;
+use plimsoll_agent::MissingSlot;
 use plimsoll_coordinator::bodies::Switchover;
+use plimsoll_coordinator::{Candidate, MemberStatus, Status};
 
+use super::restart::Restarter;
+use crate::client::agents::Agents;
 use crate::client::api::{Api, CoordinatorAddress};
 use crate::cluster::MemberName;
 use crate::explain::{Code, Coded};
-use crate::terminal::output::say;
+use crate::terminal::confirm::confirmed;
+use crate::terminal::output::{note, say};
 
 /// How often status is read.
 const EVERY: Duration = Duration::from_millis(50);
 /// A lost connection or a short lock at a new source has ended by then.
 const STALL_LASTS: Duration = Duration::from_secs(5);
+/// For each answer of the target's agent, and for a copy that is under way.
+const SLOTS_WITHIN: Duration = Duration::from_secs(5);
+const SLOTS_POLL: Duration = Duration::from_millis(100);
 
 /// Make a replica the source, without losing writes.
 ///
@@ -39,7 +45,7 @@ pub struct Args {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let to = args.to.map(MemberName::new).transpose()?;
     let api = Api::new(args.coordinator.clone())?;
-    let to = slots::prepare((&api, args.coordinator), to, args.wait)?;
+    let to = prepare_slots((&api, args.coordinator), to, args.wait)?;
     let path = to.map_or("/v1/switchover".to_owned(), |to| format!("/v1/switchover?to={to}"));
     let began = Instant::now();
     let Switchover { from, to } = api.post_json(&path)?;
@@ -119,4 +125,59 @@ fn refusal(api: &Api, status: &Status) -> String {
             "it could not be made read-only, or the target failed; see `plimsoll events`",
         ),
     )
+}
+
+/// On PostgreSQL, gets the logical slots to the target, or says which ones stay behind.
+///
+/// Returns the target, which is fixed once it has been checked. The coordinator refuses one that cannot be promoted.
+fn prepare_slots(
+    (api, coordinator): (&Api, CoordinatorAddress),
+    to: Option<MemberName>,
+    wait: u64,
+) -> anyhow::Result<Option<MemberName>> {
+    let agents = Agents::of(coordinator.clone(), SLOTS_WITHIN)?;
+    if !agents.status.log_format.is_postgres() || !agents.status.healthy {
+        return Ok(to);
+    }
+    let ranking: Vec<Candidate> = api.get_json("/v1/successors")?;
+    let is_target =
+        |one: &Candidate| one.why_not.is_none() && to.as_ref().is_none_or(|to| *to == one.member);
+    let Some(target) = ranking.into_iter().find(is_target) else { return Ok(to) };
+    let (name, member) = (&target.member, agents.with_server(target.member.as_str())?);
+    let mut missing = missing_slots(&agents, member);
+    if let Some(slot) = missing.iter().find(|slot| slot.restart_helps) {
+        say(format!("{name} gets the logical slot {} only by a restart", slot.name))?;
+        if let Err(error) = Restarter::new(coordinator, wait)?.restart(member) {
+            note(format!("warning: {error:#}"));
+        }
+        missing = missing_slots(&agents, member);
+    }
+    for slot in &missing {
+        let code = Code::SLOT_FAILOVER;
+        note(format!(
+            "warning: {code}: the logical slot {} does not move to {name}: {}",
+            slot.name, slot.reason
+        ));
+    }
+    if !missing.is_empty()
+        && std::io::stdin().is_terminal()
+        && !confirmed("Switch over all the same?")?
+    {
+        return Err(Coded::new(Code::SLOT_FAILOVER, "not confirmed, so the source stays").into());
+    }
+    Ok(Some(target.member))
+}
+
+fn missing_slots(agents: &Agents, member: &MemberStatus) -> Vec<MissingSlot> {
+    let began = Instant::now();
+    loop {
+        let missing: Vec<MissingSlot> = agents.get(member, "/v1/slots").unwrap_or_else(|error| {
+            note(format!("warning: cannot check the logical slots: {error:#}"));
+            Vec::new()
+        });
+        if began.elapsed() > SLOTS_WITHIN || !missing.iter().any(|slot| slot.is_pending) {
+            return missing;
+        }
+        std::thread::sleep(SLOTS_POLL);
+    }
 }

@@ -4,7 +4,6 @@
 
 mod libpq;
 mod mysql;
-mod pgpass;
 mod postgres;
 
 use percent_encoding::percent_decode_str;

@@ -1,12 +1,14 @@
 //! `postgres://USER:PASSWORD@HOST:PORT/DATABASE?NAME=VALUE`, as libpq completes it.
 
-use std::path::PathBuf;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 
 use plimsoll_node::config::{Secret, ServerConfig};
 
+use super::Parts;
 use super::libpq::{Environment, Parameters};
-use super::{Parts, pgpass};
 use crate::setup::password::Fallbacks;
+use crate::terminal::output::note;
 
 const FORM: &str = "write postgres://USER@HOST:PORT/DATABASE or postgres://USER@localhost?host=SOCKET_DIRECTORY, and \
     percent-encode special characters";
@@ -70,7 +72,7 @@ impl PostgresUrl {
             let named = variable("PGPASSWORD").filter(|password| !password.is_empty());
             named.map(Secret::new).or_else(|| {
                 let login = [host, &port.to_string(), &self.database, user];
-                pgpass::look_up(self.password_file.as_ref()?, login)
+                pgpass_password(self.password_file.as_ref()?, login)
             })
         };
         let in_url = Some(password).filter(|password| !password.reveal().is_empty());
@@ -110,6 +112,45 @@ impl AdminUrl {
             default.filter(|path| host.eq_ignore_ascii_case("localhost") && path.exists());
         default.map(HostOrSocket::Socket).into_iter().chain([HostOrSocket::Tcp]).collect()
     }
+}
+
+/// The password of the first line for this host, port, database and user.
+///
+/// `file` is libpq's password file, whose lines are `HOST:PORT:DATABASE:USER:PASSWORD`.
+fn pgpass_password(file: &Path, login: [&str; 4]) -> Option<Secret> {
+    let metadata = file.metadata().ok().filter(std::fs::Metadata::is_file)?;
+    if metadata.permissions().mode() & 0o077 != 0 {
+        note(format!(
+            "warning: {} is ignored, because others can access it; chmod 600 it",
+            file.display()
+        ));
+        return None;
+    }
+    let text = std::fs::read(file).ok()?;
+    let mut lines = text.split(|byte| *byte == b'\n').filter_map(|line| str::from_utf8(line).ok());
+    lines.find_map(|line| password_in(line.trim_end_matches('\r'), login)).map(Secret::new)
+}
+
+fn password_in(line: &str, login: [&str; 4]) -> Option<String> {
+    let mut rest = Some(line).filter(|line| !line.starts_with('#'))?;
+    for wanted in login {
+        let (value, after) = pgpass_field(rest);
+        rest = after.filter(|_| rest.starts_with("*:") || value == wanted)?;
+    }
+    Some(pgpass_field(rest).0)
+}
+
+/// The text up to a colon, and what follows that. A backslash escapes the next character.
+fn pgpass_field(text: &str) -> (String, Option<&str>) {
+    let (mut value, mut characters) = (String::new(), text.chars());
+    while let Some(character) = characters.next() {
+        match character {
+            ':' => return (value, Some(characters.as_str())),
+            '\\' => value.push(characters.next().unwrap_or('\\')),
+            other => value.push(other),
+        }
+    }
+    (value, None)
 }
 
 #[cfg(test)]
