@@ -8,8 +8,6 @@ use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::{Code, of_log};
 use wal::{BinlogPosition, Epoch, Gtid, Lsn, Timestamp};
 
-use super::Obstacle;
-
 /// A record's position in the log and in the source's binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordLocation {
@@ -87,14 +85,10 @@ pub enum Error {
     },
     /// An event that cannot be applied yet (I9).
     #[error("{what} cannot be applied by this version of plimsoll")]
-    NotApplicable {
-        what: String,
-    },
+    NotApplicable { what: String },
     /// The events of a transaction do not make sense.
     #[error("malformed transaction: {what}")]
-    Malformed {
-        what: &'static str,
-    },
+    Malformed { what: &'static str },
     /// This server was a source, and its checkpoint says so (I8).
     #[error(
         "this server was the source of epoch {epoch} from {position} and may have transactions \
@@ -111,10 +105,7 @@ pub enum Error {
         "this server's checkpoint belongs to cluster {found}, but the log belongs to {expected}: \
          rebuild it with `plimsoll member rebuild NAME`"
     )]
-    OtherCluster {
-        found: String,
-        expected: String,
-    },
+    OtherCluster { found: String, expected: String },
     /// The server has data but no checkpoint, so its position is unknown.
     #[error(
         "this server has data ({example}) but no checkpoint: set its position with `plimsoll \
@@ -192,10 +183,7 @@ pub enum Error {
     #[error(
         "plimsoll.intent records an unfinished step of LSN {intent}, but the next LSN is {next}"
     )]
-    StrayIntent {
-        intent: u64,
-        next: Lsn,
-    },
+    StrayIntent { intent: u64, next: Lsn },
     /// The checkpoint update found no row.
     #[error(
         "the row in plimsoll.checkpoint is missing, or the server skipped the transaction (is its \
@@ -204,21 +192,13 @@ pub enum Error {
     CheckpointLost,
     /// XA COMMIT of something that was never prepared in this log.
     #[error("XA transaction {xid} was prepared before this log (or this replica) began")]
-    UnknownXa {
-        xid: String,
-    },
+    UnknownXa { xid: String },
     /// A DDL failed at the source with an error that it does not fail with here.
     #[error("the statement failed at the source with error {expected} and here {found}")]
-    ExpectedError {
-        expected: u16,
-        found: String,
-    },
+    ExpectedError { expected: u16, found: String },
     /// A row in the `plimsoll` schema is invalid.
     #[error("plimsoll.{table} contains the invalid value {found:?}")]
-    BadRow {
-        table: &'static str,
-        found: String,
-    },
+    BadRow { table: &'static str, found: String },
     /// No record ends exactly at the requested position.
     #[error("no log record matches the position {wanted}: {why}")]
     NoSuchPosition {
@@ -228,9 +208,7 @@ pub enum Error {
     },
     /// The text is neither a GTID set nor a binlog position.
     #[error("{text:?} is neither a GTID set nor FILE:POS")]
-    BadPosition {
-        text: String,
-    },
+    BadPosition { text: String },
     /// A former source's transactions beyond the log cannot be undone.
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
@@ -343,3 +321,46 @@ fn epoch_text(epoch: Option<Epoch>) -> String {
 }
 
 plimsoll_node::wrap_errors!(Error);
+
+/// Why transactions cannot be undone.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// DDL, XA, or a statement-format change.
+    #[error("{0:?} is not a row change")]
+    NoRows(String),
+    /// A minimal row image, or a partial JSON update.
+    #[error(
+        "the binlog has only partial row images for {0} (undo needs binlog_row_image=FULL and no \
+         PARTIAL_JSON)"
+    )]
+    PartOfRow(String),
+    /// The table is non-transactional, or has state beyond its rows.
+    #[error("table {table} cannot be rolled back: {kind}")]
+    Table {
+        table: String,
+        /// Its engine, or what else it is.
+        kind: String,
+    },
+    /// The engine changed rows that are not in the binlog.
+    #[error(
+        "changes to {table} cascaded through foreign key {key} to rows that are not in the binlog"
+    )]
+    Cascade {
+        /// The parent table, whose rows are in the binlog.
+        table: String,
+        /// The foreign key, with its table.
+        key: String,
+    },
+    /// It was acknowledged.
+    #[error(
+        "{0} is also in the log, so it was acknowledged: the binlog and the log conflict, and \
+         this server is left unchanged"
+    )]
+    Acknowledged(Gtid),
+    /// More than is kept in memory.
+    #[error("the transactions to undo exceed {0} MiB")]
+    TooMuch(usize),
+    /// The server was upgraded in the middle.
+    #[error("the transactions to undo were written by two different server versions")]
+    TwoVersions,
+}

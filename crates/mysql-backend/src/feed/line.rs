@@ -9,8 +9,16 @@ use plimsoll_node::token::Token;
 use serde_json::json;
 use wal::Lsn;
 
-use super::sql::Inexpressible;
-use super::{Error, Language};
+use super::Error;
+use super::sql::{Inexpressible, SqlEncoder};
+
+/// The feed's output format.
+pub enum Language {
+    /// `schemas/change.schema.json`.
+    Json,
+    /// Statements for another server.
+    Sql(SqlEncoder),
+}
 
 /// The JSON line for a change, or the error that ends the feed there.
 pub(super) fn json<'a>(envelope: &'a Envelope, one: &'a Numbered) -> Result<Line<'a>, Error> {
@@ -67,7 +75,9 @@ pub(super) fn statement_error(language: &Language, envelope: &Envelope, statemen
         describe(envelope, statement)
     );
     match language {
-        Language::Json => Error::Changes { lsn: *lsn, source: changes::Error::Unrepresentable { what } },
+        Language::Json => {
+            Error::Changes { lsn: *lsn, source: changes::Error::Unrepresentable { what } }
+        }
         Language::Sql(_) => Error::Inexpressible { lsn: *lsn, what: Inexpressible(what) },
     }
 }

@@ -23,24 +23,16 @@ use self::out::{Gone, Out};
 pub use self::progress::Marks;
 use self::shaping::Shaping;
 use super::cascades::Cascades;
+use super::line::Language;
 use super::monitor::Monitor;
 use super::numbered::Numbered;
 use super::past::{Older, Past};
 use super::pieces::monitored_changes;
 use super::snapshot::CatchUp;
-use super::sql::SqlEncoder;
 use super::xa::{Prepared, changes_at, search};
 use super::{Definitions, Error, ExcludedColumns, Filters, Tables};
 
 const STOPPING: Error = Error::Ended("the agent is stopping; use another member's agent");
-
-/// The feed's output format.
-pub enum Language {
-    /// `schemas/change.schema.json`.
-    Json,
-    /// Statements for another server.
-    Sql(SqlEncoder),
-}
 
 struct Reading {
     cluster: ClusterId,

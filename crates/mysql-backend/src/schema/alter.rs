@@ -1,8 +1,9 @@
 //! ALTER TABLE, CREATE INDEX and DROP INDEX.
 
+use super::charset::same;
 use super::create::{self, COLUMNS_MAX};
 use super::edit::Edit;
-use super::keys::{self, same};
+use super::keys;
 use super::misleading::depends_on_zone;
 use super::parse::{Alteration, Exchange, Key};
 use super::partitions::{self, Effect, Maintenance};

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::keys::same;
-use super::parse::{Alteration, ColumnChange, DefaultSpec, Dropped, Position, fit_varchar};
+use super::charset::same;
+use super::defaults::{self, DefaultSpec};
+use super::parse::{Alteration, ColumnChange, Dropped, Position, fit_varchar};
 use super::session::Session;
-use super::{Column, Kind, Origin, Table, charset, conversion, defaults};
+use super::{Column, Kind, Origin, Table, charset, conversion};
 
 /// What is known of a column of the new definition, besides the [`Column`].
 #[derive(Debug, Clone, Default)]

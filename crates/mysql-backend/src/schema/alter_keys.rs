@@ -1,7 +1,8 @@
 //! What ALTER TABLE does to the keys that a table has.
 
 use super::alter_columns::Source;
-use super::keys::{self, same};
+use super::charset::same;
+use super::keys;
 use super::parse::{Alteration, Dropped, Key};
 use super::session::Session;
 use super::{IndexKind, Table, engine};

@@ -1,4 +1,4 @@
-//! What character sets can hold.
+//! What character sets can hold, and how names compare.
 
 /// The lengths of the four TEXT and BLOB types, in bytes.
 pub const BLOB_LENGTHS: [u64; 4] = [0xff, 0xffff, 0xff_ffff, 0xffff_ffff];
@@ -60,4 +60,13 @@ pub fn holds(charset: &str, text: &str) -> bool {
 /// The length of the smallest TEXT or BLOB type that holds so many bytes.
 pub fn blob_length(bytes: u64) -> u64 {
     BLOB_LENGTHS.into_iter().find(|&length| bytes <= length).unwrap_or(BLOB_LENGTHS[3])
+}
+
+/// Names of columns, indexes and constraints ignore case.
+pub fn same(a: &str, b: &str) -> bool {
+    if a.is_ascii() && b.is_ascii() {
+        a.eq_ignore_ascii_case(b)
+    } else {
+        a.to_lowercase() == b.to_lowercase()
+    }
 }

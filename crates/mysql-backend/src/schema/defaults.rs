@@ -4,9 +4,32 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use plimsoll_mysql::changes::{Json, Value};
 
-use super::parse::{DefaultSpec, Literal};
 use super::session::{Session, Zone, mode};
 use super::{Column, ColumnDefault, Kind, charset, temporal};
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Literal {
+    Null,
+    /// As written, with its sign.
+    Number(String),
+    Text(String),
+    /// `0x…` or `b'…'`, which are numbers too, or `x'…'`.
+    Bytes {
+        bytes: Vec<u8>,
+        numeric: bool,
+    },
+    /// `CURRENT_TIMESTAMP`, with the digits of its fraction.
+    Now(u64),
+    /// An expression, or a string whose characters are not certain.
+    Other,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct DefaultSpec {
+    pub literal: Literal,
+    pub parenthesized: bool,
+    pub sql: String,
+}
 
 /// The default in one form, however it was written.
 pub fn shown(session: &Session, column: &Column, default: &DefaultSpec) -> Option<ColumnDefault> {

@@ -1,11 +1,62 @@
 //! The definitions that were read from a server, and the log record that keeps them (I31).
 
+use plimsoll_mysql::changes::selected::Declared;
 use serde::{Deserialize, Serialize};
-use wal::Body;
+use wal::{Body, Lsn, Timestamp};
 
 use super::{Context, Table, read_definition};
-use crate::feed::snapshot::export::{Export, ExportedTable};
-use crate::snapshot::Storage;
+use crate::snapshot::{Blob, Storage};
+
+/// An open snapshot, without its rows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Export {
+    /// The last record that it contains.
+    pub lsn: Lsn,
+    pub timestamp: Timestamp,
+    pub mariadb: bool,
+    pub lower_case_names: bool,
+    /// Such as 80033.
+    pub version: u32,
+    pub default_engine: String,
+    pub system_time_zone: String,
+    /// Each view's database and name.
+    pub views: Vec<(String, String)>,
+    /// Each database's name and default collation.
+    pub databases: Vec<(String, String)>,
+    pub tables: Vec<ExportedTable>,
+    /// The names of stored functions.
+    pub functions: Vec<String>,
+    /// Each stored function and procedure, as `database.name`.
+    #[serde(default)]
+    pub routines: Vec<String>,
+    /// Some trigger or stored routine contains the word SAVEPOINT.
+    pub programs_set_savepoints: bool,
+    /// The `SET GLOBAL` statements that the server needs before its log can be applied to another engine.
+    pub missing_settings: Vec<String>,
+    /// The server is an external source that logs no column names.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_row_metadata: bool,
+    /// For a copy: DDL up to this record may have run while the definitions were read.
+    #[serde(default)]
+    pub read_until: Option<Lsn>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExportedTable {
+    pub database: String,
+    pub name: String,
+    /// The result of `SHOW CREATE TABLE`.
+    pub definition: Blob,
+    pub storage: Storage,
+    /// In the order of a row's values.
+    pub columns: Vec<Declared>,
+    pub has_triggers: bool,
+    /// The server's estimate of its size.
+    pub bytes: u64,
+    /// DDL has named it since the snapshot, so this may not be its definition there. See [`Export::read_until`].
+    #[serde(default)]
+    pub changing: bool,
+}
 
 /// What the server's statements depend on.
 pub fn context_of(export: &Export) -> Context {

@@ -1,20 +1,12 @@
 //! Adds indexes and foreign keys under the names that the server gives them.
 
+use super::charset::same;
 use super::parse::{ForeignKeySpec, IndexSpec, Key};
 use super::session::Session;
 use super::{ForeignKey, Index, IndexDetails, IndexKind, Schema, Table, TableName, engine};
 
 /// More keys than a server allows in a table, by far.
 const KEYS_MAX: usize = 1024;
-
-/// Names of columns, indexes and constraints ignore case.
-pub fn same(a: &str, b: &str) -> bool {
-    if a.is_ascii() && b.is_ascii() {
-        a.eq_ignore_ascii_case(b)
-    } else {
-        a.to_lowercase() == b.to_lowercase()
-    }
-}
 
 /// Whether `name` is `base`, or `base` with a number as in `a_2`.
 pub fn is_numbered(name: &str, base: &str) -> bool {

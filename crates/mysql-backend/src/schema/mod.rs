@@ -29,17 +29,18 @@ mod temporal;
 #[cfg(test)]
 mod tests;
 
-pub use export::{context_of, from_record, is_record, table_of, to_record};
+pub use export::{Export, ExportedTable, context_of, from_record, is_record, table_of, to_record};
 pub(crate) use formula::Formula;
 pub use misleading::Misleading;
 pub use model::*;
-pub use partitions::{DateFunction, Partitioning, Removed, Span, Values};
 pub(crate) use partitions::{Partition, PartitionKey};
+pub use partitions::{Partitioning, Removed, Span, Values};
 use plimsoll_mysql::binlog::{Checksum, Event, QueryEvent, StatusVars};
 use plimsoll_mysql::changes::statement::{excerpt, query_body};
 use plimsoll_mysql::changes::{self, Value};
-pub use table_map::{RowDefinition, has_type};
 pub(crate) use table_map::may_hide_characters;
+pub use table_map::{RowDefinition, has_type};
+pub use temporal::DateFunction;
 
 use edit::Edit;
 use parse::Cursor;

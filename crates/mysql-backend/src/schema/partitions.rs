@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::keys::same;
-use super::{Kind, Table, temporal};
+use super::charset::same;
+use super::{DateFunction, Kind, Table, temporal};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partitioning {
@@ -20,15 +20,6 @@ pub struct Partitioning {
 pub struct PartitionKey {
     pub function: Option<DateFunction>,
     pub column: String,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DateFunction {
-    ToDays,
-    Year,
-    Month,
-    UnixTimestamp,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use plimsoll_node::explain::Coded;
 use serde::{Deserialize, Serialize};
 use wal::{Lsn, Timestamp};
 
-use crate::feed::snapshot::export::Export;
+use crate::schema::Export;
 use crate::snapshot::{Catalog, Digest, Offsets};
 use crate::verify::{self, Key, KeyColumn};
 

@@ -7,7 +7,7 @@ use plimsoll_mysql::server::version::is_mysql_5_7;
 use plimsoll_mysql::server::{Flavor, Session, text};
 use serde::{Deserialize, Serialize};
 
-use super::catalog::Blob;
+use super::definition::Blob;
 use super::{Error, quoted};
 
 const SINCE_MYSQL_8: [&str; 4] =

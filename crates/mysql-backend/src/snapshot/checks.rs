@@ -1,21 +1,7 @@
 //! What is selected besides a table's values, so that a copy has exactly the same ones. Pure.
 
-use serde::{Deserialize, Serialize};
-
 use super::quoted;
-use super::table::Table;
-
-/// Further values of each row, after the columns: one for each of `json`, then the checksum.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Checks {
-    /// The positions of MySQL's JSON columns. The further value lists what the text does not preserve, or is NULL.
-    pub json: Vec<usize>,
-    /// An expression for a row's checksum, if the target computes any of its values.
-    pub checksum: Option<String>,
-    /// The donor has no JSON_TABLE.
-    #[serde(skip)]
-    pub is_mysql_5_7: bool,
-}
+use super::table::{Checks, Table};
 
 impl Checks {
     pub(super) fn of(table: &Table, is_mysql_5_7: bool) -> Checks {

@@ -10,6 +10,7 @@
 mod accounts;
 mod catalog;
 mod checks;
+mod definition;
 mod digest;
 mod error;
 pub mod held;
@@ -28,8 +29,8 @@ mod writers;
 mod zone;
 
 pub(crate) use accounts::{GrantTable, grant_tables};
-pub use catalog::{Blob, Catalog, Contents, Database};
-pub use checks::Checks;
+pub use catalog::{Catalog, Database};
+pub use definition::{Blob, Contents};
 pub use digest::Digest;
 pub use error::Error;
 pub use later::Later;
@@ -41,7 +42,7 @@ pub use privileges::unreadable_views;
 pub use programs::Program;
 pub(crate) use programs::ProgramKind;
 pub use reader::{Batch, Scan, Snapshot, receiver_gone};
-pub use table::{Column, Storage, Table};
+pub use table::{Checks, Column, Storage, Table};
 pub use writers::has_writer;
 pub(crate) use zone::Zone;
 

@@ -7,7 +7,7 @@ use plimsoll_mysql::server::version::is_mysql_5_7;
 use plimsoll_mysql::server::{Row, Session, quote, text};
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{Blob, RELEASE, show_create};
+use super::definition::{Blob, RELEASE, show_create};
 use super::privileges::unreadable_views;
 use super::{Error, SYSTEM_DATABASES, quoted};
 

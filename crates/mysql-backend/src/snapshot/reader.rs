@@ -10,7 +10,8 @@ use plimsoll_node::config::ServerConfig;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::catalog::{self, Catalog, Contents, RELEASE};
+use super::catalog::{self, Catalog};
+use super::definition::{Contents, RELEASE};
 use super::kept_locks::KeptLocks;
 use super::table::{self, Storage, Table};
 use super::{Checks, Digest, Error, accounts, labels, programs, watchdog};

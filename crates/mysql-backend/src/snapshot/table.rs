@@ -6,8 +6,8 @@ use plimsoll_mysql::changes::selected::as_double;
 use plimsoll_mysql::server::{Row, Session, text};
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{Blob, Contents, show_create, unless_gone};
-use super::{Checks, Error, SYSTEM_DATABASES, Zone, quoted};
+use super::definition::{Blob, Contents, show_create, unless_gone};
+use super::{Error, SYSTEM_DATABASES, Zone, quoted};
 use crate::apply::ddl::own_schema;
 use crate::verify::{KeyColumn, KeyKind};
 
@@ -74,6 +74,18 @@ pub struct Table {
     pub bytes: u64,
 }
 
+/// Further values of each row, after the columns: one for each of `json`, then the checksum.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checks {
+    /// The positions of MySQL's JSON columns. The further value lists what the text does not preserve, or is NULL.
+    pub json: Vec<usize>,
+    /// An expression for a row's checksum, if the target computes any of its values.
+    pub checksum: Option<String>,
+    /// The donor has no JSON_TABLE.
+    #[serde(skip)]
+    pub is_mysql_5_7: bool,
+}
+
 impl Table {
     /// `database`.`name`, for statements and messages.
     pub fn quoted(&self) -> String {
@@ -88,6 +100,26 @@ impl Table {
                 Err(Error::Refused(format!("table {} cannot be copied: {why}", self.quoted())))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// For a reader that selects the generated columns too. TIMESTAMP values still come in UTC.
+    pub(crate) fn read_virtual_columns_as_shown(&mut self) {
+        self.zone.is_default = self.zone.matters();
+        for (name, digits) in self.zone.timestamps.iter().filter(|_| self.zone.is_default) {
+            let column = quoted(name);
+            let utc = format!(
+                "CAST(TIMESTAMP'1970-01-01 00:00:00'+INTERVAL UNIX_TIMESTAMP({column}) SECOND AS DATETIME{digits})"
+            );
+            for one in self.columns.iter_mut().filter(|one| one.expression == column) {
+                one.expression = format!(
+                    "IF(UNIX_TIMESTAMP({column})>0,CAST({utc} AS CHAR),CAST({column} AS CHAR))"
+                );
+            }
+            // A local time can be ambiguous, so it cannot be the bound of a range.
+            if self.key.iter().any(|part| part.name == *name) {
+                self.key.clear();
+            }
         }
     }
 

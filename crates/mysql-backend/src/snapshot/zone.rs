@@ -2,16 +2,16 @@
 
 use plimsoll_mysql::server::{self, Session};
 
-use super::{Table, quoted};
+use super::quoted;
 
 /// What decides the time zone in which a table is read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Zone {
     /// Each TIMESTAMP column's name, and its digits such as `(6)`.
-    timestamps: Vec<(String, String)>,
+    pub(super) timestamps: Vec<(String, String)>,
     /// The expressions of the virtual columns, in lower case.
     expressions: Vec<String>,
-    is_default: bool,
+    pub(super) is_default: bool,
 }
 
 impl Zone {
@@ -31,7 +31,7 @@ impl Zone {
             .extend(virtual_as.map(|sql| format!("{} {sql}", quoted(name)).to_lowercase()));
     }
 
-    fn matters(&self) -> bool {
+    pub(super) fn matters(&self) -> bool {
         let names: Vec<String> =
             self.timestamps.iter().map(|(name, _)| quoted(name).to_lowercase()).collect();
         let mut words = names.iter().map(String::as_str).chain([
@@ -57,27 +57,5 @@ impl Zone {
             session.execute(format!("SET time_zone={zone}")).await?;
         }
         Ok(())
-    }
-}
-
-impl Table {
-    /// For a reader that selects the generated columns too. TIMESTAMP values still come in UTC.
-    pub(crate) fn read_virtual_columns_as_shown(&mut self) {
-        self.zone.is_default = self.zone.matters();
-        for (name, digits) in self.zone.timestamps.iter().filter(|_| self.zone.is_default) {
-            let column = quoted(name);
-            let utc = format!(
-                "CAST(TIMESTAMP'1970-01-01 00:00:00'+INTERVAL UNIX_TIMESTAMP({column}) SECOND AS DATETIME{digits})"
-            );
-            for one in self.columns.iter_mut().filter(|one| one.expression == column) {
-                one.expression = format!(
-                    "IF(UNIX_TIMESTAMP({column})>0,CAST({utc} AS CHAR),CAST({column} AS CHAR))"
-                );
-            }
-            // A local time can be ambiguous, so it cannot be the bound of a range.
-            if self.key.iter().any(|part| part.name == *name) {
-                self.key.clear();
-            }
-        }
     }
 }

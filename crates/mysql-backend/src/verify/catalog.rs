@@ -6,10 +6,10 @@ use plimsoll_mysql::server::version::is_mysql_5_7;
 use plimsoll_mysql::server::{Flavor, Session, quote};
 use plimsoll_node::Error;
 
-use super::column::quoted;
+use super::column::{Column, quoted};
 use super::error;
 use super::key::{KeyColumn, KeyKind};
-use super::message::{Catalog, Column, Object, ObjectKind, Table, TableName};
+use super::message::{Catalog, Object, ObjectKind, Table, TableName};
 use crate::doctor::missing_to_see_all;
 use crate::snapshot::unreadable_views;
 

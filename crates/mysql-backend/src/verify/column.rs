@@ -1,12 +1,24 @@
 //! Encodes a column's value as text that is identical on two servers, byte for byte. [pure]
 
-use super::message::Column;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 /// Longer strings are digested by themselves first: a row's text stays short, whatever it holds.
 const HEX_OCTETS_MAX: u64 = 64;
 
 /// The JSON type of MySQL 5.7, which prints the double 1.0 as `1`. Its replicas leave that fraction out too.
 pub(super) const OLD_JSON: &str = "json 5.7";
+
+/// A column.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Column {
+    /// Its name.
+    pub name: String,
+    /// Its type, in lower case.
+    pub data_type: String,
+    /// A string's maximum bytes.
+    pub octets: Option<u64>,
+}
 
 /// SQL for the value: never NULL where the column is not, never with a comma in it, and different for
 /// any two values that are stored differently.

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::Lsn;
 
+use super::column::Column;
 use super::key::{Key, KeyColumn, Range};
 
 /// A step of `plimsoll verify`.
@@ -186,17 +187,6 @@ pub struct Table {
     pub transactional: bool,
     /// It is system-versioned; its history is compared too.
     pub versioned: bool,
-}
-
-/// A column.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Column {
-    /// Its name.
-    pub name: String,
-    /// Its type, in lower case.
-    pub data_type: String,
-    /// A string's maximum bytes.
-    pub octets: Option<u64>,
 }
 
 /// The checksum of a key range.

@@ -34,14 +34,15 @@ pub mod unheld;
 pub mod xa_commit;
 
 pub use across_versions::fuzz_definition;
+pub use column::Column;
 pub use compare::{ObjectDifference, Presence, compare, unseen};
 pub use error::{Changed, no_position, unexpected};
 pub use key::{Key, Range, Shown, shown};
 pub(crate) use key::{KeyColumn, KeyKind};
 pub use locate::{Difference, Reader, RowDifference, locate};
 pub use message::{
-    Ask, Catalog, Chunk, Column, Held, Nothing, Object, ObjectKind, Refusal, Request, RowPrint,
-    Rows, Snapshot, Table, TableName,
+    Ask, Catalog, Chunk, Held, Nothing, Object, ObjectKind, Refusal, Request, RowPrint, Rows,
+    Snapshot, Table, TableName,
 };
 pub use place::position_of_gtids;
 pub use place::{SnapshotPosition, UpTo, place, same_data};

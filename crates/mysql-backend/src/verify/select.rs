@@ -79,8 +79,7 @@ pub(super) fn chunk(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::message::Column;
-    use crate::verify::{KeyColumn, KeyKind};
+    use crate::verify::{Column, KeyColumn, KeyKind};
 
     fn table() -> Table {
         let column = |name: &str| Column {

@@ -10,10 +10,8 @@
 use plimsoll_mysql::server::{Error, Flavor, Row, Session, quote, text};
 use plimsoll_mysql::sql::quoted;
 
+use super::in_force::{Correction, account, grants, unquoted};
 use super::role_mappings;
-
-/// A statement that changes one row, and the statement that undoes it.
-pub type Correction = (String, String);
 
 const NAMES: [&str; 4] = ["Host", "Db", "User", "Routine_name"];
 
@@ -71,24 +69,6 @@ impl Key {
         let wanted = format!(" ON {} {database}.{routine} TO {account}", self.kind).to_lowercase();
         let grants = grants(session, &account).await?;
         Ok(grants.iter().any(|grant| grant.to_lowercase().contains(&wanted)))
-    }
-}
-
-/// Versions differ in how they quote the accounts in SHOW GRANTS.
-pub fn unquoted(text: &str) -> String {
-    text.replace(['\'', '`', '\\'], "")
-}
-
-/// A MariaDB role has no host.
-pub fn account(user: &str, host: &str) -> String {
-    if host.is_empty() { quoted(user) } else { format!("{}@{}", quoted(user), quoted(host)) }
-}
-
-/// The privileges in force. An account that does not exist has none.
-pub async fn grants(session: &mut Session, account: &str) -> Result<Vec<String>, Error> {
-    match session.rows(format!("SHOW GRANTS FOR {account}")).await {
-        Err(error) if error.number().is_some() => Ok(Vec::new()),
-        rows => Ok(rows?.iter().map(|row| text(row, 0)).collect()),
     }
 }
 

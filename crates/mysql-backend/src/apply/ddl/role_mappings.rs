@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use plimsoll_mysql::server::{Error, Session, quote, text};
 use plimsoll_mysql::sql::quoted;
 
-use super::grant_tables::{Correction, account, grants, unquoted};
+use super::in_force::{Correction, account, grants, unquoted};
 
 /// The agent's role while it administers another one.
 pub const ADMIN_ROLE: &str = "plimsoll_role_admin";

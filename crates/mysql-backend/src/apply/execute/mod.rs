@@ -21,4 +21,5 @@ pub mod sender;
 pub mod sequences;
 pub mod slices;
 pub mod temporary;
+pub mod temporary_session;
 pub mod worker;

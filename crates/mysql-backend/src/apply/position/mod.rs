@@ -1,6 +1,7 @@
 //! Records and finds a server's position in the log.
 
 pub mod adopt;
+pub mod at;
 pub mod backup;
 pub mod checkpoint;
 pub mod fingerprint;

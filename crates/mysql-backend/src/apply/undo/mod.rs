@@ -12,59 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use plimsoll_mysql::binlog::{Checksum, Event, Image, QueryEvent, RowsEvent, TableMap, inverse};
-use wal::{Gtid, Lsn, Transaction, TransactionClass};
+use wal::{Lsn, Transaction, TransactionClass};
 
 use super::plan::changes::{self, Changes};
 use super::plan::packet::{PacketLimit, Part};
 use super::row_event::{self, Group};
 use super::statements::Logged;
 use super::table_name::TableName;
-use super::{Error, Format};
+use super::{Error, Format, Obstacle};
 
 pub use server::{finish_undo, undone_up_to};
-
-/// Why transactions cannot be undone.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
-    /// DDL, XA, or a statement-format change.
-    #[error("{0:?} is not a row change")]
-    NoRows(String),
-    /// A minimal row image, or a partial JSON update.
-    #[error(
-        "the binlog has only partial row images for {0} (undo needs binlog_row_image=FULL and no \
-         PARTIAL_JSON)"
-    )]
-    PartOfRow(String),
-    /// The table is non-transactional, or has state beyond its rows.
-    #[error("table {table} cannot be rolled back: {kind}")]
-    Table {
-        table: String,
-        /// Its engine, or what else it is.
-        kind: String,
-    },
-    /// The engine changed rows that are not in the binlog.
-    #[error(
-        "changes to {table} cascaded through foreign key {key} to rows that are not in the binlog"
-    )]
-    Cascade {
-        /// The parent table, whose rows are in the binlog.
-        table: String,
-        /// The foreign key, with its table.
-        key: String,
-    },
-    /// It was acknowledged.
-    #[error(
-        "{0} is also in the log, so it was acknowledged: the binlog and the log conflict, and \
-         this server is left unchanged"
-    )]
-    Acknowledged(Gtid),
-    /// More than is kept in memory.
-    #[error("the transactions to undo exceed {0} MiB")]
-    TooMuch(usize),
-    /// The server was upgraded in the middle.
-    #[error("the transactions to undo were written by two different server versions")]
-    TwoVersions,
-}
 
 /// The statements that undo some transactions.
 #[derive(Debug)]

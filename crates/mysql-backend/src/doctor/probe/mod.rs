@@ -3,18 +3,19 @@
 
 pub(super) mod account;
 mod files;
-mod readers;
-mod replication;
 mod settings;
 mod tables;
 
 pub use account::writers;
 pub(super) use settings::in_option_files;
 
-use plimsoll_mysql::server::{Error, SemiSync, Session, Variables};
+use plimsoll_mysql::server::{Error, Flavor, SemiSync, Session, Variables, text};
 use plimsoll_node::config::ServerConfig;
 
-use super::facts::{Facts, Inventory, Role};
+use super::facts::{Facts, Inventory, Listing, Reader, Role};
+
+/// On MariaDB, of an account without SLAVE MONITOR.
+const ACCESS_DENIED: u16 = 1227;
 
 /// Collects the facts that an agent checks before an epoch. Fast.
 pub async fn facts(
@@ -29,7 +30,7 @@ pub async fn facts(
         // The server starts read-only while they matter, and its agent sets them before it writes.
         after_restart.retain(|name, _| !super::protection::FLUSHES.contains(&name.as_str()));
     }
-    let readers = readers::readers(session, &server.user).await?;
+    let readers = binlog_readers(session, &server.user).await?;
     // An observing agent reads the binlog as an asynchronous replica.
     let attached = SemiSync::of(&variables, &status).is_some_and(|now| now.clients > 0);
     let own_clients = u32::from(attached && readers.iter().any(|reader| reader.ours));
@@ -61,8 +62,41 @@ pub async fn inventory(session: &mut Session, server: &ServerConfig) -> Result<I
         without_key,
         not_transactional,
         privileged_events: tables::events(session, &writers, &account.grantee).await?,
-        writers: super::facts::Listing::of(writers),
-        native_sources: replication::native_sources(session).await?,
+        writers: Listing::of(writers),
+        native_sources: native_sources(session).await?,
         account,
     })
+}
+
+/// The sessions that read the binlog. Ours are those of our account.
+async fn binlog_readers(session: &mut Session, user: &str) -> Result<Vec<Reader>, Error> {
+    // Columns: Id, User, Host, db, Command, …
+    let rows = session.rows("SHOW PROCESSLIST").await?;
+    let reads = rows.iter().filter(|row| text(row, 4).starts_with("Binlog Dump"));
+    Ok(reads
+        .map(|row| Reader { user: text(row, 1), host: text(row, 2), ours: text(row, 1) == user })
+        .collect())
+}
+
+/// The hosts that the server replicates from now. The host's column differs between flavors.
+async fn native_sources(session: &mut Session) -> Result<Option<Listing>, Error> {
+    let (sql, column) = match session.flavor() {
+        Flavor::Mysql => (
+            "SELECT c.HOST FROM performance_schema.replication_connection_configuration c \
+             JOIN performance_schema.replication_applier_status a \
+             ON a.CHANNEL_NAME = c.CHANNEL_NAME WHERE a.SERVICE_STATE = 'ON' \
+             AND c.CHANNEL_NAME NOT LIKE 'group_replication%'",
+            0,
+        ),
+        // Connection_name, Slave_SQL_State, Slave_IO_State, Master_Host
+        Flavor::Mariadb => ("SHOW ALL SLAVES STATUS", 3),
+    };
+    let rows = match session.rows(sql).await {
+        Ok(rows) => rows,
+        Err(error) if error.number() == Some(ACCESS_DENIED) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    // MariaDB: a stopped applier has no state (column 1).
+    let runs = rows.iter().filter(|row| column == 0 || !text(row, 1).is_empty());
+    Ok(Some(Listing::of(runs.map(|row| text(row, column)).collect())))
 }

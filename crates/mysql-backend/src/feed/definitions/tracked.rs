@@ -9,9 +9,8 @@ use super::history::{LastChanges, Seen, read};
 use crate::apply::sql::effect::TableName;
 use crate::feed::Error;
 use crate::feed::monitor::Monitor;
-use crate::feed::snapshot::export::Export;
 use crate::gtids::lookup::back;
-use crate::schema::{self, RowDefinition, Schema, Table};
+use crate::schema::{self, Export, RowDefinition, Schema, Table};
 
 /// The search goes back in steps that double from this many records.
 const FIRST_STEP: u64 = 256;

@@ -2,9 +2,10 @@
 
 use super::column::{ColumnSpec, column, column_name};
 use super::key::{self, Key};
-use super::literal::{self, DefaultSpec};
+use super::literal;
 use super::{Cursor, Options, TableSyntax, charset_option, partition};
 use crate::schema::TableName;
+use crate::schema::defaults::DefaultSpec;
 use crate::schema::partitions::Maintenance;
 use crate::schema::session::Session;
 

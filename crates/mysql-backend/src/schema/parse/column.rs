@@ -6,9 +6,10 @@ use super::Cursor;
 use super::data_type::{DataType, data_type};
 use super::formula::formula;
 use super::key::{self, IndexSpec, Key};
-use super::literal::{self, DefaultSpec, Literal};
+use super::literal;
+use crate::schema::defaults::{self, DefaultSpec, Literal};
 use crate::schema::session::{Session, mode};
-use crate::schema::{Column, Formula, Generated, IndexKind, Kind, charset, defaults};
+use crate::schema::{Column, Formula, Generated, IndexKind, Kind, charset};
 
 /// Functions that give another result each time. Only MariaDB's virtual columns can have them. These need no parentheses.
 #[rustfmt::skip]

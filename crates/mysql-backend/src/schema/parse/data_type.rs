@@ -1,8 +1,9 @@
 //! A column's type, with all synonyms.
 
 use super::Cursor;
-use super::literal::{self, Literal};
+use super::literal;
 use crate::schema::charset::{self, BLOB_LENGTHS};
+use crate::schema::defaults::Literal;
 use crate::schema::session::{Session, mode};
 use crate::schema::{Kind, TypeDetails};
 

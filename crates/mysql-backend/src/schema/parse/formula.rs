@@ -1,8 +1,9 @@
 //! The expression of a generated column.
 
 use super::Cursor;
-use super::literal::{self, Literal};
+use super::literal;
 use crate::schema::Formula;
+use crate::schema::defaults::Literal;
 use crate::schema::session::{Session, mode};
 
 /// Operators, calls and parentheses in one expression. It limits the depth, which the stored JSON needs too.

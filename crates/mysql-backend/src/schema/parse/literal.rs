@@ -4,31 +4,8 @@ use plimsoll_mysql::lexer::Token;
 
 use super::Cursor;
 use crate::schema::charset;
+use crate::schema::defaults::{DefaultSpec, Literal};
 use crate::schema::session::{Session, mode};
-
-#[derive(Debug, Clone, PartialEq)]
-pub enum Literal {
-    Null,
-    /// As written, with its sign.
-    Number(String),
-    Text(String),
-    /// `0x…` or `b'…'`, which are numbers too, or `x'…'`.
-    Bytes {
-        bytes: Vec<u8>,
-        numeric: bool,
-    },
-    /// `CURRENT_TIMESTAMP`, with the digits of its fraction.
-    Now(u64),
-    /// An expression, or a string whose characters are not certain.
-    Other,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub struct DefaultSpec {
-    pub literal: Literal,
-    pub parenthesized: bool,
-    pub sql: String,
-}
 
 pub fn default(sql: &mut Cursor<'_>, session: &Session) -> DefaultSpec {
     let (start, parenthesized) = (sql.offset(), sql.at(b'('));

@@ -15,7 +15,6 @@ pub use alter::{Alteration, ColumnChange, Dropped, Exchange, Position, alteratio
 pub use cursor::TableSyntax;
 pub use data_type::fit_varchar;
 pub use key::{ForeignKeySpec, IndexSpec, Key};
-pub use literal::{DefaultSpec, Literal};
 pub use options::{Options, charset_option};
 pub use plimsoll_mysql::sql::Cursor;
 pub use table::{TableBody, table_body};

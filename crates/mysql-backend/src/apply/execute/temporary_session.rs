@@ -5,9 +5,9 @@ use plimsoll_mysql::server::session_state::LOCK_WAITS;
 use plimsoll_mysql::server::{quote, quote_name};
 use wal::Lsn;
 
-use super::Table;
+use super::temporary::Table;
+use super::worker::Worker;
 use crate::apply::Error;
-use crate::apply::execute::worker::Worker;
 use crate::apply::plan::changes::Changes;
 use crate::apply::statements::variables;
 use crate::apply::table_name::{TableName, same_name};

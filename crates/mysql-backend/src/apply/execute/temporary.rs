@@ -2,9 +2,8 @@
 //!
 //! They live in the applier's session, each under its connection's `pseudo_thread_id`, and end with that session.
 //! `plimsoll.temporary_tables` lists them, so that the next session knows which ones are lost. It stops at a
-//! statement that needs one, which could otherwise change a permanent table of the same name.
-
-mod session;
+//! statement that needs one, which could otherwise change a permanent table of the same name. `temporary_session` does
+//! the work at the server.
 
 use plimsoll_mysql::server::{self, Row, quote_bytes};
 use wal::Lsn;
@@ -17,14 +16,14 @@ use crate::apply::table_name::{TableName, same_name};
 const WAIT_FOREVER: &str = "SET innodb_lock_wait_timeout=100000000";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Table {
-    connection: Connection,
-    name: TableName,
+pub(super) struct Table {
+    pub(super) connection: Connection,
+    pub(super) name: TableName,
     /// The record that created it, and that statement's time at the source.
-    lsn: u64,
-    seconds: u32,
+    pub(super) lsn: u64,
+    pub(super) seconds: u32,
     /// This session holds it. Otherwise it is lost, or about to be created.
-    open: bool,
+    pub(super) open: bool,
 }
 
 impl Table {
@@ -32,13 +31,13 @@ impl Table {
         self.connection == connection && same_name(&self.name, name)
     }
 
-    fn key(&self) -> String {
+    pub(super) fn key(&self) -> String {
         let Connection { server_id, thread_id } = self.connection;
         let (database, table) = (quote_bytes(&self.name.database), quote_bytes(&self.name.table));
         format!("{server_id},{thread_id},{database},{table}")
     }
 
-    fn parse(row: &Row) -> Option<Table> {
+    pub(super) fn parse(row: &Row) -> Option<Table> {
         let number = |column| server::text(row, column).parse().ok();
         let bytes = |column: usize| row.get(column).cloned().flatten();
         Some(Table {
@@ -54,8 +53,8 @@ impl Table {
 /// The temporary tables that the source's connections have, as far as the log is applied.
 #[derive(Debug, Default)]
 pub struct TemporaryTables {
-    tables: Vec<Table>,
-    loaded: bool,
+    pub(super) tables: Vec<Table>,
+    pub(super) loaded: bool,
 }
 
 impl TemporaryTables {
@@ -76,7 +75,7 @@ impl TemporaryTables {
     }
 
     /// The lost tables that the statements may need: those of their connection that they do not create anew.
-    fn lost(&self, summary: &Summary) -> Vec<TableName> {
+    pub(super) fn lost(&self, summary: &Summary) -> Vec<TableName> {
         let created =
             |name: &TableName| summary.created_before_use.iter().any(|it| same_name(it, name));
         let of_connection = self.tables.iter().filter(|it| it.connection == summary.connection);
@@ -87,7 +86,7 @@ impl TemporaryTables {
     }
 
     /// The list after the statements of record `lsn`.
-    fn after(&self, summary: &Summary, lsn: Lsn) -> Vec<Table> {
+    pub(super) fn after(&self, summary: &Summary, lsn: Lsn) -> Vec<Table> {
         let (connection, seconds, mut tables) =
             (summary.connection, summary.seconds, self.tables.clone());
         for change in &summary.temporary {
