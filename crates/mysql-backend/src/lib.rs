@@ -9,11 +9,14 @@ pub mod time_zones;
 pub mod verify;
 pub mod feed;
 pub mod gtids;
+mod missing_table;
 pub mod port_files;
 pub mod power_loss;
 pub mod restore;
 pub mod schema;
 pub mod seed;
 pub mod snapshot;
-pub mod views;
-pub mod xa_branches;
+mod table_sql;
+
+pub use apply::views;
+pub use feed::xa_branches;

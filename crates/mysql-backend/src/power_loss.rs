@@ -8,13 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use plimsoll_mysql::server::{Error, Session, text};
 use plimsoll_node::cluster::MemberName;
-use wal::ClusterId;
+use wal::{ClusterId, Lsn};
 
 /// No such database; no such table.
 const MISSING: [u16; 2] = [1049, 1146];
-
-/// MariaDB's errors for a table whose `.frm` file and InnoDB definition disagree: crashed, corrupted, not in the engine.
-const TORN: [u16; 3] = [1194, 1877, 1932];
 
 /// To read the time and the uptime within one second.
 const ATTEMPTS: u32 = 10;
@@ -80,17 +77,9 @@ impl PowerWatch {
         })
     }
 
-    /// Stops trusting the server if `error` shows that a power loss has left half of a DDL statement. MariaDB can do that
-    /// also without a binlog (`server::data_directory`).
-    pub fn distrust_if_torn(&self, error: &crate::apply::Error) -> bool {
-        let crate::apply::Error::At { place, source } = error else { return false };
-        let crate::apply::Error::Server(refusal) = &**source else { return false };
-        let is_torn = place.tables.is_empty()
-            && refusal.number().is_some_and(|number| TORN.contains(&number));
-        if is_torn {
-            self.seen().torn = i64::try_from(place.lsn.get()).ok();
-        }
-        is_torn
+    /// The DDL statement of record `lsn` has found its table torn.
+    pub(crate) fn torn_at(&self, lsn: Lsn) {
+        self.seen().torn = i64::try_from(lsn.get()).ok();
     }
 
     /// The server's data was seeded or restored.
@@ -102,11 +91,6 @@ impl PowerWatch {
     pub fn lost_run(&self) -> Option<i64> {
         let seen = self.seen();
         seen.torn.or(seen.run.filter(|_| !seen.intact))
-    }
-
-    /// Whether an applier has exited with `error` because of [`Mark::PowerLost`].
-    pub fn explains(&self, error: &crate::apply::Error) -> bool {
-        matches!(error, crate::apply::Error::NoPosition { .. }) && self.lost_run().is_some()
     }
 
     /// The marked run, if the server has lost nothing of it.

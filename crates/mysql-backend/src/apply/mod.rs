@@ -29,7 +29,9 @@ pub mod skip;
 pub(crate) mod sql;
 mod statements;
 mod table_name;
+mod torn;
 mod undo;
+pub mod views;
 
 use bytes::Bytes;
 use wal::{LogReader, Lsn};

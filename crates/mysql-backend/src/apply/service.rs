@@ -18,8 +18,8 @@ use super::execute::worker::{ApplierOptions, Parts};
 use super::read::feed::Seen;
 use super::session::ReadySession;
 use super::skip::{self, Stop};
+use crate::apply::views::Views;
 use crate::power_loss::PowerWatch;
-use crate::views::Views;
 
 /// First pause before a new session; doubles up to [`PAUSE_MAX`], and half of it is random, so that
 /// replicas of one source do not come back in step.

@@ -25,7 +25,6 @@ use super::read::ahead::Portion;
 use super::read::feed::{self, Fed, FeedOptions};
 use super::sql::context;
 use super::{Error, Format};
-use crate::doctor::filters;
 use crate::power_loss;
 
 /// For each statement except those that may rightly take long.
@@ -67,7 +66,7 @@ impl ReadySession {
         // Also where native replication has taken over since the last applier.
         overrides::revert(&mut session).await?;
         check_no_native_replication(&mut session).await?;
-        if let Some(option) = filters::skipped_errors(&mut session).await? {
+        if let Some(option) = skipped_errors(&mut session).await? {
             return Err(Error::SkipsErrors { option });
         }
         super::position::logged_batch::recover(&mut session, &parts.reader).await?;
@@ -392,4 +391,15 @@ fn take(
         }
         Err(error) => Some(error),
     }
+}
+
+/// `slave_skip_errors` as `name=value`, if it is set. It also holds for the applier's BINLOG statements.
+async fn skipped_errors(session: &mut Session) -> Result<Option<String>, server::Error> {
+    let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('replica_skip_errors', 'slave_skip_errors') \
+               AND Value NOT IN ('', 'OFF')";
+    Ok(session
+        .rows(sql)
+        .await?
+        .first()
+        .map(|row| format!("{}={}", server::text(row, 0), server::text(row, 1))))
 }

@@ -56,13 +56,6 @@ pub async fn hidden(session: &mut Session, server: &ServerConfig) -> Result<Vec<
     Ok(found.iter().filter_map(|(name, value)| option(&name, &value)).collect())
 }
 
-/// `slave_skip_errors` as `name=value`, if it is set. It also holds for the applier's BINLOG statements.
-pub(crate) async fn skipped_errors(session: &mut Session) -> Result<Option<String>, Error> {
-    let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('replica_skip_errors', 'slave_skip_errors') \
-               AND Value NOT IN ('', 'OFF')";
-    Ok(session.rows(sql).await?.first().map(|row| format!("{}={}", text(row, 0), text(row, 1))))
-}
-
 fn option(name: &str, value: &str) -> Option<String> {
     let name = name.to_ascii_lowercase().replace('_', "-");
     let filters = name.ends_with("-db") || name.ends_with("-table");

@@ -37,6 +37,7 @@ pub mod sql;
 mod unmatched;
 mod warning;
 mod xa;
+pub mod xa_branches;
 
 pub use committed::{Committed, Step};
 pub use definitions::{Answer, Ask, Definitions, Question, Tracked};

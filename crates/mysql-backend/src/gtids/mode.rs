@@ -6,7 +6,7 @@ use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
 
 use super::server::NO_OP;
-use crate::apply::position::checkpoint::unless_missing;
+use crate::missing_table::unless_missing;
 
 /// Persisted first: MySQL does not start with `gtid_mode=ON` alone.
 pub(crate) const ENFORCE: &str = "SET PERSIST enforce_gtid_consistency=ON";

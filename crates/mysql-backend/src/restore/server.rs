@@ -11,10 +11,10 @@ use wal::{Body, ClusterId, LogReader, Lsn};
 
 use super::{Entry, Finished, Origin};
 use crate::apply::position::backup::{Backup, Owner};
-use crate::apply::position::checkpoint::unless_missing;
 use crate::apply::position::locate::Position;
 use crate::apply::{self, APPLIER_IS_FREE};
 use crate::gtids::server::ServerGtids;
+use crate::missing_table::unless_missing;
 
 /// A replica's agent runs this in a session that it keeps, also while its applier is stopped.
 pub const MARK_AS_MEMBER: &str = "SELECT GET_LOCK('plimsoll.agent', 0)";

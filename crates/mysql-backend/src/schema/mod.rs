@@ -38,7 +38,6 @@ pub use partitions::{Partitioning, Removed, Span, Values};
 use plimsoll_mysql::binlog::{Checksum, Event, QueryEvent, StatusVars};
 use plimsoll_mysql::changes::statement::{excerpt, query_body};
 use plimsoll_mysql::changes::{self, Value};
-pub(crate) use table_map::may_hide_characters;
 pub use table_map::{RowDefinition, has_type};
 pub use temporal::DateFunction;
 

@@ -7,6 +7,7 @@ use plimsoll_mysql::changes::defined::{Defined, DefinedColumn};
 use plimsoll_mysql::changes::{self, Detail};
 
 use super::{Column, Index, IndexKind, Kind, Table};
+use crate::snapshot::labels::may_hide_characters;
 
 const BIGINT: u8 = 8;
 /// MySQL has a hidden column for each expression of an index.
@@ -107,7 +108,10 @@ impl RowDefinition {
     ///
     /// # Errors
     /// How `logged` differs.
-    pub(crate) fn fit_without_labels(&self, logged: &changes::Table) -> Result<Arc<Defined>, String> {
+    pub(crate) fn fit_without_labels(
+        &self,
+        logged: &changes::Table,
+    ) -> Result<Arc<Defined>, String> {
         let count = self.kinds.len();
         let may_be_internal = |more: &[changes::Column]| {
             more.len() <= self.internal_max
@@ -152,9 +156,4 @@ fn may_have_lost_labels(table: &Table, column: &Column) -> bool {
     let charset = column.collation.as_deref().unwrap_or(&table.charset);
     matches!(&column.kind, Kind::Enum(all) | Kind::Set(all) if all.iter().any(|it| it.contains('?')))
         && may_hide_characters(charset)
-}
-
-/// Whether a character set or collation has characters outside utf8mb3.
-pub fn may_hide_characters(charset: &str) -> bool {
-    ["utf8mb4", "utf16", "utf32", "gb18030", "binary"].iter().any(|it| charset.starts_with(it))
 }

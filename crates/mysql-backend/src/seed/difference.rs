@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::message::Want;
 use super::{Download, Loaders};
 use crate::snapshot::{Digest, Error, Table};
-use crate::verify::{Range, key};
+use crate::table_sql::key::{self, Range};
 
 /// A range that differs is split into this many parts, which are compared again.
 const PIECES: u64 = 32;

@@ -9,7 +9,9 @@ use wal::{Lsn, Timestamp};
 
 use crate::schema::Export;
 use crate::snapshot::{Catalog, Digest, Offsets};
-use crate::verify::{self, Key, KeyColumn};
+use crate::verify;
+
+pub use crate::feed::snapshot::export::Cursor;
 
 /// The request for a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,15 +85,6 @@ pub struct Answer {
     /// Its global `time_zone` and its `system_time_zone`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone_name: Option<String>,
-}
-
-/// Where a table that is read in ranges goes on.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cursor {
-    /// The primary key that `after` belongs to. With another one, the table is read from its start.
-    pub key: Vec<KeyColumn>,
-    /// `None`: at the first row.
-    pub after: Option<Key>,
 }
 
 /// No DDL has changed the table between the snapshot and the rows that were sent since the last range.

@@ -6,7 +6,7 @@
 //! A table that the server has already can be `kept`, and then only its `difference` is copied.
 
 mod accounts;
-pub(crate) mod definition;
+mod definition;
 mod difference;
 mod json;
 mod kept;
@@ -32,7 +32,8 @@ pub use target::{Found, Prepared, Target, has_privileges, user_data};
 pub fn fuzz(bytes: &[u8]) {
     let _ = Rows::decode(bytes);
     crate::snapshot::labels::fuzz(bytes);
-    let (document, listed) = bytes.split_at(definition::find(bytes, b"\n").unwrap_or(0));
+    let (document, listed) =
+        bytes.split_at(crate::snapshot::outline::find(bytes, b"\n").unwrap_or(0));
     let _ = json::replacements(&rows::unescape(document), listed);
     let _ = stand_in::sequences(bytes, "d");
     for number in stand_in::ERRORS {

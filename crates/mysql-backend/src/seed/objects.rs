@@ -2,9 +2,10 @@
 
 use plimsoll_mysql::server::{self, Flavor, Session, is_own_table, text};
 
-use super::definition::{Definition, find};
+use super::definition::Definition;
 use super::kept::{Kept, own_objects};
 use super::stand_in;
+use crate::snapshot::outline::find;
 use crate::snapshot::{Catalog, Error, SYSTEM_DATABASES, Storage, Table, quoted};
 
 /// Accepts whatever the donor has stored.

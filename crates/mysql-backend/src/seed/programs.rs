@@ -2,9 +2,9 @@
 
 use plimsoll_mysql::server::{self, Session, quote, quote_bytes};
 
-use super::definition::find;
 use super::objects::{SQL_MODE, run};
 use crate::apply::ddl::overrides::Override;
+use crate::snapshot::outline::find;
 use crate::snapshot::{Catalog, Error, Program, ProgramKind, quoted};
 
 /// A function is not declared safe for statement-format logging.

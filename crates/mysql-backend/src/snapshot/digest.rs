@@ -4,7 +4,8 @@ use plimsoll_mysql::server::{Row, text};
 use serde::{Deserialize, Serialize};
 
 use super::{Error, Table};
-use crate::verify::{self, Range, column, key};
+use crate::table_sql::column;
+use crate::table_sql::key::{self, Range};
 
 /// What a range holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +22,7 @@ impl Digest {
     /// For a range that is expected to have at most `rows`. It reads no more than it takes to see a difference.
     pub(crate) fn query(table: &Table, range: &Range, rows: u64) -> Result<String, Error> {
         let encoded = |one: &super::Column| {
-            column::encoded(&verify::Column {
+            column::encoded(&column::Column {
                 name: one.name.clone(),
                 data_type: one.data_type.clone(),
                 octets: None,

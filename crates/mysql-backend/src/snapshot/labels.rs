@@ -7,9 +7,8 @@ use std::ops::Range;
 use plimsoll_mysql::server::{self, Session};
 
 use super::Error;
+use super::outline::{find, outline};
 use super::table::Table;
-use crate::schema::may_hide_characters;
-use crate::seed::definition::{find, outline};
 
 /// Other types have an expression as their default, which is printed in full.
 const TYPES: [&str; 6] = ["enum(", "set(", "char(", "varchar(", "binary(", "varbinary("];
@@ -126,6 +125,11 @@ async fn stored(
     );
     session.execute(sql).await?;
     session.value("SELECT HEX(v) FROM plimsoll.label;DROP TEMPORARY TABLE plimsoll.label").await
+}
+
+/// Whether a character set or collation has characters outside utf8mb3.
+pub(crate) fn may_hide_characters(charset: &str) -> bool {
+    ["utf8mb4", "utf16", "utf32", "gb18030", "binary"].iter().any(|it| charset.starts_with(it))
 }
 
 #[cfg(test)]

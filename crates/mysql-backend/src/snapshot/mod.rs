@@ -19,6 +19,7 @@ pub(crate) mod labels;
 mod later;
 pub mod locked;
 mod offsets;
+pub(crate) mod outline;
 mod prepared;
 mod privileges;
 pub(crate) mod programs;
@@ -28,6 +29,7 @@ mod watchdog;
 mod writers;
 mod zone;
 
+pub(crate) use crate::apply::ddl::own_schema::SYSTEM_DATABASES;
 pub(crate) use accounts::{GrantTable, grant_tables};
 pub use catalog::{Catalog, Database};
 pub use definition::{Blob, Contents};
@@ -45,7 +47,3 @@ pub use reader::{Batch, Scan, Snapshot, receiver_gone};
 pub use table::{Checks, Column, Storage, Table};
 pub use writers::has_writer;
 pub(crate) use zone::Zone;
-
-/// Each server has its own, as a list for `NOT IN`.
-pub(crate) const SYSTEM_DATABASES: &str =
-    "('mysql','sys','information_schema','performance_schema')";

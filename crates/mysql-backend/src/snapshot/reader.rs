@@ -16,8 +16,8 @@ use super::kept_locks::KeptLocks;
 use super::table::{self, Storage, Table};
 use super::{Checks, Digest, Error, accounts, labels, programs, watchdog};
 use crate::apply::prepared_xids;
+use crate::table_sql::key::{self, Key, KeyColumn, KeyKind, Range};
 use crate::time_zones::TimeZones;
-use crate::verify::{Key, KeyKind, Range, key};
 
 /// For each statement of the second session.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -150,7 +150,7 @@ impl<'a> Scan<'a> {
     /// Takes the pending rows, and moves the position past them.
     fn batch(&mut self, last: bool) -> Batch {
         if let Some(row) = self.pending.last() {
-            let value = |part: &crate::verify::KeyColumn| {
+            let value = |part: &KeyColumn| {
                 let at = self.table.columns.iter().position(|column| column.name == part.name)?;
                 Some(match part.kind {
                     KeyKind::Number | KeyKind::Word => text(row, at),

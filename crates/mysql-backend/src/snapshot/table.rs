@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::definition::{Blob, Contents, show_create, unless_gone};
 use super::{Error, SYSTEM_DATABASES, Zone, quoted};
 use crate::apply::ddl::own_schema;
-use crate::verify::{KeyColumn, KeyKind};
+use crate::table_sql::key::{KeyColumn, KeyKind};
 
 /// Where a table keeps its rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

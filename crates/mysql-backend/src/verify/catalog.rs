@@ -6,12 +6,12 @@ use plimsoll_mysql::server::version::is_mysql_5_7;
 use plimsoll_mysql::server::{Flavor, Session, quote};
 use plimsoll_node::Error;
 
-use super::column::{Column, quoted};
 use super::error;
-use super::key::{KeyColumn, KeyKind};
 use super::message::{Catalog, Object, ObjectKind, Table, TableName};
 use crate::doctor::missing_to_see_all;
 use crate::snapshot::unreadable_views;
+use crate::table_sql::column::{Column, quoted};
+use crate::table_sql::key::{KeyColumn, KeyKind};
 
 /// Schemas that are local to each server, and so are not compared.
 const SYSTEM: &str = "('mysql','sys','information_schema','performance_schema','plimsoll')";

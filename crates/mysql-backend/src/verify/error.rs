@@ -32,10 +32,6 @@ pub(super) fn about(object: impl Into<String>, error: server::Error) -> Error {
     }
 }
 
-pub(super) fn bad_key() -> Error {
-    Error::fatal(Code::HTTP_REQUEST, "the requested key range does not match the table's key")
-}
-
 pub fn unexpected(request: &str) -> Error {
     Error::fatal(
         Code::VERIFY_NOT_PROVEN,

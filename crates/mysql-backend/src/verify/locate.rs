@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::key::{Key, Range};
 use super::message::{Chunk, RowPrint};
+use crate::table_sql::key::{Key, Range};
 
 /// A range with at most this many rows is compared row by row.
 const FEW: u64 = 100;
@@ -41,9 +41,7 @@ pub enum RowDifference {
     /// Only the replica has it.
     Extra,
     /// The values differ in these columns, given by their index in the catalog.
-    Changed {
-        columns: Vec<usize>,
-    },
+    Changed { columns: Vec<usize> },
 }
 
 /// Narrows `range`, in which source and replica differ, down to the first rows that do. A table

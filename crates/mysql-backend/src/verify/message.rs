@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::Lsn;
 
-use super::column::Column;
-use super::key::{Key, KeyColumn, Range};
+use crate::table_sql::column::Column;
+use crate::table_sql::key::{Key, KeyColumn, Range};
 
 /// A step of `plimsoll verify`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]

@@ -12,7 +12,7 @@
 //! Invariants: every session is READ ONLY; a table whose definition changed after the snapshot gives an error, never
 //! a digest; a row that cannot be digested is an error, never left out.
 //!
-//! `column` and `key` make SQL of columns and of key ranges, `select` whole statements; `catalog` and
+//! `table_sql` makes SQL of columns and of key ranges, `select` whole statements; `catalog` and
 //! `reading` run them; `snapshot` opens, and `place` finds the record that the source's snapshot
 //! shows; `compare` and `locate` decide; `message` has the messages between the subcommand and the agents.
 //! Does not: pause an applier or the ACKs, keep a lease (agent), iterate over tables and report (cli).
@@ -20,10 +20,8 @@
 pub mod by_rows;
 mod across_versions;
 mod catalog;
-pub(crate) mod column;
 mod compare;
 mod error;
-pub(crate) mod key;
 mod locate;
 mod message;
 mod place;
@@ -33,12 +31,11 @@ pub mod snapshot;
 pub mod unheld;
 pub mod xa_commit;
 
+pub use crate::table_sql::column::Column;
+pub use crate::table_sql::key::{Key, Range, Shown, shown};
 pub use across_versions::fuzz_definition;
-pub use column::Column;
 pub use compare::{ObjectDifference, Presence, compare, unseen};
 pub use error::{Changed, no_position, unexpected};
-pub use key::{Key, Range, Shown, shown};
-pub(crate) use key::{KeyColumn, KeyKind};
 pub use locate::{Difference, Reader, RowDifference, locate};
 pub use message::{
     Ask, Catalog, Chunk, Held, Nothing, Object, ObjectKind, Refusal, Request, RowPrint, Rows,

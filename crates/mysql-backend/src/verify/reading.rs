@@ -12,7 +12,7 @@ use super::error;
 use super::message::{Catalog, Chunk, RowPrint, Table, TableName};
 use super::{Range, catalog, select};
 use crate::snapshot::kept_locks::KeptLocks;
-use crate::verify::column::quoted;
+use crate::table_sql::column::quoted;
 
 /// A table's metadata lock is released after each statement: a DDL waits for one chunk, not for all.
 const RELEASE_LOCKS: &str = "ROLLBACK TO SAVEPOINT plimsoll_verify";
@@ -53,7 +53,10 @@ impl Reading {
     }
 
     /// The same at a replica of a server with this version.
-    pub async fn begin_at_replica(session: Session, source_version: &str) -> Result<Reading, Error> {
+    pub async fn begin_at_replica(
+        session: Session,
+        source_version: &str,
+    ) -> Result<Reading, Error> {
         let has_old_source = is_mysql_5_7(session.flavor(), source_version);
         Ok(Reading { has_old_source, ..Reading::begin(session).await? })
     }
@@ -78,7 +81,7 @@ impl Reading {
         self.tables = found.tables.iter().map(named).collect();
         let columns = self.tables.values_mut().flat_map(|table| &mut table.columns);
         for column in columns.filter(|column| self.has_old_source && column.data_type == "json") {
-            super::column::OLD_JSON.clone_into(&mut column.data_type);
+            crate::table_sql::column::OLD_JSON.clone_into(&mut column.data_type);
         }
         Ok(found)
     }

@@ -3,10 +3,10 @@
 use plimsoll_node::Error;
 use plimsoll_node::explain::Code;
 
-use super::column::{encoded, quoted};
 use super::error;
-use super::key::{Key, Range, condition, order, selected};
 use super::message::{Chunk, Table, TableName};
+use crate::table_sql::column::{encoded, quoted};
+use crate::table_sql::key::{Key, Range, condition, order, selected};
 
 /// The most rows that are compared one by one.
 pub(super) const ROWS_MAX: u64 = 200;
@@ -79,7 +79,8 @@ pub(super) fn chunk(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::{Column, KeyColumn, KeyKind};
+    use crate::table_sql::column::Column;
+    use crate::table_sql::key::{KeyColumn, KeyKind};
 
     fn table() -> Table {
         let column = |name: &str| Column {

@@ -9,6 +9,10 @@ use plimsoll_mysql::server::is_own_table;
 use crate::apply::row_event::{self, Group};
 use crate::apply::sql::statement::{DATABASE, DEFINING, Name, Statement};
 
+/// The databases of which each server has its own, as a list for `NOT IN`.
+pub(crate) const SYSTEM_DATABASES: &str =
+    "('mysql','sys','information_schema','performance_schema')";
+
 const SCHEMA: &[u8] = b"plimsoll";
 const REQUESTS: &[u8] = b"requests";
 /// The table id in a table map or a row event.

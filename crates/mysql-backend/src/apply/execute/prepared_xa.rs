@@ -19,6 +19,7 @@ use super::preparation::Preparation;
 use super::replay;
 use crate::apply::ddl::overrides;
 use crate::apply::plan::packet;
+use crate::apply::position::open_xa;
 use crate::apply::position::parked::{delete, gtid_at, insert, parked};
 use crate::apply::read::feed;
 use crate::apply::sql::context;
@@ -26,7 +27,6 @@ use crate::apply::statements::StoredPrograms;
 use crate::apply::{Error, read_log};
 use crate::gtids::lookup;
 use crate::gtids::server::{ServerGtids, log_as};
-use crate::snapshot::prepared_at;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The thread id in the `XA END` event of a transaction that a promotion prepares again. No connection has it.
@@ -65,8 +65,8 @@ pub async fn park_prepared(
 ) -> Result<bool, Error> {
     let xids = prepared(session).await?;
     let find = move |log: &LogReader| {
-        let open = match prepared_at(log, last, &xids) {
-            Err(crate::snapshot::Error::Log(error)) => return Err(error.into()),
+        let open = match open_xa::prepared_at(log, last, &xids) {
+            Err(open_xa::Error::Log(error)) => return Err(error.into()),
             open => open.unwrap_or_default(),
         };
         let each = xids.iter().map(|xid| Some(insert(xid, *open.get(xid)?)));

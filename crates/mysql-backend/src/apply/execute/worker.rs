@@ -20,9 +20,9 @@ use crate::apply::plan::packet::{self, PacketLimit};
 use crate::apply::plan::schedule::{Limits, Mark};
 use crate::apply::position::intent::Intent;
 use crate::apply::read::outlook::Outlook;
+use crate::apply::views::Views;
 use crate::apply::{Error, Format};
 use crate::power_loss::PowerWatch;
-use crate::views::Views;
 
 #[derive(Debug, Clone)]
 pub struct ApplierOptions {

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use wal::{ClusterId, LogReader, Lsn};
 
 use super::checkpoint;
-use super::checkpoint::unless_missing;
 use super::locate::{self, Position};
 use super::logged_batch;
 use crate::apply::{At, Checkpoint, Error, Role};
+use crate::missing_table::unless_missing;
 
 /// The width of `clone_status.GTID_EXECUTED`, which cuts a longer set short.
 const CLONE_GTIDS_MAX: usize = 4096;

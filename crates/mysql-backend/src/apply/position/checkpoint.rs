@@ -1,6 +1,6 @@
 //! The row that records this server's position in the log (I8).
 
-use plimsoll_mysql::server::{self, Row, Session, quote};
+use plimsoll_mysql::server::{Row, Session, quote};
 use plimsoll_node::cluster::MemberName;
 use wal::{BinlogPosition, ClusterId, Epoch, Lsn, Timestamp};
 
@@ -59,21 +59,6 @@ pub async fn read(session: &mut Session) -> Result<Option<Checkpoint>, Error> {
     let rows =
         session.rows(format!("SELECT {COLUMNS} FROM plimsoll.checkpoint WHERE id = 1")).await?;
     rows.first().map(parse).transpose()
-}
-
-/// No such database; no such table.
-const MISSING: [u16; 2] = [1049, 1146];
-
-/// An empty result, where the table does not exist.
-pub(crate) fn unless_missing<T: Default>(
-    result: Result<T, server::Error>,
-) -> Result<T, server::Error> {
-    match result {
-        Err(error) if error.number().is_some_and(|number| MISSING.contains(&number)) => {
-            Ok(T::default())
-        }
-        result => result,
-    }
 }
 
 fn parse(row: &Row) -> Result<Checkpoint, Error> {

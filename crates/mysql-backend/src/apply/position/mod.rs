@@ -11,5 +11,6 @@ pub mod locate;
 pub mod lock;
 pub mod logged_batch;
 pub mod names;
+pub mod open_xa;
 pub mod parked;
 pub mod rest;

@@ -6,10 +6,10 @@ use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Code;
 use wal::{LogReader, Lsn};
 
-use super::checkpoint::unless_missing;
 use super::parked;
 use crate::apply::{Error, read_log};
 use crate::gtids::{lookup, server};
+use crate::missing_table::unless_missing;
 
 /// Tells the server that it has executed all of the cluster's transactions. Semi-sync must be off, and its applier
 /// must not run.

@@ -9,8 +9,8 @@ use wal::{Lsn, Record};
 use super::out::Gone;
 use super::{Language, Reading, STOPPING};
 use crate::feed::monitor::PROGRESS_EVERY;
+use crate::feed::xa_branches::{Event, prepared_at};
 use crate::feed::{Error, line};
-use crate::xa_branches::{Event, prepared_at};
 
 const PROGRESS_EVERY_MIN: Duration = Duration::from_millis(10);
 

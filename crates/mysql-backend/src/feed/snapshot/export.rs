@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use wal::{Lsn, Timestamp};
 
 use super::columns;
-use crate::seed::message::Cursor;
 use crate::snapshot::{Catalog, Error, SYSTEM_DATABASES, Table};
+use crate::table_sql::key::{Key, KeyColumn};
 
 pub use crate::schema::{Export, ExportedTable};
 
@@ -33,6 +33,15 @@ pub struct Choice {
     /// Only for one table of a copy: read it from here on, and confirm each range of rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Cursor>,
+}
+
+/// Where a table that is read in ranges goes on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cursor {
+    /// The primary key that `after` belongs to. With another one, the table is read from its start.
+    pub key: Vec<KeyColumn>,
+    /// `None`: at the first row.
+    pub after: Option<Key>,
 }
 
 impl Export {

@@ -29,7 +29,7 @@ use super::Warning;
 use super::shape::{TableShape, Types};
 use super::sql::SqlEncoder;
 use crate::snapshot::{Batch, Catalog, Error, Storage, Table, quoted};
-use crate::verify::Key;
+use crate::table_sql::key::Key;
 
 /// A line; `schemas/change.schema.json`.
 #[derive(Serialize)]

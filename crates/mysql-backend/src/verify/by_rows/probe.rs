@@ -11,7 +11,7 @@ use plimsoll_mysql::server::{self, Session, quote, quote_bytes, text};
 use super::history::{RowStates, Values};
 use crate::apply::sql::effect::TableName;
 use crate::schema::{self, Context, ForeignKey, IndexKind, Kind, RowDefinition};
-use crate::verify::column::quoted;
+use crate::table_sql::column::quoted;
 
 /// Rows that may share the part of a key that is searched for.
 const SIMILAR_MAX: usize = 100;

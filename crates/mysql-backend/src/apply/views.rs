@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use plimsoll_mysql::server::{Error, Flavor, Session, quote, text};
 use plimsoll_mysql::sql::words;
 
+use crate::apply::ddl::own_schema::SYSTEM_DATABASES;
 use crate::apply::sql::effect::{Ddl, Effect, TableName};
-use crate::snapshot::SYSTEM_DATABASES;
 
 /// With more changed tables than this, all are read again (I14).
 const STALE_MAX: usize = 10_000;

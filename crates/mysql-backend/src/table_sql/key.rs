@@ -3,11 +3,11 @@
 use std::fmt;
 
 use plimsoll_node::Error;
+use plimsoll_node::explain::Code;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::column::quoted;
-use super::error;
 
 /// The values of a key's columns: numbers, dates and words as the server prints them, strings as the
 /// hexadecimal form of their bytes.
@@ -75,7 +75,7 @@ impl KeyKind {
             KeyKind::Binary => all(|byte| byte.is_ascii_hexdigit()),
         };
         if !known {
-            return Err(error::bad_key());
+            return Err(bad_key());
         }
         Ok(match self {
             KeyKind::Number => value.to_owned(),
@@ -114,7 +114,7 @@ pub(crate) fn condition(key: &[KeyColumn], range: &Range) -> Result<String, Erro
 /// `(a,b) > (x,y)` spelled out, so that the servers use the index: `a>=x AND (a>x OR (a=x AND b>y))`.
 fn bounded(key: &[KeyColumn], bound: &Key, (strict, last): (char, &str)) -> Result<String, Error> {
     if key.len() != bound.len() || key.is_empty() {
-        return Err(error::bad_key());
+        return Err(bad_key());
     }
     let mut text = String::new();
     for (index, (column, value)) in key.iter().zip(bound).enumerate().rev() {
@@ -171,6 +171,10 @@ impl fmt::Display for Shown<'_> {
             }
         }
     }
+}
+
+fn bad_key() -> Error {
+    Error::fatal(Code::HTTP_REQUEST, "the requested key range does not match the table's key")
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 const HEX_OCTETS_MAX: u64 = 64;
 
 /// The JSON type of MySQL 5.7, which prints the double 1.0 as `1`. Its replicas leave that fraction out too.
-pub(super) const OLD_JSON: &str = "json 5.7";
+pub(crate) const OLD_JSON: &str = "json 5.7";
 
 /// A column.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -47,7 +47,7 @@ pub(crate) fn encoded(column: &Column) -> String {
 }
 
 /// An identifier in backquotes. `verify` shares no quoting with the code that it checks.
-pub(super) fn quoted(name: &str) -> String {
+pub(crate) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wal::{Body, LogReader, Lsn, Record, Timestamp, TransactionClass};
 
-use crate::feed::{Error, dialect_at};
+use super::{Error, dialect_at};
 
 /// What a record does to a branch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
