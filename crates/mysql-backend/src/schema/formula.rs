@@ -2,9 +2,8 @@
 
 use plimsoll_mysql::changes::Value;
 use plimsoll_node::wall_clock::Time;
-use serde::{Deserialize, Serialize};
 
-use super::{Column, Kind, Table, charset, temporal};
+use super::{Column, Formula, Kind, Table, charset, temporal};
 
 /// The longest result of LPAD and RPAD that is computed.
 const PADDED_MAX: usize = 1024;
@@ -32,16 +31,6 @@ const STRICT: [&str; 18] = [
 
 /// Seconds east of UTC at a second since 1970, if it is known.
 pub type Zone<'a> = &'a dyn Fn(i64) -> Option<i32>;
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Formula {
-    /// In lower case, as the name of a function or operator is.
-    Column(String),
-    Integer(i64),
-    Text(String),
-    Call(String, Vec<Formula>),
-}
 
 #[derive(Debug, Clone, PartialEq)]
 enum Computed {

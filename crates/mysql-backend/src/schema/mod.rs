@@ -30,16 +30,18 @@ mod temporal;
 mod tests;
 
 pub use export::{Export, ExportedTable, context_of, from_record, is_record, table_of, to_record};
-pub(crate) use formula::Formula;
 pub use misleading::Misleading;
-pub use model::*;
-pub(crate) use partitions::{Partition, PartitionKey};
-pub use partitions::{Partitioning, Removed, Span, Values};
+pub use model::{
+    Action, Cause, Column, ColumnDefault, Context, DateFunction, ForeignKey, Generated, Index,
+    IndexDetails, IndexKind, Kind, Lost, Partitioning, Schema, Table, TableName, TypeDetails,
+    Values, is_system_database,
+};
+pub(crate) use model::{Formula, Partition, PartitionKey};
+pub use partitions::{Removed, Span};
 use plimsoll_mysql::binlog::{Checksum, Event, QueryEvent, StatusVars};
 use plimsoll_mysql::changes::statement::{excerpt, query_body};
 use plimsoll_mysql::changes::{self, Value};
 pub use table_map::{RowDefinition, has_type};
-pub use temporal::DateFunction;
 
 use edit::Edit;
 use parse::Cursor;

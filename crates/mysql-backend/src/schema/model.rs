@@ -6,8 +6,6 @@ use std::fmt;
 use crate::snapshot::Offsets;
 use serde::{Deserialize, Serialize};
 
-use super::{Formula, Partitioning};
-
 /// A table's name at the source. In lower case if [`Context::lower_case_names`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TableName {
@@ -323,4 +321,59 @@ impl ForeignKey {
     pub fn cascades(&self) -> bool {
         (self.on_delete, self.on_update) != (Action::Restrict, Action::Restrict)
     }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Formula {
+    /// In lower case, as the name of a function or operator is.
+    Column(String),
+    Integer(i64),
+    Text(String),
+    Call(String, Vec<Formula>),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Partitioning {
+    /// `None` for hashes, for several columns, and for an expression that is not understood.
+    pub key: Option<PartitionKey>,
+    /// In the server's order. Empty without `key`.
+    pub parts: Vec<Partition>,
+    /// Rows have come in unchecked, as by `EXCHANGE PARTITION … WITHOUT VALIDATION`, so a row's values do not tell its partition.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unvalidated: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionKey {
+    pub function: Option<DateFunction>,
+    pub column: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Partition {
+    pub name: String,
+    pub values: Values,
+}
+
+/// Constants are integers, or strings as they are written.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Values {
+    LessThan(String),
+    Maxvalue,
+    /// `None` is NULL.
+    In(Vec<Option<String>>),
+    /// Only the server can compute them.
+    Unknown,
+}
+
+/// A function of a date or time that a table is partitioned by.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DateFunction {
+    ToDays,
+    Year,
+    Month,
+    UnixTimestamp,
 }

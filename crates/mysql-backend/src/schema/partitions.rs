@@ -1,44 +1,7 @@
 //! Follows a table's partitions, to know which rows DROP PARTITION and TRUNCATE PARTITION delete.
 
-use serde::{Deserialize, Serialize};
-
 use super::charset::same;
-use super::{DateFunction, Kind, Table, temporal};
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Partitioning {
-    /// `None` for hashes, for several columns, and for an expression that is not understood.
-    pub key: Option<PartitionKey>,
-    /// In the server's order. Empty without `key`.
-    pub parts: Vec<Partition>,
-    /// Rows have come in unchecked, as by `EXCHANGE PARTITION … WITHOUT VALIDATION`, so a row's values do not tell its partition.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_unvalidated: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartitionKey {
-    pub function: Option<DateFunction>,
-    pub column: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Partition {
-    pub name: String,
-    pub values: Values,
-}
-
-/// Constants are integers, or strings as they are written.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Values {
-    LessThan(String),
-    Maxvalue,
-    /// `None` is NULL.
-    In(Vec<Option<String>>),
-    /// Only the server can compute them.
-    Unknown,
-}
+use super::{DateFunction, Kind, Partition, PartitionKey, Partitioning, Table, Values, temporal};
 
 /// A clause of ALTER TABLE.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,22 +1,11 @@
 //! Dates and times, in the text of a row event.
 
 use plimsoll_node::wall_clock::Time;
-use serde::{Deserialize, Serialize};
 
-use super::Kind;
 use super::session::{Session, Zone};
+use super::{DateFunction, Kind};
 
 const ZERO_DATE: &str = "0000-00-00";
-
-/// A function of a date or time that a table is partitioned by.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DateFunction {
-    ToDays,
-    Year,
-    Month,
-    UnixTimestamp,
-}
 
 /// Whether `text` has digits where `pattern` has zeros, and is equal elsewhere.
 fn has_form(text: &str, pattern: &str) -> bool {

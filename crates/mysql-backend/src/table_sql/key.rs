@@ -173,7 +173,7 @@ impl fmt::Display for Shown<'_> {
     }
 }
 
-fn bad_key() -> Error {
+pub(crate) fn bad_key() -> Error {
     Error::fatal(Code::HTTP_REQUEST, "the requested key range does not match the table's key")
 }
 

@@ -115,7 +115,7 @@ impl Reading {
     pub async fn rows(&mut self, table: &TableName, range: &Range) -> Result<Vec<RowPrint>, Error> {
         let table = self.table(table)?;
         if table.key.is_empty() {
-            return Err(error::bad_key());
+            return Err(crate::table_sql::key::bad_key());
         }
         let sql = select::rows(&table, range)?;
         let found = self.rows_of(&table, sql).await?;
