@@ -1,8 +1,8 @@
-//! Fails if the agent's files or folders import each other in a cycle, if an engine is used outside its folder, or if
-//! a layer of the coordinator imports a higher one.
+//! Fails if sibling files or folders of any crate import each other in a cycle, if an engine is used outside its folder,
+//! or if a layer of the coordinator imports a higher one.
 //!
-//! A `mod` line is no import. Everything else is, so a file imports its sibling directly and not through
-//! a re-export of their parent.
+//! The agent has a stricter rule, which also counts imports between a module and its children. So its files import their
+//! siblings directly, and not through a re-export of their parent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -73,12 +73,48 @@ fn resolve(path: &str, from: &Module, sources: &BTreeMap<Module, String>) -> Mod
     module
 }
 
-/// The imports that lie on a cycle, or between two.
+/// As [`resolve`], and on through the `use` lines of the file that `path` leads to.
+fn definition(path: &str, from: &Module, sources: &BTreeMap<Module, String>) -> Module {
+    let module = resolve(path, from, sources);
+    let is_module = |name: &&str| {
+        ["crate", "super", "self"].contains(name) || module.iter().any(|one| one == name)
+    };
+    let Some(name) = path.split("::").find(|name| !is_module(name)).filter(|_| module != *from)
+    else {
+        return module;
+    };
+    let uses = sources[&module].split(';').filter_map(|statement| {
+        let (before, tree) = statement.rsplit_once("use ")?;
+        let start = before.rsplit('\n').next()?;
+        (start.is_empty() || start.starts_with("pub")).then_some(tree)
+    });
+    let used = uses.flat_map(|tree| paths(&format!("{tree};"))).find(|used| used.ends_with(&format!("::{name}")));
+    used.map_or(module.clone(), |used| definition(&used, &module, sources))
+}
+
+/// The imports between siblings that lie on a cycle, or between two. The children of the top-level folder `exempt` are left out.
+fn sibling_cycles(sources: &BTreeMap<Module, String>, exempt: Option<&str>) -> Vec<String> {
+    cycles_by(sources, |path, from| {
+        let to = definition(path, from, sources);
+        let is_inside = |module: &Module| module.first().map(String::as_str) == exempt;
+        let is_exempt = is_inside(from) && is_inside(&to) && from.get(1) != to.get(1);
+        (!to.starts_with(from) && !from.starts_with(&to) && !is_exempt).then_some(to)
+    })
+}
+
+/// The same, with the imports between a module and its children.
 fn cycles(sources: &BTreeMap<Module, String>) -> Vec<String> {
+    cycles_by(sources, |path, from| Some(resolve(path, from, sources)).filter(|to| to != from))
+}
+
+fn cycles_by(
+    sources: &BTreeMap<Module, String>,
+    imported_file: impl Fn(&str, &Module) -> Option<Module>,
+) -> Vec<String> {
     let mut imports = BTreeMap::new();
     for (from, code) in sources {
         for path in paths(code) {
-            let to = resolve(&path, from, sources);
+            let Some(to) = imported_file(&path, from) else { continue };
             // An import between two files is one between the siblings that contain them.
             let common = from.iter().zip(&to).take_while(|(one, other)| one == other).count();
             let sibling = |file: &Module| {
@@ -88,10 +124,8 @@ fn cycles(sources: &BTreeMap<Module, String>) -> Vec<String> {
                     file.get(common).map_or("", String::as_str)
                 )
             };
-            if to != *from {
-                let import = format!("crate::{} uses {path}", from.join("::"));
-                imports.insert((sibling(from), sibling(&to)), import);
-            }
+            let import = format!("crate::{} uses {path}", from.join("::"));
+            imports.insert((sibling(from), sibling(&to)), import);
         }
     }
     loop {
@@ -104,14 +138,14 @@ fn cycles(sources: &BTreeMap<Module, String>) -> Vec<String> {
     }
 }
 
-fn sources_of(name: &str) -> BTreeMap<Module, String> {
+fn sources_in(package: &Path) -> BTreeMap<Module, String> {
     let mut sources = BTreeMap::new();
-    read(
-        Path::new(&format!("{}/crates/{name}/src", env!("CARGO_MANIFEST_DIR"))),
-        &[],
-        &mut sources,
-    );
+    read(&Path::new(env!("CARGO_MANIFEST_DIR")).join(package).join("src"), &[], &mut sources);
     sources
+}
+
+fn sources_of(name: &str) -> BTreeMap<Module, String> {
+    sources_in(&Path::new("crates").join(name))
 }
 
 fn agent() -> BTreeMap<Module, String> {
@@ -142,6 +176,31 @@ fn the_coordinator_imports_only_lower_layers() {
     assert_eq!(upward_imports(&sources), [""; 0]);
     sources.get_mut(&vec!["observed".to_owned()]).unwrap().push_str("use super::leader::term;");
     assert_eq!(upward_imports(&sources).len(), 1);
+}
+
+#[test]
+fn no_crate_has_a_cycle_between_siblings() {
+    let crates = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/crates")).unwrap();
+    for package in crates.map(|entry| entry.unwrap().path()).chain([".".into(), "wal".into()]) {
+        // The one exception: each of these folders holds a part of the router's `Session`.
+        let exempt = package.ends_with("router").then_some("mysql");
+        let found = sibling_cycles(&sources_in(&package), exempt);
+        assert!(found.is_empty(), "in {package:?}, these imports form a cycle:\n{}", found.join("\n"));
+    }
+}
+
+#[test]
+fn a_cycle_through_a_re_export_is_found() {
+    let sources = |upward: &str| {
+        let files = [
+            (vec![], "pub use high::High;"),
+            (vec!["high".to_owned()], "use super::low::Low;"),
+            (vec!["low".to_owned()], upward),
+        ];
+        BTreeMap::from(files.map(|(module, code)| (module, code.to_owned())))
+    };
+    assert_eq!(sibling_cycles(&sources("use crate::High;"), None).len(), 2);
+    assert_eq!(sibling_cycles(&sources("use crate::DefinedInTheRoot;"), None), [""; 0]);
 }
 
 #[test]
@@ -179,8 +238,7 @@ fn engine_leaks(sources: &BTreeMap<Module, String>) -> Vec<String> {
         let forbidden = match module.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             ["engine", "mysql", ..] => [&postgres[..], &["crate::engine::postgres"]].concat(),
             ["engine", "postgres", ..] => [&mysql[..], &["crate::engine::mysql"]].concat(),
-            // The released `Error` has variants with MySQL's errors.
-            ["engine" | "simulated", ..] | ["error"] => continue,
+            ["engine" | "simulated", ..] => continue,
             _ => [&mysql[..], &postgres].concat(),
         };
         let leaks = paths(code)

@@ -125,11 +125,7 @@ fn update_report(parts: &CoordinatorParts) {
         postgres: state.postgres,
         log_stalled,
         dump_lost: writable && !state.in_epoch.protection.attached,
-        commits: if state.in_role.bypassed {
-            Some(Commits::Asynchronous)
-        } else {
-            state.in_role.commits
-        },
+        commits: state.in_role.bypassed.then_some(Commits::Asynchronous).or(state.in_role.commits),
         health: state.in_epoch.health.filter(|_| writable && !state.in_role.gone),
         cannot_start: state.in_role.cannot_start,
         event_scheduler: state.in_role.event_scheduler,

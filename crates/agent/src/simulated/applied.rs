@@ -21,10 +21,9 @@ impl Applied {
         if next > up_to {
             return Ok(());
         }
-        let read = |error| Error::from(Error::from(error));
-        let mut cursor = log.reader().cursor(next).map_err(read)?;
-        while let Some(frame) = cursor.next_frame(up_to).map_err(read)? {
-            for record in frame.records().map_err(read)? {
+        let mut cursor = log.reader().cursor(next)?;
+        while let Some(frame) = cursor.next_frame(up_to)? {
+            for record in frame.records()? {
                 if record.lsn < next || record.lsn > up_to {
                     continue;
                 }

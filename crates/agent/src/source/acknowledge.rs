@@ -246,7 +246,7 @@ impl AckTask {
                     state.in_epoch.peers.insert(member, trouble);
                 });
             }
-            PeerEvent::Broken(error) => return Err(error.into()),
+            PeerEvent::Broken(error) => return Err(error),
         }
         Ok(())
     }

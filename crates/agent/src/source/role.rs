@@ -200,7 +200,7 @@ async fn adopt(parts: &SourceParts, grant: &Grant) -> Result<LogState, Error> {
                     error = causes(&error), "lost the connection to the member with the most advanced log");
                 fencing.lost(&chosen.voter.member);
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(error),
         }
     }
 }

@@ -467,7 +467,7 @@ fn the_failures_that_would_stop_writes_are_named() {
     };
     assert_eq!(risks(&rig, Some("w1:7100")), [""; 0]);
     assert_eq!(risks(&rig, Some("s1:7100")), ["the host of s1 is lost: the coordinators need it"]);
-    let standby = |member| crate::CoordinatorStatus {
+    let standby = |member| crate::observed::coordinators::CoordinatorStatus {
         member: name(member),
         listen: String::new(),
         http: None,

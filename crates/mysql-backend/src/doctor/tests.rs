@@ -1,3 +1,4 @@
+use super::facts::AfterRestart;
 use super::*;
 
 const MARIADB: &[(&str, &str)] = &[

@@ -12,7 +12,6 @@ use plimsoll_node::explain::Code;
 use wal::{BinlogPosition, Gtid};
 
 use super::error;
-use super::place::SnapshotPosition;
 
 /// The longest that COMMITs are held up while MySQL quiesces.
 const QUIESCE_TIMEOUT: Duration = Duration::from_millis(30);

@@ -2,8 +2,8 @@
 //! to each other ("Timestamp as a Service, not an Oracle", PVLDB 17(5)).
 //!
 //! A server answers ticks with runs of timestamps, never above its durable limit. A client's `take(count)` returns a
-//! [`RunOfTimestamps`]: the M-th smallest of the servers' answers, certified on its last value. That means that N - M
-//! + 1 servers are known to be at or above it, if necessary after a second round that raises them. The coordinator
+//! [`RunOfTimestamps`]: the M-th smallest of the servers' answers, certified on its last value. That means that
+//! N - M + 1 servers are known to be at or above it, if necessary after a second round that raises them. The coordinator
 //! lists the servers in a numbered [`Configuration`]. Agents host them on their member port.
 //!
 //! Invariant: I10. It depends on these steps, and the simulation detects the omission of each: certifying; making the

@@ -68,16 +68,12 @@ fn repeat(args: Args, layout: Layout, config: &Config) -> anyhow::Result<String>
 fn change_port(layout: &Layout, router: &RouterConfig, port: u16) -> anyhow::Result<()> {
     let file = ConfigFile::read(&layout.config)?;
     let new = RouterListeners::check(&Address::of_listener(&router.listen), port, "--port")?;
-    let clients = [std::slice::from_ref(&router.listen), &router.also_listen].concat().join(",");
-    let http = router.http.as_ref().map(|(old, _)| (old, &new.http));
-    let mut text = file.text().to_owned();
-    for (old, new) in [(&clients, &new.clients)].into_iter().chain(http) {
-        let old = config_text::string(old);
-        let by_hand = format!("change router.listen in {} by hand", layout.config.display());
-        anyhow::ensure!(text.contains(&old), host_refused(by_hand));
-        text = text.replace(&old, &config_text::string(new));
+    let mut config: toml_edit::DocumentMut = file.text().parse()?;
+    config["router"]["listen"] = toml_edit::value(new.clients);
+    if router.http.is_some() {
+        config["router"]["http"] = toml_edit::value(new.http);
     }
-    edit_config(&layout.config, &text)
+    edit_config(&layout.config, &config.to_string())
 }
 
 /// The host has the cluster's secrets already, so it needs no invitation.

@@ -35,7 +35,7 @@ pub(super) async fn native(
     }
     // What has begun comes to its end, also where nobody waits for it any more.
     let done = tokio::spawn(async move { Box::pin(answer(&engine, ask)).await });
-    match done.await.unwrap_or(Err(Error::task_failed().into())) {
+    match done.await.unwrap_or(Err(Error::task_failed())) {
         Ok(answer) => answer,
         Err(error) => refuse(StatusCode::CONFLICT, error.code(), causes(&error)),
     }
@@ -59,12 +59,12 @@ async fn answer(engine: &Engine, ask: Ask) -> Result<Response, Error> {
             "this step does not fit {name}, for which the source is {source}: \
              retry when no failover or switchover is running"
         );
-        return Err(Error::retry(Code::NATIVE_REFUSED, why).into());
+        return Err(Error::retry(Code::NATIVE_REFUSED, why));
     }
     match &engine.backend {
         Backend::Postgres(server) => Box::pin(of_postgres(parts, server, ask, leads)).await,
         Backend::Mysql(server) => Ok(Box::pin(of_mysql(parts, server, ask, leads, *step)).await?),
-        Backend::Witness | Backend::PostgresReplica(_) => Err(Error::task_failed().into()),
+        Backend::Witness | Backend::PostgresReplica(_) => Err(Error::task_failed()),
     }
 }
 

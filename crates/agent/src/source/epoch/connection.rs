@@ -20,7 +20,7 @@ impl<S: Source> EpochContext<'_, S> {
             return Err(error);
         }
         self.source.connected(Err(&error));
-        Ok(self.reconnect().await?)
+        self.reconnect().await
     }
 
     /// After `plimsoll protect on|off`: reconnects as a semi-synchronous or an ordinary replica.

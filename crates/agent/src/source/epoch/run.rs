@@ -233,7 +233,7 @@ impl<S: Source> EpochContext<'_, S> {
                 return Ok(());
             }
             tracing::info!(epoch = %shipper.epoch, %lsn, "epoch start committed");
-            Ok(persist(&shared, Topic::Completion, || link.epoch_complete(shipper, lsn)).await?)
+            persist(&shared, Topic::Completion, || link.epoch_complete(shipper, lsn)).await
         });
         Ok(())
     }

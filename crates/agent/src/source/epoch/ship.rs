@@ -129,7 +129,7 @@ impl<S: Source> EpochContext<'_, S> {
             false => stamping(),
         };
         self.stamper = Some(stamper);
-        Ok(stamped?)
+        stamped
     }
 
     /// Disk and network limit large batches, so they get stronger compression, once every member can read it.

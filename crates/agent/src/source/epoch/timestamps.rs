@@ -73,7 +73,7 @@ impl<S: Source> EpochContext<'_, S> {
                 Err(error) => error,
             };
             if error.class() == ErrorClass::Fatal {
-                return Err(error.into());
+                return Err(error);
             }
             alarmed = true;
             let text = format!("COMMITs wait: no timestamps: {}", causes(&error));

@@ -4,6 +4,7 @@ use plimsoll_mysql::server::{Row, Session, quote};
 use plimsoll_node::cluster::MemberName;
 use wal::{BinlogPosition, ClusterId, Epoch, Lsn, Timestamp};
 
+use crate::missing_table::unless_missing;
 use crate::apply::Error;
 use crate::apply::ddl::overrides;
 use crate::apply::plan::schedule::Mark;
@@ -151,6 +152,15 @@ pub async fn mark_source(
     );
     session.execute(sql).await?;
     Ok(())
+}
+
+/// As [`read`], and also `None` on a server without Plimsoll's schema.
+/// An unreadable checkpoint is an error, not an absent one.
+pub async fn read_if_any(session: &mut Session) -> Result<Option<Checkpoint>, Error> {
+    match read(session).await {
+        Err(Error::Server(error)) => Ok(unless_missing(Err(error))?),
+        found => found,
+    }
 }
 
 #[cfg(test)]

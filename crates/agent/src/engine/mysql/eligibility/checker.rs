@@ -346,7 +346,7 @@ impl Checker {
             let through = after.max(inventory.through.lsn).plus(NEAR);
             let through = log.written().map_or(through, |written| written.lsn.min(through));
             let ddl = spawn_blocking(move || Ddl::in_log(&log, from, through)).await;
-            let ddl = ddl.map_err(|_| Error::task_failed())?.map_err(Error::from)?;
+            let ddl = ddl.map_err(|_| Error::task_failed())??;
             missing.retain(|object| !ddl.may_change(object));
         }
         self.now.findings.compared(&inventory.objects, missing);

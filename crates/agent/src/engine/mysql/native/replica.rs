@@ -124,15 +124,14 @@ async fn end_applier<'a>(
 /// The source's position at record `lsn`, computed forward from `from`.
 fn at(reader: &LogReader, from: NativePosition, lsn: Option<Lsn>) -> Result<NativePosition, Error> {
     let Some(lsn) = lsn.filter(|lsn| *lsn > from.lsn) else { return Ok(from) };
-    let unread = |error| Error::from(Error::from(error));
     let mut place = NativePosition { lsn, ..from.clone() };
     let mut gtids: GtidSet = place
         .gtids
         .parse()
         .map_err(bad_start)?;
-    let mut cursor = reader.cursor(from.lsn.next()).map_err(unread)?;
-    while let Some(frame) = cursor.next_frame(lsn).map_err(unread)? {
-        let records = frame.records().map_err(unread)?;
+    let mut cursor = reader.cursor(from.lsn.next())?;
+    while let Some(frame) = cursor.next_frame(lsn)? {
+        let records = frame.records()?;
         for record in records.into_iter().filter(|one| one.lsn > from.lsn && one.lsn <= lsn) {
             match record.body {
                 Body::Transaction(transaction) | Body::ChunkEnd(transaction) => {

@@ -132,7 +132,7 @@ async fn remove_tail(
             && !apply::park_prepared(&mut session, parts.log.reader(), end.last.0).await?
         {
             let why = "only XA COMMIT or XA ROLLBACK on this server can end it".to_owned();
-            return Err(error::ahead(&position, &what, &why));
+            return Err(error::ahead(position, &what, &why));
         }
     }
     let undone = apply::undone_up_to(&mut session).await?;
@@ -140,7 +140,7 @@ async fn remove_tail(
         && let Some(since) = reader.since(up_to).await?
     {
         let why = format!("it was written after the transactions up to {up_to} were undone");
-        return Err(error::ahead(&position, &since.to_string(), &why));
+        return Err(error::ahead(position, &since.to_string(), &why));
     }
     SourceMarker::end(&parts.config).map_err(error::state_file)?;
     if undone.is_some() {
@@ -232,14 +232,14 @@ pub(crate) fn end_of(
         if first > visible {
             break;
         }
-        let record = reader.record_at(first).map_err(Error::from)?;
+        let record = reader.record_at(first)?;
         // A log that begins after the epoch's start does not name its server.
         let Some(record) = record else { return Ok(SourceHistory::Over(None)) };
         let Body::EpochStart(EpochStart { server_uuid, .. }) = record.body else { continue };
         if server_uuid == uuid {
             continue;
         }
-        let last = reader.record_at(before.lsn).map_err(Error::from)?;
+        let last = reader.record_at(before.lsn)?;
         let context = reader.context_before(next.epoch).filter(|known| known.server_uuid == uuid);
         let end = last.zip(context);
         return Ok(SourceHistory::Over(
@@ -253,7 +253,7 @@ pub(crate) fn end_of(
 fn behind(reader: &LogReader, context: &SourceContext) -> Result<From, Error> {
     let here = || From { start: StartAt::Position(context.position.clone()), known: None };
     let Some((lsn, _)) = &context.last_transaction else { return Ok(here()) };
-    let record = reader.record_at(*lsn).map_err(Error::from)?;
+    let record = reader.record_at(*lsn)?;
     Ok(match record.map(|record| record.body) {
         Some(Body::Transaction(last) | Body::ChunkEnd(last)) => From::log_end(context, &last),
         _ => here(),

@@ -202,7 +202,7 @@ impl<'a> FormerTail<'a> {
                 .is_some(),
         };
         self.parts.held_tail.send_replace(Some(Arc::new(held)));
-        Ok(error::ahead(&self.end, &self.rest.to_string(), &why))
+        Ok(error::ahead(self.end, &self.rest.to_string(), &why))
     }
 
     /// Returns the SQL file and its content.
@@ -218,7 +218,7 @@ impl<'a> FormerTail<'a> {
 /// The first of `gtids` that the log has.
 async fn acknowledged(log: LogReader, gtids: &[Gtid]) -> Result<Option<Gtid>, Error> {
     let names = tokio::task::spawn_blocking(move || log.names()).await;
-    let names = names.map_err(|_| Error::task_failed())?.map_err(Error::from)?;
+    let names = names.map_err(|_| Error::task_failed())??;
     let known = |gtid: &&Gtid| names.iter().any(|(first, last)| is_between(first, last, gtid));
     Ok(gtids.iter().find(known).cloned())
 }

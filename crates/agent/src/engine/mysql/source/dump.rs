@@ -77,7 +77,7 @@ pub(crate) fn last_transaction(
     let Some((lsn, _)) = context.and_then(|context| context.last_transaction.as_ref()) else {
         return Ok(None);
     };
-    let record = parts.log.reader().record_at(*lsn).map_err(Error::from)?;
+    let record = parts.log.reader().record_at(*lsn)?;
     Ok(record.and_then(|record| match record.body {
         // The binlog has no marker to compare it with.
         Body::Transaction(transaction) if gap::is_marker(&transaction) => None,

@@ -110,7 +110,7 @@ pub(super) async fn resume_at(
     {
         switch::hold_diverged(&parts.semi_sync, control).await?;
     }
-    let proved = proved.map_err(|error| advise(name_bad_start(error, &resume, server).into()))?;
+    let proved = proved.map_err(|error| advise(name_bad_start(error, &resume, server)))?;
     let start = EpochStart {
         member: parts.config.name.to_string(),
         server_uuid: identity.uuid,

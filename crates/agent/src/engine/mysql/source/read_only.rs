@@ -45,7 +45,7 @@ impl Writes for ReadOnly {
                 "it replicates natively from {upstream}, and that channel would stay behind. Remove it with \
                  STOP REPLICA; RESET REPLICA ALL, switch over, and set it up on the new source"
             );
-            return Err(Error::retry(Code::NATIVE_REFUSED, why).into());
+            return Err(Error::retry(Code::NATIVE_REFUSED, why));
         }
         self.executed.learn_purged(&mut session).await?;
         session.close().await;
@@ -81,8 +81,7 @@ impl Writes for ReadOnly {
             return Err(Error::retry(
                 Code::SWITCHOVER,
                 format!("the source has {what}: end it with XA COMMIT or XA ROLLBACK, then retry"),
-            )
-            .into());
+            ));
         }
         let end = server::binlog_end(&mut session).await?;
         super::own_rows::repair(parts, &mut session, &end, true).await?;

@@ -438,7 +438,7 @@ async fn attach(
 ) -> Result<(Capture, Acknowledger), plimsoll_node::Error> {
     let state = State::read(&control).await.map_err(|error| match error.kind {
         Kind::Timeout => plimsoll_node::Error::from(error),
-        _ => error::restarted().into(),
+        _ => error::restarted(),
     })?;
     if stalled {
         return Err(Error::new(

@@ -44,7 +44,7 @@ pub(super) async fn hand_over(
         sleep(SUCCESSOR).await;
     }
     match shutdown.server.step() {
-        Some(_) => Err(error::restarted().into()),
+        Some(_) => Err(error::restarted()),
         None => Ok(()),
     }
 }
