@@ -8,8 +8,11 @@
 //! other logs, and through `replica` and `engine` into the other servers. `storage` looks after the log's files. All of
 //! them write to `state`, which `http` and `coordinator` report.
 //!
-//! The agent makes no decisions about data: `log` decides which shipper may append, `quorum` what is committed, and
-//! `ack` what is acknowledged.
+//! The *shipper* is the source's agent in one epoch, like a Raft leader in one term. In `plimsoll_replication`, `log`
+//! decides which shipper may append, `quorum` what is committed, and `ack` what is acknowledged.
+//!
+//! `roles::play_role` starts the role. For MySQL, start reading at `engine::mysql::source` for a commit, at
+//! `source::role` for a promotion, and at `engine::mysql::replica::repair` for the repair of a diverged replica.
 
 use plimsoll_node::Error;
 

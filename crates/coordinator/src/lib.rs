@@ -8,6 +8,10 @@
 //! Invariants: I6, I16, epochs and the active log format only grow, and no grant is given twice. No commit
 //! waits for a coordinator: without one, only new epochs, promotions and membership changes stop. It does not
 //! count the votes of a running epoch (the shipper does), and does not log in to servers.
+//!
+//! A failover starts at `Core::watch` in `leader::recovery`. It calls `Failover::check`, which detects the failure and
+//! picks the successor, and `Engine::succeed` stores the new source. That member's agent sees the new view, asks for
+//! an epoch (`Engine::grant`), and fences the old source. `Engine::opened` records that the new source is writable.
 
 mod api;
 mod dashboard;

@@ -251,6 +251,7 @@ impl AckTask {
         Ok(())
     }
 
+    /// Counts the local log's flush toward the quorum. Fails if that log has promised another shipper.
     fn flushed(&mut self, progress: &Progress) -> Result<(), Error> {
         if progress.promised != Some(self.shipper) {
             return Err(error::fenced(&self.me.member));
@@ -260,6 +261,7 @@ impl AckTask {
         Ok(())
     }
 
+    /// Publishes the commit point, wakes the tasks that wait for it, and sends one ACK for all newly released records.
     async fn advance(&mut self) -> Result<(), Error> {
         let passed = self.commit_wait.passed();
         let Some(commit) = self.tracker.commit().min(passed) else { return Ok(()) };

@@ -1,8 +1,8 @@
 //! The source role: the server's changes in, log and acknowledgements out.
 //!
-//! `role` starts one epoch after another, `epoch` stamps and ships, and `acknowledge` releases COMMITs once a quorum has
-//! them. `switchover` hands the server over to a successor. They know the server only through `interface`, which
-//! each engine implements, as does the simulation.
+//! `role` starts one epoch after another. `epoch` stamps transactions (gives each record its LSN and timestamp) and
+//! ships them, and `acknowledge` sends the ACK once a quorum has them. `switchover` hands the server over to a
+//! successor. They know the server only through `interface`, which each engine implements, as does the simulation.
 
 pub(crate) mod acknowledge;
 pub(crate) mod catch_up;

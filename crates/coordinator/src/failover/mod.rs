@@ -2,7 +2,8 @@
 //!
 //! [`detect`] finds the cause of a failure. [`analysis`] then names the successor, as ranked by [`choose`], or the
 //! obstacles. A protected source that is replaced too early is fenced and loses nothing; [`veto`] keeps any other from
-//! being replaced. docs/internals/protocol.md has the agents' steps that follow.
+//! being replaced. `leader::recovery` executes each [`Act`]. The successor's steps begin in the agent's
+//! `source::role`, and are described in docs/internals/protocol.md.
 
 pub mod analysis;
 pub mod cause;
@@ -182,6 +183,7 @@ impl Failover {
         now.duration_since(self.began) >= REGISTERS_WITHIN
     }
 
+    /// Collects the detector's input from the members' reports and probes.
     fn seen(&self, observed: Observed<'_>) -> Seen {
         let Observed { snapshot, reports, now, wall } = observed;
         let source = &snapshot.state.source;

@@ -9,8 +9,8 @@ use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::Source;
 
 impl<S: Source> EpochContext<'_, S> {
-    /// Attaches once everything up to `lsn` is released, and makes the server writable. Its part of the log
-    /// begins at `position` (P0).
+    /// Opens the server's stream once everything up to `lsn` is released, and starts the epoch's tasks, one of which
+    /// makes the server writable. The server's own changes begin at `position`.
     pub(super) async fn attach(&mut self, lsn: Lsn, position: BinlogPosition) -> Result<(), Error> {
         self.open_when_released(lsn).await?;
         for task in self.source.epoch_tasks(self.grant.shipper, position, self.progress()) {

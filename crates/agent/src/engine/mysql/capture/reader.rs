@@ -1,4 +1,4 @@
-//! Opens the tail where the log ends, and verifies that the binlog continues from there (I17).
+//! Opens a binlog dump (a `Tail`) where the log ends, and verifies that the binlog continues from there (I17).
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Copies a former source's binlog files before rejoin resets them: point-in-time recovery may need them.
+//! Copies a server's binlog files before a rejoin or a repair resets them: point-in-time recovery may need them.
 //!
 //! If the copy shares their disk and would not fit, the oldest files are moved.
 

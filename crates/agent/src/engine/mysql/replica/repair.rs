@@ -1,4 +1,8 @@
-//! Takes an operator's steps for a server that cannot replicate, the cheapest first (I29).
+//! Automatic repair of a server that cannot replicate, by the cheapest step first (I29).
+//!
+//! On a diverged replica the applier stops with `REPLICA_DIFFERS`, and `role` calls [`run`]. [`replica`] backs up the
+//! binlog and stores a seed request, which makes `role` run `seed::supervise`. The seed compares the tables with a
+//! snapshot of the source and copies what differs. Then `role` starts a new applier. `repair_limit` caps the attempts.
 
 use std::time::Duration;
 
@@ -26,7 +30,7 @@ use crate::replica::repair_limit;
 use crate::state::Topic;
 
 const RETRY: Duration = Duration::from_secs(2);
-/// What may end without a change of the data, such as a lack of descriptors or memory.
+/// Errors that may pass without a repair, such as a lack of descriptors or memory. The applier is only restarted.
 const RETRIED: [Code; 5] = [
     Code::SERVER_REFUSES,
     Code::SERVER_PRIVILEGE,
@@ -35,7 +39,7 @@ const RETRIED: [Code; 5] = [
     Code::SYSTEM,
 ];
 const RESTART_AFTER: Duration = Duration::from_secs(15);
-/// What a copy of the source's rows resolves.
+/// Errors that a copy of the source's rows resolves.
 const REPAIRED: [Code; 9] = [
     Code::FORMER_AHEAD,
     Code::FORMER_SOURCE,
@@ -59,13 +63,17 @@ const TURN: Duration = Duration::from_secs(5);
 
 /// What follows a step.
 enum Next {
+    /// The server tries to rejoin again, without a copy.
     Rejoin,
-    /// It is requested.
+    /// A seed request is stored, and the replica role will run it.
     Seed,
 }
 
 /// Runs while the applier is stopped for `cause`. Returns if the server should try to rejoin again.
-/// It has `wasted` so much time without applying anything, as on an ALTER TABLE that fails at its end.
+/// After requesting a seed it never returns: the request makes the replica role cancel it.
+///
+/// `wasted` is how long the last attempt ran without applying anything, as on an ALTER TABLE that fails at its end.
+/// It is added to the pause before a restart.
 pub(super) async fn run(
     parts: &MysqlParts,
     server: &AgentServer,
@@ -152,6 +160,7 @@ pub(super) async fn of_finding(parts: &MysqlParts, server: &AgentServer, code: C
     }
 }
 
+/// Chooses and starts the repair for `code`. An error says why no repair can begin now.
 async fn step(parts: &MysqlParts, server: &AgentServer, code: Code) -> anyhow::Result<Next> {
     let mut session = Session::open(&server.connection, CONNECT).await?;
     let next = async {
@@ -169,7 +178,7 @@ async fn step(parts: &MysqlParts, server: &AgentServer, code: Code) -> anyhow::R
     next
 }
 
-/// Returns whether this is the last attempt.
+/// Counts an attempt for `cause`, or fails if none may begin now. Returns whether this is the last attempt.
 fn begin(parts: &MysqlParts, cause: &str) -> anyhow::Result<bool> {
     repair_limit::begin(&parts.replica(), cause).map_err(anyhow::Error::msg)
 }
@@ -222,6 +231,7 @@ async fn outdated_source(
     seed(parts, Basis { binlog_end, applied, tail: None, has_sound_rows: false }, true)
 }
 
+/// A former source with transactions that the log lacks: approves their undo if that is possible, or requests a seed.
 async fn former_source(
     parts: &MysqlParts,
     server: &AgentServer,
@@ -261,6 +271,7 @@ async fn former_source(
     seed(parts, Basis { binlog_end, applied, tail: Some(held.rest.clone()), has_sound_rows }, true)
 }
 
+/// Backs up a replica's binlog and requests a seed. Refuses if the replica has errant transactions.
 async fn replica(
     parts: &MysqlParts,
     server: &AgentServer,
@@ -283,7 +294,7 @@ async fn replica(
     backup.run(&parts.rejoin, (server, session)).await?;
     let has_sound_rows =
         findings.iter().all(|one| one.code != Code::NOT_SEEDED) && code == Code::SCHEMAS_MISSING;
-    // No comparison of rows finds a corrupt index.
+    // The last attempt reloads every table, because no comparison of rows finds a corrupt index.
     let keeps_rows = !(is_last && code == Code::REPLICA_DIFFERS);
     seed(parts, Basis { binlog_end, applied, tail: None, has_sound_rows }, keeps_rows)
 }

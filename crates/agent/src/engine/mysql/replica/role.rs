@@ -63,6 +63,7 @@ pub(crate) async fn run(
             let _ends_following = term.clone().drop_guard();
             Ok(tokio::select! {
                 () = term.cancelled() => None,
+                // A seed was requested, by an operator or by `repair::run`. The next iteration runs it.
                 () = parts.seed_requests.other_than(None) => None,
                 finding = repair::lasting_finding(&parts) => Some(finding),
                 () = left_readers::due(&parts, &server, &mut stopped_readers) => {
@@ -109,7 +110,7 @@ async fn follow(
             if matches!(exit, Exit::Failed(apply::Error::FormerSource { .. }))
                 || matches!(&exit, Exit::Failed(error) if parts.power.explains(error))
             {
-                // It was away when it was asked.
+                // The server was unreachable when `follows_again` checked it, so check again.
                 continue;
             }
             let Exit::Failed(error) = exit else {

@@ -52,7 +52,7 @@ fn may_keep(table: &Table, unchanged: &BTreeSet<String>) -> bool {
     !table.key.is_empty() || unchanged.contains(&table.quoted())
 }
 
-/// One that is open at the donor.
+/// A snapshot that is open at the donor.
 struct Snapshot {
     donor: MemberName,
     download: Download,

@@ -65,6 +65,7 @@ pub(crate) async fn open(
     Ok(())
 }
 
+/// One attempt: enables semi-sync in protect mode, waits for the commit point, and turns `read_only` off last.
 async fn once(
     parts: &MysqlParts,
     server: &ServerConfig,
@@ -97,7 +98,7 @@ async fn once(
     // I8: the checkpoint records the source role before the server becomes writable.
     let (cluster, me) = (parts.log.cluster(), &parts.config.name);
     apply::mark_source(&mut session, cluster, me, *epoch, from).await?;
-    // Of the time when it was a replica: their XA COMMIT comes from its own clients from now on.
+    // Prepares the former source's pending XA transactions here, because clients now send XA COMMIT to this server.
     let prepared = apply::prepare_parked(parts.log.reader(), server).await?;
     if prepared > 0 {
         tracing::info!(prepared, "XA transactions of the former source are prepared here");

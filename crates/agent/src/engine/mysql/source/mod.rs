@@ -3,6 +3,10 @@
 //! `server` implements the interface, with `prepare` before each epoch and `dump` for the binlog. A promoted replica
 //! first applies its backlog (`drain`). `enable_writes` makes the server writable, and `read_only` ends that for a
 //! switchover. An `external` source is only read, until a `cutover`.
+//!
+//! One commit: `Dump::record` turns the binlog transaction into a log record, and `EpochContext::take_batch` (in
+//! `crate::source::epoch::ship`) sends it to the members' logs. Once a quorum has it, `AckTask::advance` (in
+//! `crate::source::acknowledge`) sends the semi-sync ACK through the `Ack` implementation in `dump`.
 
 mod backlog;
 mod binlog_end;

@@ -107,7 +107,7 @@ fn handing_over(
 }
 
 impl Mysql {
-    /// The duties at a server that the agent administers.
+    /// The epoch's tasks at a server that is not external. `enable_writes::open` is the one that makes it writable.
     fn own_duties(
         &self,
         epoch: Epoch,
