@@ -28,13 +28,13 @@ pub(crate) async fn play_role(
             parts.seed_requests.drop_unstarted().map_err(error::state_file)?;
         }
         let attachment = *held.borrow_and_update();
-        let term = stop.child_token();
+        let cancellation = stop.child_token();
         let mut playing = match source.as_ref() {
-            None => engine.await_role(term.clone()),
+            None => engine.await_role(cancellation.clone()),
             Some(source) if *source == parts.config.name && attachment == Attachment::Detached => {
-                tokio::spawn(native::source::leave_alone(engine.native(), term.clone()))
+                tokio::spawn(native::source::leave_alone(engine.native(), cancellation.clone()))
             }
-            Some(source) => engine.start_role(*source == parts.config.name, term.clone()),
+            Some(source) => engine.start_role(*source == parts.config.name, cancellation.clone()),
         };
         let moved = async {
             let now = parts.view.borrow().as_ref().map(|view| view.source.clone());
@@ -55,7 +55,7 @@ pub(crate) async fn play_role(
             // A role ends by itself only where this member cannot go on.
             ended = &mut playing => return ended.unwrap_or(Err(Error::task_failed())),
         };
-        term.cancel();
+        cancellation.cancel();
         // All of the role's tasks have ended with its thread, so none can change the state any more.
         playing.await.unwrap_or(Err(Error::task_failed()))?;
         engine.clear_role(source_changed).await;

@@ -149,7 +149,8 @@ impl Layout {
         };
         let has_agent = |path: &PathBuf| {
             let tables = fs::read_to_string(path).map(|text| text.parse::<toml::Table>());
-            tables.is_ok_and(|tables| tables.is_ok_and(|tables| tables.contains_key("agent")))
+            // A file with a syntax error may be an agent's.
+            tables.is_ok_and(|tables| tables.ok().is_none_or(|tables| tables.contains_key("agent")))
         };
         files.filter(is_other).find(has_agent).filter(|_| self.beside_config(SECRET).exists())
     }

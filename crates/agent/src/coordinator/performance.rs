@@ -6,7 +6,7 @@ use std::time::Duration;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::wire::{self, PeerRole};
 use plimsoll_replication::performance::pressure::{Pressure, pressure};
-use procfs::{CpuPressure, Current, IoPressure, LoadAverage};
+use procfs::{Current, IoPressure, LoadAverage, parse_pressure_record};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
@@ -90,7 +90,9 @@ async fn connect_to_all(parts: &CoordinatorParts) -> Vec<MemberName> {
 }
 
 fn pressure_now() -> Option<Pressure> {
-    let cpu = CpuPressure::current().ok().map(|cpu| cpu.some.avg10);
+    // `procfs::CpuPressure` needs a second line, which older kernels lack.
+    let cpu = std::fs::read_to_string("/proc/pressure/cpu").ok();
+    let cpu = cpu.and_then(|text| Some(parse_pressure_record(text.lines().next()?).ok()?.avg10));
     let disk = IoPressure::current().ok().map(|disk| disk.some.avg10);
     let load = LoadAverage::current().ok().map(|load| load.one);
     pressure(cpu, disk, load, std::thread::available_parallelism().map_or(1, usize::from))

@@ -111,44 +111,44 @@ impl Engine {
         Ok(())
     }
 
-    /// Runs until `term` ends, while no coordinator has assigned a role.
-    pub fn await_role(&self, term: CancellationToken) -> JoinHandle<Result<(), Error>> {
+    /// Runs until `cancellation` ends, while no coordinator has assigned a role.
+    pub fn await_role(&self, cancellation: CancellationToken) -> JoinHandle<Result<(), Error>> {
         let backend = self.backend.clone();
         tokio::spawn(async move {
             if let Backend::Postgres(server) = backend {
-                term.run_until_cancelled(postgres::source::fence::close_without_role(server)).await;
+                cancellation.run_until_cancelled(postgres::source::fence::close_without_role(server)).await;
             }
-            term.cancelled().await;
+            cancellation.cancelled().await;
             Ok(())
         })
     }
 
-    /// Starts a role, which runs until `term` ends.
+    /// Starts a role, which runs until `cancellation` ends.
     pub fn start_role(
         &self,
         is_source: bool,
-        term: CancellationToken,
+        cancellation: CancellationToken,
     ) -> JoinHandle<Result<(), Error>> {
         let parts = self.parts.clone();
         match (self.backend.clone(), is_source) {
             (Backend::Mysql(server), true) => {
-                on_own_thread(mysql::source::server::run(parts, (*server).clone(), term))
+                on_own_thread(mysql::source::server::run(parts, (*server).clone(), cancellation))
             }
             (Backend::Mysql(server), false) if !server.connection.external => {
-                on_own_thread(mysql::replica::role::run(parts, (*server).clone(), term))
+                on_own_thread(mysql::replica::role::run(parts, (*server).clone(), cancellation))
             }
             (Backend::Postgres(server), true) => {
-                on_own_thread(postgres::source::primary::run(parts.source(), server, term))
+                on_own_thread(postgres::source::primary::run(parts.source(), server, cancellation))
             }
             (Backend::Postgres(server), false) => {
-                on_own_thread(postgres::replica::standby::run(parts.replica(), server, term))
+                on_own_thread(postgres::replica::standby::run(parts.replica(), server, cancellation))
             }
             (Backend::PostgresReplica(config), _) => {
-                on_own_thread(postgres_replica::role::run(parts.replica(), (*config).clone(), term))
+                on_own_thread(postgres_replica::role::run(parts.replica(), (*config).clone(), cancellation))
             }
             (Backend::Witness | Backend::Mysql(_), _) => tokio::spawn(async move {
                 parts.shared.phase(MemberRole::Witness, "keeping the log");
-                term.cancelled().await;
+                cancellation.cancelled().await;
                 Ok(())
             }),
         }

@@ -107,8 +107,8 @@ async fn play(parts: Parts, server: Option<Server>, stop: CancellationToken) -> 
     let mut view = parts.view.clone();
     loop {
         let source = view.borrow_and_update().as_ref().map(|view| view.source.clone());
-        let term = stop.child_token();
-        let (of, at, until) = (parts.clone(), server.clone(), term.clone());
+        let cancellation = stop.child_token();
+        let (of, at, until) = (parts.clone(), server.clone(), cancellation.clone());
         let playing = match &source {
             None => tokio::spawn(async move {
                 until.cancelled().await;
@@ -122,7 +122,7 @@ async fn play(parts: Parts, server: Option<Server>, stop: CancellationToken) -> 
         while view.borrow().as_ref().map(|view| view.source.clone()) == source {
             view.changed().await.map_err(|_| Error::task_failed())?;
         }
-        term.cancel();
+        cancellation.cancel();
         playing.await.unwrap_or(Err(Error::task_failed()))?;
         parts.clear_role();
     }

@@ -50,11 +50,11 @@ pub(crate) trait Source: Send + Sync + 'static {
     /// Before an epoch is asked for: checks the server, and finds out whether its COMMITs wait. Never makes them wait.
     fn prepare(&mut self) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// Finds where the adopted log ends at the server (I17). `term` ends with the epoch.
+    /// Finds where the adopted log ends at the server (I17). `cancellation` ends with the epoch.
     fn resume(
         &mut self,
         log: &LogState,
-        term: &CancellationToken,
+        cancellation: &CancellationToken,
     ) -> impl Future<Output = Result<Resumed, Error>> + Send;
 
     /// A record that must directly follow the EpochStart.
@@ -69,11 +69,11 @@ pub(crate) trait Source: Send + Sync + 'static {
     /// The record that names that position, if the stream does not.
     fn drained(&mut self, position: &BinlogPosition) -> Option<Body>;
 
-    /// Opens the stream after the last record, once that is `released` (I3). Returns soon after `term` ends.
+    /// Opens the stream after the last record, once that is `released` (I3). Returns soon after `cancellation` ends.
     fn connect(
         &mut self,
         released: oneshot::Receiver<()>,
-        term: &CancellationToken,
+        cancellation: &CancellationToken,
     ) -> Task<Connection<Self::Stream>>;
 
     /// Notes a new stream, or why one was lost.

@@ -134,13 +134,13 @@ async fn run_epoch(
         // Replicas apply nothing during an attach or detach, so COMMITs must not wait for that.
         grant.ack = AckWhen::Flushed;
     }
-    let term = stop.child_token();
-    let resumed = source.resume(&adopted_log, &term).await?;
+    let cancellation = stop.child_token();
+    let resumed = source.resume(&adopted_log, &cancellation).await?;
     let migration = migration_alarm(parts);
     parts.shared.change(|state| state.in_role.migrating = migration.is_some());
     parts.shared.alarm(Topic::Source, migration);
     let ended =
-        Box::pin(run::run(parts, source, timestamps, Begun { grant, adopted_log, resumed }, term))
+        Box::pin(run::run(parts, source, timestamps, Begun { grant, adopted_log, resumed }, cancellation))
             .await;
     source.epoch_ended().await;
     ended

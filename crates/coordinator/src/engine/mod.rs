@@ -29,7 +29,7 @@ use wal::{ClusterId, Incarnation, LogPoint, Lsn};
 pub(crate) use admit::refusal;
 pub use change::Wanted;
 pub(crate) use finalize::Finalizing;
-pub(crate) use state::{Accession, Fall};
+pub(crate) use state::{SourceTransition, SourceFailure};
 pub use state::{Granted, Member, Settings, State, Step};
 pub(crate) use succession::Switching;
 

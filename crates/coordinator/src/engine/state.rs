@@ -97,10 +97,10 @@ pub struct State {
     pub timestamps: Succession,
     /// The last change of source. Omitted if there is none, so that older versions can read the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub succession: Option<Accession>,
+    pub succession: Option<SourceTransition>,
     /// Failures of sources, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub falls: Vec<Fall>,
+    pub falls: Vec<SourceFailure>,
     /// An operator has degraded the quorum policy, and it is not restored yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub degraded: Option<Degraded>,
@@ -312,7 +312,7 @@ impl State {
 
 /// A change of source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Accession {
+pub struct SourceTransition {
     /// The old source.
     pub from: MemberName,
     /// The new source.
@@ -336,7 +336,7 @@ pub enum Step {
 
 /// A failure of a source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fall {
+pub struct SourceFailure {
     pub member: MemberName,
     /// When: microseconds since 1970 UTC.
     pub at: i64,

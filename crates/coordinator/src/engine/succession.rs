@@ -8,7 +8,7 @@ use plimsoll_node::cluster::{MemberName, Shipper};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{Reply, VoterStatus};
 
-use super::state::{Accession, Fall, Step};
+use super::state::{SourceTransition, SourceFailure, Step};
 use super::view::voter_status;
 use super::{Asker, Command, Engine};
 
@@ -58,10 +58,10 @@ impl Engine {
         }
         let from = std::mem::replace(&mut self.state.source, to.clone());
         self.state.loose = false;
-        self.state.falls.push(Fall { member: from.clone(), at: now });
+        self.state.falls.push(SourceFailure { member: from.clone(), at: now });
         let more = self.state.falls.len().saturating_sub(FALLS_MAX);
         self.state.falls.drain(..more);
-        self.state.succession = Some(Accession { from, to, step: Step::Opening, at: now });
+        self.state.succession = Some(SourceTransition { from, to, step: Step::Opening, at: now });
         vec![self.save(), Command::Publish]
     }
 
@@ -88,7 +88,7 @@ impl Engine {
         let from = self.state.source.clone();
         let step = Step::Closing;
         self.state.succession =
-            Some(Accession { from: from.clone(), to: to.clone(), step, at: now });
+            Some(SourceTransition { from: from.clone(), to: to.clone(), step, at: now });
         let started = Switching::Started { from, to };
         // Published first: the command reads the status as soon as it has the answer.
         vec![self.save(), Command::Publish, Command::Switching(asker, started)]

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::duration::time_to_apply;
-use crate::engine::{Fall, Member};
+use crate::engine::{SourceFailure, Member};
 use crate::observed::delays::{Delays, millis};
 use crate::observed::reports::{Entry, Reports};
 use crate::observed::snapshot::Snapshot;
@@ -271,10 +271,10 @@ pub(super) fn not_ready(
     report.unfit.as_ref().map(|unfit| unfit.text.clone())
 }
 
-fn falls(falls: &[Fall], member: &MemberName, wall: i64) -> f64 {
+fn falls(falls: &[SourceFailure], member: &MemberName, wall: i64) -> f64 {
     let of_it = falls.iter().filter(|fall| fall.member == *member);
     #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-    let worth = |fall: &Fall| {
+    let worth = |fall: &SourceFailure| {
         let seconds = wall.saturating_sub(fall.at).max(0) as f64 / 1e6;
         (-seconds / HALF_LIFE_SECONDS).exp2()
     };

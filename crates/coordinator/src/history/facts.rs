@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 use wal::ClusterId;
 
 use super::{Causes, HistoryEvent};
-use crate::engine::{Accession, State, Step};
+use crate::engine::{SourceTransition, State, Step};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Facts {
     pub cluster: Option<ClusterId>,
-    succession: Option<Accession>,
+    succession: Option<SourceTransition>,
     /// That change of source replaced a failed one.
     failed: bool,
     forced_promotions: usize,
@@ -72,13 +72,13 @@ impl Facts {
         let mut events = Vec::new();
         let (before, after) = (self.succession.as_ref(), now.succession.as_ref());
         let same = before.map(|change| change.at) == after.map(|change| change.at);
-        if let Some(Accession { from, to, step: Step::Closing, at }) = before.filter(|_| !same) {
+        if let Some(SourceTransition { from, to, step: Step::Closing, at }) = before.filter(|_| !same) {
             let why = causes.canceled.as_ref().filter(|(canceled, _)| canceled == at);
             let why = why.map_or_else(String::new, |(_, why)| format!(": {why}"));
             let text = format!("the switchover from {from} to {to} was canceled{why}");
             events.push(HistoryEvent::new(time, "switchover", text));
         }
-        let Some(Accession { from, to, step, at }) = after else { return events };
+        let Some(SourceTransition { from, to, step, at }) = after else { return events };
         // Known only to the leader that decided the change.
         let cause = causes.decided.as_ref().filter(|(decided, _)| decided == at);
         if !same {

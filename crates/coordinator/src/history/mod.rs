@@ -40,7 +40,7 @@ impl HistoryEvent {
     }
 }
 
-/// The reasons that only this leader knows, each with the `Accession::at` of its change of source.
+/// The reasons that only this leader knows, each with the `SourceTransition::at` of its change of source.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Causes {
     /// Why the last change was decided.

@@ -3,7 +3,7 @@ use plimsoll_replication::report::Controls;
 use wal::ClusterId;
 
 use super::*;
-use crate::engine::{Accession, Fall, Member, Settings, State, Step};
+use crate::engine::{SourceTransition, SourceFailure, Member, Settings, State, Step};
 
 fn name(text: &str) -> MemberName {
     MemberName::new(text).unwrap()
@@ -16,8 +16,8 @@ fn state(cluster: u8) -> State {
     State::new(&settings, ClusterId::from_bytes([cluster; 16]))
 }
 
-fn change(step: Step, at: i64) -> Option<Accession> {
-    Some(Accession { from: name("s1"), to: name("s2"), step, at })
+fn change(step: Step, at: i64) -> Option<SourceTransition> {
+    Some(SourceTransition { from: name("s1"), to: name("s2"), step, at })
 }
 
 /// The events that are new at 3 s, after the history was stored and read again.
@@ -35,7 +35,7 @@ fn a_failover_is_recorded_once_also_by_the_next_leader() {
     assert!(follow(&mut history, &state, None).is_empty());
     let mut of_next_leader = history.clone();
     let cause = (1_000_000, "its server is down".to_owned());
-    state.falls.push(Fall { member: name("s1"), at: cause.0 });
+    state.falls.push(SourceFailure { member: name("s1"), at: cause.0 });
     state.succession = change(Step::Opening, cause.0);
     let expected = ["failover from s1 to s2: its server is down"];
     assert_eq!(follow(&mut history, &state, Some(&cause)), expected);

@@ -12,7 +12,7 @@ use plimsoll_node::token::GivenUp;
 use plimsoll_replication::report::{Knowledge, MemberView, Registration, View};
 use wal::Epoch;
 
-use crate::engine::{Accession, Granted, Member, Settings, State, Step};
+use crate::engine::{SourceTransition, Granted, Member, Settings, State, Step};
 
 /// One member's answer.
 #[derive(Debug, Clone)]
@@ -57,7 +57,7 @@ pub fn rebuild(
     // Until the new source is writable it may lack records that others have, so `quorum degrade` must not
     // treat it as complete.
     let opening =
-        |from| Accession { from, to: newest.source.clone(), step: Step::Opening, at: now };
+        |from| SourceTransition { from, to: newest.source.clone(), step: Step::Opening, at: now };
     state.succession = newest.succeeds.clone().map(opening);
     state.ack = newest.ack;
     state.members = newest.members.iter().map(|member| known(member, newest, settings)).collect();

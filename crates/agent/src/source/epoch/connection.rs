@@ -49,7 +49,7 @@ impl<S: Source> EpochContext<'_, S> {
     pub(super) async fn open_when_released(&mut self, lsn: Lsn) -> Result<(), Error> {
         let (done, released) = oneshot::channel();
         self.send(ToAckTask::WhenReleased(lsn, done)).await?;
-        self.opening = Some(tokio::spawn(self.source.connect(released, &self.term)));
+        self.opening = Some(tokio::spawn(self.source.connect(released, &self.cancellation)));
         Ok(())
     }
 
@@ -66,7 +66,7 @@ impl<S: Source> EpochContext<'_, S> {
         self.follow_mode().await
     }
 
-    /// After `term` is cancelled. The task that connects may hold a session that the next epoch needs.
+    /// After `cancellation` is cancelled. The task that connects may hold a session that the next epoch needs.
     pub(super) async fn end_tasks(&mut self) {
         if let Some(draining) = self.draining.take() {
             draining.abort();

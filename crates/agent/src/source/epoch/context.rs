@@ -36,7 +36,7 @@ pub(super) struct EpochContext<'a, S: Source> {
     pub timestamps: Reservation,
     pub grant: &'a Grant,
     /// Cancelled when the epoch ends.
-    pub term: CancellationToken,
+    pub cancellation: CancellationToken,
     /// `None` while it compresses a large batch on another thread.
     pub stamper: Option<Stamper>,
     pub window: Arc<Window>,

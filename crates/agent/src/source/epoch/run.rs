@@ -50,13 +50,13 @@ pub(crate) struct Begun {
     pub resumed: Resumed,
 }
 
-/// Runs the epoch until `term` is cancelled or something fails. Cancels `term` then.
+/// Runs the epoch until `cancellation` is cancelled or something fails. Cancels `cancellation` then.
 pub(crate) async fn run(
     parts: &SourceParts,
     source: &mut impl Source,
     timestamps: &Arc<TimestampClient>,
     Begun { grant, adopted_log, resumed: Resumed { start, was_replica } }: Begun,
-    term: CancellationToken,
+    cancellation: CancellationToken,
 ) -> Result<(), Error> {
     let me = Voter { member: parts.config.name.clone(), incarnation: parts.log.incarnation() };
     let first = Lsn::after(adopted_log.tail.map(|tail| tail.lsn));
@@ -66,13 +66,13 @@ pub(crate) async fn run(
     let (events, peer_events) = mpsc::channel(REPORT_QUEUE);
     let window = Arc::new(Window::new(adopted_log.epochs.clone()));
     let mut ack_handle =
-        tokio::spawn(ack_task.run(from_stamper, peer_events, parts.log.clone(), term.clone()));
+        tokio::spawn(ack_task.run(from_stamper, peer_events, parts.log.clone(), cancellation.clone()));
     let grant = Arc::new(grant);
     let context = shared_by_senders(parts, (&grant, &window), commit.clone(), events);
     let others: Vec<MemberAddress> =
         grant.members.iter().filter(|one| one.member != parts.config.name).cloned().collect();
     let own_log = OwnLog::new(context.clone(), &others);
-    let mut senders = Senders::new(context, &term);
+    let mut senders = Senders::new(context, &cancellation);
     senders.send_to(&others);
     let own = (parts.config.name.clone(), parts.timekeeping.server.clone());
     let (epoch, adopted) = (grant.shipper.epoch, adopted_log.last_timestamp);
@@ -80,7 +80,7 @@ pub(crate) async fn run(
         parts,
         timestamps: Reservation::new(timestamps.clone(), own, epoch, adopted),
         grant: &grant,
-        term: term.clone(),
+        cancellation: cancellation.clone(),
         stamper: Some(stamper(&grant, &adopted_log)),
         window,
         own_log,
@@ -104,9 +104,9 @@ pub(crate) async fn run(
             ack_result = Some(done.unwrap_or(Err(Error::task_failed())));
             Ok(())
         }
-        () = term.cancelled() => Ok(()),
+        () = cancellation.cancelled() => Ok(()),
     };
-    term.cancel();
+    cancellation.cancel();
     running.end_tasks().await;
     drop(running);
     let ended = cause(ack_result, ack_handle, ended).await;

@@ -14,7 +14,7 @@ type Known = Arc<Mutex<Option<Reached>>>;
 
 pub(super) struct Senders {
     context: SenderContext,
-    term: CancellationToken,
+    cancellation: CancellationToken,
     /// Each sender's member, and the token that stops it.
     running: BTreeMap<MemberName, (MemberAddress, CancellationToken)>,
     reached: BTreeMap<MemberName, Known>,
@@ -22,10 +22,10 @@ pub(super) struct Senders {
 }
 
 impl Senders {
-    /// Sends to nobody yet. No sender outlives `term`.
-    pub fn new(context: SenderContext, term: &CancellationToken) -> Senders {
+    /// Sends to nobody yet. No sender outlives `cancellation`.
+    pub fn new(context: SenderContext, cancellation: &CancellationToken) -> Senders {
         let (running, reached) = (BTreeMap::new(), BTreeMap::new());
-        Senders { context, term: term.clone(), running, reached, tasks: JoinSet::new() }
+        Senders { context, cancellation: cancellation.clone(), running, reached, tasks: JoinSet::new() }
     }
 
     /// Sends to `others` and to nobody else, voters or not: a new member must catch up before it votes.
@@ -45,7 +45,7 @@ impl Senders {
     }
 
     fn start(&mut self, member: MemberAddress) {
-        let (name, stop) = (member.member.clone(), self.term.child_token());
+        let (name, stop) = (member.member.clone(), self.cancellation.child_token());
         self.running.insert(name.clone(), (member.clone(), stop.clone()));
         let reached = self.reached.entry(name.clone()).or_default().clone();
         let (context, events) = (self.context.clone(), self.context.events.clone());
@@ -57,7 +57,7 @@ impl Senders {
         });
     }
 
-    /// Waits for their end, once the term is over.
+    /// Waits for their end, once the epoch is over.
     pub async fn ended(mut self) {
         while self.tasks.join_next().await.is_some() {}
     }

@@ -28,11 +28,11 @@ pub(crate) async fn open_tail(
     reader: &mut Reader,
     from: From,
     released: oneshot::Receiver<()>,
-    term: CancellationToken,
+    cancellation: CancellationToken,
 ) -> Result<(Tail, AckSender), Error> {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     tokio::select! {
-        () = term.cancelled() => return Err(Error::task_failed()),
+        () = cancellation.cancelled() => return Err(Error::task_failed()),
         released = released => if released.is_err() {
             return Err(Error::task_failed());
         },
@@ -50,7 +50,7 @@ pub(crate) async fn open_tail(
             new.close().await;
         }
         let opened = tokio::select! {
-            () = term.cancelled() => return Err(Error::task_failed()),
+            () = cancellation.cancelled() => return Err(Error::task_failed()),
             opened = reader.open(&from) => opened,
         };
         match opened {

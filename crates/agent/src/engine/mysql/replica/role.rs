@@ -57,12 +57,12 @@ pub(crate) async fn run(
             parts.applier.stop().await;
             stop.run_until_cancelled(Box::pin(supervise::run(&parts.seed(), &server))).await;
         }
-        let term = stop.child_token();
+        let cancellation = stop.child_token();
         let mut restarts = false;
         let until_copy_is_due = async {
-            let _ends_following = term.clone().drop_guard();
+            let _ends_following = cancellation.clone().drop_guard();
             Ok(tokio::select! {
-                () = term.cancelled() => None,
+                () = cancellation.cancelled() => None,
                 // A seed was requested, by an operator or by `repair::run`. The next iteration runs it.
                 () = parts.seed_requests.other_than(None) => None,
                 finding = repair::lasting_finding(&parts) => Some(finding),
@@ -73,7 +73,7 @@ pub(crate) async fn run(
             })
         };
         let ((), finding) =
-            tokio::try_join!(Box::pin(follow(&parts, &server, &term)), until_copy_is_due)?;
+            tokio::try_join!(Box::pin(follow(&parts, &server, &cancellation)), until_copy_is_due)?;
         if restarts || finding.is_some() {
             parts.applier.stop().await;
         }

@@ -41,11 +41,11 @@ pub(crate) async fn open(
     server: ServerConfig,
     from: (Epoch, BinlogPosition),
     reached: watch::Receiver<Reached>,
-    counter: mpsc::Sender<ToAckTask>,
+    to_ack_task: mpsc::Sender<ToAckTask>,
 ) -> Result<(), Error> {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
-        match once(&parts, &server, &from, reached.clone(), &counter).await {
+        match once(&parts, &server, &from, reached.clone(), &to_ack_task).await {
             Ok(()) => break,
             Err(error) if error.class() == ErrorClass::Fatal => return Err(error),
             Err(error) => {
@@ -71,7 +71,7 @@ async fn once(
     server: &ServerConfig,
     (epoch, from): &(Epoch, BinlogPosition),
     mut reached: watch::Receiver<Reached>,
-    counter: &mpsc::Sender<ToAckTask>,
+    to_ack_task: &mpsc::Sender<ToAckTask>,
 ) -> Result<(), Error> {
     // While the quorum is away, SHOW MASTER STATUS would only pile up sessions that hang.
     reached.wait_for(Option::is_some).await.map_err(|_| Error::task_failed())?;
@@ -88,7 +88,7 @@ async fn once(
         // Already writable: the agent has restarted, but the server has not.
         reached.borrow().as_ref().map(|(_, last)| *last)
     };
-    reaches(counter, ToAckTask::WhenCommitted, last.unwrap_or(Lsn::FIRST)).await?;
+    reaches(to_ack_task, ToAckTask::WhenCommitted, last.unwrap_or(Lsn::FIRST)).await?;
     gap::settle(&parts.config.data_dir)?;
     let server_uuid = server::identity(&mut session).await?.uuid;
     let noted = SourceMarker { epoch: *epoch, server_uuid }.begin(&parts.config);
@@ -103,5 +103,5 @@ async fn once(
     if prepared > 0 {
         tracing::info!(prepared, "XA transactions of the former source are prepared here");
     }
-    own_read_only::undo(parts, &mut session).await
+    own_read_only::make_writable(parts, &mut session).await
 }

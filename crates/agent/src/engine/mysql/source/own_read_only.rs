@@ -36,7 +36,7 @@ pub(super) async fn before_promotion(
 }
 
 /// Makes the source writable, unless someone else has made it read-only in observe mode.
-pub(super) async fn undo(parts: &MysqlParts, session: &mut Session) -> Result<(), Error> {
+pub(super) async fn make_writable(parts: &MysqlParts, session: &mut Session) -> Result<(), Error> {
     if !observes(parts) || is_set(parts) {
         event_scheduler::make_writable(&parts.shared, &parts.link, session).await?;
     }

@@ -111,7 +111,7 @@ impl Writes for ReadOnly {
         loop {
             let opened = async {
                 let mut session = Session::open(server, CONNECT).await?;
-                own_read_only::undo(parts, &mut session).await
+                own_read_only::make_writable(parts, &mut session).await
             };
             match opened.await {
                 Ok(()) => return,

@@ -127,7 +127,7 @@ impl Mysql {
             canary_due: Some(tokio::time::Instant::now()),
             epoch: epoch.get(),
         };
-        let (reached, counter) = (progress.watch(), progress.ack_task.clone());
+        let (reached, to_ack_task) = (progress.watch(), progress.ack_task.clone());
         vec![
             Box::pin(commits::watch(parts.shared.clone(), probe)),
             task(self.rotation.clone().run(parts.clone(), server.clone(), progress.clone())),
@@ -138,7 +138,7 @@ impl Mysql {
                 server.clone(),
                 (epoch, position),
                 reached,
-                counter,
+                to_ack_task,
             )),
         ]
     }
@@ -219,7 +219,7 @@ impl Source for Mysql {
         Ok(())
     }
 
-    async fn resume(&mut self, log: &LogState, term: &CancellationToken) -> Result<Resumed, Error> {
+    async fn resume(&mut self, log: &LogState, cancellation: &CancellationToken) -> Result<Resumed, Error> {
         let (control, prepared) =
             self.control.borrow().clone().zip(self.prepared.take()).ok_or_else(Error::task_failed)?;
         let mut control = control.lock().await;
@@ -238,7 +238,7 @@ impl Source for Mysql {
         (self.dump, self.definitions) = (Some(dump), Outbox::default());
         let (server, shared) = (self.server.connection.clone(), self.parts.shared.clone());
         self.guarding =
-            self.guard.take().map(|guard| tokio::spawn(guard.run(server, shared, term.clone())));
+            self.guard.take().map(|guard| tokio::spawn(guard.run(server, shared, cancellation.clone())));
         Ok(resumed)
     }
 
@@ -258,16 +258,16 @@ impl Source for Mysql {
     fn connect(
         &mut self,
         released: oneshot::Receiver<()>,
-        term: &CancellationToken,
+        cancellation: &CancellationToken,
     ) -> Task<Connection<Tail>> {
-        let (next, term) = (
+        let (next, cancellation) = (
             self.dump.as_mut().map(Dump::next_connection).zip(self.control.borrow().clone()),
-            term.clone(),
+            cancellation.clone(),
         );
         Box::pin(async move {
             let ((mut reader, from), control) = next.ok_or_else(Error::task_failed)?;
             let opened =
-                open_tail(&mut *control.lock().await, &mut reader, from, released, term).await?;
+                open_tail(&mut *control.lock().await, &mut reader, from, released, cancellation).await?;
             Ok(connection(&reader, opened))
         })
     }

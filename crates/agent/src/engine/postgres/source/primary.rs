@@ -321,10 +321,10 @@ impl Source for Primary {
     fn connect(
         &mut self,
         released: oneshot::Receiver<()>,
-        term: &CancellationToken,
+        cancellation: &CancellationToken,
     ) -> Task<Connection<Capture>> {
-        let (protection, feedback, term) =
-            (self.protection.clone(), self.feedback.clone(), term.clone());
+        let (protection, feedback, cancellation) =
+            (self.protection.clone(), self.feedback.clone(), cancellation.clone());
         let epoch = self.epoch.as_mut().expect("an epoch has resumed");
         let (postmaster, end) = (epoch.postmaster.clone(), epoch.end.clone());
         let passive = self.protection.parts.shared.now().passive_stream;
@@ -365,7 +365,7 @@ impl Source for Primary {
             Ok((capture, Some(Box::new(ack) as Box<dyn Ack>)))
         };
         Box::pin(async move {
-            term.run_until_cancelled(open).await.ok_or_else(plimsoll_node::Error::task_failed)?
+            cancellation.run_until_cancelled(open).await.ok_or_else(plimsoll_node::Error::task_failed)?
         })
     }
 
