@@ -95,7 +95,7 @@ struct Mysql {
 }
 
 fn task(work: impl Future<Output = Result<(), Error>> + Send + 'static) -> Task<()> {
-    Box::pin(async { work.await })
+    Box::pin(work)
 }
 
 fn handing_over(
@@ -248,7 +248,7 @@ impl Source for Mysql {
 
     fn drain(&self, start: Lsn, committed: oneshot::Receiver<()>) -> Task<BinlogPosition> {
         let draining = Box::pin(drain(self.parts.clone(), self.server.clone(), start, committed));
-        Box::pin(async { draining.await })
+        Box::pin(draining)
     }
 
     fn drained(&mut self, position: &BinlogPosition) -> Option<Body> {
