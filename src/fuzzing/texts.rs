@@ -14,7 +14,9 @@ use crate::feed::snapshot::Cursor;
 use crate::feed::{ExcludedColumns, Tables};
 use crate::log::promise::{decode, encode};
 use crate::router::mysql::builtin::parse::{self, Request};
-use crate::router::statement::{Charset, Facts, Destination, Setting, SqlMode, classify, read_only};
+use crate::router::statement::{
+    Charset, Destination, Facts, Setting, SqlMode, classify, read_only,
+};
 use crate::server::Flavor;
 use crate::setup::invitations::invitation::Invitation;
 use crate::setup::url::{AdminUrl, ExternalUrl, PostgresUrl, ServerUrl};
@@ -132,7 +134,10 @@ pub fn statement(bytes: &[u8]) {
     let after_comment = classify(&[b"/**/\n", sql].concat(), &facts);
     assert_eq!(after_comment, verdict, "a comment changes nothing");
     if let Ok(verdict) = classify(&[b"CALL p();", sql].concat(), &facts) {
-        assert!(matches!(verdict.place, Destination::Source { .. }), "what follows a write is none less");
+        assert!(
+            matches!(verdict.place, Destination::Source { .. }),
+            "what follows a write is none less"
+        );
     }
 }
 

@@ -88,7 +88,9 @@ fn definition(path: &str, from: &Module, sources: &BTreeMap<Module, String>) -> 
         let start = before.rsplit('\n').next()?;
         (start.is_empty() || start.starts_with("pub")).then_some(tree)
     });
-    let used = uses.flat_map(|tree| paths(&format!("{tree};"))).find(|used| used.ends_with(&format!("::{name}")));
+    let used = uses
+        .flat_map(|tree| paths(&format!("{tree};")))
+        .find(|used| used.ends_with(&format!("::{name}")));
     used.map_or(module.clone(), |used| definition(&used, &module, sources))
 }
 
@@ -185,7 +187,11 @@ fn no_crate_has_a_cycle_between_siblings() {
         // The one exception: each of these folders holds a part of the router's `Session`.
         let exempt = package.ends_with("router").then_some("mysql");
         let found = sibling_cycles(&sources_in(&package), exempt);
-        assert!(found.is_empty(), "in {package:?}, these imports form a cycle:\n{}", found.join("\n"));
+        assert!(
+            found.is_empty(),
+            "in {package:?}, these imports form a cycle:\n{}",
+            found.join("\n")
+        );
     }
 }
 

@@ -225,7 +225,11 @@ impl DocumentStore for Client {
 }
 
 /// Leads or stands by until its machine dies.
-pub async fn run(config: CoordinatorConfig, shelf: SimStore, desk: SimOperator) -> anyhow::Result<()> {
+pub async fn run(
+    config: CoordinatorConfig,
+    shelf: SimStore,
+    desk: SimOperator,
+) -> anyhow::Result<()> {
     let identity = Identity::new(&config.cluster, PeerRole::Coordinator, "coordinator")?;
     let listener = Listener::bind(&config.listen, identity.clone()).await?;
     let me = Leader { http: config.http.clone(), listen: config.listen.clone() };

@@ -326,7 +326,8 @@ async fn signatures_are_checked_and_conditions_kept() -> Result<()> {
     let log = crate::support::storage::small_log(&folder.path().join("log"))?;
     let reader = log.reader();
     let last = log.tail().context("a tail")?.lsn;
-    let parcel = reader.archive_object(Lsn::FIRST, last, 1 << 20, LEVEL, |_| true)?.context("a parcel")?;
+    let parcel =
+        reader.archive_object(Lsn::FIRST, last, 1 << 20, LEVEL, |_| true)?.context("a parcel")?;
     for kind in [Kind::Signed, Kind::Conditional] {
         let storage = Storage::start(kind).await?;
         let open = |credentials: &std::path::Path| -> Result<Archive> {

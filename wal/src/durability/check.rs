@@ -1,7 +1,7 @@
 //! Checks that a log keeps its guarantees after a crash.
 
-use crate::sim::{Fate, Platter, SimDisk};
 use crate::read::verify::verify_on;
+use crate::sim::{Fate, Platter, SimDisk};
 use crate::{Disk, Error, Frame};
 
 use super::history::Mark;

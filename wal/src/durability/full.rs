@@ -1,7 +1,7 @@
 //! Fills the disk at each byte that a log writes.
 
-use crate::sim::SimDisk;
 use crate::read::verify::verify_on;
+use crate::sim::SimDisk;
 use crate::{Disk, Error, ErrorClass, Log, Lsn};
 
 use super::{create, dir, frames, next, open};

@@ -1,7 +1,7 @@
 //! Simulates a power loss during the recompression, repair and deletion of old segments.
 
-use crate::sim::SimDisk;
 use crate::read::verify::verify_on;
+use crate::sim::SimDisk;
 use crate::{Codec, Disk, Frame, Log, Lsn, Repairer};
 
 use super::check::{check, crash_randomly, is_same};

@@ -95,7 +95,10 @@ fn what_does_not_follow_is_refused() {
     let (reader, tail) = (log.reader(), log.tail().unwrap().lsn);
     let within = reader.archive_object(lsn(3), tail, 5000, 3, |_| true);
     assert!(matches!(within, Err(Error::NotABoundary(_))), "a frame holds records 2 and 3");
-    assert!(reader.archive_object(lsn(2), lsn(2), 1, 3, |_| true).unwrap().is_none(), "half a frame");
+    assert!(
+        reader.archive_object(lsn(2), lsn(2), 1, 3, |_| true).unwrap().is_none(),
+        "half a frame"
+    );
     assert!(reader.archive_object(lsn(1), tail, 5000, 3, |_| false).unwrap().is_none());
     let other = Folder::fast();
     let mut made = other.create();

@@ -183,7 +183,8 @@ fn segments_keep_version_3_through_repair_recompression_truncation_and_the_archi
 
     let mut copy = restored.create();
     let mut next = lsn(10);
-    while let Some(parcel) = log.reader().archive_object(next, lsn(93), 5000, 3, |_| true).unwrap() {
+    while let Some(parcel) = log.reader().archive_object(next, lsn(93), 5000, 3, |_| true).unwrap()
+    {
         copy.take(&ArchiveObject::read("object", parcel.bytes().clone(), CLUSTER).unwrap())
             .unwrap();
         next = parcel.label().last.lsn.next();

@@ -116,7 +116,9 @@ impl Engine {
         let backend = self.backend.clone();
         tokio::spawn(async move {
             if let Backend::Postgres(server) = backend {
-                cancellation.run_until_cancelled(postgres::source::fence::close_without_role(server)).await;
+                cancellation
+                    .run_until_cancelled(postgres::source::fence::close_without_role(server))
+                    .await;
             }
             cancellation.cancelled().await;
             Ok(())
@@ -140,12 +142,16 @@ impl Engine {
             (Backend::Postgres(server), true) => {
                 on_own_thread(postgres::source::primary::run(parts.source(), server, cancellation))
             }
-            (Backend::Postgres(server), false) => {
-                on_own_thread(postgres::replica::standby::run(parts.replica(), server, cancellation))
-            }
-            (Backend::PostgresReplica(config), _) => {
-                on_own_thread(postgres_replica::role::run(parts.replica(), (*config).clone(), cancellation))
-            }
+            (Backend::Postgres(server), false) => on_own_thread(postgres::replica::standby::run(
+                parts.replica(),
+                server,
+                cancellation,
+            )),
+            (Backend::PostgresReplica(config), _) => on_own_thread(postgres_replica::role::run(
+                parts.replica(),
+                (*config).clone(),
+                cancellation,
+            )),
             (Backend::Witness | Backend::Mysql(_), _) => tokio::spawn(async move {
                 parts.shared.phase(MemberRole::Witness, "keeping the log");
                 cancellation.cancelled().await;

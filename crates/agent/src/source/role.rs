@@ -139,9 +139,14 @@ async fn run_epoch(
     let migration = migration_alarm(parts);
     parts.shared.change(|state| state.in_role.migrating = migration.is_some());
     parts.shared.alarm(Topic::Source, migration);
-    let ended =
-        Box::pin(run::run(parts, source, timestamps, Begun { grant, adopted_log, resumed }, cancellation))
-            .await;
+    let ended = Box::pin(run::run(
+        parts,
+        source,
+        timestamps,
+        Begun { grant, adopted_log, resumed },
+        cancellation,
+    ))
+    .await;
     source.epoch_ended().await;
     ended
 }

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use plimsoll_node::Error;
 use anyhow::Context;
+use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::Keep;
 use plimsoll_node::explain::Code;

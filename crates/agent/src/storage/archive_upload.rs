@@ -11,7 +11,9 @@ use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{LogFormat, MemberName, causes};
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_replication::archive::{Catalog, Due, LEVEL, OBJECT_RAW_BYTES, due_in, proven, reached};
+use plimsoll_replication::archive::{
+    Catalog, Due, LEVEL, OBJECT_RAW_BYTES, due_in, proven, reached,
+};
 use plimsoll_replication::report::View;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -122,7 +124,9 @@ impl Uploading {
         self.prove()?;
         while self.due().is_some() {
             let (archive, before) = (self.archived.archive.clone(), self.catalog.last());
-            let Some(catalog) = self.wait_for(archive.catalog())? else { return Ok(Round::Stopped) };
+            let Some(catalog) = self.wait_for(archive.catalog())? else {
+                return Ok(Round::Stopped);
+            };
             if catalog.last() > before {
                 // Another member is uploading.
                 self.since = None;
@@ -177,7 +181,13 @@ impl Uploading {
     fn upload(&mut self, due: Due) -> Result<bool, Error> {
         let reader = self.parts.log.reader();
         self.report_gap(due);
-        let packed = reader.archive_object(due.first, due.through, OBJECT_RAW_BYTES, LEVEL, paced(&self.stop))?;
+        let packed = reader.archive_object(
+            due.first,
+            due.through,
+            OBJECT_RAW_BYTES,
+            LEVEL,
+            paced(&self.stop),
+        )?;
         let Some(parcel) = packed else { return Ok(false) };
         let (archive, began) = (self.archived.archive.clone(), Instant::now());
         let Some(new) = self.wait_for(archive.put(&parcel))? else { return Ok(false) };

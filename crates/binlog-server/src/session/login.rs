@@ -11,7 +11,7 @@ use plimsoll_mysql::access::{self, Accounts, Admission, Client, Reason, Refusal}
 use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::login::{Connection, Greeting, LoginOptions};
 use plimsoll_mysql::protocol::server::handshake::{
-    Credential, Failure, Hello, Offer, AuthExchange, greet,
+    AuthExchange, Credential, Failure, Hello, Offer, greet,
 };
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_mysql::protocol::server::table;

@@ -29,8 +29,8 @@ use wal::{ClusterId, Incarnation, LogPoint, Lsn};
 pub(crate) use admit::refusal;
 pub use change::Wanted;
 pub(crate) use finalize::Finalizing;
-pub(crate) use state::{SourceTransition, SourceFailure};
 pub use state::{Granted, Member, Settings, State, Step};
+pub(crate) use state::{SourceFailure, SourceTransition};
 pub(crate) use succession::Switching;
 
 /// The recipient of an answer, numbered by the runtime.

@@ -8,7 +8,7 @@ use plimsoll_node::cluster::{MemberName, Shipper};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{Reply, VoterStatus};
 
-use super::state::{SourceTransition, SourceFailure, Step};
+use super::state::{SourceFailure, SourceTransition, Step};
 use super::view::voter_status;
 use super::{Asker, Command, Engine};
 

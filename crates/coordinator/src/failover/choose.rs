@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::duration::time_to_apply;
-use crate::engine::{SourceFailure, Member};
+use crate::engine::{Member, SourceFailure};
 use crate::observed::delays::{Delays, millis};
 use crate::observed::reports::{Entry, Reports};
 use crate::observed::snapshot::Snapshot;

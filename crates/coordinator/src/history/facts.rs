@@ -72,7 +72,9 @@ impl Facts {
         let mut events = Vec::new();
         let (before, after) = (self.succession.as_ref(), now.succession.as_ref());
         let same = before.map(|change| change.at) == after.map(|change| change.at);
-        if let Some(SourceTransition { from, to, step: Step::Closing, at }) = before.filter(|_| !same) {
+        if let Some(SourceTransition { from, to, step: Step::Closing, at }) =
+            before.filter(|_| !same)
+        {
             let why = causes.canceled.as_ref().filter(|(canceled, _)| canceled == at);
             let why = why.map_or_else(String::new, |(_, why)| format!(": {why}"));
             let text = format!("the switchover from {from} to {to} was canceled{why}");

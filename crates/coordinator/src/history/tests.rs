@@ -3,7 +3,7 @@ use plimsoll_replication::report::Controls;
 use wal::ClusterId;
 
 use super::*;
-use crate::engine::{SourceTransition, SourceFailure, Member, Settings, State, Step};
+use crate::engine::{Member, Settings, SourceFailure, SourceTransition, State, Step};
 
 fn name(text: &str) -> MemberName {
     MemberName::new(text).unwrap()

@@ -123,7 +123,12 @@ impl Reports {
 
     /// Whether any probe reaches the doubted server of `source`, `asked` after the probes began. `None` while
     /// answers are outstanding.
-    pub(crate) fn reached_by(&self, source: &MemberName, asked: Duration, now: Instant) -> Option<bool> {
+    pub(crate) fn reached_by(
+        &self,
+        source: &MemberName,
+        asked: Duration,
+        now: Instant,
+    ) -> Option<bool> {
         let others = self.members.iter().filter(|(name, entry)| *name != source && entry.live(now));
         let answers = others.map(|(_, entry)| entry.report.reaches);
         let answers: Vec<Option<bool>> =

@@ -12,7 +12,7 @@ use plimsoll_node::token::GivenUp;
 use plimsoll_replication::report::{Knowledge, MemberView, Registration, View};
 use wal::Epoch;
 
-use crate::engine::{SourceTransition, Granted, Member, Settings, State, Step};
+use crate::engine::{Granted, Member, Settings, SourceTransition, State, Step};
 
 /// One member's answer.
 #[derive(Debug, Clone)]

@@ -149,9 +149,7 @@ pub enum Error {
     },
     /// Another process has the file.
     #[error("{} is in use: is another coordinator running with this data_dir?", path.display())]
-    InUse {
-        path: PathBuf,
-    },
+    InUse { path: PathBuf },
     #[error("cannot {doing} the coordinator's store {}", path.display())]
     Database {
         /// `open`, `read`, `write`.
@@ -197,9 +195,7 @@ pub enum Error {
          copy, so the coordinator makes no decisions. Restore its newest content, or rebuild it \
          with `plimsoll coordinator recover`"
     )]
-    Older {
-        lacks: String,
-    },
+    Older { lacks: String },
     /// The writing task was cancelled.
     #[error("the write to the store was interrupted")]
     BrokenOff,

@@ -49,9 +49,7 @@ pub enum Error {
     },
     /// The end of a chunked transaction whose first chunks are not in this log.
     #[error("cannot read the transaction ending at LSN {lsn}: its first chunk is not in this log")]
-    NoBeginning {
-        lsn: Lsn,
-    },
+    NoBeginning { lsn: Lsn },
     /// There are too many feeds, the consumer has stopped reading, or the process is stopping.
     #[error("{0}")]
     Ended(&'static str),

@@ -100,7 +100,10 @@ pub(crate) fn retained(log: &LogReader) -> Result<GtidState, Error> {
 }
 
 /// The GTIDs of the transactions that begin at these records.
-pub(crate) fn gtids_of(log: &LogReader, starts: impl Iterator<Item = Lsn>) -> Result<GtidState, Error> {
+pub(crate) fn gtids_of(
+    log: &LogReader,
+    starts: impl Iterator<Item = Lsn>,
+) -> Result<GtidState, Error> {
     let mut gtids = GtidState::default();
     for start in starts {
         next_transaction(log, start)?.and_then(|one| one.gtid).inspect(|gtid| gtids.add(gtid));

@@ -31,7 +31,11 @@ pub struct SnapshotPosition {
 
 /// Finds the position among the current epoch's records. With a `hint`, earlier records are not searched. Returns
 /// `None` if the epoch has no record at or before `up_to`, or if `up_to` lies inside a transaction.
-pub fn place(reader: &LogReader, up_to: &UpTo, hint: Option<Lsn>) -> Result<Option<SnapshotPosition>, Error> {
+pub fn place(
+    reader: &LogReader,
+    up_to: &UpTo,
+    hint: Option<Lsn>,
+) -> Result<Option<SnapshotPosition>, Error> {
     search(reader, up_to, None, hint)
 }
 

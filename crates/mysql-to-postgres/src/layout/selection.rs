@@ -133,7 +133,12 @@ impl Selection {
     }
 
     /// By the column's name. The longest pattern that matches decides.
-    pub(crate) fn type_of(&self, database: &str, table: &str, column: &str) -> Option<TypeOverride> {
+    pub(crate) fn type_of(
+        &self,
+        database: &str,
+        table: &str,
+        column: &str,
+    ) -> Option<TypeOverride> {
         if self.types.is_empty() {
             return None;
         }

@@ -9,7 +9,11 @@ use crate::connect::Session;
 use crate::convert::{Replaced, Replacements};
 
 /// Records whether the table with this OID differs from the source's.
-pub(crate) async fn set_different(client: &Session, table: u32, differs: bool) -> Result<(), Error> {
+pub(crate) async fn set_different(
+    client: &Session,
+    table: u32,
+    differs: bool,
+) -> Result<(), Error> {
     let sql = match differs {
         true => "INSERT INTO plimsoll.differences VALUES ($1::oid) ON CONFLICT DO NOTHING",
         false => "DELETE FROM plimsoll.differences WHERE relation=$1::oid",

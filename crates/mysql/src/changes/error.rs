@@ -32,7 +32,9 @@ impl Error {
     pub fn class(&self) -> ErrorClass {
         match self {
             Error::Binlog(error) => error.class(),
-            Error::Log(_) | Error::Value { .. } | Error::Unrepresentable { .. } => ErrorClass::Fatal,
+            Error::Log(_) | Error::Value { .. } | Error::Unrepresentable { .. } => {
+                ErrorClass::Fatal
+            }
         }
     }
 

@@ -101,7 +101,10 @@ pub struct Connection {
 
 impl Connection {
     /// Connects and logs in. Tries the fallback port if the main port has no connection left.
-    pub async fn connect(server: &ServerConfig, manner: &LoginOptions) -> Result<Connection, Error> {
+    pub async fn connect(
+        server: &ServerConfig,
+        manner: &LoginOptions,
+    ) -> Result<Connection, Error> {
         let attempt = |server: ServerConfig| async move {
             match (Self::open_at(&server, manner, server.port).await, server.fallback_port) {
                 (Err(error), Some(port)) if error.is_full() => {

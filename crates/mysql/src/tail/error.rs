@@ -16,15 +16,10 @@ pub enum Error {
     Connection(#[from] protocol::Error),
     /// Something did not happen in time.
     #[error("{what} took more than {after:?}")]
-    Deadline {
-        what: &'static str,
-        after: Duration,
-    },
+    Deadline { what: &'static str, after: Duration },
     /// Neither an event nor a heartbeat.
     #[error("the server has sent nothing, not even a heartbeat, for {after:?}")]
-    Silent {
-        after: Duration,
-    },
+    Silent { after: Duration },
     /// The account may not be a replica. The servers call that a wrong password, though the login worked.
     #[error("account {user:?} may not read the binlog: GRANT REPLICATION SLAVE ON *.* TO it")]
     MissingPrivilege {
@@ -45,18 +40,13 @@ pub enum Error {
     #[error(
         "cannot start at {start} on {version}: MySQL and MariaDB GTIDs are not interchangeable"
     )]
-    WrongFamily {
-        start: String,
-        version: String,
-    },
+    WrongFamily { start: String, version: String },
     /// A position that the dump command cannot carry.
     #[error(
         "cannot start at offset {offset}: a binlog dump by position is limited to 4 GiB; start by \
          GTID"
     )]
-    OffsetTooLarge {
-        offset: u64,
-    },
+    OffsetTooLarge { offset: u64 },
     /// The stream cannot be understood.
     #[error("cannot process the binlog stream")]
     Binlog(#[from] binlog::Error),

@@ -83,7 +83,8 @@ impl Fixture {
         let committed = reader.written().map(|written| written.lsn);
         let mut new = 0;
         while let Some(due) = due(&reader.segments(), &catalog, committed) {
-            let parcel = reader.archive_object(due.first, due.through, OBJECT_RAW_BYTES, LEVEL, |_| true)?;
+            let parcel =
+                reader.archive_object(due.first, due.through, OBJECT_RAW_BYTES, LEVEL, |_| true)?;
             new += usize::from(self.runtime.block_on(archive.put(parcel.as_ref().unwrap()))?);
             catalog.extend([*parcel.unwrap().label()]);
         }
@@ -215,7 +216,10 @@ fn a_damaged_or_lost_object_is_named_and_put_there_again() {
     assert!(plimsoll_node::cluster::causes(&error).contains(name), "{error:?}");
     let had = made.tail().unwrap().lsn;
     let whole = reader.segments()[1].last_lsn.unwrap();
-    let again = reader.archive_object(had.next(), whole, OBJECT_RAW_BYTES, LEVEL, |_| true).unwrap().unwrap();
+    let again = reader
+        .archive_object(had.next(), whole, OBJECT_RAW_BYTES, LEVEL, |_| true)
+        .unwrap()
+        .unwrap();
     place.runtime.block_on(archive.put(&again)).unwrap();
     assert_eq!(fs::read(&objects[1]).unwrap(), sound);
     place.fill(&archive, &mut made, Lsn::FIRST).unwrap();
@@ -313,8 +317,11 @@ fn a_storage_that_answers_501_to_a_conditional_put_gets_a_plain_one() {
     let archive = place.mock_s3(storage);
     let log = place.log("log", &[(1, 3), (2, 1)]);
     let through = sealed(&log.reader()).unwrap();
-    let parcel =
-        log.reader().archive_object(Lsn::FIRST, through, OBJECT_RAW_BYTES, LEVEL, |_| true).unwrap().unwrap();
+    let parcel = log
+        .reader()
+        .archive_object(Lsn::FIRST, through, OBJECT_RAW_BYTES, LEVEL, |_| true)
+        .unwrap()
+        .unwrap();
     assert!(place.runtime.block_on(archive.put(&parcel)).unwrap());
     let bytes = parcel.bytes();
     assert_eq!(*uploads.lock().unwrap(), [(true, bytes.clone()), (false, bytes.clone())]);

@@ -20,16 +20,10 @@ pub enum Error {
          a new log directory and run `plimsoll member replace`",
         path.display()
     )]
-    Promise {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Promise { path: PathBuf, source: io::Error },
     /// The log thread could not be spawned.
     #[error("{}: cannot start the log thread", path.display())]
-    Thread {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Thread { path: PathBuf, source: io::Error },
     /// A shipper asked to truncate visible records, so its log lacks committed ones (I13).
     #[error(
         "refused to truncate the log after LSN {keep:?} for epoch {epoch}: records up to LSN \

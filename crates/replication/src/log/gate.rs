@@ -39,9 +39,7 @@ pub enum Admission {
 pub enum Refusal {
     /// The member has promised a newer epoch, or another grant of this one.
     #[error("fenced: this member has accepted epoch {} under another grant", .promised.epoch)]
-    Fenced {
-        promised: Shipper,
-    },
+    Fenced { promised: Shipper },
     /// The log lacks the record that the append names as its predecessor.
     #[error("this log lacks the record that precedes the append")]
     NotMatched,
@@ -53,9 +51,7 @@ pub enum Refusal {
     NoRoom,
     /// The records asked for were removed.
     #[error("this member's log starts at LSN {first}")]
-    Removed {
-        first: Lsn,
-    },
+    Removed { first: Lsn },
 }
 
 impl Gate {

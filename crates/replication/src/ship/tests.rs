@@ -200,7 +200,11 @@ async fn a_conflicting_tail_is_replaced_and_a_newer_promise_ends_the_shipper() {
         ) {}
     };
     timeout(TIMEOUT, fenced).await.expect("the shipper learns that it is fenced");
-    assert_eq!(replica.log.current_state().await.unwrap().tail, standing.tail, "nothing was written");
+    assert_eq!(
+        replica.log.current_state().await.unwrap().tail,
+        standing.tail,
+        "nothing was written"
+    );
     shipping.stop.cancel();
 }
 
@@ -283,7 +287,10 @@ async fn what_the_chosen_log_has_no_more_comes_from_the_archive() {
     let url = format!("file://{}", folder.path().display());
     let archive = Archive::new(&ArchiveConfig::of(&url).unwrap(), reader.cluster());
     let through = reader.segments()[1].last_lsn.unwrap();
-    let parcel = reader.archive_object(Lsn::FIRST, through, OBJECT_RAW_BYTES, LEVEL, |_| true).unwrap().unwrap();
+    let parcel = reader
+        .archive_object(Lsn::FIRST, through, OBJECT_RAW_BYTES, LEVEL, |_| true)
+        .unwrap()
+        .unwrap();
     ahead.log.remove_before(through.next()).unwrap().finish().unwrap();
     let theirs = ahead.log.current_state().await.unwrap();
     let theirs = MemberLog { voter: voter(&ahead), tail: theirs.tail, epochs: theirs.epochs };

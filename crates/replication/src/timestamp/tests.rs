@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use wal::{Epoch, Timestamp};
 
 use super::message::{Answer, Refusal, TICK, Tick, Welcome};
-use super::{ServerLocation, Replaced, Reservation, Roster, Server, Succession, TimestampClient};
+use super::{Replaced, Reservation, Roster, Server, ServerLocation, Succession, TimestampClient};
 
 fn me(role: PeerRole) -> Identity {
     let cluster = ClusterConfig {
@@ -92,7 +92,8 @@ impl Cluster {
         }
         let (rosters, _) = watch::channel(None);
         let mut cluster = Cluster { running, succession: Succession::default(), rosters };
-        let lives = cluster.servers().map(|(number, one)| (name(number), one.current_state().instance));
+        let lives =
+            cluster.servers().map(|(number, one)| (name(number), one.current_state().instance));
         let lives: Vec<_> = lives.collect();
         cluster.succession.begin(lives);
         cluster.tell().await;
@@ -121,7 +122,12 @@ impl Cluster {
         let place = |seat: &super::ServerEntry| {
             let number: usize = seat.member.as_str()[1..].parse().unwrap();
             let address = self.running[number].as_ref().unwrap().address.clone();
-            ServerLocation { member: seat.member.clone(), address, id: seat.id, instance: seat.instance }
+            ServerLocation {
+                member: seat.member.clone(),
+                address,
+                id: seat.id,
+                instance: seat.instance,
+            }
         };
         if self.running.iter().all(Option::is_some) {
             let servers = now.servers.iter().map(place).collect();

@@ -14,10 +14,7 @@ pub enum Unserved {
         "the cluster topology is not known yet: no answer from a coordinator ({coordinators}) for {:.1} s",
         .since.as_secs_f64()
     )]
-    Unknown {
-        coordinators: String,
-        since: Duration,
-    },
+    Unknown { coordinators: String, since: Duration },
     /// No server takes writes.
     #[error("no writable source is available: {why}")]
     NoSource {
@@ -48,11 +45,7 @@ pub enum Unserved {
          within {:.1} s: the write succeeded, only its token is missing",
         .waited.as_secs_f64()
     )]
-    NotNamed {
-        gtid: String,
-        source_name: String,
-        waited: Duration,
-    },
+    NotNamed { gtid: String, source_name: String, waited: Duration },
     /// A server's OK packet has an invalid GTID.
     #[error("{0:?} is not a valid GTID")]
     BadName(String),

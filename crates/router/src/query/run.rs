@@ -17,7 +17,7 @@ use super::transactions::{Location, Open};
 use super::{Api, Error, limits};
 use crate::fleet::{Commit, Need, Reading, Requirement, Seen, Target};
 use crate::level::{BadReadOptions, Level, ReadOptions};
-use crate::statement::{Facts, Impact, Destination, calls_nothing, classify};
+use crate::statement::{Destination, Facts, Impact, calls_nothing, classify};
 
 /// Between retries while servers change roles.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -316,7 +316,9 @@ impl Api {
         let mut turn = self.transactions.turn(name)?;
         let Some(open) = turn.as_mut() else { return Err(Error::NoTransaction(name.to_owned())) };
         match (place, &open.location) {
-            (Destination::Read, Location::Reader(reading)) if self.needs_source(reading, ask).await? => {
+            (Destination::Read, Location::Reader(reading))
+                if self.needs_source(reading, ask).await? =>
+            {
                 return Err(Error::Statement(ONLY_READS));
             }
             (Destination::Read | Destination::Last, _) => {}

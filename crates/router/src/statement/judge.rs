@@ -6,7 +6,7 @@ use super::facts::{Facts, Transaction, is_local};
 use super::set::{set, skip_statement_prefix};
 use super::tokens::{Tokens, took_unclear};
 use super::words::{Call, call};
-use super::{Own, Destination, Trace, Why};
+use super::{Destination, Own, Trace, Why};
 use crate::level::BadReadOptions;
 
 /// How a read may begin.
@@ -372,7 +372,9 @@ fn write(first: Token<'_>, tokens: &mut Tokens<'_>) -> Destination {
 /// The common route of two statements in one packet. Fails if one is for the router, which does not split packets.
 pub fn both(one: Destination, next: Destination) -> Result<Destination, BadReadOptions> {
     Ok(match (one, next) {
-        (Destination::Own(_), _) | (_, Destination::Own(_)) => return Err(BadReadOptions::NotAlone),
+        (Destination::Own(_), _) | (_, Destination::Own(_)) => {
+            return Err(BadReadOptions::NotAlone);
+        }
         // The last statement is then the one before it, at the same server.
         (Destination::Read, Destination::Read | Destination::Last) => Destination::Read,
         (Destination::Last, Destination::Last) => Destination::Last,
@@ -398,7 +400,9 @@ pub fn in_session(place: Destination, facts: &Facts) -> Destination {
     let writes = facts.transaction == Transaction::ReadWrite;
     let idle = facts.transaction == Transaction::None;
     match place {
-        Destination::Read if writes || idle && !facts.autocommit => source(Why::Transaction, Trace::None),
+        Destination::Read if writes || idle && !facts.autocommit => {
+            source(Why::Transaction, Trace::None)
+        }
         Destination::Read if idle && facts.pinned => source(Why::Pinned, Trace::None),
         Destination::Read if idle && facts.local_database => source(Why::Server, Trace::None),
         // It first commits what is open.

@@ -4,7 +4,7 @@ use plimsoll_mysql::lexer::Token;
 
 use super::tokens::Tokens;
 use super::words::{Call, call};
-use super::{Facts, Destination, Setting, Trace, Transaction, classify};
+use super::{Destination, Facts, Setting, Trace, Transaction, classify};
 
 /// The server refuses these in a read-only transaction, or commits before it runs them.
 #[rustfmt::skip]
@@ -161,7 +161,9 @@ pub fn usage(sql: &[u8], facts: &Facts) -> Usage {
         Destination::Last => Usage::Last,
         Destination::End => Usage::End,
         Destination::Begin { .. } => listed().map_or(Usage::Independent, Usage::Begin),
-        Destination::Settings(_) | Destination::Use(_) | Destination::Own(_) if !contents.tables => {
+        Destination::Settings(_) | Destination::Use(_) | Destination::Own(_)
+            if !contents.tables =>
+        {
             Usage::Independent
         }
         _ if contents.statements > 1 || contents.unclear => Usage::SourceOnly,

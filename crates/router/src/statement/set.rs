@@ -5,7 +5,7 @@ use plimsoll_mysql::server::Flavor;
 
 use super::facts::Facts;
 use super::tokens::{Tokens, took_unclear};
-use super::{Own, Destination, Setting, Trace, Why};
+use super::{Destination, Own, Setting, Trace, Why};
 use crate::level::{BadReadOptions, ReadOptions};
 
 /// The prefix of the router's own variables. The name of one of the [`ReadOptions`] follows.

@@ -10,7 +10,7 @@ use plimsoll_mysql::lexer::Token;
 use plimsoll_mysql::server::Flavor;
 
 use super::read_only::{Usage, usage};
-use super::{Facts, Destination, Trace, Why, classify};
+use super::{Destination, Facts, Trace, Why, classify};
 
 /// What a read of such a view needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

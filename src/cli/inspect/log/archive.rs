@@ -90,7 +90,8 @@ pub(super) fn upload(out: &mut impl Write, args: &Upload) -> anyhow::Result<Exit
         let mut catalog = runtime.block_on(archive.list_all())?;
         proven(reader, &archive, &catalog, Some(committed))?;
         while let Some(due) = due_in(reader, &catalog, Some(committed)) {
-            let packed = reader.archive_object(due.first, due.through, OBJECT_RAW_BYTES, LEVEL, |_| true)?;
+            let packed =
+                reader.archive_object(due.first, due.through, OBJECT_RAW_BYTES, LEVEL, |_| true)?;
             let Some(parcel) = packed else { break };
             runtime.block_on(archive.put(&parcel))?;
             catalog.extend([*parcel.label()]);
@@ -181,7 +182,11 @@ pub(super) fn fetch(args: &Fetch) -> anyhow::Result<()> {
         (Some(from), _) => from,
         (None, Some(last)) => catalog.begins(last.next()),
         (None, None) => {
-            return Err(plimsoll_node::Error::from(archive::Gap { url: config.url, lsn: Lsn::FIRST }).into());
+            return Err(plimsoll_node::Error::from(archive::Gap {
+                url: config.url,
+                lsn: Lsn::FIRST,
+            })
+            .into());
         }
     };
     archive::fill((runtime.handle(), &archive), &mut log, from, args.through, |_| true)?;

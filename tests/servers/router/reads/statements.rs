@@ -2,7 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
-use plimsoll::router::statement::{Facts, Destination, classify, harmless};
+use plimsoll::router::statement::{Destination, Facts, classify, harmless};
 
 use crate::support::playground::Server;
 use crate::support::{Context, Flavor, Playground, Result, ensure, on_both_flavors, sql};

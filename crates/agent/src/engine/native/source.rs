@@ -67,7 +67,10 @@ pub(crate) fn held(parts: &NativeParts) -> String {
 }
 
 /// The role of a source that was handed back: says so, and does nothing.
-pub(crate) async fn leave_alone(parts: NativeParts, cancellation: CancellationToken) -> Result<(), Error> {
+pub(crate) async fn leave_alone(
+    parts: NativeParts,
+    cancellation: CancellationToken,
+) -> Result<(), Error> {
     parts.shared.phase(MemberRole::Source, HANDED_BACK);
     let text = "the server was handed back to native replication: its COMMITs wait for no quorum. \
                 Run `plimsoll attach` to attach it again, or stop the agents";

@@ -35,9 +35,7 @@ async fn probe(parts: &HealthParts, own: &Server, address: String) {
         }
         let refused = state.as_ref().is_err_and(|error| error.kind == Kind::Login);
         let probe = match state {
-            Ok(state) if state.in_recovery && state.release_mark.is_none() => {
-                Probe::ReadOnly
-            }
+            Ok(state) if state.in_recovery && state.release_mark.is_none() => Probe::ReadOnly,
             Ok(state) if state.names_agent() && !state.is_bypassed() => Probe::Holding,
             Ok(_) => Probe::Unguarded,
             Err(error)

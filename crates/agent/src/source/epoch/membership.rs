@@ -79,8 +79,7 @@ impl<S: Source> EpochContext<'_, S> {
             let over = ToAckTask::Configs(vec![new], oneshot::channel().0);
             to_ack_task.send(over).await.map_err(|_| Error::task_failed())?;
             tracing::info!(generation, %lsn, "the change is committed under both configurations");
-            persist(&shared, Topic::Change, || link.config_committed(shipper, generation))
-                .await
+            persist(&shared, Topic::Change, || link.config_committed(shipper, generation)).await
         });
         Ok(())
     }

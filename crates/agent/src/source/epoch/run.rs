@@ -65,8 +65,12 @@ pub(crate) async fn run(
     let (to_ack_task, from_stamper) = mpsc::channel(SHIPPED_QUEUE);
     let (events, peer_events) = mpsc::channel(REPORT_QUEUE);
     let window = Arc::new(Window::new(adopted_log.epochs.clone()));
-    let mut ack_handle =
-        tokio::spawn(ack_task.run(from_stamper, peer_events, parts.log.clone(), cancellation.clone()));
+    let mut ack_handle = tokio::spawn(ack_task.run(
+        from_stamper,
+        peer_events,
+        parts.log.clone(),
+        cancellation.clone(),
+    ));
     let grant = Arc::new(grant);
     let context = shared_by_senders(parts, (&grant, &window), commit.clone(), events);
     let others: Vec<MemberAddress> =

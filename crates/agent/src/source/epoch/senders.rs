@@ -25,7 +25,13 @@ impl Senders {
     /// Sends to nobody yet. No sender outlives `cancellation`.
     pub fn new(context: SenderContext, cancellation: &CancellationToken) -> Senders {
         let (running, reached) = (BTreeMap::new(), BTreeMap::new());
-        Senders { context, cancellation: cancellation.clone(), running, reached, tasks: JoinSet::new() }
+        Senders {
+            context,
+            cancellation: cancellation.clone(),
+            running,
+            reached,
+            tasks: JoinSet::new(),
+        }
     }
 
     /// Sends to `others` and to nobody else, voters or not: a new member must catch up before it votes.

@@ -4,11 +4,11 @@ use plimsoll_mysql::server::{Row, Session, quote};
 use plimsoll_node::cluster::MemberName;
 use wal::{BinlogPosition, ClusterId, Epoch, Lsn, Timestamp};
 
-use crate::missing_table::unless_missing;
 use crate::apply::Error;
 use crate::apply::ddl::overrides;
 use crate::apply::plan::schedule::Mark;
 use crate::apply::plan::work::Origin;
+use crate::missing_table::unless_missing;
 
 /// In place of the cluster's id while the server is seeded, so that no release applies to it or promotes it (I21).
 pub(crate) const UNFINISHED_SEED: &str = "unfinished seed";

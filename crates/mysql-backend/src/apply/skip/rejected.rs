@@ -62,7 +62,8 @@ pub(in crate::apply) async fn check_intent(
         Body::Transaction(one) | Body::ChunkEnd(one) => (one.gtid, Some(one.start)),
         _ => (None, None),
     };
-    let place = RecordLocation { lsn, timestamp: record.timestamp, gtid, position, tables: Vec::new() };
+    let place =
+        RecordLocation { lsn, timestamp: record.timestamp, gtid, position, tables: Vec::new() };
     Err(Error::Ambiguous.at(&place))
 }
 

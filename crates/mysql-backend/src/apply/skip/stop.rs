@@ -80,7 +80,8 @@ mod tests {
     #[test]
     fn only_the_error_of_one_transaction_offers_a_skip() {
         let (lsn, timestamp) = (Lsn::new(7).unwrap(), Timestamp::from_bits(513).unwrap());
-        let place = RecordLocation { lsn, timestamp, gtid: None, position: None, tables: Vec::new() };
+        let place =
+            RecordLocation { lsn, timestamp, gtid: None, position: None, tables: Vec::new() };
         let missing =
             server::Error::Server { code: 1032, state: "HY000".into(), message: "".into() };
         for (error, skippable, rejected) in [

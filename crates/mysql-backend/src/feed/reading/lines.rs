@@ -45,7 +45,9 @@ impl Reading {
         let mut is_first = true;
         for one in numbered {
             let mut one = one.map_err(|source| match source {
-                changes::Error::Unrepresentable { .. } if self.definitions.take_missed() => NO_SERVER,
+                changes::Error::Unrepresentable { .. } if self.definitions.take_missed() => {
+                    NO_SERVER
+                }
                 source => line::undecodable(&envelope, source),
             })?;
             if std::mem::take(&mut is_first) {

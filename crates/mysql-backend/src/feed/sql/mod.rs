@@ -68,7 +68,11 @@ impl SqlEncoder {
     }
 
     /// Encodes the next change.
-    pub fn say(&mut self, one: &Numbered, dialect: Dialect) -> Result<EncodedChange, Inexpressible> {
+    pub fn say(
+        &mut self,
+        one: &Numbered,
+        dialect: Dialect,
+    ) -> Result<EncodedChange, Inexpressible> {
         match &one.change {
             Change::Row(row) => self.row(row, one.last),
             Change::Statement { event, text, .. } => self.statement(event, text, dialect),

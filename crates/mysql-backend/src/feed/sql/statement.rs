@@ -4,7 +4,7 @@ use plimsoll_mysql::binlog::{self, Event, QueryEvent, QueryRole, StatusVars};
 use plimsoll_mysql::changes::{Dialect, charset_of_collation, credentials};
 use plimsoll_mysql::server::{Flavor, quote_name};
 
-use super::{EncodedChange, SESSION, Inexpressible};
+use super::{EncodedChange, Inexpressible, SESSION};
 use crate::apply::ddl::rewrite::{self, Rewrite};
 use crate::apply::sql::context;
 use crate::apply::sql::statement::Statement;
@@ -49,7 +49,10 @@ pub fn encode(
     }
     if query.error_code != 0 && !rewrite::is_drop(&statement) {
         let error = query.error_code;
-        return Err(Inexpressible(format!("a statement that failed partway ({:?}: {error})", head())));
+        return Err(Inexpressible(format!(
+            "a statement that failed partway ({:?}: {error})",
+            head()
+        )));
     }
     let invoker = vars.invoker.map(|invoker| rewrite::account(invoker, flavor));
     // An object that the target lacks was missing at the source too.

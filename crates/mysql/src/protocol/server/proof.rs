@@ -4,7 +4,7 @@ use mysql_common::auth::plugins::caching_sha2_password::scramble_sha256;
 use mysql_common::auth::plugins::mysql_native_password::scramble_native;
 use ring::{digest, hmac};
 
-use super::handshake::{ASK_IN_FULL, Failure, NATIVE, AuthExchange, nonce};
+use super::handshake::{ASK_IN_FULL, AuthExchange, Failure, NATIVE, nonce};
 
 const PROVEN: u8 = 3;
 

@@ -11,7 +11,7 @@ use crate::mysql::backend::Backend;
 use crate::mysql::routing::places::CommandContext;
 use crate::mysql::session::Session;
 use crate::mysql::session::literal::number;
-use crate::statement::{Facts, Destination, classify};
+use crate::statement::{Destination, Facts, classify};
 
 /// Only so much of a statement is searched for function names.
 const SEARCHED: usize = 4096;

@@ -91,8 +91,11 @@ impl Session {
         }
         // KILL closes a connection cleanly.
         let orderly = !backend.pipe.is_broken();
-        let cause =
-            if backend.pipe.has_unexpected_input() { self.cause(&running).await } else { Cause::Failure };
+        let cause = if backend.pipe.has_unexpected_input() {
+            self.cause(&running).await
+        } else {
+            Cause::Failure
+        };
         if cause == Cause::Killed {
             return Failure::Client;
         }

@@ -18,7 +18,7 @@ use plimsoll_mysql::binlog::reader::Reader;
 use plimsoll_mysql::protocol::login::LoginOptions;
 use plimsoll_mysql::protocol::server::compressed::Compression;
 use plimsoll_mysql::protocol::server::handshake::{
-    Failure, Hello, NATIVE, NONCE, Offer, SHA2, AuthExchange, greet, usual_plugin,
+    AuthExchange, Failure, Hello, NATIVE, NONCE, Offer, SHA2, greet, usual_plugin,
 };
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_node::explain::Code;
@@ -105,7 +105,12 @@ impl LoginAttempt<'_> {
         Ok(self.authenticated(user, manner, &trial))
     }
 
-    fn authenticated(&self, user: User, manner: LoginOptions, trial: &AuthExchange<'_>) -> Authenticated {
+    fn authenticated(
+        &self,
+        user: User,
+        manner: LoginOptions,
+        trial: &AuthExchange<'_>,
+    ) -> Authenticated {
         let message = trial.certificate_proof(self.shared.tls.as_ref(), &user.credential());
         Authenticated {
             user,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use plimsoll_mysql::access::{Accounts, Admission, Client};
 use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::login::sha1;
-use plimsoll_mysql::protocol::server::handshake::{Credential, AuthExchange, recover};
+use plimsoll_mysql::protocol::server::handshake::{AuthExchange, Credential, recover};
 use plimsoll_node::config::Secret;
 use plimsoll_node::explain::Code;
 use tokio::time::{Instant, timeout};

@@ -187,7 +187,11 @@ impl Reads {
 
     /// What must be visible at the source before it answers a read that no other server can. Only the level and the
     /// given tokens count, since the session's own writes are there. Fails for an invalid token.
-    pub(crate) fn need_at_source(&self, options: &ReadOptions, fleet: &Fleet) -> Result<Need, Unserved> {
+    pub(crate) fn need_at_source(
+        &self,
+        options: &ReadOptions,
+        fleet: &Fleet,
+    ) -> Result<Need, Unserved> {
         Ok(match self.demand(options, fleet)? {
             (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
             (Level::Bounded(age), None) => Need::Within(age),

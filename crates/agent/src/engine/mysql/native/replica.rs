@@ -12,8 +12,8 @@ use plimsoll_node::explain::Code;
 use tokio::time::{Instant, sleep, timeout};
 use wal::{Body, LogReader, Lsn, Timestamp};
 
-use crate::engine::mysql::capture::bad_start;
 use crate::engine::mysql::applier::apply_through;
+use crate::engine::mysql::capture::bad_start;
 use crate::engine::mysql::session::prepared;
 use crate::engine::native::NativeParts;
 use crate::engine::native::request::{NativePosition, refused};
@@ -125,10 +125,7 @@ async fn end_applier<'a>(
 fn at(reader: &LogReader, from: NativePosition, lsn: Option<Lsn>) -> Result<NativePosition, Error> {
     let Some(lsn) = lsn.filter(|lsn| *lsn > from.lsn) else { return Ok(from) };
     let mut place = NativePosition { lsn, ..from.clone() };
-    let mut gtids: GtidSet = place
-        .gtids
-        .parse()
-        .map_err(bad_start)?;
+    let mut gtids: GtidSet = place.gtids.parse().map_err(bad_start)?;
     let mut cursor = reader.cursor(from.lsn.next())?;
     while let Some(frame) = cursor.next_frame(lsn)? {
         let records = frame.records()?;

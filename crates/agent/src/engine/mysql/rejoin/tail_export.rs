@@ -89,7 +89,9 @@ fn say(
         let one = one?;
         match encoder.say(&one, dialect) {
             Ok(said) => text.extend_from_slice(&said.sql),
-            Err(inexpressible) => text.extend(comment(&format!("{inexpressible}: {}", plain(&one)))),
+            Err(inexpressible) => {
+                text.extend(comment(&format!("{inexpressible}: {}", plain(&one))))
+            }
         }
     }
     Ok(())

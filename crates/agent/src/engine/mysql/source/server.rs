@@ -219,9 +219,17 @@ impl Source for Mysql {
         Ok(())
     }
 
-    async fn resume(&mut self, log: &LogState, cancellation: &CancellationToken) -> Result<Resumed, Error> {
-        let (control, prepared) =
-            self.control.borrow().clone().zip(self.prepared.take()).ok_or_else(Error::task_failed)?;
+    async fn resume(
+        &mut self,
+        log: &LogState,
+        cancellation: &CancellationToken,
+    ) -> Result<Resumed, Error> {
+        let (control, prepared) = self
+            .control
+            .borrow()
+            .clone()
+            .zip(self.prepared.take())
+            .ok_or_else(Error::task_failed)?;
         let mut control = control.lock().await;
         let logged = Executed::logged(self.parts.log.reader(), log.tail).await;
         let resuming = prepare::resume_at(
@@ -237,8 +245,10 @@ impl Source for Mysql {
         self.executed = Executed::new(logged.filter(|_| dump.gap.is_none()), trusts_source);
         (self.dump, self.definitions) = (Some(dump), Outbox::default());
         let (server, shared) = (self.server.connection.clone(), self.parts.shared.clone());
-        self.guarding =
-            self.guard.take().map(|guard| tokio::spawn(guard.run(server, shared, cancellation.clone())));
+        self.guarding = self
+            .guard
+            .take()
+            .map(|guard| tokio::spawn(guard.run(server, shared, cancellation.clone())));
         Ok(resumed)
     }
 
@@ -267,7 +277,8 @@ impl Source for Mysql {
         Box::pin(async move {
             let ((mut reader, from), control) = next.ok_or_else(Error::task_failed)?;
             let opened =
-                open_tail(&mut *control.lock().await, &mut reader, from, released, cancellation).await?;
+                open_tail(&mut *control.lock().await, &mut reader, from, released, cancellation)
+                    .await?;
             Ok(connection(&reader, opened))
         })
     }

@@ -7,7 +7,8 @@ use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_mysql_backend::snapshot::Later;
 use plimsoll_mysql_backend::verify::xa_commit::Unfinished;
 use plimsoll_mysql_backend::verify::{
-    self,    SnapshotPosition, Reading, UpTo, by_rows, place, position_of_gtids, same_data, settle, snapshot, unheld,
+    self, Reading, SnapshotPosition, UpTo, by_rows, place, position_of_gtids, same_data, settle,
+    snapshot, unheld,
 };
 use plimsoll_node::Error;
 use plimsoll_node::config::{AgentServer, ServerConfig};
@@ -123,7 +124,10 @@ pub(crate) async fn logged(parts: &VerifyParts) -> Result<Lsn, Error> {
     logged.ok_or_else(|| verify::no_position("the log did not catch up with the binlog"))
 }
 
-async fn mariadb(parts: &VerifyParts, session: &mut Session) -> Result<Option<SnapshotPosition>, Error> {
+async fn mariadb(
+    parts: &VerifyParts,
+    session: &mut Session,
+) -> Result<Option<SnapshotPosition>, Error> {
     let unfinished = Unfinished::read(session).await?;
     let position = snapshot::open_mariadb(session).await?;
     logged(parts).await?;
@@ -152,7 +156,10 @@ pub(crate) async fn mysql_by_rows(
     Ok(found.filter(|_| !read.iter().any(|(database, table)| later.may_redefine(database, table))))
 }
 
-async fn mysql_unheld(parts: &VerifyParts, session: &mut Session) -> Result<Option<SnapshotPosition>, Error> {
+async fn mysql_unheld(
+    parts: &VerifyParts,
+    session: &mut Session,
+) -> Result<Option<SnapshotPosition>, Error> {
     tokio::time::sleep(unheld::PAUSE).await;
     let Some(executed) = unheld::open(session).await? else { return Ok(None) };
     let through = logged(parts).await?;
@@ -162,7 +169,10 @@ async fn mysql_unheld(parts: &VerifyParts, session: &mut Session) -> Result<Opti
     found.map_err(|_| verify::unexpected("reading the log"))?
 }
 
-async fn mysql(parts: &VerifyParts, session: &mut Session) -> Result<Option<SnapshotPosition>, Error> {
+async fn mysql(
+    parts: &VerifyParts,
+    session: &mut Session,
+) -> Result<Option<SnapshotPosition>, Error> {
     // A commit needs no flush here: this log may lag what its quorum has acknowledged.
     let released = || {
         let (released, written) =

@@ -24,7 +24,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 const CATCHES_UP: Duration = Duration::from_secs(540);
 
 /// The end of the WAL, and the last committed record. `None` if the server is detached.
-pub(crate) async fn place(parts: &NativeParts, server: &Server) -> Result<Option<NativePosition>, Error> {
+pub(crate) async fn place(
+    parts: &NativeParts,
+    server: &Server,
+) -> Result<Option<NativePosition>, Error> {
     if parts.attachment.now() == Attachment::Detached {
         return Ok(None);
     }

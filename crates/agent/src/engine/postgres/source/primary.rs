@@ -365,7 +365,10 @@ impl Source for Primary {
             Ok((capture, Some(Box::new(ack) as Box<dyn Ack>)))
         };
         Box::pin(async move {
-            cancellation.run_until_cancelled(open).await.ok_or_else(plimsoll_node::Error::task_failed)?
+            cancellation
+                .run_until_cancelled(open)
+                .await
+                .ok_or_else(plimsoll_node::Error::task_failed)?
         })
     }
 
