@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::support::playground::NO_REPAIR;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
@@ -14,7 +15,7 @@ on_both_flavors!(
 const SOON: Duration = Duration::from_secs(30);
 
 async fn a_conflict_stops_one_replica_with_its_reason(flavor: Flavor) -> Result<()> {
-    let play = Playground::start(flavor).await?;
+    let play = Playground::start_with(flavor, &NO_REPAIR).await?;
     let source = play.source()?;
     sql::run(&source, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     compare::caught_up(&play).await?;
