@@ -38,8 +38,11 @@ pub(crate) async fn run(
     parts.shared.change(|state| state.in_role.unfit = Some(unfit));
     let status = watch::Sender::new(Status::default());
     let mut view = parts.view.clone();
-    let ships_wal =
-        |view: &Option<View>| view.as_ref().is_some_and(|view| view.log_format.is_postgres());
+    // After a restart the log shows it before a view arrives, and the applier must not touch its database meanwhile.
+    let holds_wal = wal::postgres::holds_wal(parts.log.reader());
+    let ships_wal = |view: &Option<View>| {
+        holds_wal || view.as_ref().is_some_and(|view| view.log_format.is_postgres())
+    };
     while !stop.is_cancelled() {
         status.send_modify(|status| {
             *status = Status {
