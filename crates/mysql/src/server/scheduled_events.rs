@@ -14,6 +14,7 @@ use super::{Error, Flavor, Row, Session, quote, quote_bytes, quote_name, text};
 use crate::server::connection::session_state;
 
 const AS_REPLICA: [&str; 2] = ["DISABLE ON REPLICA", "DISABLE ON SLAVE"];
+const TABLE_DENIED: u16 = 1142;
 const ENABLED: &str = "STATUS = 'ENABLED'";
 /// A one-time event that has run is dropped, which replicates, or with ON COMPLETION PRESERVE disabled, which does
 /// not. Enabling that one would run it again.
@@ -138,17 +139,20 @@ async fn alter(session: &mut Session, event: &Row, spellings: &[&str]) -> Result
         "SET sql_log_bin=0, sql_mode={mode}, character_set_client={charset}, collation_connection={collation}"
     );
     session.execute(context).await?;
+    // In the same request, so that the server runs both even if the agent stops meanwhile.
+    let tail = restore_database_collation(session.flavor(), event);
     let mut altered = Ok(());
     for status in spellings {
-        altered = session.execute([&head, status.as_bytes()].concat()).await.map(drop);
+        let sql = [&head, status.as_bytes(), tail.as_bytes()].concat();
+        altered = session.execute(sql).await.map(drop);
         match altered.as_ref().map_err(Error::number) {
-            Err(Some(SYNTAX)) => {}
+            Err(Some(SYNTAX)) => continue,
+            // An account that was configured by hand may not update `mysql.event`. The status has changed all the same.
+            Err(Some(TABLE_DENIED)) => altered = Ok(()),
             Err(None) => return altered,
-            _ => break,
+            _ => {}
         }
-    }
-    if altered.is_ok() && session.flavor() == Flavor::Mariadb {
-        restore_database_collation(session, event).await?;
+        break;
     }
     session.execute(session_state::variables()).await?;
     altered
@@ -156,14 +160,12 @@ async fn alter(session: &mut Session, event: &Row, spellings: &[&str]) -> Result
 
 /// ALTER EVENT also stores its database's present collation, which the event's string variables get. MySQL has no table
 /// in which to set the former one again.
-async fn restore_database_collation(session: &mut Session, event: &Row) -> Result<(), Error> {
+fn restore_database_collation(flavor: Flavor, event: &Row) -> String {
     let [schema, name, collation] = [0, 1, 6].map(|at| quote_bytes(text(event, at).as_bytes()));
-    let sql = format!(
-        "UPDATE mysql.event SET db_collation = {collation} WHERE db = {schema} AND name = {name}"
-    );
-    match session.execute(sql).await {
-        // An account that was configured by hand may lack the privilege. The status has changed all the same.
-        Err(error) if error.number().is_none() => Err(error),
-        _ => Ok(()),
+    match flavor {
+        Flavor::Mariadb => format!(
+            ";UPDATE mysql.event SET db_collation = {collation} WHERE db = {schema} AND name = {name}"
+        ),
+        Flavor::Mysql => String::new(),
     }
 }
