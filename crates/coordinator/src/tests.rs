@@ -311,6 +311,29 @@ async fn a_killed_coordinator_is_found_again_with_all_it_promised() {
 }
 
 /// The agent keeps what it knows whatever the older store says, also after a restart.
+/// On this single thread, the new link connects only after its log was refilled.
+#[tokio::test]
+async fn a_rolled_back_log_loses_its_vote_although_it_was_refilled_before_it_registered() {
+    let folder = tempfile::tempdir().unwrap();
+    let coordinator = Running::start(config(folder.path(), "127.0.0.1:0", 1)).await;
+    let mut before = Agent::start(&[&coordinator.agents], "s1");
+    let incarnation = before.make_log(1).await;
+    before.handle.grant(incarnation).await.unwrap();
+    before.at(MemberRole::Source, 9, 9);
+    coordinator.until("a report", |status| status.commit_lsn == Some(9)).await;
+    // A grant stores the reported positions.
+    before.handle.grant(incarnation).await.unwrap();
+    let tail = Lsn::new(4).map(|lsn| LogPoint { epoch: Epoch::FIRST, lsn });
+    let rolled_back = Registration { tail, ..before.registration.clone() };
+    drop(before);
+
+    let mut after = Agent::start(&[&coordinator.agents], "s1");
+    after.handle.register(rolled_back);
+    after.at(MemberRole::Source, 12, 12);
+    after.view(|view| view.as_ref().is_some_and(|view| view.shortened.len() == 1)).await;
+    coordinator.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_store_sends_agents_no_view() {
     let folder = tempfile::tempdir().unwrap();

@@ -95,3 +95,33 @@ fn a_log_that_is_rolled_back_corrupt_or_too_far_behind_is_replaced() {
         play.end().await
     });
 }
+
+/// The store has no position after the snapshot's, so only the source can know that records were lost.
+#[test]
+fn a_log_that_is_rolled_back_without_a_coordinator_is_replaced() {
+    run_within(2 * WITHIN, Flavor::Mariadb, async |flavor| {
+        let play = Playground::start_with(flavor, &["--promote", "auto"]).await?;
+        let (source, s3) = (play.source()?, play.server("s3")?);
+        let table = "CREATE TABLE test.bulk (id INT AUTO_INCREMENT PRIMARY KEY)";
+        sql::run(&source, &["CREATE DATABASE IF NOT EXISTS test", table]).await?;
+        compare::caught_up(&play).await?;
+        let data_dir = s3.agent.log.parent().context("no data_dir")?;
+        let snapshot = data_dir.with_extension("snapshot");
+
+        play.signal("coordinator-1", Signal::Kill).await?;
+        play.signal(AGENT, Signal::Kill).await?;
+        ensure!(Command::new("cp").arg("-a").args([data_dir, &snapshot]).status()?.success());
+        play.restart(AGENT).await?;
+        // This commit needs the report of s3.
+        play.signal("s2-agent", Signal::Kill).await?;
+        sql::run(&source, &["INSERT INTO test.bulk VALUES ()"]).await?;
+        play.restart("s2-agent").await?;
+        play.signal(AGENT, Signal::Kill).await?;
+        fs::remove_dir_all(data_dir)?;
+        fs::rename(&snapshot, data_dir)?;
+        play.restart(AGENT).await?;
+        play.restart("coordinator-1").await?;
+        returns(&play, 1).await?;
+        play.end().await
+    });
+}

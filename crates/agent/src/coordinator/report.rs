@@ -104,6 +104,7 @@ fn update_report(parts: &CoordinatorParts) {
         matched_committed: matched,
         serving,
         waiting_for: state.in_epoch.waiting_for,
+        shortened: state.in_epoch.shortened.into_iter().collect(),
         state: hold.map_or(state.phase, str::to_owned),
         alarms,
         protection,

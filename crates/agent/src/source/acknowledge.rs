@@ -240,6 +240,9 @@ impl AckTask {
                     None => state.in_epoch.peers.remove(&member),
                 };
             }),
+            PeerEvent::Shortened(voter) => self.shared.change(|state| {
+                state.in_epoch.shortened.insert(voter);
+            }),
             PeerEvent::Damaged { member, trouble } => {
                 self.shared.damage_met();
                 self.shared.change(|state| {

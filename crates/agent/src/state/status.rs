@@ -1,8 +1,8 @@
 //! The agent's status: role, phase, alarms, and what is known about its server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use plimsoll_node::cluster::MemberName;
+use plimsoll_node::cluster::{MemberName, Voter};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::freshness::message::BinlogPort;
 use plimsoll_replication::report::{
@@ -131,6 +131,9 @@ pub(crate) struct EpochState {
     pub waiting_for: Vec<MemberName>,
     /// Members with a connection problem, and the problem.
     pub peers: BTreeMap<MemberName, String>,
+    /// The logs that have lost records (I16).
+    #[serde(skip)]
+    pub shortened: BTreeSet<Voter>,
     /// Source only: the server answers but commits nothing, despite a quorum.
     pub stuck: bool,
     /// Present once the server takes writes.

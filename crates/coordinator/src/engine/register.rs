@@ -117,11 +117,22 @@ impl Engine {
             return false;
         };
         let whole = tail.is_some_and(|tail| tail.lsn >= reached.lsn && tail.epoch >= reached.epoch);
-        if whole || self.state.shortened.contains(voter) {
-            return false;
+        !whole && self.exclude(voter)
+    }
+
+    /// Excludes the logs that a source has found shortened.
+    pub(super) fn shortened(&mut self, voters: &[Voter]) -> Vec<Command> {
+        let changed = voters.iter().fold(false, |changed, voter| self.exclude(voter) || changed);
+        if changed { vec![self.save(), Command::Publish] } else { Vec::new() }
+    }
+
+    /// Returns `false` if the log was excluded already.
+    fn exclude(&mut self, voter: &Voter) -> bool {
+        let is_new = !self.state.shortened.contains(voter);
+        if is_new {
+            self.state.shortened.push(voter.clone());
         }
-        self.state.shortened.push(voter.clone());
-        true
+        is_new
     }
 
     /// Keeps the highest point of each voter, and saves the state if one has grown.

@@ -396,13 +396,14 @@ impl<S: DocumentStore> Core<S> {
     }
 
     async fn note_reached(&mut self) -> Result<(), Error> {
-        let (points, shipper) = {
+        let (points, shortened, shipper) = {
             let reports = self.reports.lock();
-            (reports.reached(), reports.shipper())
+            (reports.reached(), reports.shortened(), reports.shipper())
         };
         if let Some((member, shipper)) = shipper {
             self.handle(Event::Follows(member, shipper), Answering::Nobody).await?;
         }
+        self.handle(Event::Shortened(shortened), Answering::Nobody).await?;
         self.handle(Event::Reached(points), Answering::Nobody).await
     }
 

@@ -286,6 +286,11 @@ impl Reports {
         self.members.iter().filter_map(reached).collect()
     }
 
+    /// The logs that a source has found shortened (I16).
+    pub fn shortened(&self) -> Vec<Voter> {
+        self.members.values().flat_map(|entry| entry.report.shortened.clone()).collect()
+    }
+
     /// The caught-up logs of live members. With `applied`, a replica's server must have caught up too.
     pub fn ready(&self, applied: bool, now: Instant) -> Vec<Voter> {
         let ready = |(member, entry): (&MemberName, &Entry)| {

@@ -55,6 +55,8 @@ pub struct CoordinatorLink {
     remembered_controls: Controls,
     /// This agent's last grant, which counts as promised.
     granted: Option<Shipper>,
+    /// Whether this process has sent a report to any coordinator.
+    has_reported: bool,
     state: watch::Sender<LinkState>,
 }
 
@@ -103,6 +105,7 @@ impl CoordinatorLink {
             remembered: None,
             remembered_controls: Controls::default(),
             granted: None,
+            has_reported: false,
             state,
         };
         (link, handle, view_receiver)
@@ -246,12 +249,16 @@ impl CoordinatorLink {
         end
     }
 
-    /// The current registration. It has the log's current end, or the log would appear shortened (I16), and the
-    /// current promise.
+    /// The current registration, with the current promise.
+    ///
+    /// The coordinator compares its `tail` with this member's earlier reports (I16). Until this process has reported,
+    /// that must be the end at which the log was opened: the source may already have refilled a rolled-back log.
     fn registration(&mut self) -> Registration {
         let mut registration = self.registration.borrow_and_update().clone();
         let Report { flushed, shipper, .. } = *self.report.borrow();
-        registration.tail = registration.tail.max(flushed);
+        if self.has_reported {
+            registration.tail = registration.tail.max(flushed);
+        }
         let shippers = [self.granted, shipper];
         let epochs = shippers.iter().flatten().map(|shipper| shipper.epoch);
         registration.promised = epochs.chain(registration.promised).max();
@@ -363,6 +370,7 @@ impl Session<'_> {
                 }
                 () = sleep_until(report_at), if self.registered => {
                     let report = link.report.borrow_and_update().encode();
+                    link.has_reported = true;
                     self.send(REPORT, &report).await?;
                     sent_at = Instant::now();
                     self.reports += 1;

@@ -1,6 +1,6 @@
 //! What an agent reports to the coordinator.
 
-use plimsoll_node::cluster::{MemberName, Shipper};
+use plimsoll_node::cluster::{MemberName, Shipper, Voter};
 use plimsoll_node::config::Promotion;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wire::UPGRADE_STEP;
@@ -69,6 +69,9 @@ pub struct Report {
     /// The members whose agents it cannot connect to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<MemberName>,
+    /// At the source: the logs that came back without records that they had reported in this epoch (I16).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shortened: Vec<Voter>,
     /// At the source: the mark that `plimsoll release` left on its server.
     pub released: Option<String>,
     /// At the source: the agent keeps failing to start an epoch, for a cause on its own host.

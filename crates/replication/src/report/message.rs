@@ -113,7 +113,7 @@ pub struct Registration {
     pub http: String,
     /// Its server; `None` for a witness.
     pub server: Option<ServerAddress>,
-    /// The last flushed record of its log, as recovered. When the link registers again, it uses the newest report's
+    /// The last flushed record of its log, as recovered. Once the process has reported, it is the newest report's
     /// `flushed`. A log that is shorter than once reported cannot vote (I16).
     pub tail: Option<LogPoint>,
     /// The highest epoch it has promised. One that the store does not know shows a restored store.
