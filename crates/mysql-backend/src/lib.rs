@@ -1,7 +1,5 @@
 //! What an agent does with a MySQL or MariaDB server: checks its settings, applies the log to it,
 //! compares it with the source, and turns the log into a change feed.
-//!
-//! Programs should depend on the `plimsoll` crate, which re-exports the public API.
 
 pub mod doctor;
 pub mod apply;
@@ -16,6 +14,7 @@ pub mod restore;
 pub mod schema;
 pub mod seed;
 pub mod snapshot;
+pub mod snapshot_position;
 mod table_sql;
 
 pub use apply::views;

@@ -76,6 +76,6 @@ impl LocalServer for Engine {
     }
 
     async fn send_snapshot(&self, connection: (Sender, Receiver), request: Message) {
-        mysql::snapshot::donor::serve(connection, request, self.parts.verify()).await;
+        mysql::snapshot::donor::serve(connection, request, self.parts.snapshot()).await;
     }
 }

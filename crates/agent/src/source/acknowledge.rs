@@ -102,7 +102,7 @@ pub(crate) struct AckTask {
     repeat: bool,
     /// Frames by their last record, when they were handed to the members, and their transactions.
     shipped_at: VecDeque<(Lsn, Instant, u64)>,
-    /// A verification takes it while nothing may become visible at the source.
+    /// A PostgreSQL source holds it while it checks that a commit waits.
     acks: Arc<Mutex<()>>,
     commit_seconds: metrics::Histogram,
     transactions: metrics::Counter,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use plimsoll_mysql::protocol::server::ok::Status;
 use plimsoll_mysql::server::{self, Flavor, quote, text};
 use plimsoll_mysql_backend::apply::{Role as CheckpointRole, read_checkpoint};
+use plimsoll_mysql_backend::snapshot_position::begin_at_mariadb;
 use plimsoll_mysql_backend::verify;
 use tokio::time::{Instant, sleep, timeout};
 use wal::{BinlogPosition, Lsn};
@@ -210,7 +211,7 @@ impl Session<'_> {
 
     async fn source_now(&self, own: &mut server::Session) -> Result<Lsn, Error> {
         if own.flavor() == Flavor::Mariadb {
-            let position = verify::snapshot::open_mariadb(own).await?;
+            let position = begin_at_mariadb(own).await?;
             return Ok(self.source_at(position).await?.lsn);
         }
         // MySQL's position includes transactions that still wait for their ACK.

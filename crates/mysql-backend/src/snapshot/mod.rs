@@ -17,7 +17,6 @@ pub mod held;
 pub(crate) mod kept_locks;
 pub(crate) mod labels;
 mod later;
-pub mod locked;
 mod offsets;
 pub(crate) mod outline;
 mod prepared;

@@ -13,23 +13,17 @@
 //! a digest; a row that cannot be digested is an error, never left out.
 //!
 //! `table_sql` makes SQL of columns and of key ranges, `select` whole statements; `catalog` and
-//! `reading` run them; `snapshot` opens, and `place` finds the record that the source's snapshot
-//! shows; `compare` and `locate` decide; `message` has the messages between the subcommand and the agents.
-//! Does not: pause an applier or the ACKs, keep a lease (agent), iterate over tables and report (cli).
+//! `reading` run them; `compare` and `locate` decide; `message` has the messages between the subcommand and the agents.
+//! Does not: open snapshots, pause an applier, keep a lease (agent), iterate over tables and report (cli).
 
-pub mod by_rows;
 mod across_versions;
 mod catalog;
 mod compare;
 mod error;
 mod locate;
 mod message;
-mod place;
 mod reading;
 mod select;
-pub mod snapshot;
-pub mod unheld;
-pub mod xa_commit;
 
 pub use crate::table_sql::column::Column;
 pub use crate::table_sql::key::{Key, Range, Shown, shown};
@@ -41,6 +35,4 @@ pub use message::{
     Ask, Catalog, Chunk, Held, Nothing, Object, ObjectKind, Refusal, Request, RowPrint, Rows,
     Snapshot, Table, TableName,
 };
-pub use place::position_of_gtids;
-pub use place::{SnapshotPosition, UpTo, place, same_data};
 pub use reading::{Reading, settle};

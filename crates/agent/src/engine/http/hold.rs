@@ -8,7 +8,7 @@ use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use plimsoll_mysql_backend::apply;
-use plimsoll_mysql_backend::verify::same_data;
+use plimsoll_mysql_backend::snapshot_position::same_data;
 use plimsoll_mysql_backend::xa_branches::{self, Event};
 use plimsoll_mysql_to_postgres::connect::Session;
 use plimsoll_mysql_to_postgres::store::Checkpoint;

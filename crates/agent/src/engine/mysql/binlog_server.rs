@@ -22,7 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use wal::{BinlogPosition, Lsn};
 
 use super::parts::MysqlParts;
-use super::verify::snapshot::logged;
+use super::snapshot::position::logged;
 use crate::engine::thread::on_own_thread;
 use crate::inquiry::{Inquiry, Peer, ask_once};
 use crate::state::Topic;
@@ -151,7 +151,7 @@ impl Member for MysqlParts {
     }
 
     async fn logged(&self) -> Result<Lsn, String> {
-        logged(&self.verify()).await.map_err(|error| causes(&error))
+        logged(&self.snapshot()).await.map_err(|error| causes(&error))
     }
 
     async fn source_log(&self) -> Option<LogEnd> {

@@ -15,7 +15,7 @@ use wal::Lsn;
 use super::locks::yielding_session;
 use super::parts::MysqlParts;
 use super::session::check_server;
-use super::verify::snapshot::logged;
+use super::snapshot::position::logged;
 use crate::inquiry::{Inquiry, Peer};
 
 /// For a replica to apply what is committed. A slower one leaves the question to the source.
@@ -84,7 +84,7 @@ pub(crate) async fn at_own_server(
     let rows = Box::pin(rows).await.inspect_err(note).ok()?;
     let through = match role {
         MemberRole::Source => {
-            timeout(LOGGED_WITHIN, logged(&parts.verify())).await.ok().and_then(Result::ok)
+            timeout(LOGGED_WITHIN, logged(&parts.snapshot())).await.ok().and_then(Result::ok)
         }
         _ => *parts.log.visible().borrow(),
     };

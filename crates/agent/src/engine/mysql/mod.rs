@@ -1,8 +1,8 @@
 //! A member's MySQL or MariaDB server, and the change feed of their log.
 //!
 //! `source` and `replica` are the roles. `capture` reads the binlog, `semi_sync` makes COMMITs wait for the quorum, and
-//! `health` detects failures. `rejoin` and `native` bring a server into or out of the cluster, `eligibility` and `verify`
-//! check its data, and `seed` fills it from another member's `snapshot`. `durability` relaxes its flushes. Periodic checks share the `monitor`.
+//! `health` detects failures. `rejoin` and `native` bring a server into or out of the cluster, `eligibility`
+//! checks its data, and `seed` fills it from another member's `snapshot`. `durability` relaxes its flushes. Periodic checks share the `monitor`.
 //! `binlog_server` serves the log to native replicas and CDC tools.
 
 mod accounts;
@@ -35,7 +35,6 @@ pub(crate) mod session;
 pub(crate) mod snapshot;
 pub(crate) mod source;
 mod startup;
-pub(crate) mod verify;
 
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

@@ -21,8 +21,8 @@ use super::rejoin::discarded::Discarded;
 use super::rejoin::held_tail::Slot;
 use super::seed::{SeedParts, basis};
 use super::semi_sync::SemiSyncParts;
-use super::verify::VerifyParts;
-use super::verify::lease::Verifications;
+use super::snapshot::SnapshotParts;
+use super::snapshot::lease::Verifications;
 use crate::parts::Parts;
 
 /// Clones share everything.
@@ -134,14 +134,13 @@ impl MysqlParts {
         }
     }
 
-    pub fn verify(&self) -> VerifyParts {
-        VerifyParts {
+    pub fn snapshot(&self) -> SnapshotParts {
+        SnapshotParts {
             config: self.config.clone(),
             log: self.log.clone(),
             shared: self.shared.clone(),
             applied: self.applied.clone(),
             catch_up: self.catch_up.clone(),
-            acks: self.acks.clone(),
             hold: self.hold.clone(),
             verifications: self.verifications.clone(),
             busy_tables: self.busy_tables.clone(),

@@ -96,7 +96,7 @@ async fn prepare(
     }
     let failed = |error: Error| refused(&error);
     let Opened { lsn, timestamp, catalog, mut copy, .. } =
-        Box::pin(open(&parts.verify(), Contents::Tables)).await.map_err(failed)?;
+        Box::pin(open(&parts.snapshot(), Contents::Tables)).await.map_err(failed)?;
     let (token, lsn) = position(parts, lsn, timestamp).await.map_err(failed)?;
     if after.flatten() > Some(lsn) {
         let why = format!("{} has not applied the consumer's position yet", parts.config.name);

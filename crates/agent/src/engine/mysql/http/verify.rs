@@ -17,8 +17,8 @@ use serde::{Deserialize, Deserializer, de};
 use serde_json::value::RawValue;
 
 use crate::engine::mysql::parts::MysqlParts;
-use crate::engine::mysql::verify::VerifyParts;
-use crate::engine::mysql::verify::snapshot::{hold, replica_snapshot, source_snapshot};
+use crate::engine::mysql::snapshot::SnapshotParts;
+use crate::engine::mysql::snapshot::verify::{hold, replica_snapshot, source_snapshot};
 
 /// Most that a replica may be waited for: its applier is held for as long.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
@@ -73,7 +73,7 @@ pub(crate) async fn verify(
     Query(only): Query<Only>,
     Json(Exact(Request { id, ask })): Json<Exact>,
 ) -> Response {
-    match Box::pin(answer(&parts.verify(), &id, ask, &only)).await {
+    match Box::pin(answer(&parts.snapshot(), &id, ask, &only)).await {
         Ok(answer) => answer,
         Err(error) => {
             let again = error.is::<plimsoll_mysql_backend::verify::Changed>();
@@ -87,7 +87,7 @@ pub(crate) async fn verify(
     }
 }
 
-async fn answer(parts: &VerifyParts, id: &str, ask: Ask, only: &Only) -> Result<Response, Error> {
+async fn answer(parts: &SnapshotParts, id: &str, ask: Ask, only: &Only) -> Result<Response, Error> {
     let member = parts.config.name.as_str();
     Ok(match ask {
         Ask::Hold => json(Held { at: hold(parts, id).await? }),

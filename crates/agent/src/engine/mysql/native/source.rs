@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::server::startup::Startup;
 use plimsoll_mysql::server::{self, Session};
-use plimsoll_mysql_backend::verify::{self, UpTo};
+use plimsoll_mysql_backend::snapshot_position::{self, UpTo};
 use plimsoll_node::Error;
 use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::Code;
@@ -64,7 +64,8 @@ async fn record_at(parts: &NativeParts, end: &BinlogPosition) -> Result<Option<w
     let until = Instant::now() + IN_LOG;
     while Instant::now() < until {
         let (reader, up_to) = (parts.log.reader().clone(), UpTo::Position(end.clone()));
-        let found = tokio::task::spawn_blocking(move || verify::place(&reader, &up_to, None)).await;
+        let found =
+            tokio::task::spawn_blocking(move || snapshot_position::find(&reader, &up_to)).await;
         let found = found.map_err(|_| Error::task_failed())?;
         let found = found.map_err(|error| Error::retry(Code::NATIVE_REFUSED, error.to_string()))?;
         if let Some(found) = found.filter(|found| found.end == *end) {

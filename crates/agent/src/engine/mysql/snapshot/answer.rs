@@ -4,13 +4,13 @@ use plimsoll_mysql::server::{quote, text};
 use plimsoll_mysql_backend::seed::message::{Answer, Question};
 use plimsoll_mysql_backend::snapshot::{Error, Later, Offsets};
 
+use super::SnapshotParts;
 use super::copy::in_log;
 use super::position;
-use crate::engine::mysql::verify::VerifyParts;
-use crate::engine::mysql::verify::snapshot::reading_session;
+use super::position::reading_session;
 
 pub(super) async fn answer(
-    parts: &VerifyParts,
+    parts: &SnapshotParts,
     Question { tables, after, default_zone, known_zone }: Question,
 ) -> Result<Answer, Error> {
     let witness =

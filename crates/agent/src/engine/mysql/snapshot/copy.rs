@@ -16,16 +16,16 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use wal::{LogReader, Lsn};
 
+use super::SnapshotParts;
 use super::position;
 use super::unlogged::Unlogged;
-use crate::engine::mysql::verify::VerifyParts;
 
 /// Between two checks of the log, so that a copy that DDL has invalidated does not go on.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Reads the log on a thread that may block.
 pub(crate) async fn in_log<T: Send + 'static>(
-    parts: &VerifyParts,
+    parts: &SnapshotParts,
     read: impl FnOnce(&LogReader) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     let log = parts.log.reader().clone();
@@ -40,7 +40,7 @@ pub(super) fn everything(tables: &[Table]) -> Selection {
 
 /// An open snapshot whose rows have not been read.
 pub(crate) struct Copy {
-    parts: VerifyParts,
+    parts: SnapshotParts,
     role: MemberRole,
     snapshot: Snapshot,
     lsn: Lsn,
@@ -68,7 +68,7 @@ impl Pending<'_> {
 
 impl Copy {
     pub(super) fn new(
-        parts: VerifyParts,
+        parts: SnapshotParts,
         role: MemberRole,
         snapshot: Snapshot,
         lsn: Lsn,

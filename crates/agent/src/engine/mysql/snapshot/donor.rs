@@ -16,10 +16,10 @@ use plimsoll_replication::ship::message::kind::{EXPORT, SEED_NOTE, SEED_ROWS};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::SnapshotParts;
 use super::answer::answer;
 use super::copy::{Copy, everything};
 use super::open::{Opened, open};
-use crate::engine::mysql::verify::VerifyParts;
 
 /// The memory of one batch (I14). Three are held here, and one by each of the target's sessions.
 const BATCH_BYTES: usize = 4 << 20;
@@ -36,7 +36,7 @@ const SEND_MAX: Duration = Duration::from_secs(600);
 pub(crate) async fn serve(
     (to, mut from): (Sender, Receiver),
     message: Message,
-    parts: VerifyParts,
+    parts: SnapshotParts,
 ) {
     let mut to = to.with_deadline(SEND_MAX);
     let sent = match message.kind {
@@ -90,7 +90,7 @@ async fn export(
     to: &mut Sender,
     from: &mut Receiver,
     message: &Message,
-    parts: &VerifyParts,
+    parts: &SnapshotParts,
 ) -> Result<(), Error> {
     let contents = match message.json().map_err(lost)? {
         None => Contents::Tables,
@@ -138,7 +138,7 @@ async fn seed(
     to: &mut Sender,
     from: &mut Receiver,
     message: &Message,
-    parts: &VerifyParts,
+    parts: &SnapshotParts,
 ) -> Result<(), Error> {
     let ask: Ask = message.json().map_err(lost)?;
     let opened = until_closed(from, working(to, Box::pin(open(parts, Contents::Everything)))).await;

@@ -13,10 +13,10 @@ use plimsoll_node::explain::Code;
 use plimsoll_replication::report::MemberRole;
 use wal::{Gtid, LogReader, Lsn, Timestamp};
 
+use super::SnapshotParts;
 use super::copy::{Copy, in_log};
 use super::position;
-use crate::engine::mysql::verify::VerifyParts;
-use crate::engine::mysql::verify::snapshot::reading_session;
+use super::position::reading_session;
 
 /// DDL that runs while the definitions are read costs only a new snapshot.
 const ATTEMPTS: u32 = 5;
@@ -41,7 +41,7 @@ pub(crate) struct Opened {
 ///
 /// # Errors
 /// This member is not a healthy source or replica, or DDL keeps changing the definitions.
-pub(crate) async fn open(parts: &VerifyParts, contents: Contents) -> Result<Opened, Error> {
+pub(crate) async fn open(parts: &SnapshotParts, contents: Contents) -> Result<Opened, Error> {
     for _ in 1..ATTEMPTS {
         match Box::pin(attempt(parts, contents)).await {
             Err(error) if error.code() == Code::SEED_CHANGED => tokio::time::sleep(PAUSE).await,
@@ -51,7 +51,7 @@ pub(crate) async fn open(parts: &VerifyParts, contents: Contents) -> Result<Open
     Box::pin(attempt(parts, contents)).await
 }
 
-async fn attempt(parts: &VerifyParts, contents: Contents) -> Result<Opened, Error> {
+async fn attempt(parts: &SnapshotParts, contents: Contents) -> Result<Opened, Error> {
     let witness =
         || Error::Refused(format!("{} is a witness: it has no server", parts.config.name));
     let server = &parts.config.server().ok_or_else(witness)?.connection;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use plimsoll_mysql::binlog::GtidSet;
 use plimsoll_mysql::server::{self, Flavor, Session, own_gtid, text};
-use plimsoll_mysql_backend::verify::snapshot;
+use plimsoll_mysql_backend::snapshot_position::begin_at_mariadb;
 use plimsoll_node::freshness::Named;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -95,7 +95,7 @@ async fn is_covered(
     session: &mut Session,
 ) -> Result<bool, plimsoll_node::Error> {
     if session.flavor() == Flavor::Mariadb {
-        let visible = snapshot::open_mariadb(session).await?;
+        let visible = begin_at_mariadb(session).await?;
         session.execute("ROLLBACK").await?;
         return Ok(acknowledged(parts).is_some_and(|last| visible <= last.end));
     }

@@ -158,7 +158,7 @@ impl Mysql {
             moved: moved.clone(),
         };
         let recorder = Recorder {
-            parts: parts.verify(),
+            parts: parts.snapshot(),
             server: server.clone(),
             outbox: self.definitions.clone(),
         };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use plimsoll_mysql_backend::feed::Tracked;
 use plimsoll_mysql_backend::feed::snapshot::export::{Export, logs_column_names};
 use plimsoll_mysql_backend::snapshot::{Contents, Error, Later, Snapshot};
-use plimsoll_mysql_backend::{schema, verify};
+use plimsoll_mysql_backend::{schema, snapshot_position};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_replication::stamp;
@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep};
 use wal::{Body, Lsn, TransactionClass};
 
 use crate::engine::mysql::session::check_server;
+use crate::engine::mysql::snapshot::SnapshotParts;
 use crate::engine::mysql::snapshot::copy::in_log;
-use crate::engine::mysql::verify::VerifyParts;
-use crate::engine::mysql::verify::snapshot::{logged, reading_session};
+use crate::engine::mysql::snapshot::position::{logged, reading_session};
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The pause after reading the definitions is this many times what that took.
@@ -49,7 +49,7 @@ impl Outbox {
 }
 
 pub(super) struct Recorder {
-    pub parts: VerifyParts,
+    pub parts: SnapshotParts,
     pub server: ServerConfig,
     pub outbox: Outbox,
 }
@@ -86,7 +86,7 @@ impl Recorder {
         let lsn = logged(&self.parts).await?;
         let gone = || Error::Unavailable("the log's last record was removed".to_owned());
         let timestamp = self.parts.log.reader().record_at(lsn)?.ok_or_else(gone)?.timestamp;
-        verify::snapshot::open(&mut session).await?;
+        snapshot_position::begin(&mut session).await?;
         let mut snapshot = Snapshot::begin(session, &self.server).await?;
         let catalog = Box::pin(snapshot.catalog(Contents::ChangingTables)).await?;
         let mut export = Export::describe(snapshot.outside(), &catalog, (lsn, timestamp)).await?;

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql::server::{Flavor, Session, quote, text};
-use plimsoll_mysql_backend::verify::xa_commit::Unfinished;
+use plimsoll_mysql_backend::snapshot_position::xa_commit::Unfinished;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::freshness::{Named, Shows};

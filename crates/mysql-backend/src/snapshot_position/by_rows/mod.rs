@@ -16,11 +16,11 @@ use wal::{BinlogPosition, LogReader, Lsn};
 
 use self::history::History;
 use self::probe::{Probe, Probes};
-use super::snapshot::OPEN;
-use super::{SnapshotPosition, UpTo, place};
+use super::begin::OPEN;
+use super::in_log::{SnapshotPosition, UpTo, find};
 use crate::feed::Committed;
 use crate::gtids::lookup::{back, records, transaction};
-use crate::verify::error;
+use crate::verify::unexpected;
 
 /// A window with more changed rows is given up (I14).
 const ROWS_MAX: usize = 20_000;
@@ -49,7 +49,7 @@ pub async fn open(session: &mut Session) -> Result<Option<Window>, Error> {
     let after = server::binlog_end(session).await?;
     let anonymous: usize = text(&anonymous, 1)
         .parse()
-        .map_err(|_| error::unexpected("Ongoing_anonymous_transaction_count"))?;
+        .map_err(|_| unexpected("Ongoing_anonymous_transaction_count"))?;
     let window =
         Window { before, committing: anonymous + text(&row, 0).matches('#').count(), after };
     let is_exact = window.committing == 0 && window.before == window.after;
@@ -77,12 +77,12 @@ impl Window {
             session.execute("ROLLBACK TO SAVEPOINT plimsoll_position").await?;
         }
         let Some(lsn) = shown else { return Ok(None) };
-        blocking(log, move |log| place(log, &UpTo::Lsn(lsn), None)).await
+        blocking(log, move |log| find(log, &UpTo::Lsn(lsn))).await
     }
 
     /// The last record that is certainly shown, and the last that may be.
     fn records(&self, log: &LogReader) -> Result<Option<(Lsn, Lsn)>, Error> {
-        let at = |position: &BinlogPosition| place(log, &UpTo::Position(position.clone()), None);
+        let at = |position: &BinlogPosition| find(log, &UpTo::Position(position.clone()));
         let Some((before, after)) = at(&self.before)?.zip(at(&self.after)?) else {
             return Ok(None);
         };
@@ -93,7 +93,7 @@ impl Window {
             if is_transaction.as_ref().and_then(transaction).is_none() {
                 return Ok(None);
             }
-            let Some(earlier) = place(log, &UpTo::Lsn(back(base, 1)), None)? else {
+            let Some(earlier) = find(log, &UpTo::Lsn(back(base, 1)))? else {
                 return Ok(None);
             };
             base = earlier.lsn;
@@ -109,7 +109,7 @@ async fn blocking<T: Send + 'static>(
     let log = log.clone();
     tokio::task::spawn_blocking(move || read(&log))
         .await
-        .map_err(|_| error::unexpected("reading the log"))?
+        .map_err(|_| unexpected("reading the log"))?
 }
 
 /// Which of the records from `base` to `last` is the last one in the snapshot.

@@ -10,9 +10,9 @@ use plimsoll_mysql::server::Session;
 use plimsoll_node::Error;
 use wal::{BinlogPosition, Body, LogReader, Lsn, Record, Transaction, TransactionClass};
 
-use super::error;
-use super::snapshot;
+use super::begin::begin_at_mariadb;
 use crate::apply::prepared_xids;
+use crate::verify::unexpected;
 
 /// How many of the log's last records are searched. An older XA COMMIT has long reached InnoDB.
 const RECORDS: u64 = 4096;
@@ -28,7 +28,7 @@ pub struct Unfinished {
 impl Unfinished {
     /// Asks a MariaDB server, and leaves no transaction open.
     pub async fn read(session: &mut Session) -> Result<Unfinished, Error> {
-        let position = snapshot::open_mariadb(session).await?;
+        let position = begin_at_mariadb(session).await?;
         let xids = prepared_xids(&session.rows("XA RECOVER; ROLLBACK").await?);
         Ok(Unfinished { position, xids })
     }
@@ -44,7 +44,7 @@ impl Unfinished {
         }
         let reader = reader.clone();
         let search = tokio::task::spawn_blocking(move || self.search(&reader, &up_to));
-        search.await.map_err(|_| error::unexpected("reading the log"))?
+        search.await.map_err(|_| unexpected("reading the log"))?
     }
 
     fn search(&self, reader: &LogReader, up_to: &BinlogPosition) -> Result<bool, Error> {

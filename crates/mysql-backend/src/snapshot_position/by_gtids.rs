@@ -10,11 +10,17 @@ use plimsoll_mysql::binlog::MysqlGtidSet;
 use plimsoll_mysql::server::{Session, text};
 use plimsoll_node::Error;
 
-use super::error;
-use super::snapshot::OPEN;
+use super::begin::OPEN;
+use crate::verify::unexpected;
 
 /// Between attempts: INNODB_TRX is a cache that is refreshed only after 100 ms without a reader.
 pub const PAUSE: Duration = Duration::from_millis(110);
+
+/// Whether `gtid_executed` tells which transactions a snapshot shows.
+pub async fn is_possible(session: &mut Session) -> Result<bool, Error> {
+    let sql = "SELECT @@GLOBAL.gtid_mode = 'ON' AND @@GLOBAL.binlog_order_commits";
+    Ok(session.value(sql).await?.as_deref() == Some("1"))
+}
 
 /// One attempt. `None`: a commit came in between.
 pub async fn open(session: &mut Session) -> Result<Option<MysqlGtidSet>, Error> {
@@ -29,12 +35,12 @@ pub async fn open(session: &mut Session) -> Result<Option<MysqlGtidSet>, Error> 
     let row = session.row("SELECT @before, @after, @owned, IF(@fresh, @open, '[]')").await?;
     let executed = text(&row, 0);
     let open: Vec<u64> =
-        serde_json::from_str(&text(&row, 3)).map_err(|_| error::unexpected("INNODB_TRX"))?;
+        serde_json::from_str(&text(&row, 3)).map_err(|_| unexpected("INNODB_TRX"))?;
     if executed != text(&row, 1) || !all_open(&text(&row, 2), &open) {
         return Ok(None);
     }
     let executed: String = executed.split_whitespace().collect();
-    executed.parse().map(Some).map_err(|_| error::unexpected("gtid_executed"))
+    executed.parse().map(Some).map_err(|_| unexpected("gtid_executed"))
 }
 
 /// Whether each owner in `gtid_owned` (`uuid:number#session:number#session,...`) is among `open`. [pure]

@@ -8,17 +8,17 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Row, Session, text, version};
+use plimsoll_mysql::server::{Error, Session, binlog_end};
 use plimsoll_node::config::ServerConfig;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use wal::BinlogPosition;
 
-use super::Error;
+use super::begin::OPEN;
 
 /// The server itself ends the pause after this time, even if this process has stopped.
 const PAUSE_MAX: Duration = Duration::from_millis(300);
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const DEADLINE: Duration = Duration::from_secs(10);
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 const UNKNOWN_THREAD: u16 = 1094;
@@ -68,19 +68,19 @@ pub async fn open(
         }
         _ => position,
     };
-    Ok(opened.map_err(|error| error.or_privilege("pause writes briefly", "RELOAD, LOCK TABLES"))?)
+    opened.map_err(|error| error.or_privilege("pause writes briefly", "RELOAD, LOCK TABLES"))
 }
 
 /// The blocker has its lock.
 async fn in_pause(
     session: &mut Session,
     mut gate: Session,
-) -> Result<Option<BinlogPosition>, server::Error> {
+) -> Result<Option<BinlogPosition>, Error> {
     let (id, until) = (gate.id(), Instant::now() + PAUSE_MAX);
     let opening = async {
         let mut position = Ok(None);
         while matches!(position, Ok(None)) && Instant::now() < until {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             position = between_commits(session, until).await;
         }
         // If this fails, the blocker does it, or has done it.
@@ -90,7 +90,7 @@ async fn in_pause(
     let request =
         "SET lock_wait_timeout=1;FLUSH NO_WRITE_TO_BINLOG TABLES WITH READ LOCK;UNLOCK TABLES";
     match tokio::join!(gate.execute(request), opening) {
-        (Err(error @ server::Error::Server { code: 1227, .. }), _) => Err(error),
+        (Err(error @ Error::Server { code: 1227, .. }), _) => Err(error),
         (_, position) => position,
     }
 }
@@ -99,22 +99,18 @@ async fn in_pause(
 async fn between_commits(
     session: &mut Session,
     until: Instant,
-) -> Result<Option<BinlogPosition>, server::Error> {
-    let renamed = version::numbers(session.version()) >= Some((8, 2, 0));
-    let status = if renamed { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
-    let position = |row: Row| Some(BinlogPosition::new(text(&row, 0), text(&row, 1).parse().ok()?));
+) -> Result<Option<BinlogPosition>, Error> {
     session.execute("ROLLBACK").await?;
-    let before = position(session.row(status).await?);
+    let before = binlog_end(session).await?;
     let mut committing = session.rows(MAY_COMMIT).await?;
     while !committing.is_empty() {
         if Instant::now() >= until {
             return Ok(None);
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         let still = session.rows(MAY_COMMIT).await?;
         committing.retain(|id| still.contains(id));
     }
-    session.execute("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY").await?;
-    let after = position(session.row(status).await?);
-    Ok(before.filter(|before| after.as_ref() == Some(before)))
+    session.execute(OPEN).await?;
+    Ok((binlog_end(session).await? == before).then_some(before))
 }

@@ -2,7 +2,7 @@
 
 use plimsoll_mysql::binlog::MysqlGtidSet;
 use plimsoll_node::Error;
-use wal::{BinlogPosition, Body, Cursor, Frame, Gtid, LogReader, Lsn, Record};
+use wal::{BinlogPosition, Body, Cursor, Frame, LogReader, Lsn, Record};
 
 /// How many of the log's last records are searched first. The window grows until it contains the position.
 const FIRST_WINDOW: u64 = 512;
@@ -23,36 +23,29 @@ pub struct SnapshotPosition {
     pub lsn: Lsn,
     /// Where that transaction ends in the source's binlog.
     pub end: BinlogPosition,
-    /// Its GTID, or that of the last transaction before the epoch.
-    pub gtid: Option<Gtid>,
     /// The first transaction that is not shown; `None` where the log has none yet.
     pub next: Option<Lsn>,
 }
 
-/// Finds the position among the current epoch's records. With a `hint`, earlier records are not searched. Returns
-/// `None` if the epoch has no record at or before `up_to`, or if `up_to` lies inside a transaction.
-pub fn place(
-    reader: &LogReader,
-    up_to: &UpTo,
-    hint: Option<Lsn>,
-) -> Result<Option<SnapshotPosition>, Error> {
-    search(reader, up_to, None, hint)
+/// Finds the position among the current epoch's records. Returns `None` if the epoch has no record at or before
+/// `up_to`, or if `up_to` lies inside a transaction.
+pub fn find(reader: &LogReader, up_to: &UpTo) -> Result<Option<SnapshotPosition>, Error> {
+    search(reader, up_to, None)
 }
 
-/// As [`place`], for a snapshot that shows exactly `executed`, none of it after the record `through`.
-pub fn position_of_gtids(
+/// As [`find`], for a snapshot that shows exactly `executed`, none of it after the record `through`.
+pub fn find_gtids(
     reader: &LogReader,
     executed: &MysqlGtidSet,
     through: Lsn,
 ) -> Result<Option<SnapshotPosition>, Error> {
-    search(reader, &UpTo::Lsn(through), Some(executed), None)
+    search(reader, &UpTo::Lsn(through), Some(executed))
 }
 
 fn search(
     reader: &LogReader,
     up_to: &UpTo,
     executed: Option<&MysqlGtidSet>,
-    hint: Option<Lsn>,
 ) -> Result<Option<SnapshotPosition>, Error> {
     let (Some(first), Some(last)) = (reader.first_lsn(), reader.written()) else {
         return Ok(None);
@@ -63,8 +56,7 @@ fn search(
     }
     let mut window = FIRST_WINDOW;
     loop {
-        let from = Lsn::new(last.lsn.get().saturating_sub(window)).unwrap_or(first);
-        let from = hint.unwrap_or(from).max(first);
+        let from = Lsn::new(last.lsn.get().saturating_sub(window)).unwrap_or(first).max(first);
         let mut search = Search { executed, ..Search::new(up_to) };
         let mut cursor: Cursor = reader.cursor(from)?;
         while search.going
@@ -72,7 +64,7 @@ fn search(
         {
             search.frame(&frame, last.epoch)?;
         }
-        if search.found.is_some() || search.torn || from == first || hint.is_some() {
+        if search.found.is_some() || search.torn || from == first {
             return Ok(search.done());
         }
         window = window.saturating_mul(4);
@@ -137,8 +129,7 @@ impl Search<'_> {
             UpTo::Position(position) => end <= position,
         };
         if shown && self.executed.zip(gtid.as_ref()).is_none_or(|(set, gtid)| set.contains(gtid)) {
-            let (end, gtid) = (end.clone(), gtid.clone());
-            self.found = Some(SnapshotPosition { lsn: record.lsn, end, gtid, next: None });
+            self.found = Some(SnapshotPosition { lsn: record.lsn, end: end.clone(), next: None });
             return;
         }
         self.next = Some(record.lsn);
@@ -203,11 +194,11 @@ mod tests {
     fn found(up_to: UpTo) -> Option<(u64, Option<u64>)> {
         let mut search = Search::new(&up_to);
         log().iter().for_each(|record| search.record(record));
-        search.done().map(|place| (place.lsn.get(), place.next.map(Lsn::get)))
+        search.done().map(|found| (found.lsn.get(), found.next.map(Lsn::get)))
     }
 
     #[test]
-    fn a_place_is_the_last_transaction_shown_and_the_first_that_is_not() {
+    fn a_position_is_the_last_transaction_shown_and_the_first_that_is_not() {
         let lsn = |number| UpTo::Lsn(Lsn::new(number).unwrap());
         let table = [
             (UpTo::Position(at(100)), Some((5, Some(6)))),
@@ -227,10 +218,10 @@ mod tests {
         }
     }
 
-    /// The records of a new epoch hide those of the previous one, even if the hint points there. A log that does not
-    /// reach the requested LSN gives no position.
+    /// The records of a new epoch hide those of the previous one. A log that does not reach the requested LSN gives
+    /// no position.
     #[test]
-    fn a_log_that_has_gone_on_or_lags_has_no_place() {
+    fn a_log_that_has_gone_on_or_lags_has_no_position() {
         use plimsoll_replication::log::fixtures::{End, frame};
         let folder = tempfile::tempdir().unwrap();
         let (cluster, incarnation) =
@@ -241,10 +232,10 @@ mod tests {
         let mut end = End { point: None, chain: log.chain() };
         log.append(&frame(1, &mut end, 5)).unwrap();
         let at = |lsn| UpTo::Lsn(Lsn::new(lsn).unwrap());
-        let found = |log: &wal::Log, lsn, hint| place(&log.reader(), &at(lsn), hint).unwrap();
-        assert_eq!(found(&log, 4, None).map(|place| place.lsn), Some(Lsn::FIRST));
-        assert_eq!(found(&log, 6, None), None);
+        let found = |log: &wal::Log, lsn| find(&log.reader(), &at(lsn)).unwrap();
+        assert_eq!(found(&log, 4).map(|found| found.lsn), Some(Lsn::FIRST));
+        assert_eq!(found(&log, 6), None);
         log.append(&frame(2, &mut end, 2)).unwrap();
-        assert_eq!(found(&log, 4, Some(Lsn::FIRST)), None);
+        assert_eq!(found(&log, 4), None);
     }
 }
