@@ -138,16 +138,16 @@ fn a_sample_keeps_writes_and_a_true_status() {
 }
 
 #[test]
-fn all_with_the_leader_at_the_source() {
+fn all_with_the_leader_at_the_source_long() {
     check(|leader, _| leader == SOURCE);
 }
 
 #[test]
-fn all_with_the_leader_at_the_replica() {
+fn all_with_the_leader_at_the_replica_long() {
     check(|leader, _| leader == REPLICA);
 }
 
 #[test]
-fn all_with_the_leader_at_the_witness() {
+fn all_with_the_leader_at_the_witness_long() {
     check(|leader, _| leader == WITNESS);
 }

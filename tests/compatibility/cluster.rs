@@ -16,12 +16,12 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     a_cluster_of_543ad4d_resumes,
     a_cluster_of_4017f12_resumes,
-    a_cluster_of_c0fcdae_resumes,
-    a_cluster_of_f6488349_resumes
-);
+    #[long_on_mysql] a_cluster_of_c0fcdae_resumes,
+    #[long_on_mysql] a_cluster_of_f6488349_resumes,
+}
 
 const REPLICAS: [&str; 2] = ["s2", "s3"];
 /// Status fields whose keys are data, such as member names.

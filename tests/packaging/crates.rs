@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::{capture, cargo, files_in, included_files, product_code};
 
 #[test]
-fn every_package_has_its_sources_included_files_and_licenses() -> Result<()> {
+fn every_package_has_its_sources_included_files_and_licenses_long() -> Result<()> {
     let metadata = capture(cargo().args(["metadata", "--no-deps", "--format-version=1"]))?;
     let metadata: Value = serde_json::from_str(&metadata)?;
     let members = metadata["packages"].as_array().context("no packages")?;

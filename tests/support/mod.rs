@@ -108,21 +108,61 @@ fn record_failure(message: &str) {
 
 /// Makes each named `async fn(Flavor) -> Result<()>` a test on both flavors, and those in a trailing
 /// `; mariadb: ...` or `; mysql: ...` list a test on that flavor only.
+///
+/// `#[long]`, `#[long_on_mysql]` or `#[same_on_both]` before a name takes the test, or its MySQL run, out of the
+/// default run. CONTRIBUTING.md says which to use. Within braces, rustfmt keeps a marker on its name's line.
 macro_rules! on_both_flavors {
-    ($($test:ident),+ $(,)? $(; mariadb: $($mariadb:ident),+)? $(; mysql: $($mysql:ident),+)?) => {
-        crate::support::on_one_flavor!(mariadb, Mariadb, $($test)+ $($($mariadb)+)?);
-        crate::support::on_one_flavor!(mysql, Mysql, $($test)+ $($($mysql)+)?);
+    (
+        $($(#[$marker:ident])? $test:ident),+ $(,)?
+        $(; mariadb: $($(#[$mariadb_marker:ident])? $mariadb:ident),+)?
+        $(; mysql: $($(#[$mysql_marker:ident])? $mysql:ident),+)?
+    ) => {
+        crate::support::on_one_flavor!(
+            mariadb, Mariadb, $($(#[$marker])? $test)+ $($($(#[$mariadb_marker])? $mariadb)+)?
+        );
+        crate::support::on_one_flavor!(
+            mysql, Mysql, $($(#[$marker])? $test)+ $($($(#[$mysql_marker])? $mysql)+)?
+        );
     };
 }
 pub(crate) use on_both_flavors;
 
 macro_rules! on_one_flavor {
-    ($module:ident, $flavor:ident, $($test:ident)+) => {
+    ($module:ident, $flavor:ident, $($(#[$marker:ident])? $test:ident)+) => {
         mod $module {
-            $(#[test] fn $test() {
-                crate::support::run(crate::support::Flavor::$flavor, super::$test);
-            })+
+            $(crate::support::one_test!($flavor $test $($marker)?);)+
         }
     };
 }
 pub(crate) use on_one_flavor;
+
+/// A marker that applies to the flavor becomes the last segment of the test's name, where nextest can filter by it.
+macro_rules! one_test {
+    ($flavor:ident $test:ident) => {
+        #[test]
+        fn $test() {
+            crate::support::run(crate::support::Flavor::$flavor, super::$test);
+        }
+    };
+    ($flavor:ident $test:ident::$segment:ident) => {
+        mod $test {
+            #[test]
+            fn $segment() {
+                crate::support::run(crate::support::Flavor::$flavor, super::super::$test);
+            }
+        }
+    };
+    ($flavor:ident $test:ident long) => {
+        crate::support::one_test!($flavor $test::long);
+    };
+    (Mysql $test:ident long_on_mysql) => {
+        crate::support::one_test!(Mysql $test::long);
+    };
+    (Mysql $test:ident same_on_both) => {
+        crate::support::one_test!(Mysql $test::same_on_both);
+    };
+    (Mariadb $test:ident $only_for_mysql:ident) => {
+        crate::support::one_test!(Mariadb $test);
+    };
+}
+pub(crate) use one_test;

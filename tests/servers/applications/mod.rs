@@ -14,29 +14,34 @@ use crate::support::{Flavor, Playground, Result, ensure, in_turn};
 const TEST_MAX: Duration = Duration::from_secs(1100);
 
 macro_rules! on_engine {
-    ($engine:ident, $flavor:expr, $stacks:expr) => {
+    ($engine:ident, $flavor:expr, $sample:ident, $stacks:expr) => {
         mod $engine {
             #[test]
-            fn one_stack_a_language() {
+            fn $sample() {
                 super::test($flavor, "checks.py", &$stacks);
             }
 
             #[test]
-            fn all_stacks() {
+            fn all_stacks_long() {
                 super::test($flavor, "checks.py", &[]);
             }
 
             #[test]
-            fn djangos_database_tests() {
+            fn djangos_database_tests_long() {
                 super::test($flavor, "django_suite.py", &[]);
             }
         }
     };
 }
 
-on_engine!(mariadb, Some(super::Flavor::Mariadb), ["django", "sequelize"]);
-on_engine!(mysql, Some(super::Flavor::Mysql), ["flask", "mysql2"]);
-on_engine!(postgresql, None, ["fastapi", "knex"]);
+on_engine!(mariadb, Some(super::Flavor::Mariadb), one_stack_a_language, ["django", "sequelize"]);
+on_engine!(
+    mysql,
+    Some(super::Flavor::Mysql),
+    one_stack_a_language_same_on_both,
+    ["flask", "mysql2"]
+);
+on_engine!(postgresql, None, one_stack_a_language, ["fastapi", "knex"]);
 
 #[tokio::test]
 async fn the_packages_agree_on_statements_and_cookies() -> Result<()> {

@@ -12,7 +12,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(a_backlog_is_prefetched_and_pipelined);
+on_both_flavors! { #[long_on_mysql] a_backlog_is_prefetched_and_pipelined }
 
 const SCHEMA: &[&str] = &[
     "CREATE DATABASE b",

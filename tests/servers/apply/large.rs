@@ -10,11 +10,11 @@ use crate::support::{
     sql, verify, wait,
 };
 
-on_both_flavors!(
-    seen_as_a_whole_or_not_at_all,
-    begun_again_after_each_kill,
-    verified_in_the_middle_of_one,
-);
+on_both_flavors! {
+    #[long_on_mysql] seen_as_a_whole_or_not_at_all,
+    #[long_on_mysql] begun_again_after_each_kill,
+    #[long_on_mysql] verified_in_the_middle_of_one,
+}
 
 /// No process of ours may ever hold more, though each would need some copies of the transaction if it
 /// took it as a whole.

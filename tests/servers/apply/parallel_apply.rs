@@ -15,8 +15,11 @@ use crate::support::{
     sql, wait,
 };
 
-on_both_flavors!(every_snapshot_is_a_state_of_the_source, failed_runs_are_repeated);
-on_one_flavor!(load, Mariadb, status_warns_while_a_replica_can_barely_keep_up);
+on_both_flavors! {
+    #[long_on_mysql] every_snapshot_is_a_state_of_the_source,
+    #[long_on_mysql] failed_runs_are_repeated,
+}
+on_one_flavor! { load, Mariadb, #[long] status_warns_while_a_replica_can_barely_keep_up }
 
 const ORDERS: [&str; 6] = [
     "CREATE DATABASE shop",

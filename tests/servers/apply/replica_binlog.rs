@@ -12,11 +12,11 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     a_replica_writes_its_own_binlog,
-    all_kinds_pass_its_own_binlog,
+    #[long_on_mysql] all_kinds_pass_its_own_binlog,
     it_becomes_the_source_while_it_applies,
-);
+}
 
 /// Its first start is done when nothing has been written yet, so that it names everything.
 async fn start(flavor: Flavor) -> Result<Playground> {

@@ -23,11 +23,11 @@ macro_rules! through_failovers {
 through_failovers! {
     four_on_mariadb: Mariadb "10.11" 4;
     four_on_mysql: Mysql "9" 4;
-    twenty_on_10_11_mariadb: Mariadb "10.11" 20;
-    twenty_on_11_8_mariadb: Mariadb "11.8" 20;
-    twenty_on_8_0_mysql: Mysql "8.0" 20;
-    twenty_on_8_4_mysql: Mysql "8.4" 20;
-    twenty_on_9_mysql: Mysql "9" 20;
+    twenty_on_10_11_mariadb_long: Mariadb "10.11" 20;
+    twenty_on_11_8_mariadb_long: Mariadb "11.8" 20;
+    twenty_on_8_0_mysql_long: Mysql "8.0" 20;
+    twenty_on_8_4_mysql_long: Mysql "8.4" 20;
+    twenty_on_9_mysql_long: Mysql "9" 20;
 }
 
 async fn readers_continue(flavor: Flavor, version: &str, rounds: usize) -> Result<()> {

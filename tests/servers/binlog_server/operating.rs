@@ -12,12 +12,13 @@ use crate::support::{
     sql, wait,
 };
 
-on_both_flavors!(
-    a_stalled_reader_is_shown_and_delays_no_commit,
-    pt_online_schema_change_waits_for_a_lagging_replica;
-    mariadb: a_taken_port_does_not_stop_the_agent, a_missing_certificate_does_not_stop_the_agent,
+on_both_flavors! {
+    #[long_on_mysql] a_stalled_reader_is_shown_and_delays_no_commit,
+    #[long_on_mysql] pt_online_schema_change_waits_for_a_lagging_replica;
+    mariadb: a_taken_port_does_not_stop_the_agent,
+        a_missing_certificate_does_not_stop_the_agent,
         the_router_moves_a_dump_from_a_frozen_member
-);
+}
 
 /// The reader with this `server_id`, and its member.
 fn reader(status: &Value, server_id: u32) -> Option<(&str, &Value)> {

@@ -10,7 +10,7 @@ use super::feed::Feed;
 use crate::support::playground::Server;
 use crate::support::{Context, Flavor, Playground, Result, ensure, on_both_flavors, operator, sql};
 
-on_both_flavors!(text_converts_as_on_the_server);
+on_both_flavors! { #[long_on_mysql] text_converts_as_on_the_server }
 
 async fn text_converts_as_on_the_server(flavor: Flavor) -> Result<()> {
     let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;

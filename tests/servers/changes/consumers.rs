@@ -14,11 +14,11 @@ use crate::support::{
     Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
-    a_killed_consumer_gets_every_change_once_and_in_order,
-    what_is_fed,
-    a_consumer_belongs_to_no_agent,
-);
+on_both_flavors! {
+    #[same_on_both] a_killed_consumer_gets_every_change_once_and_in_order,
+    #[same_on_both] what_is_fed,
+    #[same_on_both] a_consumer_belongs_to_no_agent,
+}
 
 const SOON: Duration = Duration::from_secs(40);
 /// Between two transactions, so that there are still some to come when a consumer is killed.

@@ -27,7 +27,7 @@ use crate::coverage::{Case, changes, switches, types};
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Flavor, Playground, Result, compare, ensure, on_both_flavors};
 
-on_both_flavors!(values_are_those_of_the_server);
+on_both_flavors! { #[long_on_mysql] values_are_those_of_the_server }
 
 /// Forms in which rows come, beside the usual one.
 const FORMS: &[&str] = &[

@@ -20,11 +20,11 @@ use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
-    a_second_server_becomes_the_same,
-    a_killed_client_is_gone_on_behind,
+on_both_flavors! {
+    #[long_on_mysql] a_second_server_becomes_the_same,
+    #[same_on_both] a_killed_client_is_gone_on_behind,
     what_has_no_words_ends_the_feed,
-);
+}
 
 const SOON: Duration = Duration::from_secs(120);
 const PLACE: &str = "plimsoll.feed";

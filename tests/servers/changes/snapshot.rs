@@ -16,7 +16,7 @@ use crate::support::{
     wait,
 };
 
-on_both_flavors!(a_snapshot_and_its_changes_give_the_tables);
+on_both_flavors! { #[long_on_mysql] a_snapshot_and_its_changes_give_the_tables }
 
 /// Columns and keys that a SELECT shows differently from the binlog.
 const UNUSUAL: &[&str] = &[

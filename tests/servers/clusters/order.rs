@@ -27,7 +27,7 @@ async fn the_order_survives_failovers(flavor: Flavor) -> Result<()> {
 }
 
 #[test]
-fn fifty_failovers_on_mysql() {
+fn fifty_failovers_on_mysql_long() {
     run_within(3 * TEST_MAX, Flavor::Mysql, async |flavor| {
         let faults = Box::pin(prove(flavor, (30, "40ms"), 50)).await?;
         ensure!(faults.is_empty(), "{faults:#?}");

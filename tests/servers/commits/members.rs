@@ -15,12 +15,12 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
-    a_cluster_grows_and_shrinks_under_load,
-    a_person_goes_on_with_fewer,
-    those_left_out_take_over_by_force,
-    a_person_gives_up_what_is_lost,
-);
+on_both_flavors! {
+    #[same_on_both] a_cluster_grows_and_shrinks_under_load,
+    #[same_on_both] a_person_goes_on_with_fewer,
+    #[same_on_both] those_left_out_take_over_by_force,
+    #[same_on_both] a_person_gives_up_what_is_lost,
+}
 
 const CLIENTS: u32 = 8;
 

@@ -13,13 +13,13 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, verify, wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     a_first_start_that_fails_never_holds_a_commit,
     a_source_that_was_freed_stays_the_source,
     an_agent_that_cannot_start_an_epoch_is_failed_over_unless_paused,
-    observe_mode_undoes_only_its_own_read_only,
-    observe_protect_fail_over_and_release,
-);
+    #[long_on_mysql] observe_mode_undoes_only_its_own_read_only,
+    #[long_on_mysql] observe_protect_fail_over_and_release,
+}
 
 const ALL: [&str; 4] = ["coordinator-1", "s1-agent", "s2-agent", "s3-agent"];
 

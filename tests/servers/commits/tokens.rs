@@ -6,7 +6,11 @@ use crate::support::{
     Flavor, Playground, Result, Signal, bail, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(a_write_is_read_by_its_token, bad_tokens_are_refused, applied_means_readable);
+on_both_flavors! {
+    a_write_is_read_by_its_token,
+    #[same_on_both] bad_tokens_are_refused,
+    applied_means_readable,
+}
 
 const TABLE: &[&str] = &["CREATE DATABASE r", "CREATE TABLE r.t (id INT PRIMARY KEY)"];
 const SOON: Duration = Duration::from_secs(10);

@@ -7,16 +7,16 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     a_commit_waits_for_the_quorum_and_is_seen_nowhere,
     a_new_connection_of_the_agent_is_no_acknowledgement,
     a_new_shipper_is_no_acknowledgement,
-    one_of_three_may_be_lost,
-    a_witness_counts,
-    a_commit_waits_for_its_timestamp,
-    a_timestamp_server_without_its_past_is_not_believed,
-    an_idle_source_shows_that_its_quorum_holds,
-);
+    #[same_on_both] one_of_three_may_be_lost,
+    #[same_on_both] a_witness_counts,
+    #[same_on_both] a_commit_waits_for_its_timestamp,
+    #[same_on_both] a_timestamp_server_without_its_past_is_not_believed,
+    #[same_on_both] an_idle_source_shows_that_its_quorum_holds,
+}
 
 const TABLE: &[&str] = &["CREATE DATABASE w", "CREATE TABLE w.t (id INT PRIMARY KEY)"];
 /// The only timestamp server is the witness's, and the quorum holds without it.

@@ -8,14 +8,14 @@ pub mod run;
 use crate::coverage::{changes, stops, switches, tables, types, xa};
 use crate::support::{Flavor, Result, on_both_flavors};
 
-on_both_flavors!(
+on_both_flavors! {
     column_types,
-    statements,
+    #[long_on_mysql] statements,
     other_objects,
     switches_of_a_session,
     xa_transactions,
     what_stops_the_replicas,
-);
+}
 
 async fn column_types(flavor: Flavor) -> Result<()> {
     // Its log holds fractions that nobody can read: `servers/changes.rs` has the others.

@@ -14,10 +14,10 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
-    flushes_are_relaxed_only_while_that_is_safe,
-    only_the_loss_of_a_host_makes_a_server_be_seeded,
-);
+on_both_flavors! {
+    #[long_on_mysql] flushes_are_relaxed_only_while_that_is_safe,
+    #[long_on_mysql] only_the_loss_of_a_host_makes_a_server_be_seeded,
+}
 
 const RELAXED: (u64, u64) = (4_294_967_295, 2);
 const FULL: (u64, u64) = (1, 1);

@@ -49,12 +49,12 @@ struct Repairs {
 }
 
 #[test]
-fn nothing_is_lost_on_mariadb() {
+fn nothing_is_lost_on_mariadb_long() {
     run_within(WITHIN, Flavor::Mariadb, nothing_is_lost);
 }
 
 #[test]
-fn nothing_is_lost_on_mysql() {
+fn nothing_is_lost_on_mysql_long() {
     run_within(WITHIN, Flavor::Mysql, nothing_is_lost);
 }
 

@@ -14,7 +14,7 @@ use crate::support::{Context, Result, Signal, ensure, wait};
 super::on_each_kind!(
     three_failovers,
     ddl_at_the_first_start_stops_nothing,
-    twenty_failovers,
+    twenty_failovers_long,
     a_rolling_schema_change_is_followed,
     the_address_may_move_between_any_two_connections,
     unlogged_transactions_are_not_skipped,
@@ -158,7 +158,7 @@ async fn three_failovers(kind: Kind) -> Result<()> {
     Box::pin(ends_equal(kind, 3)).await
 }
 
-async fn twenty_failovers(kind: Kind) -> Result<()> {
+async fn twenty_failovers_long(kind: Kind) -> Result<()> {
     Box::pin(ends_equal(kind, 20)).await
 }
 

@@ -13,11 +13,11 @@ use crate::support::{
     verify,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     unseeded_replicas_are_not_promoted,
-    diverged_replicas_are_excluded_until_verified,
+    #[long_on_mysql] diverged_replicas_are_excluded_until_verified,
     locks_refuse_a_switchover,
-);
+}
 
 const UNLOGGED: &str = "SET sql_log_bin = 0";
 const DATA: [&str; 3] = [

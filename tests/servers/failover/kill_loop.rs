@@ -11,7 +11,10 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors,
 };
 
-on_both_flavors!(any_process_at_any_instant, the_same_with_several_apply_sessions);
+on_both_flavors! {
+    #[same_on_both] any_process_at_any_instant,
+    #[same_on_both] the_same_with_several_apply_sessions,
+}
 
 const CLIENTS: u32 = 8;
 /// Of one flavor.

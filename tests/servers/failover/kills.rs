@@ -11,17 +11,17 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     the_sources_agent,
     the_sources_agent_while_replicas_are_ahead,
-    a_replicas_agent,
-    the_coordinator,
-    a_lost_timestamp_server_is_replaced,
+    #[same_on_both] a_replicas_agent,
+    #[same_on_both] the_coordinator,
+    #[same_on_both] a_lost_timestamp_server_is_replaced,
     a_replicas_server,
     the_sources_server,
     several_at_once,
-    a_wiped_log_does_not_count_until_it_is_replaced,
-);
+    #[same_on_both] a_wiped_log_does_not_count_until_it_is_replaced,
+}
 
 const CLIENTS: u32 = 8;
 const ROUNDS: usize = 4;

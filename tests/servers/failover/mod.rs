@@ -26,13 +26,13 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     there_and_back,
     the_sources_server_is_killed,
     server_and_agent_are_killed_together,
-    the_coordinator_is_killed_in_the_middle,
+    #[same_on_both] the_coordinator_is_killed_in_the_middle,
     a_prepared_transaction_keeps_its_source,
-);
+}
 
 const CLIENTS: u32 = 8;
 

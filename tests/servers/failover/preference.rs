@@ -4,7 +4,7 @@ use crate::support::operator::{self, subcommand};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, on_both_flavors};
 
-on_both_flavors!(a_member_is_preferred_or_never_promoted);
+on_both_flavors! { #[same_on_both] a_member_is_preferred_or_never_promoted }
 on_postgres!(a_standby_is_preferred_or_never_promoted);
 
 async fn a_member_is_preferred_or_never_promoted(flavor: Flavor) -> Result<()> {

@@ -15,13 +15,13 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
-    a_stuck_source_is_given_up_and_a_locked_one_is_not,
-    status_follows_the_client_and_a_switchover_leaves_a_hung_binlog,
-    no_client_gets_ok_when_a_former_sources_disk_returns,
-    a_source_whose_binlog_was_reset_is_replaced,
-    a_source_that_has_switched_its_binlog_off_keeps_its_commits
-);
+on_both_flavors! {
+    #[long_on_mysql] a_stuck_source_is_given_up_and_a_locked_one_is_not,
+    #[long_on_mysql] status_follows_the_client_and_a_switchover_leaves_a_hung_binlog,
+    #[long_on_mysql] no_client_gets_ok_when_a_former_sources_disk_returns,
+    #[long_on_mysql] a_source_whose_binlog_was_reset_is_replaced,
+    #[long_on_mysql] a_source_that_has_switched_its_binlog_off_keeps_its_commits,
+}
 on_postgres!(
     a_primary_whose_wal_disk_hangs_is_replaced,
     a_switchover_leaves_a_primary_that_refuses_all_logins

@@ -51,7 +51,7 @@ fn every_level_keeps_its_promise_on_mariadb() {
 }
 
 #[test]
-fn every_level_keeps_its_promise_on_mysql() {
+fn every_level_keeps_its_promise_on_mysql_long() {
     run_within(WITHIN, Flavor::Mysql, every_level_keeps_its_promise);
 }
 

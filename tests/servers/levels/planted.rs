@@ -13,7 +13,10 @@ use crate::support::operator::SOON;
 use crate::support::random::Choices;
 use crate::support::{Context, Flavor, Result, Signal, ensure, on_both_flavors, sql, wait};
 
-on_both_flavors!(what_is_read_too_early_is_found, a_replica_past_the_commit_point_is_found);
+on_both_flavors! {
+    #[same_on_both] what_is_read_too_early_is_found,
+    #[same_on_both] a_replica_past_the_commit_point_is_found,
+}
 
 /// How long each replica's applier is held, one after the other.
 const HELD: Duration = Duration::from_millis(700);

@@ -39,7 +39,7 @@ fn replicas_agree_on_mariadb() {
 }
 
 #[test]
-fn replicas_agree_on_mysql() {
+fn replicas_agree_on_mysql_long() {
     run_within(WITHIN, Flavor::Mysql, replicas_agree);
 }
 

@@ -32,12 +32,12 @@ const LARGE: [&str; 4] = [
 ];
 
 #[test]
-fn copies_equal_the_source_on_mariadb() {
+fn copies_equal_the_source_on_mariadb_long() {
     run_within(WITHIN, Flavor::Mariadb, copies_equal_the_source);
 }
 
 #[test]
-fn copies_equal_the_source_on_mysql() {
+fn copies_equal_the_source_on_mysql_long() {
     run_within(WITHIN, Flavor::Mysql, copies_equal_the_source);
 }
 

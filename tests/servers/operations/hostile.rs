@@ -15,7 +15,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, process, wait,
 };
 
-on_both_flavors!(strangers_on_every_port);
+on_both_flavors! { #[same_on_both] strangers_on_every_port }
 
 const CLIENTS: u32 = 4;
 /// More than a port has places for strangers, and far fewer than a process may have open files.

@@ -11,7 +11,10 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(there_and_back, attach_leaves_no_commit_without_an_ack);
+on_both_flavors! {
+    #[long_on_mysql] there_and_back,
+    #[long_on_mysql] attach_leaves_no_commit_without_an_ack,
+}
 
 async fn there_and_back(flavor: Flavor) -> Result<()> {
     let play = Playground::start(flavor).await?;

@@ -30,7 +30,7 @@ const INSTALLED: [&str; 16] = [
 ];
 
 #[test]
-fn both_packages_run_the_playground_on_mariadb() {
+fn both_packages_run_the_playground_on_mariadb_long() {
     crate::support::run(Flavor::Mariadb, async |_| {
         let directory = tempfile::tempdir()?;
         let home = directory.path();

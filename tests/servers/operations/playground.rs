@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::support::{Flavor, Playground, Result, Signal, ensure, on_both_flavors, sql, wait};
 
-on_both_flavors!(
+on_both_flavors! {
     everything_is_there_and_gone_at_the_end,
-    restart_starts_what_was_killed_and_what_still_runs,
-    a_killed_playground_leaves_no_process,
+    #[same_on_both] restart_starts_what_was_killed_and_what_still_runs,
+    #[same_on_both] a_killed_playground_leaves_no_process,
     a_bare_one_has_servers_and_starts_the_rest_when_asked,
-);
+}
 
 async fn everything_is_there_and_gone_at_the_end(flavor: Flavor) -> Result<()> {
     let play = Playground::start_with(flavor, &["--replicas", "1", "--witnesses", "1"]).await?;

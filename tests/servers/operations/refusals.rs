@@ -7,14 +7,14 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, on_both_flavors, operator, sql, wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     a_wrong_password,
-    an_unreachable_server,
+    #[same_on_both] an_unreachable_server,
     a_missing_privilege,
-    a_config_with_an_unknown_key,
-    a_new_cluster_at_a_protected_server;
+    #[same_on_both] a_config_with_an_unknown_key,
+    #[same_on_both] a_new_cluster_at_a_protected_server;
     mysql: semi_sync_not_available
-);
+}
 
 const SOON: Duration = Duration::from_secs(30);
 

@@ -8,7 +8,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, wait,
 };
 
-on_both_flavors!(a_secret_is_changed_under_load);
+on_both_flavors! { #[same_on_both] a_secret_is_changed_under_load }
 
 const SOON: Duration = Duration::from_secs(30);
 const RENEWED: &str = "secrets and certificates renewed";

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::support::ledger::Ledger;
 use crate::support::{Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, wait};
 
-on_both_flavors!(a_replica_that_lags_throttles);
+on_both_flavors! { #[same_on_both] a_replica_that_lags_throttles }
 
 const SOON: Duration = Duration::from_secs(30);
 const PATH: &str = "/v1/throttle?max_lag=1s";

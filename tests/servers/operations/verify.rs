@@ -16,7 +16,11 @@ use crate::support::{
     wait,
 };
 
-on_both_flavors!(equal_under_writes, differences_are_named, nobody_stays_held);
+on_both_flavors! {
+    #[long] equal_under_writes,
+    differences_are_named,
+    #[same_on_both] nobody_stays_held,
+}
 
 const SOON: Duration = Duration::from_secs(30);
 

@@ -76,7 +76,7 @@ fn mariadb_ends_equal() {
 }
 
 #[test]
-fn mysql_ends_equal() {
+fn mysql_ends_equal_long() {
     run(Flavor::Mysql);
 }
 

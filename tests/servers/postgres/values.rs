@@ -7,7 +7,7 @@ use crate::support::playground::Server;
 use crate::support::postgres::{Role, expect};
 use crate::support::{Context, Flavor, Playground, Result, Signal, on_both_flavors, operator, sql};
 
-on_both_flavors!(values_arrive_unchanged_by_copy_and_by_log);
+on_both_flavors! { #[long_on_mysql] values_arrive_unchanged_by_copy_and_by_log }
 
 /// Characters outside ASCII, and the character sets that have them.
 const SAMPLES: &[(&str, &[&str])] = &[

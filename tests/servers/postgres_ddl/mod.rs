@@ -8,7 +8,7 @@ mod script;
 use crate::support::{Flavor, Playground, Result, environment, on_both_flavors, sql};
 use oracle::Oracle;
 
-on_both_flavors!(followed_schema_equals_the_servers);
+on_both_flavors! { #[long_on_mysql] followed_schema_equals_the_servers }
 
 async fn followed_schema_equals_the_servers(flavor: Flavor) -> Result<()> {
     let play = Playground::start_with(flavor, &["--bare", "--replicas", "0"]).await?;

@@ -12,7 +12,7 @@ use crate::support::{Context, Flavor, Result, ensure, run};
 const REPLICATION_RULE: &str = "host replication repl 10.77.0.0/24 scram-sha-256\n";
 
 #[test]
-fn from_stock_servers_to_a_protected_cluster_and_back() {
+fn from_stock_servers_to_a_protected_cluster_and_back_long() {
     run(Flavor::Mariadb, async |_| {
         let names = ["db1", "db2", "db3", "db4", "db5"];
         let (site, programs) = (Site::new(&names).await?, Programs::find()?);

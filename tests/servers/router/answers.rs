@@ -8,7 +8,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, process, sql,
 };
 
-on_both_flavors!(every_command_is_answered_as_by_a_server);
+on_both_flavors! { #[long_on_mysql] every_command_is_answered_as_by_a_server }
 
 /// What a statement is answered with, as far as a client can see.
 #[derive(Debug, PartialEq)]

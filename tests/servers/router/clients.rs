@@ -12,11 +12,11 @@ use crate::support::environment::cache;
 use crate::support::playground::Server;
 use crate::support::{Context, Flavor, Playground, Result, compare, ensure, on_both_flavors};
 
-on_both_flavors!(
+on_both_flavors! {
     the_command_line_says_the_same,
     pythons_libraries_say_the_same,
-    nodes_libraries_say_the_same,
-);
+    #[long_on_mysql] nodes_libraries_say_the_same,
+}
 
 /// A client that takes longer hangs.
 const CLIENT_MAX: Duration = Duration::from_secs(120);

@@ -13,7 +13,7 @@ use mysql_async::prelude::Queryable;
 use super::{connect, options, start};
 use crate::support::{Context, Flavor, Result, ensure, on_both_flavors, process, sql};
 
-on_both_flavors!(strangers_are_not_noticed);
+on_both_flavors! { #[same_on_both] strangers_are_not_noticed }
 
 /// The session goes on until it has run this many, and as many strangers have connected.
 const STATEMENTS: u32 = 200;

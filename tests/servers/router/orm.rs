@@ -10,7 +10,7 @@ use crate::support::environment::cache;
 use crate::support::playground::Server;
 use crate::support::{Context, Flavor, Result, compare, ensure, on_both_flavors, sql};
 
-on_both_flavors!(an_orms_own_tests_end_the_same);
+on_both_flavors! { #[long] an_orms_own_tests_end_the_same }
 
 /// What the tests want to find.
 const DATABASES: [&str; 3] = ["test", "test_schema", "test_schema_2"];

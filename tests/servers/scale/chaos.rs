@@ -33,7 +33,7 @@ mod mariadb {
 
 mod mysql {
     #[test]
-    fn a_migration_survives_the_sources_death() {
+    fn a_migration_survives_the_sources_death_long() {
         super::run(super::Flavor::Mysql);
     }
 }

@@ -12,11 +12,14 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
-    a_failover_repeats_no_work, writes_do_not_wait_for_many_events, idle_readers_do_not_prevent_a_failover,
-    backups_do_not_prevent_a_failover;
-    mariadb: a_blocked_successor_is_given_up, row_locks_do_not_prevent_a_failover
-);
+on_both_flavors! {
+    #[long_on_mysql] a_failover_repeats_no_work,
+    writes_do_not_wait_for_many_events,
+    idle_readers_do_not_prevent_a_failover,
+    #[long_on_mysql] backups_do_not_prevent_a_failover;
+    mariadb: a_blocked_successor_is_given_up,
+        row_locks_do_not_prevent_a_failover
+}
 
 /// Both replicas are in the middle of a large UPDATE, where they wait for the returned sessions.
 async fn halfway(flavor: Flavor) -> Result<(Playground, Vec<(Server, Conn)>)> {

@@ -21,10 +21,10 @@ use crate::support::{
     verify, wait,
 };
 
-on_both_flavors!(
-    existing_data_reaches_empty_replicas_and_a_former_source,
-    an_interrupted_copy_continues_and_never_serves
-);
+on_both_flavors! {
+    #[long_on_mysql] existing_data_reaches_empty_replicas_and_a_former_source,
+    #[long_on_mysql] an_interrupted_copy_continues_and_never_serves,
+}
 
 #[test]
 fn a_stray_file_stops_the_seed_with_its_fix() {

@@ -11,11 +11,11 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
-    a_former_source_returns_with_any_tail,
-    only_the_rows_that_differ_are_copied,
-    no_table_is_dropped_for_one_that_the_source_cannot_read
-);
+on_both_flavors! {
+    #[long_on_mysql] a_former_source_returns_with_any_tail,
+    #[long_on_mysql] only_the_rows_that_differ_are_copied,
+    #[long_on_mysql] no_table_is_dropped_for_one_that_the_source_cannot_read,
+}
 
 /// Of `d.large`, and of `d.keyless`.
 const BYTES: u64 = 10_000 * 500;

@@ -24,7 +24,7 @@ use self::page::Page;
 use self::writer::Writer;
 use crate::support::{Context, Flavor, Result, Signal, ensure, on_both_flavors, sql, wait};
 
-on_both_flavors!(the_getting_started_page_leads_to_a_protected_cluster);
+on_both_flavors! { #[long_on_mysql] the_getting_started_page_leads_to_a_protected_cluster }
 
 async fn the_getting_started_page_leads_to_a_protected_cluster(flavor: Flavor) -> Result<()> {
     let names = ["db1", "db2", "db3"];

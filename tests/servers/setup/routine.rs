@@ -11,7 +11,10 @@ use super::writer::{self, Writer};
 use super::{files, until_status};
 use crate::support::{Context, Flavor, Result, Signal, ensure, on_both_flavors, sql, wait};
 
-on_both_flavors!(each_routine_task_is_one_command; mariadb: leave_as_the_source_dies_loses_nothing);
+on_both_flavors! {
+    #[long_on_mysql] each_routine_task_is_one_command;
+    mariadb: leave_as_the_source_dies_loses_nothing
+}
 
 /// Status still calls the cluster healthy for a moment.
 async fn leave_as_the_source_dies_loses_nothing(flavor: Flavor) -> Result<()> {

@@ -9,7 +9,10 @@ use super::tls::Authority;
 use super::until_status;
 use crate::support::{Flavor, Result, Signal, ensure, on_both_flavors};
 
-on_both_flavors!(a_stock_server_is_no_worse_off, a_hardened_server_is_no_worse_off);
+on_both_flavors! {
+    #[long_on_mysql] a_stock_server_is_no_worse_off,
+    #[long_on_mysql] a_hardened_server_is_no_worse_off,
+}
 
 /// Those of the server, its spare port, the router and the binlog port.
 const PORTS: [u16; 4] = [3306, 7003, 6446, 7306];

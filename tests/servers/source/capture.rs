@@ -16,7 +16,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(no_statement_stops_capture);
+on_both_flavors! { #[long_on_mysql] no_statement_stops_capture }
 
 const SOON: Duration = Duration::from_secs(90);
 /// Eight rows, 3.2 MB: over the limit of 2 MiB.

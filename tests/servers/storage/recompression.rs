@@ -7,7 +7,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(old_segments_become_smaller);
+on_both_flavors! { #[same_on_both] old_segments_become_smaller }
 
 /// Hexadecimal digits: LZ4 stores them, Zstandard halves them.
 const ROW: &str = "INSERT INTO r.digits (d) VALUES \

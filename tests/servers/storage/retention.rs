@@ -10,12 +10,12 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
-    segments_go_and_whoever_needs_them_is_named,
-    who_is_given_up_is_told_the_way_out,
+on_both_flavors! {
+    #[same_on_both] segments_go_and_whoever_needs_them_is_named,
+    #[same_on_both] who_is_given_up_is_told_the_way_out,
     a_consumer_keeps_what_was_prepared_before_its_place,
-    a_source_s_new_log_begins_where_the_others_do,
-);
+    #[same_on_both] a_source_s_new_log_begins_where_the_others_do,
+}
 
 const SOON: Duration = Duration::from_secs(30);
 

@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 
 use self::scratch::Scratch;
-use self::selection::{ALL_DRIVERS, REAL_SERVERS, Selection, UPGRADE};
+use self::selection::{ALL_DRIVERS, LONG, REAL_SERVERS, SAME_ON_BOTH, Selection, UPGRADE};
 use self::skipped::Skip;
 use crate::servers::versions::{self, VERSIONS};
 use crate::servers::{self, Flavor};
@@ -93,11 +93,10 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
     }
     let mut wanted = format!("{} & not {UPGRADE} & not {ALL_DRIVERS}", selection.filter(&skips));
     if args.long {
-        wanted += &format!(" & {}", selection::long());
+        wanted += &format!(" & {LONG}");
     } else if args.areas.is_empty() && args.server.is_none() && !args.all_versions {
         println!("Left out: the long tests (--long), and repetitions on MySQL (--server mysql)");
-        let (repeated, long) = (selection::repeated_on_mysql(), selection::long());
-        wanted += &format!(" & not {repeated} & not {long}");
+        wanted += &format!(" & not {SAME_ON_BOTH} & not {LONG}");
     }
     let without_servers = format!("({wanted}) & not {REAL_SERVERS}");
     if args.quick {

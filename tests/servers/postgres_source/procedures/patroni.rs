@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 const PATRONIS_SLOTS: &str = "SELECT count(*) FROM pg_replication_slots WHERE slot_name ~ '^db'";
 
 #[test]
-fn a_writer_is_disconnected_once_and_loses_nothing() {
+fn a_writer_is_disconnected_once_and_loses_nothing_long() {
     with_page("patroni", async |operator| {
         let config = start_patroni(operator).await?;
         let (sender, mut ledger) = watch::channel(Ledger::default());

@@ -6,7 +6,7 @@ use super::operator::{DB1, DB2, with_page};
 use crate::support::ensure;
 
 #[test]
-fn standbys_are_seeded_without_copying_the_primary() {
+fn standbys_are_seeded_without_copying_the_primary_long() {
     with_page("pgbackrest", async |operator| {
         operator.start_archiving_server().await?;
         // Older than the log and the agents' role.

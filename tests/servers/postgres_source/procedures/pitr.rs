@@ -6,7 +6,7 @@ use crate::support::Result;
 const IN_RECOVERY: &str = "SELECT pg_is_in_recovery()";
 
 #[test]
-fn a_restored_primary_starts_a_new_cluster() {
+fn a_restored_primary_starts_a_new_cluster_long() {
     with_page("pitr", async |operator| {
         drop_a_table(operator).await?;
         operator.follow("1.").await?;
@@ -23,7 +23,7 @@ fn a_restored_primary_starts_a_new_cluster() {
 
 /// The restored server keeps the agent's settings, so its COMMITs still wait.
 #[test]
-fn only_an_operator_undoes_a_restore() {
+fn only_an_operator_undoes_a_restore_long() {
     with_page("pitr", async |operator| {
         drop_a_table(operator).await?;
         let restore = r#"plimsoll pause

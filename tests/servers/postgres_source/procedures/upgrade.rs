@@ -6,7 +6,7 @@ use super::operator::{DB1, DB2, with_page};
 use crate::support::Context;
 
 #[test]
-fn an_upgraded_primary_starts_a_new_cluster_on_18() {
+fn an_upgraded_primary_starts_a_new_cluster_on_18_long() {
     with_page("upgrade", async |operator| {
         let program = Installation::find(Some("18"))?.program("pg_upgrade");
         let bin = program.parent().context("no directory")?;

@@ -21,11 +21,11 @@ use crate::support::{
     wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     a_write_is_read_by_its_name,
-    sessions_never_step_back_and_strong_reads_see_all,
-    without_a_quorum_or_its_agent_nobody_answers_a_strong_read,
-);
+    #[same_on_both] sessions_never_step_back_and_strong_reads_see_all,
+    #[same_on_both] without_a_quorum_or_its_agent_nobody_answers_a_strong_read,
+}
 
 const SOON: Duration = Duration::from_secs(30);
 /// A read that takes longer is at a server that hangs.

@@ -41,7 +41,7 @@ fn replies_agree_on_mariadb() {
 }
 
 #[test]
-fn replies_agree_on_mysql() {
+fn replies_agree_on_mysql_long() {
     run_within(WITHIN, Flavor::Mysql, replies_agree);
 }
 
