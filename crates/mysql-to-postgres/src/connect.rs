@@ -3,6 +3,7 @@
 use std::ops::Deref;
 use std::time::Duration;
 
+use plimsoll_node::address;
 use plimsoll_node::config::PostgresConfig;
 use plimsoll_postgres::login::{OLDEST, log_in};
 use tokio_postgres::Client;
@@ -35,7 +36,8 @@ impl Session {
     /// Logs in, and checks that the database can be a replica.
     pub async fn connect(config: &PostgresConfig) -> Result<Session, Error> {
         let server = &config.connection;
-        let action = format!("connect to PostgreSQL at {}:{}", server.host, server.port);
+        let action =
+            format!("connect to PostgreSQL at {}", address::join(&server.host, server.port));
         let opened = tokio::time::timeout(CONNECT, Box::pin(Session::open(config))).await;
         let late = |_| Error::Server { text: "timed out".to_owned(), state: String::new() };
         opened.map_err(late).flatten().map_err(|error| error.during(action))

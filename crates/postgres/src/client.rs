@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use plimsoll_node::address;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::{ServerConfig, TlsMode};
 use plimsoll_node::server_tls;
@@ -119,7 +120,8 @@ impl Client {
             }
         };
         let login = Box::pin(server.log_in(|error: &Error| error.kind == Kind::Login, attempt));
-        let action = format!("open a replication connection to {}:{}", server.host, server.port);
+        let address = address::join(&server.host, server.port);
+        let action = format!("open a replication connection to {address}");
         within(REPLY_TIMEOUT, login).await.map_err(|error| error.during(action))
     }
 

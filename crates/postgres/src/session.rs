@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use plimsoll_node::address;
 use plimsoll_node::config::{PostgresServerConfig, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
 use postgres_protocol::escape::escape_literal;
@@ -94,7 +95,8 @@ impl Session {
             };
             Ok(Session { client, _connection: connection })
         });
-        let action = format!("connect to PostgreSQL at {}:{}", server.host, server.port);
+        let action =
+            format!("connect to PostgreSQL at {}", address::join(&server.host, server.port));
         within(QUERY_TIMEOUT, login).await.map_err(|error| error.during(action))
     }
 

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::address;
 use plimsoll_node::config::{AgentPart, Config, ConfigFile, ServerConfig};
 use serde::Serialize;
 
@@ -233,11 +234,11 @@ async fn examine_one(role: Option<Role>, config: &Config) -> anyhow::Result<Repo
         let (version, findings) = Box::pin(postgres::check(config, agent, database)).await;
         let (member, ServerConfig { host, port, .. }) =
             (agent.name.to_string(), &database.connection);
-        let server = format!("{host}:{port}");
+        let server = address::join(host, *port);
         return Ok(Report { member, server, role: Role::Replica, version, findings, facts: None });
     }
     let (member, server) = server_of(config)?;
-    let address = format!("{}:{}", server.host, server.port);
+    let address = address::join(&server.host, server.port);
     if server.external {
         let examined = Box::pin(ask_external(server)).await;
         let (version, findings) =

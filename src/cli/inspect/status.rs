@@ -10,6 +10,7 @@ use std::time::Duration;
 use plimsoll_coordinator::{
     Candidate, CoordinatorState, MemberStatus, Mode, Status, Voting, successor_lines,
 };
+use plimsoll_node::address;
 use plimsoll_node::config::Promotion;
 use plimsoll_replication::report::Durability;
 use plimsoll_replication::report::MemberRole;
@@ -336,11 +337,11 @@ const NUMBERS: std::ops::RangeInclusive<usize> = 3..=7;
 
 /// `postgres://HOST:PORT/DATABASE`.
 fn postgres_url(PostgresServer { host, port, database, .. }: &PostgresServer) -> String {
-    format!("postgres://{}/{database}", plimsoll_node::address::join(host, *port))
+    format!("postgres://{}/{database}", address::join(host, *port))
 }
 
 fn row(member: &MemberStatus, status: &Status) -> [String; COLUMNS] {
-    let server = member.server.as_ref().map(|server| format!("{}:{}", server.host, server.port));
+    let server = member.server.as_ref().map(|server| address::join(&server.host, server.port));
     let server = server.or(member.postgres.as_ref().map(postgres_url));
     let behind = member.lag_records.is_some_and(|records| records > 0);
     let waited = status.waiting_for.contains(&member.name);

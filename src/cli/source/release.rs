@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context;
 use plimsoll_mysql_backend::apply::checkpoint_if_any;
 use plimsoll_mysql_backend::power_loss::{self, Mark};
+use plimsoll_node::address;
 use plimsoll_node::config::{AgentPart, ConfigFile, ServerConfig};
 
 use self::check::claim_source;
@@ -77,12 +78,12 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
     }
     say_lines(format!(
-        "Releasing {name} ({}:{}) switches semi-sync and read_only off. You give up:\n\
+        "Releasing {name} ({}) switches semi-sync and read_only off. You give up:\n\
          - quorum commit: waiting and later COMMITs return OK and exist only on this server until they \
          are shipped;\n\
          - automatic failover, until you run `plimsoll protect on`.\n\
          Make sure that no other server has been promoted.",
-        server.host, server.port
+        address::join(&server.host, server.port)
     ))?;
     if !args.yes && !confirmed("Release it?")? {
         say("nothing was changed")?;

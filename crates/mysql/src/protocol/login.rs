@@ -8,6 +8,7 @@ use mysql_common::auth::plugins::{AuthProc, ChallengeResponsePlugin, Context};
 use mysql_common::constants::{CapabilityFlags, MariadbCapabilities};
 use mysql_common::packets::{AuthPlugin, HandshakeResponse};
 use mysql_common::proto::MySerialize;
+use plimsoll_node::address;
 use plimsoll_node::config::{PasswordSha1, ServerConfig, TlsMode};
 use plimsoll_node::server_tls::{self, BadFile};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -118,7 +119,8 @@ impl Connection {
 
     /// Reads a server's greeting without logging in. The server counts that as an aborted connection.
     pub async fn greeting_of(host: &str, port: u16) -> Result<Greeting, Error> {
-        let unreachable = |source| Error::Unreachable { address: format!("{host}:{port}"), source };
+        let unreachable =
+            |source| Error::Unreachable { address: address::join(host, port), source };
         let stream = connect(host, port).await.map_err(unreachable)?;
         Greeting::decode(&Connection::new(stream).answer().await?)
     }
@@ -161,7 +163,7 @@ impl Connection {
                 None => connect(&server.host, port).await,
             }
             .map_err(|source| Error::Unreachable {
-                address: format!("{}:{port}", server.host),
+                address: address::join(&server.host, port),
                 source,
             })?,
         };

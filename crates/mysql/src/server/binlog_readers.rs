@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use plimsoll_node::address;
 use plimsoll_node::config::ServerConfig;
 
 use super::{Error, Flavor, Row, Session, text};
@@ -55,7 +56,10 @@ fn names(threads: &[Row], registered: &[Row], agent: &ServerConfig) -> BTreeSet<
         [_, _, port] if port == "0" => None,
         [_, host, port] if host == registered_host(agent) && port == agent.port.to_string() => None,
         [id, host, port] if host.is_empty() => Some(format!("server_id {id} (port {port})")),
-        [id, host, port] => Some(format!("server_id {id} ({}:{port})", host.escape_debug())),
+        [id, host, port] => {
+            let address = address::join(&host, port.parse().unwrap_or(0));
+            Some(format!("server_id {id} ({})", address.escape_debug()))
+        }
     };
     let mut names: BTreeSet<String> = registered.iter().filter_map(replica).collect();
     let others: Vec<&Row> = threads.iter().filter(|row| text(row, 1) != agent.user).collect();

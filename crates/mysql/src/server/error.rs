@@ -133,7 +133,7 @@ fn answer_text(what: &str, found: &str) -> String {
 
 /// `host:port`; port 0 means that `host` is the path of a Unix socket.
 pub(super) fn address(host: &str, port: u16) -> String {
-    if port == 0 { host.to_owned() } else { format!("{host}:{port}") }
+    if port == 0 { host.to_owned() } else { plimsoll_node::address::join(host, port) }
 }
 
 /// Transient errors: lock wait timeout, deadlock, and MySQL's "lock wait aborted" under group commit.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_node::address;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -80,7 +81,7 @@ impl Native {
         let filters =
             row.iter().filter(|(name, value)| name.starts_with("replicate_") && !value.is_empty());
         Some(Native {
-            source: format!("{host}:{}", text(&["source_port", "master_port"])),
+            source: address::join(host, text(&["source_port", "master_port"]).parse().unwrap_or(0)),
             receives: sends && runs(&["replica_io_running", "slave_io_running"]),
             applies: runs(&["replica_sql_running", "slave_sql_running"]),
             trouble: errors.iter().find(|error| !error.is_empty()).map(|error| (*error).to_owned()),
@@ -94,7 +95,7 @@ impl Native {
 impl Upstream {
     /// `host:port`.
     pub fn address(&self) -> String {
-        format!("{}:{}", self.host, self.port)
+        address::join(&self.host, self.port)
     }
 
     /// The statement that sets up replication: from the position `from` if GTIDs are off, and otherwise by GTID.

@@ -29,6 +29,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use plimsoll_node::address;
 use plimsoll_node::config::PostgresServerConfig;
 
 use super::error::{Error, Kind};
@@ -92,10 +93,9 @@ impl DataDirectory {
         let (server, theirs) =
             (&self.config.connection, pid_file.lines().nth(1).unwrap_or_default());
         let why = format!(
-            "the server at {}:{} does not run from agent.postgres_server.data_directory = {}, but from {theirs} on its \
+            "the server at {} does not run from agent.postgres_server.data_directory = {}, but from {theirs} on its \
              host: the agent must run on the server's host",
-            server.host,
-            server.port,
+            address::join(&server.host, server.port),
             self.path().display()
         );
         Err(Error::new(Kind::Unfit, why))

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_node::address;
 use plimsoll_node::config::{AgentConfig, ConfigFile, PostgresServerConfig};
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::facts::State;
@@ -36,13 +37,13 @@ pub(super) async fn run(
     };
     log_in().await?;
     say_lines(format!(
-        "Releasing {name} ({}:{}) empties synchronous_standby_names, and promotes the server if it has restarted \
+        "Releasing {name} ({}) empties synchronous_standby_names, and promotes the server if it has restarted \
          as a standby. You give up:\n\
          - quorum commit: waiting and later COMMITs succeed and exist only on this server until they are \
          shipped;\n\
          - automatic failover, until you run `plimsoll protect on`.\n\
          Make sure that no other server has been promoted.",
-        server.connection.host, server.connection.port
+        address::join(&server.connection.host, server.connection.port)
     ))?;
     if !args.yes && !confirmed("Release it?")? {
         say("nothing was changed")?;

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use plimsoll_coordinator::Status;
+use plimsoll_node::address;
 use plimsoll_node::config::{AgentConfig, PostgresServerConfig, ServerConfig};
 use plimsoll_postgres::admin::check_logins;
 use plimsoll_postgres::directory::DataDirectory;
@@ -135,29 +136,29 @@ pub(super) async fn logins(
     }
     for (index, server) in servers.iter().enumerate() {
         let MemberServer { member, host, port, .. } = server;
-        let error = match Box::pin(check_logins(&server.login(&own.connection), &own.database))
-            .await
-        {
-            Ok(()) => {
-                let what = format!(
-                    "the agent can log in at {member} ({host}:{port}), for SQL and for replication"
-                );
-                findings.push(Finding::good("login", what));
-                if server.is_source && *member != agent.name.as_str() {
-                    let compared =
-                        Box::pin(differences(own, facts, &server.login(&own.connection))).await;
-                    findings.extend(compared.unwrap_or_else(|error| {
-                        vec![Finding::new(
-                            "settings",
-                            Verdict::Note,
-                            format!("not compared with the source's: {error}"),
-                        )]
-                    }));
+        let error =
+            match Box::pin(check_logins(&server.login(&own.connection), &own.database)).await {
+                Ok(()) => {
+                    let what = format!(
+                        "the agent can log in at {member} ({}), for SQL and for replication",
+                        address::join(host, *port)
+                    );
+                    findings.push(Finding::good("login", what));
+                    if server.is_source && *member != agent.name.as_str() {
+                        let compared =
+                            Box::pin(differences(own, facts, &server.login(&own.connection))).await;
+                        findings.extend(compared.unwrap_or_else(|error| {
+                            vec![Finding::new(
+                                "settings",
+                                Verdict::Note,
+                                format!("not compared with the source's: {error}"),
+                            )]
+                        }));
+                    }
+                    continue;
                 }
-                continue;
-            }
-            Err(error) => error,
-        };
+                Err(error) => error,
+            };
         let fix = match error.kind {
             Kind::Login => format!(
                 "on {member}, add `{}` at the top of pg_hba.conf, with the members' network, and reload the server",

@@ -7,6 +7,7 @@ mod server;
 
 use std::path::Path;
 
+use plimsoll_node::address;
 use plimsoll_node::config::{AgentConfig, Config};
 use plimsoll_postgres::directory::DataDirectory;
 use plimsoll_postgres::facts::{Facts, State};
@@ -81,7 +82,7 @@ impl<'a> Subject<'a> {
             member: self
                 .member
                 .map_or_else(|| "this host".to_owned(), |(_, agent)| agent.name.to_string()),
-            server: format!("{}:{}", connection.host, connection.port),
+            server: address::join(&connection.host, connection.port),
             role,
             version: format!("PostgreSQL {}", facts.get("server_version")),
             findings,
