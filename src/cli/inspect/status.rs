@@ -157,9 +157,8 @@ fn render(status: &Status, colours: bool) -> String {
     out + &positions(status)
 }
 
-/// The mode, and whether a dead source would be replaced. An older coordinator does not say.
+/// The mode, and whether a dead source would be replaced.
 fn failover(status: &Status) -> Vec<(&'static str, String)> {
-    let Some(automatic) = status.automatic_failover else { return Vec::new() };
     let mode = match status.mode {
         Mode::Protect => "protect",
         Mode::Observe => "observe: COMMITs do not wait for the quorum",
@@ -175,7 +174,7 @@ fn failover(status: &Status) -> Vec<(&'static str, String)> {
             "no automatic failover in observe mode; turn it on with `plimsoll protect on`"
         }
         (Mode::Protect, true) => "paused: no automatic failover; turn it on with `plimsoll resume`",
-        _ if !automatic => {
+        _ if status.automatic_failover != Some(true) => {
             "no automatic failover; turn it on with promote = \"auto\" in [coordinator]"
         }
         _ if !status.members.iter().any(|member| member.promotable) => {
@@ -234,9 +233,6 @@ fn coordinators(status: &Status) -> String {
 
 /// A second table: each member's version, GTID and position at the source, and whether it could be promoted.
 fn positions(status: &Status) -> String {
-    if status.automatic_failover.is_none() {
-        return String::new();
-    }
     let row = |member: &MemberStatus| {
         let promotable = match (&member.not_promotable, &member.blocked) {
             _ if member.name == status.source || member.role == MemberRole::Witness => {
@@ -434,7 +430,7 @@ mod tests {
             paused: false,
             durability: Durability::Local,
             max_clock_skew: None,
-            automatic_failover: None,
+            automatic_failover: Some(false),
             external: false,
             switchover_refused: None,
             commit_timestamp_text: None,
@@ -506,11 +502,18 @@ log format   1; run `plimsoll upgrade finalize` for format 2 once every member i
 timestamps   2 of s1, s2, s3 (away)
 consumer     search: 100 records behind, last seen 2026-11-21T12:00:00.000000Z
 waiting for  s3
+mode         protect
+failover     no automatic failover; turn it on with promote = \"auto\" in [coordinator]
 
 MEMBER  ROLE     VOTER  WRITTEN  FLUSHED  APPLIED  LAG  DELAY  SERVER          STATE
 s1      source   yes       1000     1000     1000    0      -  127.0.0.1:3306  well
 s2      replica  yes         20       20       20  980  1.2 s  127.0.0.1:3306  well
 s3      witness  yes          -        -        -    -      -  -               disconnected (waited for)
+
+MEMBER  VERSION  GTID  SOURCE POSITION  PROMOTABLE
+s1      unknown  -     -                -
+s2      unknown  -     -                yes
+s3      unknown  -     -                -
 ";
         assert_eq!(render(&example(), false), expected);
     }
@@ -522,7 +525,7 @@ s3      witness  yes          -        -        -    -      -  -               d
             (Mode::Protect, true, "`plimsoll resume`"),
             (Mode::Protect, false, "promote = \"auto\""),
         ] {
-            let status = Status { mode, paused, automatic_failover: Some(false), ..example() };
+            let status = Status { mode, paused, ..example() };
             let text = render(&status, false);
             assert!(text.contains("no automatic failover") && text.contains(fix), "{text}");
         }
@@ -530,11 +533,11 @@ s3      witness  yes          -        -        -    -      -  -               d
 
     #[test]
     fn a_member_that_reports_no_version_shows_as_unknown() {
-        let mut status = Status { automatic_failover: Some(true), ..example() };
-        status.members[0].version = Some("0.2.0".to_owned());
+        let mut status = example();
+        status.members[0].version = Some("0.3.0".to_owned());
         let text = positions(&status);
         assert!(
-            text.contains("\ns1      0.2.0    -") && text.contains("\ns2      unknown  -"),
+            text.contains("\ns1      0.3.0    -") && text.contains("\ns2      unknown  -"),
             "{text}"
         );
     }

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use plimsoll_node::config::ClusterConfig;
@@ -30,8 +30,7 @@ pub struct Leader {
 struct View {
     source: Option<MemberName>,
     handover: Option<MemberName>,
-    /// Older coordinators do not send it.
-    coordinator_http: Option<String>,
+    coordinator_http: String,
     members: Vec<Member>,
 }
 
@@ -75,10 +74,7 @@ impl Leader {
 
     /// Its HTTP address, as seen from this host.
     pub fn http(&self) -> anyhow::Result<String> {
-        let wire = &self.wire;
-        let http = self.view.coordinator_http.as_deref().with_context(|| {
-            format!("the coordinator at {wire} is too old to announce its HTTP address")
-        })?;
+        let (wire, http) = (&self.wire, self.view.coordinator_http.as_str());
         ensure!(
             !is_loopback(http) || is_this_host(self.peer.ip()),
             "the coordinator at {wire} serves HTTP only on its own host ({http}); run the command \
@@ -176,11 +172,5 @@ mod tests {
         assert!(is_foreign_loopback("127.0.0.1:7002", "192.0.2.77:7001"));
         assert!(!is_foreign_loopback("127.0.0.1:7002", "127.0.0.1:7001"));
         assert!(!is_foreign_loopback("192.0.2.77:7002", "192.0.2.77:7001"));
-    }
-
-    #[test]
-    fn an_older_coordinator_announces_no_address() {
-        let old = leader("127.0.0.1:7100", json!({ "members": [] }));
-        assert!(old.http().unwrap_err().to_string().contains("too old"));
     }
 }

@@ -95,7 +95,7 @@ impl Download {
         }
     }
 
-    /// Asks about the donor's server. An older release cannot answer.
+    /// Asks about the donor's server.
     pub async fn ask(
         identity: &Identity,
         donor: &MemberName,

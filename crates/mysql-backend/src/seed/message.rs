@@ -45,7 +45,7 @@ pub enum Want {
 /// Tables and their ranges in ascending order.
 pub type Selection = BTreeMap<usize, Vec<verify::Range>>;
 
-/// What a PostgreSQL replica asks for, other than a snapshot that is valid only as a whole. An older donor sends that anyway.
+/// What a PostgreSQL replica asks for, other than a snapshot that is valid only as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExportRequest {
@@ -139,7 +139,7 @@ pub struct Start {
     /// The XA transactions that are prepared at `lsn`, and their first records.
     pub prepared: BTreeMap<String, Lsn>,
     pub catalog: Catalog,
-    /// No rows follow until they are asked for. An older donor sends them all.
+    /// No rows follow until they are asked for.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub selective: bool,
 }

@@ -34,7 +34,7 @@ pub struct Accounts {
     pub needs_password: bool,
     /// One has both, so a password that fails the first may be right for the second.
     pub has_second_method: bool,
-    /// `None` from a 0.2.0 agent, and if no address was asked about.
+    /// `None` if no address was asked about.
     pub list: Option<AccountList>,
 }
 

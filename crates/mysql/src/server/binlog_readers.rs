@@ -50,7 +50,7 @@ impl Readers {
     }
 }
 
-/// A native replica registers its `server_id`, host and port. Most CDC tools and older agents register no port.
+/// A native replica registers its `server_id`, host and port. Most CDC tools register no port.
 fn names(threads: &[Row], registered: &[Row], agent: &ServerConfig) -> BTreeSet<String> {
     let replica = |row: &Row| match [0, 1, 2].map(|column| text(row, column)) {
         [_, _, port] if port == "0" => None,
