@@ -77,14 +77,13 @@ pub(in crate::cli) fn opens(
                 return Ok(());
             }
             // A setting or a lock at the new source does not end by waiting.
-            let mut stalls =
-                status.alarms.iter().filter(|alarm| alarm.code == Code::SOURCE_STALLED);
-            let blocked = stalls.find_map(|alarm| alarm.text.strip_prefix(&format!("{to}: ")));
-            let blocked = blocked.filter(|_| status.source == to && status.complete);
+            let stall = status.alarms.iter().find(|alarm| alarm.code == Code::SOURCE_STALLED);
+            let blocked = stall.filter(|_| status.source == to && status.complete);
             stalled_since = blocked.and(stalled_since.or(Some(Instant::now())));
-            if let Some((why, since)) = blocked.zip(stalled_since)
+            if let Some((alarm, since)) = blocked.zip(stalled_since)
                 && since.elapsed() >= STALL_LASTS
             {
+                let why = alarm.text.strip_prefix(&format!("{to}: ")).unwrap_or(&alarm.text);
                 let text = format!("{to} is the source, but {why}");
                 return Err(Coded::new(Code::SOURCE_STALLED, text).into());
             }
