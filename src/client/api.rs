@@ -133,7 +133,7 @@ impl Api {
         };
         // A standby has done nothing, so any request can be repeated. A leader that hands over may have done it.
         let passes = |code| code == Code::STANDING_BY || is_repeatable && code == Code::STOPPING;
-        let standing_by = |answer: &Result<Answer, _>| {
+        let standby_refusal = |answer: &Result<Answer, _>| {
             let text = &answer.as_ref().ok().filter(|answer| answer.status == 503)?.text;
             serde_json::from_str::<Refusal>(text).ok().filter(|it| passes(it.code))
         };
@@ -141,12 +141,12 @@ impl Api {
         loop {
             let mut answer = ask(&address);
             // A standby may still name a leader that has just stopped.
-            if let Some(leader) = standing_by(&answer).and_then(|refusal| refusal.leader)
+            if let Some(leader) = standby_refusal(&answer).and_then(|refusal| refusal.leader)
                 && self.client.get(&leader, "/healthz").is_ok()
             {
                 answer = ask(&leader);
             }
-            if standing_by(&answer).is_none() || Instant::now() >= until {
+            if standby_refusal(&answer).is_none() || Instant::now() >= until {
                 return self.body(answer);
             }
             std::thread::sleep(ELECTION_POLL);

@@ -150,8 +150,8 @@ fn router_message(message: &Message) {
         kind::SERVER => json::<router::Announcement>(message),
         kind::VOTE => json::<plimsoll_replication::quorum::read_index::Vote>(message),
         kind::FRESHNESS => {
-            if let Some(standing) = router::ServerFreshness::decode(body.clone()) {
-                assert_eq!(standing.encode(), body[..]);
+            if let Some(freshness) = router::ServerFreshness::decode(body.clone()) {
+                assert_eq!(freshness.encode(), body[..]);
             }
         }
         kind::NAMED => {

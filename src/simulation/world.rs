@@ -287,15 +287,15 @@ impl World {
 
     /// Checks that writes soon succeed while no fault is active.
     pub fn recover(&mut self) -> Result<(), String> {
-        let (mended, before) = (self.sim.elapsed(), self.ledger.pages().acknowledged.len());
-        while self.sim.elapsed() < mended + REST {
+        let (repaired, before) = (self.sim.elapsed(), self.ledger.pages().acknowledged.len());
+        while self.sim.elapsed() < repaired + REST {
             self.step()?;
             let returned = self.ledger.pages().acknowledged.len() >= before + RETURNED;
             if returned && self.desk.is_clear() {
                 return Ok(());
             }
         }
-        Err(format!("writes do not return within {REST:?} after all was mended at {mended:?}"))
+        Err(format!("writes do not return within {REST:?} after all was repaired at {repaired:?}"))
     }
 
     /// Stops the clients, and checks that the servers soon have the same data.

@@ -141,7 +141,7 @@ async fn transaction(tail: &mut Tail) -> Res<(Transaction, bool)> {
         let next = tokio::time::timeout(Duration::from_secs(20), tail.next()).await;
         match next?? {
             Tailed::Piece(events) => pieces.extend_from_slice(&events),
-            Tailed::Pieced(mut transaction, wants_ack) => {
+            Tailed::LastPiece(mut transaction, wants_ack) => {
                 pieces.extend_from_slice(&transaction.events);
                 transaction.events = pieces.into();
                 return Ok((transaction, wants_ack));

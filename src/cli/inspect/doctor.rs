@@ -162,8 +162,8 @@ async fn doctor(
     routers: Vec<Finding>,
 ) -> anyhow::Result<ExitCode> {
     let mut found = examine(args, configs).await?;
-    let mends = found.servers.iter().any(|report| report.findings.iter().any(has_fix));
-    if args.fix && mends {
+    let fixable = found.servers.iter().any(|report| report.findings.iter().any(has_fix));
+    if args.fix && fixable {
         if !args.json {
             show(&found)?;
         }
@@ -196,7 +196,7 @@ fn conclude(args: &Args, found: &Reports) -> anyhow::Result<ExitCode> {
 }
 
 fn has_fix(finding: &Finding) -> bool {
-    finding.option.is_some() || matches!(finding.mend, Some(Fix::Run(_)))
+    finding.option.is_some() || matches!(finding.fix, Some(Fix::Run(_)))
 }
 
 async fn examine(args: &Args, configs: &[Config]) -> anyhow::Result<Reports> {
@@ -361,12 +361,12 @@ fn show(found: &Reports) -> std::io::Result<()> {
 
 fn lines(findings: &[Finding]) -> String {
     let mut text = String::new();
-    for Finding { verdict, what, mend, code, .. } in findings {
+    for Finding { verdict, what, fix, code, .. } in findings {
         let code = code.filter(|_| *verdict != Verdict::Good);
         let code = code.map_or(String::new(), |code| format!(" ({code})"));
         text.push_str(&format!("  {verdict:<11} {}{code}\n", clean(what)));
-        if let Some(mend) = mend {
-            text.push_str(&format!("  {:<11} fix: {}\n", "", clean(&mend.to_string())));
+        if let Some(fix) = fix {
+            text.push_str(&format!("  {:<11} fix: {}\n", "", clean(&fix.to_string())));
         }
     }
     text

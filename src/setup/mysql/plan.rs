@@ -155,7 +155,7 @@ impl Plan {
         self.options.extend(finding.option.iter().flat_map(|text| text.lines()).map(str::to_owned));
         let blocks = finding.verdict == Verdict::Impossible
             || finding.verdict == Verdict::Wrong && BLOCKING.contains(&finding.topic);
-        match &finding.mend {
+        match &finding.fix {
             Some(Fix::Run(statements)) => {
                 self.reasons.push(finding.what.clone());
                 self.statements.extend(statements.iter().cloned());

@@ -168,7 +168,7 @@ impl Applier {
                 }
                 tracing::error!(code = %error.code(), %error, member = %self.parts.options.member,
                     "the applier has stopped");
-                self.say(ApplierState::Stopped(Stop::of(&error).alarm(&options.member)));
+                self.set_state(ApplierState::Stopped(Stop::of(&error).alarm(&options.member)));
                 return Exit::Failed(error);
             }
             if let Error::Joined { to, .. } = error {
@@ -244,10 +244,10 @@ impl Applier {
             true => tracing::debug!(%code, %error, %member, "the applier is still blocked"),
             false => tracing::warn!(%code, %error, %member, "the applier is blocked"),
         }
-        self.say(now);
+        self.set_state(now);
     }
 
-    fn say(&self, state: ApplierState) {
+    fn set_state(&self, state: ApplierState) {
         self.applied.send_modify(|applied| applied.state = state);
     }
 }

@@ -71,11 +71,11 @@ pub async fn missing_to_see_all(session: &mut Session) -> Result<Vec<&'static st
 
 fn by_owner(mut finding: Finding) -> Finding {
     finding.option = None;
-    match finding.mend.take() {
-        Some(mend @ Fix::Run(_)) => finding.by_hand(format!(
-            "have its administrator run {mend} or set that in the provider's console"
+    match finding.fix.take() {
+        Some(fix @ Fix::Run(_)) => finding.by_hand(format!(
+            "have its administrator run {fix} or set that in the provider's console"
         )),
-        mend => Finding { mend, ..finding },
+        fix => Finding { fix, ..finding },
     }
 }
 

@@ -64,7 +64,8 @@ pub struct Finding {
     /// What was found, and why that matters.
     pub what: String,
     /// `None` if nothing is wrong or there is no fix.
-    pub mend: Option<Fix>,
+    #[serde(rename = "mend")]
+    pub fix: Option<Fix>,
     /// The line for the server's option file that keeps the setting right after a restart.
     pub option: Option<String>,
     /// A source's agent refuses to start an epoch with this finding.
@@ -76,7 +77,7 @@ impl Finding {
     /// A finding without a fix.
     pub fn new(topic: &'static str, verdict: Verdict, what: impl Into<String>) -> Finding {
         let what = what.into();
-        Finding { topic, code: None, verdict, what, mend: None, option: None, refuses: false }
+        Finding { topic, code: None, verdict, what, fix: None, option: None, refuses: false }
     }
 
     pub fn good(topic: &'static str, what: impl Into<String>) -> Finding {
@@ -86,14 +87,14 @@ impl Finding {
     /// Repaired by these statements.
     #[must_use]
     pub fn run(mut self, statements: impl IntoIterator<Item = impl Into<String>>) -> Finding {
-        self.mend = Some(Fix::Run(statements.into_iter().map(Into::into).collect()));
+        self.fix = Some(Fix::Run(statements.into_iter().map(Into::into).collect()));
         self
     }
 
     /// The operator must fix it.
     #[must_use]
     pub fn by_hand(mut self, text: impl Into<String>) -> Finding {
-        self.mend = Some(Fix::ByHand(text.into()));
+        self.fix = Some(Fix::ByHand(text.into()));
         self
     }
 
@@ -112,8 +113,8 @@ impl Finding {
 
     /// The finding and its fix, in one line.
     pub fn sentence(&self) -> String {
-        match &self.mend {
-            Some(mend) => format!("{}; {mend}", self.what),
+        match &self.fix {
+            Some(fix) => format!("{}; {fix}", self.what),
             None => self.what.clone(),
         }
     }

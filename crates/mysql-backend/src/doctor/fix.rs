@@ -14,7 +14,7 @@ const GTID_PAUSE: Duration = Duration::from_millis(500);
 
 /// Every statement that `--fix` would run, in order.
 pub fn statements(findings: &[Finding]) -> Vec<&str> {
-    let run = findings.iter().filter_map(|finding| match &finding.mend {
+    let run = findings.iter().filter_map(|finding| match &finding.fix {
         Some(Fix::Run(statements)) => Some(statements),
         _ => None,
     });

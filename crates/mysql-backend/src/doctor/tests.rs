@@ -78,7 +78,7 @@ fn a_sound_source_has_nothing_wrong() {
 #[test]
 fn each_wrong_setting_is_named_with_what_mends_it() {
     use Verdict::{Impossible, Note, Warning, Wrong};
-    for (name, bad, verdict, refuses, mend) in [
+    for (name, bad, verdict, refuses, fix) in [
         ("log_bin", "OFF", Wrong, true, "option file"),
         ("binlog_format", "MIXED", Wrong, true, "SET PERSIST binlog_format=ROW;"),
         ("binlog_row_image", "MINIMAL", Warning, false, "SET PERSIST binlog_row_image=FULL;"),
@@ -110,7 +110,7 @@ fn each_wrong_setting_is_named_with_what_mends_it() {
             quick(&facts).into_iter().filter(|finding| finding.verdict < Verdict::Good).collect();
         let [finding] = &found[..] else { panic!("{name}: {found:#?}") };
         assert_eq!((finding.verdict, finding.refuses), (verdict, refuses), "{name}");
-        assert!(finding.sentence().contains(mend), "{name}: {}", finding.sentence());
+        assert!(finding.sentence().contains(fix), "{name}: {}", finding.sentence());
     }
 }
 

@@ -56,7 +56,7 @@ pub(super) fn format(
         Change::Statement { text, .. } if is_rollback_marker(text) => {
             encoder.comment(&excerpt(text))
         }
-        _ => encoder.say(one, dialect).map_err(inexpressible)?,
+        _ => encoder.encode(one, dialect).map_err(inexpressible)?,
     };
     line["joins"] = json!(encoded.joins);
     line["sql"] = match std::str::from_utf8(&encoded.sql) {

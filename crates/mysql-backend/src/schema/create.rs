@@ -63,7 +63,7 @@ pub fn table(schema: &Schema, session: &Session, name: TableName, body: TableBod
     }
     for spec in &body.columns {
         let mut column = spec.resolve(session, &table.charset);
-        if session.shown && matches!(column.kind, Kind::Text { .. }) {
+        if session.from_show_create && matches!(column.kind, Kind::Text { .. }) {
             let inherited =
                 body.options.collation.clone().filter(|_| spec.data_type.charset.is_none());
             column.collation = spec.collation.clone().or(inherited);

@@ -60,7 +60,7 @@ pub fn shown(session: &Session, column: &Column, default: &DefaultSpec) -> Optio
             Some(Value::Float(number)) => Some(number.to_string()),
             Some(Value::Double(number)) => Some(number.to_string()),
             _ => match literal {
-                Literal::Text(text) if session.shown => Some(text.clone()),
+                Literal::Text(text) if session.from_show_create => Some(text.clone()),
                 _ => None,
             },
         },

@@ -57,14 +57,14 @@ pub fn add(schema: &Schema, session: &Session, table: &mut Table, keys: &[Key], 
         let (mut index, stem) = index(table, &spec);
         // SHOW CREATE TABLE lists all indexes, and not which are implicit.
         index.details.implicit = Some(implicit);
-        if session.shown && index.kind == IndexKind::Plain {
+        if session.from_show_create && index.kind == IndexKind::Plain {
             index.details.implicit = None;
         }
-        if !(session.shown && implicit) {
+        if !(session.from_show_create && implicit) {
             indexes.push((index, stem));
         }
     }
-    if !session.shown && indexes.len() > 1 {
+    if !session.from_show_create && indexes.len() > 1 {
         drop_superseded(table, &mut indexes, keys);
     }
     name_indexes(table, indexes);
@@ -185,7 +185,7 @@ fn add_foreign_key(
     number: &mut u64,
 ) {
     // Other engines only make the index.
-    if table.engine != engine::INNODB && !session.shown {
+    if table.engine != engine::INNODB && !session.from_show_create {
         return;
     }
     let given = spec.name.clone().or_else(|| spec.index_name.clone().filter(|_| session.mariadb));
@@ -205,7 +205,7 @@ fn add_foreign_key(
             let primary = known.indexes.iter().find(|index| index.kind == IndexKind::Primary);
             primary.filter(|_| known.stale.is_none()).map(|index| index.columns.clone())
         }
-        Some(known) if !session.shown => declared(known, &spec.parent_columns),
+        Some(known) if !session.from_show_create => declared(known, &spec.parent_columns),
         _ => None,
     };
     let parent_columns = parent_columns.unwrap_or_else(|| spec.parent_columns.clone());

@@ -44,7 +44,7 @@ pub struct Session {
     pub version: u32,
     pub lower_case_names: bool,
     /// The text is the result of `SHOW CREATE TABLE`.
-    pub shown: bool,
+    pub from_show_create: bool,
     pub database: String,
     pub sql_mode: u64,
     pub client_charset: &'static str,
@@ -67,7 +67,7 @@ impl Session {
         let charset = |id: Option<u16>| id.and_then(|id| charset_of_collation(id.into()));
         let flags = vars.flags2.filter(|_| context.mariadb);
         Session {
-            shown: false,
+            from_show_create: false,
             database: statement.database.to_owned(),
             sql_mode: vars.sql_mode.unwrap_or(0),
             client_charset: charset(vars.charset.map(|set| set.client)).unwrap_or(""),
@@ -93,7 +93,7 @@ impl Session {
             mariadb: context.mariadb,
             version: context.version,
             lower_case_names: context.lower_case_names,
-            shown: true,
+            from_show_create: true,
             client_charset: "utf8mb4",
             connection_charset: "utf8mb4",
             ..Session::default()

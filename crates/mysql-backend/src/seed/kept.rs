@@ -36,7 +36,7 @@ impl Kept {
         alike.retain(|name| *name != "plimsoll");
         for database in &catalog.databases {
             if alike.contains(&database.name)
-                && shown(session, "DATABASE", &quoted(&database.name)).await?
+                && show_create(session, "DATABASE", &quoted(&database.name)).await?
                     != database.split_read_only().0
             {
                 alike.remove(&database.name);
@@ -50,7 +50,7 @@ impl Kept {
 
     async fn add_if_alike(&mut self, session: &mut Session, table: &Table) -> Result<(), Error> {
         let name = table.quoted();
-        let own = shown(session, "TABLE", &name).await?;
+        let own = show_create(session, "TABLE", &name).await?;
         let Some((own, mut wanted)) =
             Definition::parse(&own).zip(Definition::parse(&table.definition.0))
         else {
@@ -78,7 +78,7 @@ impl Kept {
 }
 
 /// Empty if the object is missing or damaged.
-async fn shown(session: &mut Session, kind: &str, name: &str) -> Result<Vec<u8>, Error> {
+async fn show_create(session: &mut Session, kind: &str, name: &str) -> Result<Vec<u8>, Error> {
     match session.row(format!("SHOW CREATE {kind} {name}")).await {
         Err(error) if error.class() == ErrorClass::Fatal => Ok(Vec::new()),
         row => Ok(row?.into_iter().nth(1).flatten().unwrap_or_default()),

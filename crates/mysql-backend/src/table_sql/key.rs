@@ -128,7 +128,7 @@ fn bounded(key: &[KeyColumn], bound: &Key, (strict, last): (char, &str)) -> Resu
 }
 
 /// A key for display, with strings decoded and truncated.
-pub fn shown(key: &Key, columns: &[KeyColumn]) -> String {
+pub fn display_key(key: &Key, columns: &[KeyColumn]) -> String {
     let one = |(value, column): (&String, &KeyColumn)| match column.kind {
         KeyKind::Number => value.clone(),
         KeyKind::Word => format!("'{value}'"),
@@ -154,20 +154,25 @@ fn cut(text: &str) -> String {
 }
 
 /// Displays a range.
-pub struct Shown<'a>(pub &'a Range, pub &'a [KeyColumn]);
+pub struct DisplayRange<'a>(pub &'a Range, pub &'a [KeyColumn]);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for DisplayRange<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Shown(range, columns) = self;
+        let DisplayRange(range, columns) = self;
         if columns.is_empty() {
             return f.write_str("whole table");
         }
         match (&range.after, &range.through) {
             (None, None) => f.write_str("all keys"),
-            (Some(after), None) => write!(f, "keys after {}", shown(after, columns)),
-            (None, Some(through)) => write!(f, "keys up to {}", shown(through, columns)),
+            (Some(after), None) => write!(f, "keys after {}", display_key(after, columns)),
+            (None, Some(through)) => write!(f, "keys up to {}", display_key(through, columns)),
             (Some(after), Some(through)) => {
-                write!(f, "keys after {} up to {}", shown(after, columns), shown(through, columns))
+                write!(
+                    f,
+                    "keys after {} up to {}",
+                    display_key(after, columns),
+                    display_key(through, columns)
+                )
             }
         }
     }
@@ -228,9 +233,9 @@ mod tests {
     #[test]
     fn keys_are_shown_readable_and_short() {
         let two = columns(&[KeyKind::Number, KeyKind::Text("utf8mb4".into())]);
-        assert_eq!(shown(&vec!["7".into(), "C3BC".into()], &two), "(7, 'ü')");
+        assert_eq!(display_key(&vec!["7".into(), "C3BC".into()], &two), "(7, 'ü')");
         let long = vec!["41".repeat(100)];
-        assert_eq!(shown(&long, &two[1..]).chars().count(), 43);
-        assert_eq!(shown(&vec!["00FF".into()], &two[1..]), "X'00FF'");
+        assert_eq!(display_key(&long, &two[1..]).chars().count(), 43);
+        assert_eq!(display_key(&vec!["00FF".into()], &two[1..]), "X'00FF'");
     }
 }

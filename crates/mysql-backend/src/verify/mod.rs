@@ -26,7 +26,7 @@ mod reading;
 mod select;
 
 pub use crate::table_sql::column::Column;
-pub use crate::table_sql::key::{Key, Range, Shown, shown};
+pub use crate::table_sql::key::{DisplayRange, Key, Range, display_key};
 pub use across_versions::fuzz_definition;
 pub use compare::{ObjectDifference, Presence, compare, unseen};
 pub use error::{Changed, no_position, unexpected};

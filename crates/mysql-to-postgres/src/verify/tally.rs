@@ -76,7 +76,7 @@ fn bucket(key_hash: u64) -> usize {
     (key_hash % BUCKETS as u64) as usize
 }
 
-fn shown(column: &Column, value: Option<&[u8]>) -> String {
+fn display_value(column: &Column, value: Option<&[u8]>) -> String {
     let name = &column.name;
     let Some(bytes) = value else { return format!("{name}=NULL") };
     let more = if bytes.len() > SHOWN_BYTES { "..." } else { "" };
@@ -140,7 +140,7 @@ impl Tally {
                 let first = 0..if self.key.is_empty() { row.len().min(SHOWN_COLUMNS) } else { 0 };
                 let parts = self.key.iter().copied().chain(first);
                 let parts: Vec<String> =
-                    parts.map(|at| shown(&self.columns[at], row[at].as_deref())).collect();
+                    parts.map(|at| display_value(&self.columns[at], row[at].as_deref())).collect();
                 let new = Waiting { surplus, key_hash, key: parts.join(", "), columns };
                 self.free_bytes -= place.insert(new).bytes().cast_signed();
             }

@@ -19,7 +19,7 @@ pub enum Assembled {
     /// The transaction may still turn out to be uncommitted.
     Piece(Bytes),
     /// The last events of a chunked transaction, and whether the server waits for an ACK of its end.
-    Pieced(Transaction, bool),
+    LastPiece(Transaction, bool),
     /// The layout of events changed: raw event, and where it ends.
     FormatDescription {
         /// The position after the event.
@@ -371,7 +371,7 @@ impl Assembler {
             events,
         };
         Some(match in_pieces {
-            true => Assembled::Pieced(transaction, wants_ack),
+            true => Assembled::LastPiece(transaction, wants_ack),
             false => Assembled::Transaction(transaction, wants_ack),
         })
     }

@@ -35,7 +35,7 @@ pub struct Tail {
     assembler: Assembler,
     options: TailOptions,
     version: String,
-    last_heard: Instant,
+    last_received: Instant,
     /// Events of the open transaction that are still to be handed out in chunks.
     unchunked: Bytes,
 }
@@ -96,14 +96,14 @@ impl Tail {
         let version = greeting.version().to_owned();
         packets.set_limit(options.max_transaction_bytes.saturating_add(PACKET_MARGIN));
         let (reader, writer) = stream.halves();
-        let last_heard = Instant::now();
+        let last_received = Instant::now();
         let mut tail = Tail {
             reader,
             packets,
             assembler,
             options,
             version,
-            last_heard,
+            last_received,
             unchunked: Bytes::new(),
         };
         let what = "the server's search for the start of the dump";
@@ -122,7 +122,7 @@ impl Tail {
                 Some(packet) => drop(self.event(&packet)?),
                 None => {
                     let read = self.reader.read_buf(self.packets.room()).await;
-                    self.heard(read)?;
+                    self.check_read(read)?;
                 }
             }
         }
@@ -191,10 +191,10 @@ impl Tail {
 
     async fn read(&mut self) -> Result<(), Error> {
         // The socket is polled before the timer, so that data that arrived between calls prevents a timeout.
-        let deadline = self.last_heard + self.options.silence;
+        let deadline = self.last_received + self.options.silence;
         let read = self.reader.read_buf(self.packets.room());
         match timeout_at(deadline, read).await {
-            Ok(read) => self.heard(read),
+            Ok(read) => self.check_read(read),
             Err(_) => Err(Error::Silent { after: self.options.silence }),
         }
     }
@@ -235,14 +235,14 @@ impl Tail {
             Poll::Pending => return Ok(false),
             Poll::Ready(read) => read,
         };
-        self.heard(read).map(|()| true)
+        self.check_read(read).map(|()| true)
     }
 
-    fn heard(&mut self, read: std::io::Result<usize>) -> Result<(), Error> {
+    fn check_read(&mut self, read: std::io::Result<usize>) -> Result<(), Error> {
         match read {
             Ok(0) => Err(protocol::Error::Closed { during: DURING }.into()),
             Ok(_) => {
-                self.last_heard = Instant::now();
+                self.last_received = Instant::now();
                 Ok(())
             }
             Err(source) => Err(protocol::Error::Io { during: DURING, source }.into()),

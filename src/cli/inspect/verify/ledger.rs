@@ -247,9 +247,9 @@ mod tests {
 
     #[test]
     fn a_table_without_snapshots_is_equal_loosely_or_not_known() {
-        let loose = Table { transactional: false, ..table() };
+        let myisam = Table { transactional: false, ..table() };
         assert_eq!(EQUAL.anchored(&table()), EQUAL);
-        assert!(matches!(EQUAL.anchored(&loose), Verdict::EqualLoosely { .. }));
+        assert!(matches!(EQUAL.anchored(&myisam), Verdict::EqualLoosely { .. }));
         let found = Found {
             range: String::new(),
             source_rows: 1,
@@ -260,6 +260,6 @@ mod tests {
             stopped_early: false,
         };
         let different = Verdict::Different(found);
-        assert!(matches!(different.anchored(&loose), Verdict::Unproven { again: true, .. }));
+        assert!(matches!(different.anchored(&myisam), Verdict::Unproven { again: true, .. }));
     }
 }

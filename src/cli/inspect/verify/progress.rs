@@ -12,17 +12,17 @@ use crate::terminal::output::{PROGRESS_EVERY, note};
 /// Counts the rows compared. The bar is cleared when this is dropped.
 pub(super) struct Progress {
     bar: ProgressBar,
-    shown: bool,
+    enabled: bool,
 }
 
 impl Progress {
-    /// Prints nothing unless `shown`.
-    pub fn new(shown: bool) -> Progress {
+    /// Prints nothing unless `enabled`.
+    pub fn new(enabled: bool) -> Progress {
         let template = "[{bar:24}] {human_pos} of about {human_len} rows, {per_sec:0} {wide_msg}";
         let style = ProgressStyle::with_template(template).expect("the template is valid");
-        let bar = if shown { ProgressBar::new(0) } else { ProgressBar::hidden() };
+        let bar = if enabled { ProgressBar::new(0) } else { ProgressBar::hidden() };
         let bar = bar.with_style(style.progress_chars("#.")).with_finish(ProgressFinish::AndClear);
-        Progress { bar, shown }
+        Progress { bar, enabled }
     }
 
     /// Starts a round of about `rows` rows, as the servers estimate.
@@ -37,7 +37,7 @@ impl Progress {
         let began = Instant::now();
         std::thread::scope(|scope| {
             scope.spawn(move || {
-                while self.shown
+                while self.enabled
                     && ended.recv_timeout(PROGRESS_EVERY) == Err(RecvTimeoutError::Timeout)
                 {
                     self.bar.suspend(|| {
@@ -60,7 +60,7 @@ impl Progress {
 
     /// Reports a finished table, unless the bar is visible.
     pub fn verdict(&self, table: &str, replica: &str, verdict: &Verdict) {
-        if !self.shown || !self.bar.is_hidden() {
+        if !self.enabled || !self.bar.is_hidden() {
             return;
         }
         let text = match verdict {

@@ -11,7 +11,9 @@ use super::member::{Failure, Member};
 use super::progress::Progress;
 use super::verdict::{Found, Verdict};
 use crate::explain::Code;
-use crate::verify::{Chunk, Difference, Range, Reader, RowDifference, Shown, Table, locate, shown};
+use crate::verify::{
+    Chunk, Difference, DisplayRange, Range, Reader, RowDifference, Table, display_key, locate,
+};
 
 /// How many chunks the source may read ahead: enough to hide the requests' latency.
 const AHEAD: usize = 4;
@@ -129,7 +131,7 @@ fn found(table: &Table, difference: Difference) -> Found {
     let more = rows.len().saturating_sub(NAMED);
     let name = |index: &usize| table.columns.get(*index).map_or("?", |column| &column.name);
     let row = |(key, difference): (Vec<String>, RowDifference)| {
-        let key = shown(&key, &table.key);
+        let key = display_key(&key, &table.key);
         match difference {
             RowDifference::Missing => format!("row {key} is missing at the replica"),
             RowDifference::Extra => format!("row {key} is at the replica only"),
@@ -143,7 +145,7 @@ fn found(table: &Table, difference: Difference) -> Found {
     Found {
         truncated: stopped_early || more > 0 || rows.is_empty(),
         stopped_early,
-        range: Shown(&range, &table.key).to_string(),
+        range: DisplayRange(&range, &table.key).to_string(),
         source_rows,
         replica_rows,
         rows: rows.into_iter().take(NAMED).map(row).collect(),

@@ -44,7 +44,8 @@ fn one(setting: &Setting, facts: &Facts) -> Option<Finding> {
     let after = facts.after_restart.get(name).filter(|_| setting.kept);
     Some(match after {
         Some(AfterRestart::Value(after)) if !setting.right.holds(after) => {
-            let what = format!("{name} will be {} after a restart: {}", shown(after), setting.why);
+            let what =
+                format!("{name} will be {} after a restart: {}", display_value(after), setting.why);
             keep(setting, name, facts.flavor, Finding::new(name, setting.verdict, what))
         }
         _ if is_relaxed => Finding::good(name, format!("{name} is relaxed by quorum durability")),
@@ -56,7 +57,7 @@ fn one(setting: &Setting, facts: &Facts) -> Option<Finding> {
             );
             keep(setting, name, facts.flavor, Finding::new(name, Verdict::Warning, what))
         }
-        _ if counts => Finding::good(name, format!("{name} is {}", shown(value))),
+        _ if counts => Finding::good(name, format!("{name} is {}", display_value(value))),
         _ => Finding::good(name, format!("{name} will be {} after a restart", setting.wanted)),
     })
 }
@@ -81,7 +82,7 @@ fn semi_sync_setting(setting: &Setting, value: &str, facts: &Facts, wrong: Findi
 
 /// The running value is wrong.
 fn running(setting: &Setting, name: &'static str, value: &str, flavor: Flavor) -> Finding {
-    let what = format!("{name} is {}: {}", shown(value), setting.why);
+    let what = format!("{name} is {}: {}", display_value(value), setting.why);
     let mut finding = Finding::new(name, setting.verdict, what);
     finding.refuses = setting.at_source == AtSource::Demanded;
     finding.option = (setting.kept && flavor == Flavor::Mariadb).then(|| line(setting, name));
@@ -125,6 +126,6 @@ fn line(setting: &Setting, name: &str) -> String {
     }
 }
 
-fn shown(value: &str) -> &str {
+fn display_value(value: &str) -> &str {
     if value.is_empty() { "empty" } else { value }
 }

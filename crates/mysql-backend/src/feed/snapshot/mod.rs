@@ -288,7 +288,7 @@ impl Lines {
                 after: Some(row),
             });
             let encoded =
-                encoder.say(&Numbered { change, index: self.index, last: false }, self.dialect);
+                encoder.encode(&Numbered { change, index: self.index, last: false }, self.dialect);
             self.write(
                 "sql",
                 Body::sql(encoded.map_err(|why| failed(why.to_string()))?.sql, true),

@@ -68,7 +68,7 @@ impl SqlEncoder {
     }
 
     /// Encodes the next change.
-    pub fn say(
+    pub fn encode(
         &mut self,
         one: &Numbered,
         dialect: Dialect,

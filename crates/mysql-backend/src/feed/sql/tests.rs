@@ -40,14 +40,14 @@ fn encoder(listed: &'static [(&str, &str)]) -> SqlEncoder {
 }
 
 #[test]
-fn the_corpus_is_said() {
+fn the_corpus_is_encoded() {
     let mut encoded = 0;
     for (file, mariadb) in CORPUS {
         let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
         let mut encoder = encoder(&[]);
         for one in rows(file, dialect) {
             // Some were written without names.
-            let Ok(EncodedChange { sql, joins: true }) = encoder.say(&one, dialect) else {
+            let Ok(EncodedChange { sql, joins: true }) = encoder.encode(&one, dialect) else {
                 continue;
             };
             let sql = String::from_utf8(sql).unwrap();
@@ -72,10 +72,10 @@ fn special_columns_are_asked_for_once_and_compared_by_the_target() {
     };
     let twice = rows.windows(2).find(|pair| of(&pair[0]) == of(&pair[1])).unwrap();
     let mut encoder = encoder(&[("g", "generated")]);
-    let mut say = |one| String::from_utf8(encoder.say(one, dialect).unwrap().sql).unwrap();
-    let first = say(&twice[0]);
+    let mut encode = |one| String::from_utf8(encoder.encode(one, dialect).unwrap().sql).unwrap();
+    let first = encode(&twice[0]);
     assert!(first.contains("SELECT 1+COUNT(*)-2*COALESCE(SUM(0 OR COLUMN_NAME='g'"), "{first}");
-    assert!(!say(&twice[1]).contains("COUNT(*)"), "once is enough");
+    assert!(!encode(&twice[1]).contains("COUNT(*)"), "once is enough");
 }
 
 #[test]
@@ -87,7 +87,8 @@ fn a_column_of_an_unknown_kind_has_no_words() {
         Change::Statement { .. } => false,
     };
     let one = rows(file, dialect).into_iter().find(named).unwrap();
-    let Inexpressible(what) = encoder(&[("u", "uuid /* old */")]).say(&one, dialect).unwrap_err();
+    let Inexpressible(what) =
+        encoder(&[("u", "uuid /* old */")]).encode(&one, dialect).unwrap_err();
     assert!(what.contains("uuid /* old */"), "{what}");
 }
 

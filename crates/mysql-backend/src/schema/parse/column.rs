@@ -166,7 +166,7 @@ fn value_attribute(sql: &mut Cursor<'_>, session: &Session, spec: &mut ColumnSpe
         spec.on_update_now = literal::now(sql).is_some();
     } else if sql.eat("AUTO_INCREMENT") {
         // SHOW CREATE TABLE states NOT NULL wherever it holds.
-        spec.nullable = if session.shown { spec.nullable } else { Some(false) };
+        spec.nullable = if session.from_show_create { spec.nullable } else { Some(false) };
         spec.auto_increment = true;
     } else if sql.eat("SERIAL DEFAULT VALUE") {
         spec.make_serial();

@@ -123,7 +123,7 @@ fn label(sql: &mut Cursor<'_>, session: &Session, uncertain: &mut bool) -> Optio
             }
         }
     };
-    Some(if session.shown { label } else { label.trim_end_matches(' ').to_owned() })
+    Some(if session.from_show_create { label } else { label.trim_end_matches(' ').to_owned() })
 }
 
 /// Binary strings are text in the character set `binary` until they are resolved.
@@ -177,7 +177,7 @@ fn other_type(name: &str, sizes: &[u64], session: &Session) -> Option<Kind> {
         "DOUBLE" | "FLOAT8" | "REAL" => Kind::Double,
         "BIT" => Kind::Bit(size(0).unwrap_or(1).clamp(1, 64)),
         // YEAR(2) shows other values than it stores.
-        "YEAR" | "SQL_TSI_YEAR" if session.shown || sizes != [2] => Kind::Year,
+        "YEAR" | "SQL_TSI_YEAR" if session.from_show_create || sizes != [2] => Kind::Year,
         "DATE" => Kind::Date,
         "TIME" => Kind::Time(fraction?),
         "DATETIME" => Kind::Datetime(fraction?),

@@ -110,8 +110,8 @@ fn heartbeats_of_both_versions_give_the_position() {
     let v2 = made(EventKind::HEARTBEAT_V2, 0, 0, &body);
     for heartbeat in [v1, v2] {
         let (mut assembler, events) = started(&MYSQL, 5, false);
-        let said = assembler.push(&heartbeat, false).unwrap();
-        assert_eq!(said, Some(Assembled::Heartbeat { position: position.clone() }));
+        let items = assembler.push(&heartbeat, false).unwrap();
+        assert_eq!(items, Some(Assembled::Heartbeat { position: position.clone() }));
         // Inside a transaction, a heartbeat yields nothing.
         assembler.push(&events[0].raw, false).unwrap();
         assert_eq!(assembler.push(&heartbeat, false).unwrap(), None);
@@ -122,12 +122,12 @@ fn heartbeats_of_both_versions_give_the_position() {
 fn a_new_file_is_announced_once_and_its_format_only_where_it_differs() {
     for captured in [MYSQL, MARIADB] {
         let mut assembler = captured.assembler();
-        let said: Vec<_> = captured
+        let items: Vec<_> = captured
             .events()
             .iter()
             .filter_map(|event| assembler.push(&event.raw, false).unwrap())
             .collect();
-        let Some(Assembled::Rotated(next)) = said.last() else { panic!("{:?}", said.last()) };
+        let Some(Assembled::Rotated(next)) = items.last() else { panic!("{:?}", items.last()) };
         assert_eq!(next.offset, 4);
         let again = rotate(&next.file.clone(), 4);
         assert_eq!(assembler.push(&again, false).unwrap(), None);
@@ -136,9 +136,9 @@ fn a_new_file_is_announced_once_and_its_format_only_where_it_differs() {
         // The same server, upgraded.
         assert!(assembler.push(&rotate("bin.000009", 4), false).unwrap().is_some());
         let upgraded = changed(&format, |raw| raw[EventHeader::LEN + 2] = b'8');
-        let said = assembler.push(&upgraded, false).unwrap();
+        let items = assembler.push(&upgraded, false).unwrap();
         let position = BinlogPosition::new("bin.000009", 4 + format.raw.len() as u64);
-        assert_eq!(said, Some(Assembled::FormatDescription { position, event: upgraded }));
+        assert_eq!(items, Some(Assembled::FormatDescription { position, event: upgraded }));
     }
 }
 
@@ -148,8 +148,8 @@ fn half_a_transaction_at_the_end_of_a_dead_servers_file_is_void() {
     assembler.push(&kept[0].raw, false).unwrap();
     assembler.push(&kept[1].raw, false).unwrap();
     let next = BinlogPosition::new("bin.000003", 4);
-    let said = assembler.push(&rotate("bin.000003", 4), false).unwrap();
-    assert_eq!(said, Some(Assembled::Rotated(next)));
+    let items = assembler.push(&rotate("bin.000003", 4), false).unwrap();
+    assert_eq!(items, Some(Assembled::Rotated(next)));
     assembler.push(&MARIADB.events()[0].raw, false).unwrap();
     assert_eq!(
         transactions(&mut assembler, &MARIADB.events()[1..]).len(),
@@ -164,8 +164,8 @@ fn an_ack_is_wanted_where_any_event_of_the_transaction_wants_one() {
         let (mut assembler, kept) = started(&MYSQL, 0, false);
         let mut wanted = Vec::new();
         for (at, event) in kept.iter().enumerate() {
-            let said = assembler.push(&event.raw, at == wanting).unwrap();
-            if let Some(Assembled::Transaction(_, wants_ack)) = said {
+            let items = assembler.push(&event.raw, at == wanting).unwrap();
+            if let Some(Assembled::Transaction(_, wants_ack)) = items {
                 wanted.push(wants_ack);
             }
         }
@@ -222,14 +222,14 @@ fn offsets_beyond_4_gib_are_counted() {
     assembler.push(&rotate("bin.000002", base), false).unwrap();
     assembler.push(&artificial_format(&MYSQL), false).unwrap();
     let mut end = base;
-    let mut said = None;
+    let mut items = None;
     for event in events(&transaction.events) {
         let event = event.unwrap();
         end += u64::from(event.header.event_len);
         let moved = changed(&event, |raw| raw[13..17].copy_from_slice(&(end as u32).to_le_bytes()));
-        said = assembler.push(&moved, false).unwrap();
+        items = assembler.push(&moved, false).unwrap();
     }
-    let Some(Assembled::Transaction(moved, _)) = said else { panic!("{said:?}") };
+    let Some(Assembled::Transaction(moved, _)) = items else { panic!("{items:?}") };
     assert_eq!((moved.start.offset, moved.end.offset), (base, end));
 }
 
@@ -241,7 +241,7 @@ fn without_checksums_lengths_are_all_that_is_compared() {
     assembler.push(&format, false).unwrap();
     assert_eq!(assembler.checksum(), Checksum::None);
     let mut end = assembler.position().offset;
-    let mut said = None;
+    let mut items = None;
     for event in events(&MYSQL.transactions()[0].events) {
         let mut raw = event.unwrap().raw.to_vec();
         raw.truncate(raw.len() - 4);
@@ -249,9 +249,9 @@ fn without_checksums_lengths_are_all_that_is_compared() {
         let len = raw.len() as u32;
         raw[9..13].copy_from_slice(&len.to_le_bytes());
         raw[13..17].copy_from_slice(&(end as u32).to_le_bytes());
-        said = assembler.push(&raw, false).unwrap();
+        items = assembler.push(&raw, false).unwrap();
     }
-    let Some(Assembled::Transaction(transaction, _)) = said else { panic!("{said:?}") };
+    let Some(Assembled::Transaction(transaction, _)) = items else { panic!("{items:?}") };
     assert_eq!((transaction.end_crc, transaction.end.offset), (0, end));
 }
 
@@ -288,13 +288,15 @@ fn a_large_row_transaction_is_split_into_chunks_of_whole_events() {
         let mut assembler = dump(false);
         assembler.push(&rotate("bin.000002", start.offset), false).unwrap();
         assembler.push(&artificial_format(&captured), false).unwrap();
-        let said: Vec<_> =
+        let items: Vec<_> =
             all.iter().filter_map(|event| assembler.push(event, true).unwrap()).collect();
         let mut joined = Vec::new();
-        let [pieces @ .., Assembled::Pieced(end, true)] = &said[..] else { panic!("{said:?}") };
+        let [pieces @ .., Assembled::LastPiece(end, true)] = &items[..] else {
+            panic!("{items:?}")
+        };
         assert_eq!(pieces.len(), 3);
         for piece in pieces {
-            let Assembled::Piece(piece) = piece else { panic!("{said:?}") };
+            let Assembled::Piece(piece) = piece else { panic!("{items:?}") };
             assert!(events(piece).all(|event| event.is_ok()));
             joined.extend_from_slice(piece);
         }
@@ -339,15 +341,15 @@ fn any_event_may_end_exactly_at_4_gib() {
             let mut assembler = dump(false);
             assembler.push(&rotate("bin.000002", end), false).unwrap();
             assembler.push(&artificial_format(&captured), false).unwrap();
-            let mut said = None;
+            let mut items = None;
             for event in &all {
                 end += event.len() as u64;
                 let moved = changed(&Event::new(event.clone()).unwrap(), |raw| {
                     raw[13..17].copy_from_slice(&(end as u32).to_le_bytes());
                 });
-                said = assembler.push(&moved, false).unwrap();
+                items = assembler.push(&moved, false).unwrap();
             }
-            let Some(Assembled::Transaction(found, _)) = said else { panic!("{said:?}") };
+            let Some(Assembled::Transaction(found, _)) = items else { panic!("{items:?}") };
             assert_eq!(found.end.offset, end);
         }
     }
@@ -358,6 +360,6 @@ fn a_mariadb_heartbeat_past_4_gib_has_a_64_bit_offset() {
     let position = BinlogPosition::new("bin.000002", (5 << 32) + 0xfffe);
     let body = [&position.offset.to_le_bytes(), position.file.as_bytes()].concat();
     let (mut assembler, _) = started(&MARIADB, 5, true);
-    let said = assembler.push(&made(EventKind::HEARTBEAT, 0, 0, &body), false).unwrap();
-    assert_eq!(said, Some(Assembled::Heartbeat { position }));
+    let items = assembler.push(&made(EventKind::HEARTBEAT, 0, 0, &body), false).unwrap();
+    assert_eq!(items, Some(Assembled::Heartbeat { position }));
 }

@@ -67,7 +67,7 @@ impl Repeats {
                 }
                 self.in_chunks
             }
-            Tailed::Pieced(..) => std::mem::take(&mut self.in_chunks),
+            Tailed::LastPiece(..) => std::mem::take(&mut self.in_chunks),
             _ => false,
         }
     }

@@ -240,7 +240,7 @@ impl Reader {
                     bytes += transaction.events.len();
                     rest.transactions.push(transaction);
                 }
-                Tailed::Pieced(mut transaction, _) => {
+                Tailed::LastPiece(mut transaction, _) => {
                     pieces.push(transaction.events);
                     transaction.events = pieces.concat().into();
                     pieces.clear();
@@ -268,7 +268,9 @@ impl Reader {
         let (mut tail, _) = reader.dump(&StartAt::Gtid(set), false).await?;
         loop {
             match tail.next().await? {
-                Tailed::Transaction(first, _) | Tailed::Pieced(first, _) => return Ok(first.start),
+                Tailed::Transaction(first, _) | Tailed::LastPiece(first, _) => {
+                    return Ok(first.start);
+                }
                 Tailed::Heartbeat { position } if position >= *end => return Ok(end.clone()),
                 _ => {}
             }
@@ -457,7 +459,7 @@ async fn first_transaction(tail: &mut Tail) -> Result<Option<Transaction>, tail:
     loop {
         match tokio::time::timeout(VERIFY, tail.next()).await {
             Ok(tailed) => match tailed? {
-                Tailed::Transaction(transaction, _) | Tailed::Pieced(transaction, _) => {
+                Tailed::Transaction(transaction, _) | Tailed::LastPiece(transaction, _) => {
                     return Ok(Some(transaction));
                 }
                 Tailed::Heartbeat { .. } => return Ok(None),

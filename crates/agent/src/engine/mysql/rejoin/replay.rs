@@ -61,7 +61,7 @@ fn add(
         anyhow::ensure!(whole, "{name} was logged without binlog_row_image=FULL");
         Arc::make_mut(&mut row.table).key.clear();
         let (database, table) = (row.table.database.clone(), row.table.name.clone());
-        let sql = String::from_utf8(encoder.say(&change, dialect)?.sql)?;
+        let sql = String::from_utf8(encoder.encode(&change, dialect)?.sql)?;
         steps.push(Step { transaction: name.clone(), database, table, sql });
     }
     Ok(())

@@ -87,7 +87,7 @@ fn say(
 ) -> Result<(), changes::Error> {
     for one in numbered(Changes::of(transaction, dialect)?.verbatim(), |_| true) {
         let one = one?;
-        match encoder.say(&one, dialect) {
+        match encoder.encode(&one, dialect) {
             Ok(said) => text.extend_from_slice(&said.sql),
             Err(inexpressible) => {
                 text.extend(comment(&format!("{inexpressible}: {}", plain(&one))))

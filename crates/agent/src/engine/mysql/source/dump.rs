@@ -33,7 +33,7 @@ impl Stream for Tail {
 
     fn size(tailed: &Tailed) -> usize {
         match tailed {
-            Tailed::Transaction(transaction, _) | Tailed::Pieced(transaction, _) => {
+            Tailed::Transaction(transaction, _) | Tailed::LastPiece(transaction, _) => {
                 transaction.events.len()
             }
             Tailed::Piece(events) => events.len(),
@@ -134,7 +134,7 @@ impl Dump {
     pub fn record(&mut self, tailed: Tailed) -> Option<(Body, u64)> {
         if let Some(repeats) = &mut self.repeats {
             let is_repeated = repeats.includes(&tailed, &self.reached);
-            if let Tailed::Transaction(one, _) | Tailed::Pieced(one, _) = &tailed {
+            if let Tailed::Transaction(one, _) | Tailed::LastPiece(one, _) = &tailed {
                 self.reached.clone_from(&one.end);
             }
             if is_repeated {
@@ -147,7 +147,7 @@ impl Dump {
                 Some((Body::Transaction(transaction), 1))
             }
             Tailed::Piece(events) => Some((Body::Chunk(events), 0)),
-            Tailed::Pieced(transaction, _) => {
+            Tailed::LastPiece(transaction, _) => {
                 self.from = From::behind(&transaction);
                 Some((Body::ChunkEnd(transaction), 1))
             }
