@@ -136,29 +136,28 @@ pub(super) async fn logins(
     }
     for (index, server) in servers.iter().enumerate() {
         let MemberServer { member, host, port, .. } = server;
-        let error =
-            match Box::pin(check_logins(&server.login(&own.connection), &own.database)).await {
-                Ok(()) => {
-                    let what = format!(
-                        "the agent can log in at {member} ({}), for SQL and for replication",
-                        address::join(host, *port)
-                    );
-                    findings.push(Finding::good("login", what));
-                    if server.is_source && *member != agent.name.as_str() {
-                        let compared =
-                            Box::pin(differences(own, facts, &server.login(&own.connection))).await;
-                        findings.extend(compared.unwrap_or_else(|error| {
-                            vec![Finding::new(
-                                "settings",
-                                Verdict::Note,
-                                format!("not compared with the source's: {error}"),
-                            )]
-                        }));
-                    }
-                    continue;
+        let login = server.login(&own.connection);
+        let error = match Box::pin(check_logins(&login, &own.database)).await {
+            Ok(()) => {
+                let what = format!(
+                    "the agent can log in at {member} ({}), for SQL and for replication",
+                    address::join(host, *port)
+                );
+                findings.push(Finding::good("login", what));
+                if server.is_source && *member != agent.name.as_str() {
+                    let compared = Box::pin(differences(own, facts, &login)).await;
+                    findings.extend(compared.unwrap_or_else(|error| {
+                        vec![Finding::new(
+                            "settings",
+                            Verdict::Note,
+                            format!("not compared with the source's: {error}"),
+                        )]
+                    }));
                 }
-                Err(error) => error,
-            };
+                continue;
+            }
+            Err(error) => error,
+        };
         let fix = match error.kind {
             Kind::Login => format!(
                 "on {member}, add `{}` at the top of pg_hba.conf, with the members' network, and reload the server",
