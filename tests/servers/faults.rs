@@ -18,7 +18,7 @@ fn a_sample_holds_at_the_replica_and_the_router() -> Result<()> {
 }
 
 #[test]
-fn a_host_returns_from_a_snapshot_and_a_lost_etcd_is_rebuilt() -> Result<()> {
+fn a_host_returns_from_a_snapshot_and_a_lost_etcd_is_rebuilt_long() -> Result<()> {
     run(&["source/host/rolled-back", "all/etcd/damaged"])
 }
 

@@ -60,7 +60,7 @@ fn nothing_is_lost_on_mariadb() {
 }
 
 #[test]
-fn nothing_is_lost_on_mysql() {
+fn nothing_is_lost_on_mysql_long() {
     run_within(WITHIN, Flavor::Mysql, nothing_is_lost);
 }
 

@@ -29,7 +29,7 @@ fn gtids_stay_exact_on_mariadb() {
 }
 
 #[test]
-fn gtids_stay_exact_on_mysql() {
+fn gtids_stay_exact_on_mysql_long() {
     run_within(WITHIN, Flavor::Mysql, gtids_stay_exact);
 }
 

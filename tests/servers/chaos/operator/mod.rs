@@ -23,12 +23,12 @@ const WANTED: &str = "PLIMSOLL_TEST_ACTIONS";
 const STALL: Duration = Duration::from_secs(5);
 
 #[test]
-fn no_action_harms_mariadb() {
+fn no_action_harms_mariadb_long() {
     run_within(WITHIN, Flavor::Mariadb, no_action_harms);
 }
 
 #[test]
-fn no_action_harms_mysql() {
+fn no_action_harms_mysql_long() {
     run_within(WITHIN, Flavor::Mysql, no_action_harms);
 }
 

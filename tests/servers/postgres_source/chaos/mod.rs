@@ -31,7 +31,7 @@ const KINDS: &str = "PLIMSOLL_TEST_KINDS";
 const WITHIN: Duration = Duration::from_secs(4 * 60 * 60);
 
 #[test]
-fn nothing_is_lost() {
+fn nothing_is_lost_long() {
     let seed = random::seed("chaos on PostgreSQL");
     in_turn(&format!("with PLIMSOLL_TEST_SEED={seed}"), WITHIN, Box::pin(survive(seed)));
 }
