@@ -71,12 +71,12 @@ const SCHEMA: &[&str] = &[
 ];
 
 #[test]
-fn mariadb_ends_equal() {
+fn ends_equal_on_mariadb() {
     run(Flavor::Mariadb);
 }
 
 #[test]
-fn mysql_ends_equal_long() {
+fn ends_equal_on_mysql_long() {
     run(Flavor::Mysql);
 }
 
