@@ -54,7 +54,7 @@ enum What {
     Capture,
     /// Single-row updates with 1, 16 and 64 threads; beside native semi-synchronous replication.
     Commit,
-    /// A replica's catch-up on seven workloads; beside the native parallel replica and release c0fcdae.
+    /// A replica's catch-up on nine workloads; beside the native parallel replica and the last release.
     Apply,
     /// From COMMIT at the source until a replica shows it; beside native replication.
     Lag,

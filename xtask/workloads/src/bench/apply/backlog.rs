@@ -68,7 +68,7 @@ impl Backlog {
     /// Starts a cluster, loads the tables, saves the replica's data directory, and writes the backlog.
     pub async fn write(bench: Bench, workload: Workload, transactions: u32) -> Result<Backlog> {
         let flavor = bench.flavor;
-        let slow_reads = (workload == Workload::DiskBound).then(Delays::build).transpose()?;
+        let slow_reads = workload.is_disk_bound().then(Delays::build).transpose()?;
         let environment = slow_reads.as_ref().map(Delays::environment).unwrap_or_default();
         let mut arguments = bench.server_options();
         // In observe mode the source commits without its agent, which is faster.
@@ -93,7 +93,7 @@ impl Backlog {
         }
         save_replica(&cluster).await?;
         ours::edit(&cluster, "s2.cnf", |text| {
-            text + "innodb_buffer_pool_load_at_startup=OFF\n" + workload.replica_options(flavor)
+            text + "innodb_buffer_pool_load_at_startup=OFF\n" + &workload.replica_options(flavor)
         })?;
         native::flush_commits(&source, false).await?;
         let transactions = workload.write(bench, &source, transactions).await?;

@@ -24,7 +24,8 @@ use workload::Workload;
 const NATIVE: [(&str, Applier<'_>); 2] =
     [("native, 4 workers", Applier::Native(4)), ("native, 16 workers", Applier::Native(16))];
 
-const RELEASE: &str = "c0fcdae";
+/// An agent of an earlier release is refused in the cluster that has the backlog.
+const RELEASE: &str = released::LAST;
 const ONE_SESSION: &str = "1 session";
 const EIGHT_SESSIONS: &str = "8 sessions";
 /// What the applier makes a run, of one session's time.
@@ -36,7 +37,7 @@ pub struct Options {
     /// `apply`: the workloads to measure, separated by commas. Default: all.
     #[arg(long, value_enum, value_delimiter = ',')]
     workload: Vec<Workload>,
-    /// `apply`: transactions in the backlog. Default: 4,000 to 40,000, depending on the workload.
+    /// `apply`: transactions in the backlog. Default: 10 to 40,000, depending on the workload.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(100..))]
     transactions: Option<u32>,
 }
@@ -54,7 +55,8 @@ impl Options {
 pub async fn run(bench: Bench, options: &Options, report: &mut Report) -> Result<()> {
     let all = <Workload as clap::ValueEnum>::value_variants();
     for &workload in if options.workload.is_empty() { all } else { &options.workload } {
-        let transactions = options.transactions.unwrap_or(bench.size(workload.transactions(), 400));
+        let full = workload.transactions();
+        let transactions = options.transactions.unwrap_or(bench.size(full, full.min(400)));
         Box::pin(compare(bench, workload, transactions, report)).await?;
     }
     Ok(())

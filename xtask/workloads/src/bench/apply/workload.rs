@@ -30,6 +30,10 @@ pub enum Workload {
     UniqueReuse,
     /// sysbench write-only with uniform keys on 800,000 rows, a 32 MiB buffer pool and slow page reads.
     DiskBound,
+    /// As disk-bound, at a cluster's only replica, which writes its own binlog. One session applies it.
+    DiskBoundBinlog,
+    /// As disk-bound, in transactions of 2,000 updates. One session applies each.
+    DiskBoundLarge,
     /// As in-memory, at a replica that writes its own binlog. Our side has quorum durability.
     ReplicaBinlog,
     /// The same at a cluster's only replica, which flushes each commit.
@@ -45,6 +49,8 @@ impl Workload {
             Workload::UniqueReuse => "unique-reuse",
             Workload::OnlyReplicaBinlog => "only-replica-binlog",
             Workload::DiskBound => "disk-bound",
+            Workload::DiskBoundBinlog => "disk-bound-binlog",
+            Workload::DiskBoundLarge => "disk-bound-large",
             Workload::ReplicaBinlog => "replica-binlog",
         }
     }
@@ -54,8 +60,11 @@ impl Workload {
         match self {
             Workload::InMemory => 3.0,
             Workload::OrderEntry | Workload::ForeignKeys => 2.0,
-            Workload::DiskBound => 1.5,
-            Workload::UniqueReuse | Workload::ReplicaBinlog | Workload::OnlyReplicaBinlog => 1.0,
+            Workload::DiskBound | Workload::DiskBoundLarge => 1.5,
+            Workload::UniqueReuse
+            | Workload::ReplicaBinlog
+            | Workload::OnlyReplicaBinlog
+            | Workload::DiskBoundBinlog => 1.0,
         }
     }
 
@@ -64,27 +73,35 @@ impl Workload {
         match self {
             Workload::InMemory | Workload::UniqueReuse => 40_000,
             Workload::OrderEntry | Workload::ForeignKeys | Workload::ReplicaBinlog => 8_000,
-            Workload::DiskBound | Workload::OnlyReplicaBinlog => 4_000,
+            Workload::DiskBound | Workload::DiskBoundBinlog | Workload::OnlyReplicaBinlog => 4_000,
+            Workload::DiskBoundLarge => 10,
         }
     }
 
     /// Lines for the replica's option file while it is measured.
-    pub fn replica_options(self, flavor: Flavor) -> &'static str {
-        match (self, flavor) {
-            // Native asynchronous I/O would bypass the delay. With buffered reads, the delay is all that a read takes,
-            // whatever the local disk. The default scan depth would keep half of so small a pool free.
-            (Workload::DiskBound, _) => {
-                "innodb_buffer_pool_size=32M\ninnodb_lru_scan_depth=100\ninnodb_use_native_aio=0\n\
-                 innodb_flush_method=fsync\n"
-            }
-            (_, Flavor::Mariadb) if self.has_binlog() => "log_slave_updates=ON\n",
-            (_, Flavor::Mysql) if self.has_binlog() => "log_replica_updates=ON\n",
-            _ => "",
-        }
+    pub fn replica_options(self, flavor: Flavor) -> String {
+        // Native asynchronous I/O would bypass the delay. With buffered reads, the delay is all that a read takes,
+        // whatever the local disk. The default scan depth would keep half of so small a pool free.
+        let small_pool = "innodb_buffer_pool_size=32M\ninnodb_lru_scan_depth=100\n\
+                          innodb_use_native_aio=0\ninnodb_flush_method=fsync\n";
+        let binlog = match flavor {
+            Flavor::Mariadb => "log_slave_updates=ON\n",
+            Flavor::Mysql => "log_replica_updates=ON\n",
+        };
+        let lines =
+            [self.is_disk_bound().then_some(small_pool), self.has_binlog().then_some(binlog)];
+        lines.into_iter().flatten().collect()
     }
 
     pub fn has_binlog(self) -> bool {
-        matches!(self, Workload::ReplicaBinlog | Workload::OnlyReplicaBinlog)
+        matches!(
+            self,
+            Workload::ReplicaBinlog | Workload::OnlyReplicaBinlog | Workload::DiskBoundBinlog
+        )
+    }
+
+    pub fn is_disk_bound(self) -> bool {
+        matches!(self, Workload::DiskBound | Workload::DiskBoundBinlog | Workload::DiskBoundLarge)
     }
 
     pub fn is_order_entry(self) -> bool {
@@ -117,7 +134,13 @@ impl Workload {
             Workload::OrderEntry | Workload::ForeignKeys => {
                 order_entry::run(source, SESSIONS, transactions).await?
             }
-            Workload::DiskBound => {
+            Workload::DiskBoundLarge => {
+                // Several sessions would deadlock.
+                let options =
+                    ["--rand-type=uniform", "--index_updates=1000", "--non_index_updates=1000"];
+                Load { threads: 1, ..load }.run_with(until, &options).await?.transactions
+            }
+            Workload::DiskBound | Workload::DiskBoundBinlog => {
                 load.run_with(until, &["--rand-type=uniform"]).await?.transactions
             }
             _ => load.run(until).await?.transactions,
@@ -125,7 +148,7 @@ impl Workload {
     }
 
     fn sysbench(self, bench: Bench, server: &Server) -> Load<'_> {
-        let rows = if self == Workload::DiskBound { 200_000 } else { 25_000 };
+        let rows = if self.is_disk_bound() { 200_000 } else { 25_000 };
         let tables = Tables { number: 4, rows: bench.size(rows, 1_000) };
         Load { server, tables, script: "oltp_write_only", threads: SESSIONS, rate: None }
     }
