@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use plimsoll_node::cluster::{MemberName, causes};
+use anyhow::Context;
+use plimsoll_node::cluster::MemberName;
 use plimsoll_node::wire::{self, Identity, Message, PeerRole, Receiver, Sender};
 use plimsoll_replication::report::View;
 use plimsoll_replication::ship::message::kind::INQUIRY;
@@ -92,23 +93,22 @@ impl Peer {
         view: &watch::Receiver<Option<View>>,
         identity: &Identity,
         member: &MemberName,
-    ) -> Result<Peer, String> {
+    ) -> anyhow::Result<Peer> {
         let listen = |view: &View| Some(view.member(member)?.listen.clone());
-        let address = view.borrow().as_ref().and_then(listen).ok_or("it is not a member")?;
-        let connected = wire::connect(&address, identity, PeerRole::Member, CONNECT).await;
-        let (to, from) = connected.map_err(|error| causes(&error))?.split();
+        let address = view.borrow().as_ref().and_then(listen).context("it is not a member")?;
+        let (to, from) =
+            wire::connect(&address, identity, PeerRole::Member, CONNECT).await?.split();
         let mut peer = Peer(to, from.with_limit(ANSWER_MAX));
         let greeted = timeout(CONNECT, peer.ask::<()>(Inquiry::Hello)).await;
-        greeted.map_err(|_| "it does not answer")?.map(|()| peer)
+        greeted.ok().context("it does not answer")?.map(|()| peer)
     }
 
     /// # Errors
     /// Why there is no answer. The connection is of no more use.
-    pub async fn ask<T: DeserializeOwned>(&mut self, inquiry: Inquiry) -> Result<T, String> {
-        let answer =
-            timeout(TIMEOUT, self.exchange(inquiry)).await.map_err(|_| "it does not answer")?;
-        let answer = answer.map_err(|error| causes(&error))?.ok_or("it closed the connection")?;
-        answer.json().map_err(|error| causes(&error))
+    pub async fn ask<T: DeserializeOwned>(&mut self, inquiry: Inquiry) -> anyhow::Result<T> {
+        let answer = timeout(TIMEOUT, self.exchange(inquiry)).await.ok();
+        let answer = answer.context("it does not answer")??;
+        Ok(answer.context("it closed the connection")?.json()?)
     }
 
     async fn exchange(&mut self, inquiry: Inquiry) -> Result<Option<Message>, wire::Error> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_node::cluster::MemberName;
+use plimsoll_node::cluster::{MemberName, causes};
 use tokio::time::{Instant, timeout};
 
 use super::SourceParts;
@@ -26,7 +26,9 @@ impl Target {
     /// Why it cannot take writes soon.
     pub async fn prepare(parts: &SourceParts, name: MemberName) -> Result<Target, String> {
         let peer = Peer::connect(&parts.view, &parts.identity, &name).await;
-        let peer = peer.map_err(|why| format!("the agent of {name} cannot be reached: {why}"))?;
+        let peer = peer.map_err(|error| {
+            format!("the agent of {name} cannot be reached: {}", causes(&*error))
+        })?;
         let mut target = Target { name, peer };
         let deadline = Instant::now() + CATCH_UP;
         loop {
@@ -53,7 +55,9 @@ impl Target {
         let last = released.and_then(|lsn| parts.freshness.names.last(lsn));
         let through = last.map(|last| last.lsn).or(released);
         let answer = self.peer.ask(Inquiry::Ready { through }).await;
-        answer.unwrap_or_else(|why| Readiness::Refused(format!("its agent was asked, but {why}")))
+        answer.unwrap_or_else(|error| {
+            Readiness::Refused(format!("its agent was asked, but {}", causes(&*error)))
+        })
     }
 
     fn judge(&self, answer: Readiness) -> Result<(), String> {

@@ -1,7 +1,9 @@
 //! Serves agents and routers: one task per connection, which answers requests in order and pushes views.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
+use anyhow::{Context, bail, ensure};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::Code;
 use plimsoll_node::poll;
@@ -97,7 +99,8 @@ async fn connection(incoming: Incoming, id: ConnectionId, standby: Standby) {
         lease_deadline: lease_deadline.clone(),
     };
     let served = session.run(receiver.with_limit(MAX_BODY));
-    let why = term.over.run_until_cancelled(served).await.unwrap_or_else(over);
+    let ended = term.over.run_until_cancelled(served).await;
+    let why = ended.map_or_else(over, |Err(why)| why.to_string());
     session.reports.lock().gone(&session.member, id);
     session.reports.alert();
     info!(member = %session.member, peer = %address, %why, "agent disconnected");
@@ -119,42 +122,35 @@ struct Session {
 }
 
 impl Session {
-    /// Runs until the connection ends, and returns the reason.
-    async fn run(&mut self, mut receiver: Receiver) -> String {
-        let mut sign_of_life = poll::interval(VIEW_EVERY);
+    /// Runs until the connection ends. The error is the reason.
+    async fn run(&mut self, mut receiver: Receiver) -> anyhow::Result<Infallible> {
+        let mut heartbeat = poll::interval(VIEW_EVERY);
         let mut registered = false;
         let mut last_seen = Instant::now();
         loop {
             // `next` and `changed` are cancel-safe.
-            let done = tokio::select! {
+            tokio::select! {
                 message = receiver.next() => {
                     last_seen = Instant::now();
-                    match message {
-                        Ok(Some(message)) => self.take(message, &mut registered).await,
-                        Ok(None) => Err("closed".to_owned()),
-                        Err(error) => Err(error.to_string()),
-                    }
+                    let message = message?.context("closed")?;
+                    self.take(message, &mut registered).await?;
                 }
-                changed = self.view.changed(), if registered => match changed {
-                    Ok(()) => self.push_view().await,
-                    Err(_) => Err("stopping".to_owned()),
-                },
-                _ = sign_of_life.tick(), if registered => self.push_view().await,
+                changed = self.view.changed(), if registered => {
+                    changed.context("stopping")?;
+                    self.push_view().await?;
+                }
+                _ = heartbeat.tick(), if registered => self.push_view().await?,
                 () = sleep_until(last_seen + SILENCE) => {
-                    Err(format!("no message received for {} s", SILENCE.as_secs()))
+                    bail!("no message received for {} s", SILENCE.as_secs());
                 }
-            };
-            if let Err(why) = done {
-                return why;
             }
         }
     }
 
-    async fn take(&mut self, message: Message, registered: &mut bool) -> Result<(), String> {
+    async fn take(&mut self, message: Message, registered: &mut bool) -> anyhow::Result<()> {
         match message.kind {
             REPORT => {
-                let report = Report::decode(&message.body).map_err(|error| error.to_string())?;
-                let report = report.unless_too_old();
+                let report = Report::decode(&message.body)?.unless_too_old();
                 self.received += 1;
                 let source = report.role == MemberRole::Source;
                 let serving = source && report.serving;
@@ -168,16 +164,16 @@ impl Session {
                 Ok(())
             }
             REQUEST => {
-                let Request { id, ask } = message.json().map_err(|error| error.to_string())?;
+                let Request { id, ask } = message.json()?;
                 self.request(id, ask, registered).await
             }
             // This coordinator has become the leader since.
             RELAY => Ok(()),
-            other => Err(format!("message of unknown kind {other}")),
+            other => bail!("message of unknown kind {other}"),
         }
     }
 
-    async fn request(&mut self, id: u64, ask: Ask, registered: &mut bool) -> Result<(), String> {
+    async fn request(&mut self, id: u64, ask: Ask, registered: &mut bool) -> anyhow::Result<()> {
         let reply = match self.why_not(&ask, *registered) {
             Some(reason) => Reply::Refused { code: Code::COORDINATOR_ANSWER, reason },
             None => {
@@ -185,14 +181,14 @@ impl Session {
                     Ask::Register(registration) => Some(registration.clone()),
                     _ => None,
                 };
-                let reply = self.core.ask(ask).await.ok_or("stopping")?;
+                let reply = self.core.ask(ask).await.context("stopping")?;
                 if let (Some(registration), Reply::Registered { .. }) = (registration, &reply) {
                     self.registered(&registration, registered);
                 }
                 reply
             }
         };
-        self.send(ANSWER, &Answer { id, reply }).await
+        Ok(self.sender.send_json(ANSWER, &Answer { id, reply }).await?)
     }
 
     fn registered(&mut self, registration: &Registration, registered: &mut bool) {
@@ -222,18 +218,16 @@ impl Session {
         (!first).then(|| "the agent must register first".to_owned())
     }
 
-    async fn push_view(&mut self) -> Result<(), String> {
-        if !self.lease_deadline.holds() {
-            return Err(over());
-        }
+    async fn push_view(&mut self) -> anyhow::Result<()> {
+        ensure!(self.lease_deadline.holds(), over());
         let snapshot = self.view.borrow_and_update().clone();
         if let Some(old) = &snapshot.old {
-            return Err(old.text.clone());
+            bail!("{}", old.text);
         }
         // The agent registers again, and then gets the reason.
         let refusal = |known| crate::engine::refusal(&snapshot.state, &snapshot.registered, known);
         if let Some(why) = self.registration.as_ref().and_then(refusal) {
-            return Err(why.text);
+            bail!("{}", why.text);
         }
         let mut view = snapshot.view.clone();
         {
@@ -244,10 +238,7 @@ impl Session {
             view.doubted = reports.doubted().map(str::to_owned);
         }
         let body = ViewMessage::new(view, snapshot.controls.clone());
-        self.send(VIEW, &ViewMessage { reports: Some(self.received), ..body }).await
-    }
-
-    async fn send<T: serde::Serialize>(&mut self, kind: u8, body: &T) -> Result<(), String> {
-        self.sender.send_json(kind, body).await.map_err(|error| error.to_string())
+        let body = ViewMessage { reports: Some(self.received), ..body };
+        Ok(self.sender.send_json(VIEW, &body).await?)
     }
 }

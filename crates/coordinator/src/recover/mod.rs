@@ -12,6 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use anyhow::{Context, bail, ensure};
 use plimsoll_node::cluster::{GrantId, MemberName};
 use plimsoll_node::config::CoordinatorConfig;
 use plimsoll_node::explain::{Code, Coded};
@@ -194,31 +195,28 @@ pub(crate) async fn collect(connection: Connection, answer_sender: Answers) {
     match timeout(ANSWER_TIMEOUT, ask(connection)).await {
         // The rebuild may have ended.
         Ok(Ok(answer)) => drop(answer_sender.send(answer).await),
-        Ok(Err(why)) => debug!(why, "no answer"),
+        Ok(Err(why)) => debug!(why = why.to_string(), "no answer"),
         Err(_) => debug!("no answer in time"),
     }
 }
 
 /// The member registers, and the refusal makes it send what it knows.
-async fn ask(connection: Connection) -> Result<(MemberAnswer, Controls), String> {
-    let words = |error: plimsoll_node::wire::Error| error.to_string();
+async fn ask(connection: Connection) -> anyhow::Result<(MemberAnswer, Controls)> {
     let peer = connection.peer().clone();
     let (mut sender, receiver) = connection.split();
     let mut receiver = receiver.with_limit(MAX_BODY);
-    let first = receiver.next().await.map_err(words)?.ok_or("closed")?;
-    let Request { id, ask } = first.json().map_err(words)?;
-    let Ask::Register(registration) = ask else { return Err("no registration".to_owned()) };
+    let first = receiver.next().await?.context("closed")?;
+    let Request { id, ask } = first.json()?;
+    let Ask::Register(registration) = ask else { bail!("no registration") };
     if peer.role != PeerRole::Member || peer.name != registration.member.as_str() {
-        return Err(format!("{} is not allowed to act as {}", peer.name, registration.member));
+        bail!("{} is not allowed to act as {}", peer.name, registration.member);
     }
     let reason = "the coordinator's store is being rebuilt from the members".to_owned();
     let answer = Answer { id, reply: Reply::Refused { code: Code::RECOVER, reason } };
-    sender.send_json(ANSWER, &answer).await.map_err(words)?;
-    let second = receiver.next().await.map_err(words)?.ok_or("closed")?;
-    if second.kind != KNOWN {
-        return Err("its version does not report the state that recovery needs".to_owned());
-    }
-    let known: Option<ViewMessage> = second.json().map_err(words)?;
+    sender.send_json(ANSWER, &answer).await?;
+    let second = receiver.next().await?.context("closed")?;
+    ensure!(second.kind == KNOWN, "message of unknown kind {}", second.kind);
+    let known: Option<ViewMessage> = second.json()?;
     let (view, controls) = known.map(|known| (known.view, known.controls)).unzip();
     Ok((MemberAnswer { registration: *registration, view }, controls.unwrap_or_default()))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_node::cluster::MemberName;
+use plimsoll_node::cluster::{MemberName, causes};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -25,7 +25,7 @@ pub(super) async fn fetch_inventories(parts: EligibilityParts, fetched: watch::S
             while let Some(source) = source.as_ref().filter(|source| **source != parts.config.name)
             {
                 if let Err(error) = fetch_from(&parts, source, &fetched).await {
-                    tracing::debug!(error, "no inventory from the source");
+                    tracing::debug!(error = causes(&*error), "no inventory from the source");
                 }
                 sleep(RETRY).await;
             }
@@ -43,7 +43,7 @@ async fn fetch_from(
     parts: &EligibilityParts,
     source: &MemberName,
     fetched: &watch::Sender<Fetched>,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let mut peer = Peer::connect(&parts.view, &parts.identity, source).await?;
     let mut known = None;
     loop {

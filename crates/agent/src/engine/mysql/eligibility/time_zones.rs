@@ -132,10 +132,8 @@ async fn reconcile(
     checksum: &str,
 ) -> anyhow::Result<()> {
     let source = parts.view.borrow().as_ref().context("no source is known")?.source.clone();
-    let peer = Peer::connect(&parts.view, &parts.identity, &source).await;
-    let mut peer = peer.map_err(anyhow::Error::msg)?;
-    let theirs: Option<AtSource> =
-        peer.ask(Inquiry::TimeZones).await.map_err(anyhow::Error::msg)?;
+    let mut peer = Peer::connect(&parts.view, &parts.identity, &source).await?;
+    let theirs: Option<AtSource> = peer.ask(Inquiry::TimeZones).await?;
     let theirs = theirs.context("the source cannot read its tables")?;
     let arrived = async {
         while parts.log.reader().written() < Some(theirs.through) {
