@@ -32,7 +32,8 @@ impl From<LostTransactions> for Error {
 
 /// `problems` includes their fixes.
 pub(crate) fn not_a_source(host: &str, port: u16, problems: &str) -> Error {
-    Error::retry(Code::NOT_A_SOURCE, format!("{host}:{port} cannot be the source yet: {problems}"))
+    let address = plimsoll_node::address::join(host, port);
+    Error::retry(Code::NOT_A_SOURCE, format!("{address} cannot be the source yet: {problems}"))
 }
 
 /// A former source is still writable.

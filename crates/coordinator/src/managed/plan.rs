@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use plimsoll_node::address;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
 
@@ -26,9 +27,9 @@ pub(super) enum Step {
 
 /// What the URLs of one host's nodes have in common. A cluster on loopback is a trial, whose members stand for hosts.
 fn host(url: &str) -> String {
-    match url.rsplit_once(':') {
-        Some(("https://127.0.0.1" | "https://[::1]" | "https://localhost", _)) | None => url,
-        Some((host, _)) => host,
+    match address::host(url.trim_start_matches("https://")) {
+        "127.0.0.1" | "::1" | "localhost" => url,
+        host => host,
     }
     .to_owned()
 }

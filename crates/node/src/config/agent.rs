@@ -210,7 +210,7 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
     at("agent.server.port", port(raw.port))?;
     at("agent.server.fallback_port", raw.fallback_port.map_or(Ok(()), port))?;
     if raw.fallback_port == Some(raw.port) {
-        let address = format!("{host}:{}", raw.port);
+        let address = crate::address::join(&host, raw.port);
         let other = "agent.server.port".to_owned();
         return at("agent.server.fallback_port", Err(Problem::SameAddress { address, other }));
     }

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::address;
 use crate::config::raw::RawConfig;
 
 const FILE: &str = "managed-etcd";
@@ -33,9 +34,9 @@ pub(super) fn path(raw: &RawConfig, config: &Path) -> Option<PathBuf> {
 /// Adds the keys that the marker stands for, if it exists.
 pub(super) fn apply(raw: &mut RawConfig, config: &Path) -> Option<()> {
     let first: u16 = std::fs::read_to_string(path(raw, config)?).ok()?.trim().parse().ok()?;
-    let host = raw.agent.as_ref()?.listen.rsplit_once(':')?.0;
-    let [listen, http, join, etcd] =
-        [0, 1, 2, 3].map(|offset| format!("{host}:{}", u32::from(first) + offset));
+    let (host, _) = address::split(&raw.agent.as_ref()?.listen)?;
+    let at = |offset: u16| Some(address::join(host, first.checked_add(offset)?));
+    let (listen, http, join, etcd) = (at(0)?, at(1)?, at(2)?, at(3)?);
     if raw.coordinator.is_none() {
         let data_dir = directory(raw)?.to_string_lossy().into_owned();
         let keys = [("data_dir", data_dir), ("listen", listen), ("http", http), ("join", join)];
