@@ -47,6 +47,28 @@ pub(crate) fn run_queue() -> usize {
     let read = || KernelStats::current().ok().map(|stats| stats.cpu_time.len());
     let processors =
         PROCESSORS.get().or_else(|| read().map(|count| PROCESSORS.get_or_init(|| count)));
-    let runnable = LoadAverage::current().map_or(0, |load| load.cur as usize);
-    processors.and_then(|processors| runnable.checked_div(*processors)).unwrap_or(0)
+    let load = LoadAverage::current().ok();
+    load.zip(processors).map_or(0, |(load, processors)| per_processor(&load, *processors))
+}
+
+fn per_processor(load: &LoadAverage, processors: usize) -> usize {
+    (load.cur as usize).checked_div(processors).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use procfs::FromRead;
+
+    use super::*;
+
+    #[test]
+    fn only_runnable_threads_make_a_long_run_queue() {
+        let (busy, hung_disk) = ("0.50 0.20 0.10 70/900 4711\n", "300.00 90.00 40.00 2/900 4711\n");
+        for (loadavg, processors, queue) in
+            [(busy, 4, 17), (busy, 64, 1), (hung_disk, 4, 0), (busy, 0, 0)]
+        {
+            let load = LoadAverage::from_read(loadavg.as_bytes()).unwrap();
+            assert_eq!(per_processor(&load, processors), queue, "{loadavg}");
+        }
+    }
 }
