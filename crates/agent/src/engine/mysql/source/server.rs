@@ -94,16 +94,14 @@ struct Mysql {
     definitions: Outbox,
 }
 
-fn task(work: impl Future<Output = Result<(), Error>> + Send + 'static) -> Task<()> {
-    Box::pin(work)
-}
-
 fn handing_over(
     parts: SourceParts,
     shipper: Shipper,
     writes: impl switchover::Writes + Send + 'static,
 ) -> Task<()> {
-    task(async move { Box::pin(switchover::hand_over(&parts, shipper, &writes)).await.map(drop) })
+    Box::pin(
+        async move { Box::pin(switchover::hand_over(&parts, shipper, &writes)).await.map(drop) },
+    )
 }
 
 impl Mysql {
@@ -130,10 +128,10 @@ impl Mysql {
         let (reached, to_ack_task) = (progress.watch(), progress.ack_task.clone());
         vec![
             Box::pin(commits::watch(parts.shared.clone(), probe)),
-            task(self.rotation.clone().run(parts.clone(), server.clone(), progress.clone())),
-            task(self.publish()),
-            task(self.executed.clone().recover(parts.clone(), server.clone())),
-            task(enable_writes::open(
+            Box::pin(self.rotation.clone().run(parts.clone(), server.clone(), progress.clone())),
+            Box::pin(self.publish()),
+            Box::pin(self.executed.clone().recover(parts.clone(), server.clone())),
+            Box::pin(enable_writes::open(
                 parts.clone(),
                 server.clone(),
                 (epoch, position),
@@ -169,9 +167,9 @@ impl Mysql {
         vec![
             Box::pin(commits::watch(parts.shared.clone(), probe)),
             Box::pin(external::watch_dump(parts.clone(), server.clone(), progress.clone())),
-            task(external::serve(parts.clone(), progress.clone(), position, recorder)),
+            Box::pin(external::serve(parts.clone(), progress.clone(), position, recorder)),
             // Listing the server's objects is for MySQL and MariaDB replicas alone.
-            task(async move {
+            Box::pin(async move {
                 view.wait_for(has_replica).await.map(drop).map_err(|_| Error::task_failed())?;
                 publish.await
             }),
@@ -334,7 +332,7 @@ impl Source for Mysql {
         )));
         let executed = self.executed.clone();
         let saver = Saver { parts, reader: reader.clone(), epoch, progress, executed };
-        epoch_tasks.push(task(saver.run()));
+        epoch_tasks.push(Box::pin(saver.run()));
         epoch_tasks
     }
 
