@@ -87,7 +87,7 @@ pub struct State {
     pub reached: Vec<(Voter, LogPoint)>,
     /// Voters whose log came back shorter than that. They do not vote until they are replaced (I16).
     pub shortened: Vec<Voter>,
-    /// Named consumers of the change feed. Omitted if empty, so that older versions can read the store.
+    /// Named consumers of the change feed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub consumers: Vec<Consumer>,
     /// The active log format, which only grows. A store without this field has the first format.
@@ -95,7 +95,7 @@ pub struct State {
     pub log_format: LogFormat,
     #[serde(default)]
     pub timestamps: Succession,
-    /// The last change of source. Omitted if there is none, so that older versions can read the store.
+    /// The last change of source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub succession: Option<SourceTransition>,
     /// Failures of sources, oldest first.

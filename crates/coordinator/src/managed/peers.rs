@@ -58,7 +58,7 @@ pub(super) struct Hello {
     pub etcd: String,
     /// Its host has the etcd program, in a usable version.
     pub installed: bool,
-    /// That program's version. An older release does not send it.
+    /// That program's version, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<Version>,
     /// The id of its etcd node, once it has one.

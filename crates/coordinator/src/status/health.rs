@@ -97,7 +97,7 @@ fn measured(report: &Report) -> Option<Coded> {
     Some(Coded::new(code, health.problem.as_ref()?))
 }
 
-/// What the agent knows without a probe. An older agent reports only this.
+/// What the agent knows without a probe.
 fn reported(observed: Observed<'_>, report: &Report) -> Option<Coded> {
     let snapshot = observed.snapshot;
     let asynchronous = snapshot.controls.observe
