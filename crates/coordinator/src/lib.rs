@@ -9,7 +9,7 @@
 //! waits for a coordinator: without one, only new epochs, promotions and membership changes stop. It does not
 //! count the votes of a running epoch (the shipper does), and does not log in to servers.
 //!
-//! A failover starts at `Core::watch` in `leader::recovery`. It calls `Failover::check`, which detects the failure and
+//! A failover starts at `Core::watch` in `leader::change_source`. It calls `Failover::check`, which detects the failure and
 //! picks the successor, and `Engine::succeed` stores the new source. That member's agent sees the new view, asks for
 //! an epoch (`Engine::grant`), and fences the old source. `Engine::opened` records that the new source is writable.
 

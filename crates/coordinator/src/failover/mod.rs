@@ -2,7 +2,7 @@
 //!
 //! [`detect`] finds the cause of a failure. [`analysis`] then names the successor, as ranked by [`choose`], or the
 //! obstacles. A protected source that is replaced too early is fenced and loses nothing; [`veto`] keeps any other from
-//! being replaced. `leader::recovery` executes each [`Act`]. The successor's steps begin in the agent's
+//! being replaced. `leader::change_source` executes each [`Act`]. The successor's steps begin in the agent's
 //! `source::role`, and are described in docs/internals/protocol.md.
 
 pub mod analysis;
