@@ -111,7 +111,7 @@ pub enum Event {
     /// The server of this shipper takes writes.
     Opened(Shipper),
     /// Whether the source's COMMITs bypass the quorum, as during an attach or detach.
-    Loose(bool),
+    BypassesQuorum(bool),
 }
 
 /// The runtime executes commands in order.
@@ -225,8 +225,8 @@ impl Engine {
                 self.handed_over(asker, shipper, why_not)
             }
             Event::Opened(shipper) => self.opened(shipper),
-            Event::Loose(loose) => {
-                self.state.loose = loose;
+            Event::BypassesQuorum(bypasses_quorum) => {
+                self.state.bypasses_quorum = bypasses_quorum;
                 vec![self.save()]
             }
         }

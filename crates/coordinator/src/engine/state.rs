@@ -106,8 +106,8 @@ pub struct State {
     pub degraded: Option<Degraded>,
     /// The source's COMMITs bypass the quorum, as during `attach` and `detach`. Promoting another server
     /// while it runs would make two sources.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub loose: bool,
+    #[serde(rename = "loose", default, skip_serializing_if = "std::ops::Not::not")]
+    pub bypasses_quorum: bool,
     /// What was, or may have been, lost in forced promotions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub given_up: Vec<GivenUp>,
@@ -135,7 +135,7 @@ impl State {
             succession: None,
             falls: Vec::new(),
             degraded: None,
-            loose: false,
+            bypasses_quorum: false,
             given_up: Vec::new(),
         }
     }

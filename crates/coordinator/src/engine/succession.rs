@@ -57,7 +57,7 @@ impl Engine {
             return Vec::new();
         }
         let from = std::mem::replace(&mut self.state.source, to.clone());
-        self.state.loose = false;
+        self.state.bypasses_quorum = false;
         self.state.falls.push(SourceFailure { member: from.clone(), at: now });
         let more = self.state.falls.len().saturating_sub(FALLS_MAX);
         self.state.falls.drain(..more);

@@ -177,7 +177,8 @@ fn against_failover(
     // A switchover that is under way goes on without the source.
     let unrequested = snapshot.view.handover.is_none();
     let found = [
-        (snapshot.state.loose && cause != Cause::ServerDown).then_some(Obstacle::Migration),
+        (snapshot.state.bypasses_quorum && cause != Cause::ServerDown)
+            .then_some(Obstacle::Migration),
         evidence.still_commits(observed),
         (snapshot.controls.paused && unrequested).then_some(Obstacle::Paused),
         evidence.doubt(observed, cause).map(Obstacle::LogMayLack),

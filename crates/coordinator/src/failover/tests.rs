@@ -523,7 +523,7 @@ fn a_former_source_that_waits_to_rejoin_is_the_last_resort() {
 #[test]
 fn a_source_that_bypasses_the_quorum_is_replaced_only_once_its_server_is_down() {
     let mut rig = Rig::new(Policy::default());
-    rig.engine.handle(Event::Loose(true));
+    rig.engine.handle(Event::BypassesQuorum(true));
     rig.reports.gone(&name("s1"), ConnectionId(1));
     for _ in 0..200 {
         rig.later(100);

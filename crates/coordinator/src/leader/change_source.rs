@@ -22,15 +22,15 @@ impl<S: DocumentStore> Core<S> {
     pub(crate) async fn watch(&mut self) -> Result<(), Error> {
         self.check_lease()?;
         let wall = Time::now().micros();
-        let loose = {
+        let bypasses_quorum = {
             let snapshot = self.snapshot.borrow();
             let state = &snapshot.state;
-            let reported = self.reports.lock().is_loose(&state.source, Instant::now());
-            reported.filter(|reported| *reported != state.loose)
+            let reported = self.reports.lock().bypasses_quorum(&state.source, Instant::now());
+            reported.filter(|reported| *reported != state.bypasses_quorum)
         };
-        if let Some(loose) = loose {
+        if let Some(bypasses_quorum) = bypasses_quorum {
             // Stored, so that the next leader knows it too.
-            self.handle(Event::Loose(loose), Answering::Nobody).await?;
+            self.handle(Event::BypassesQuorum(bypasses_quorum), Answering::Nobody).await?;
             self.publish();
         }
         if let Some(member) = self.former_external_source() {

@@ -48,7 +48,7 @@ impl<'a> Observed<'a> {
     pub(crate) fn source_is_protected(self) -> bool {
         let Snapshot { controls, state, .. } = self.snapshot;
         !controls.observe
-            && !state.loose
+            && !state.bypasses_quorum
             && controls.commits_at(&state.source) == Commits::Protected
     }
 

@@ -258,7 +258,7 @@ impl Reports {
     }
 
     /// Whether this source's COMMITs bypass the quorum. `None` unless it currently reports as the source.
-    pub(crate) fn is_loose(&self, source: &MemberName, now: Instant) -> Option<bool> {
+    pub(crate) fn bypasses_quorum(&self, source: &MemberName, now: Instant) -> Option<bool> {
         let entry = self.member(source).filter(|entry| entry.live(now))?;
         let report = &entry.report;
         let bypasses = report.alarms.iter().any(|alarm| alarm.code == Code::HANDED_BACK);

@@ -246,7 +246,7 @@ impl Findings {
                         GONE => "its agent is disconnected",
                         state => state,
                     };
-                    let protected = !snapshot.controls.observe && !snapshot.state.loose;
+                    let protected = !snapshot.controls.observe && !snapshot.state.bypasses_quorum;
                     let effect = match protected && known.name == snapshot.state.source {
                         true if snapshot.state.granted.is_some() && !can_commit => COMMITS_HANG,
                         _ => "",

@@ -101,7 +101,7 @@ fn measured(report: &Report) -> Option<Coded> {
 fn reported(observed: Observed<'_>, report: &Report) -> Option<Coded> {
     let snapshot = observed.snapshot;
     let asynchronous = snapshot.controls.observe
-        || snapshot.state.loose
+        || snapshot.state.bypasses_quorum
         || report.commits == Some(Commits::Asynchronous);
     let why = match &report.locked {
         _ if report.gone => "the server is down or commits nothing",

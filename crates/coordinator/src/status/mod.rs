@@ -61,7 +61,7 @@ pub fn status(name: &str, observed: Observed<'_>, policy: &Policy) -> Status {
         source: state.source.to_string(),
         handing_over: snapshot.view.handover.is_some(),
         source_change: source_change(observed),
-        failed_without_loss: !state.loose
+        failed_without_loss: !state.bypasses_quorum
             && reports.failover_alarm().is_some_and(|alarm| alarm.code == Code::NO_SUCCESSOR),
         rule: words.join(", and "),
         generation: state.config.as_ref().map(|config| config.generation),

@@ -43,7 +43,7 @@ fn cluster(holds: &[&str]) -> Rig {
     let mut rig = Rig::new(Policy { automatic: !holds.contains(&"manual"), ..Policy::default() });
     (rig.controls.paused, rig.controls.observe) =
         (holds.contains(&"paused"), holds.contains(&"observe"));
-    rig.engine.handle(Event::Loose(holds.contains(&"migration")));
+    rig.engine.handle(Event::BypassesQuorum(holds.contains(&"migration")));
     let commits =
         if holds.contains(&"asynchronous") { Commits::Asynchronous } else { Commits::Protected };
     rig.amend("s1", |report| report.commits = Some(commits));
