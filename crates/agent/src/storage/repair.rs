@@ -42,8 +42,8 @@ type Found = (String, String);
 
 /// Scans all segments periodically, and at once when corruption is reported. Repairs what it finds.
 pub(crate) async fn run(parts: StorageParts, stop: CancellationToken) {
-    let (found, to_mend) = mpsc::channel(FOUND);
-    let both = async { tokio::join!(read(&parts, &found), mend(&parts, to_mend)) };
+    let (found, to_repair) = mpsc::channel(FOUND);
+    let both = async { tokio::join!(read(&parts, &found), repair(&parts, to_repair)) };
     stop.run_until_cancelled(both).await;
 }
 
@@ -82,7 +82,7 @@ async fn check(parts: &StorageParts, base: Lsn) -> Result<(), wal::Error> {
 
 /// Retries each corrupt segment until a member has its records, or log recovery has truncated them. A segment that no
 /// member can supply does not delay the others.
-async fn mend(parts: &StorageParts, mut found: mpsc::Receiver<Found>) {
+async fn repair(parts: &StorageParts, mut found: mpsc::Receiver<Found>) {
     let mut damaged = BTreeMap::new();
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
@@ -129,27 +129,27 @@ async fn attempt(parts: &StorageParts, file: &str) -> Result<Option<String>, log
     let Some(damage) = parts.log.damage(file.to_owned()).await? else { return Ok(None) };
     let mut reasons = Vec::new();
     for member in others(parts) {
-        match ship::mend::fetch(&member, &parts.identity, damage.clone()).await {
-            Ok(mended) => return mended_from(parts, file, member.member.as_str(), mended).await,
+        match ship::repair::fetch(&member, &parts.identity, damage.clone()).await {
+            Ok(repaired) => return install(parts, file, member.member.as_str(), repaired).await,
             Err(error) => reasons.push(format!("{}: {}", member.member, causes(&error))),
         }
     }
     if let Some(archived) = &parts.archived {
         match archived.archive.repair(damage).await {
-            Ok(mended) => return mended_from(parts, file, "the archive", mended).await,
+            Ok(repaired) => return install(parts, file, "the archive", repaired).await,
             Err(error) => reasons.push(causes(&error)),
         }
     }
     Ok(Some(reasons.join("; ")))
 }
 
-async fn mended_from(
+async fn install(
     parts: &StorageParts,
     file: &str,
     from: &str,
-    mended: RepairedSegment,
+    repaired: RepairedSegment,
 ) -> Result<Option<String>, log::Error> {
-    if parts.log.repair(mended).await? {
+    if parts.log.repair(repaired).await? {
         metrics::counter!(names::LOG_MENDED).increment(1);
         tracing::info!(segment = file, from, "segment repaired");
     }

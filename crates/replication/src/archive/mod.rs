@@ -19,7 +19,7 @@ mod error;
 mod fill;
 mod frames;
 mod manifest;
-mod mend;
+mod repair;
 mod next;
 mod place;
 mod requests;

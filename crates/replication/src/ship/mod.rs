@@ -5,7 +5,7 @@
 //!
 //! Shipper: [`fence`] collects promises, [`adopt`] chooses the log, [`fetch`] gets what is missing,
 //! [`sender`] keeps one member up to date, [`OwnLog`] the shipper's own. Member: [`serve`] answers one
-//! connection; [`mend`] repairs a corrupt segment. What a lagging member needs and this log has deleted
+//! connection; [`repair`] repairs a corrupt segment. What a lagging member needs and this log has deleted
 //! comes from the archive.
 //!
 //! Invariants: an append names the record before it (I15); a report is sent only to the shipper it was made for (I5);
@@ -20,7 +20,7 @@ mod error;
 pub mod fence;
 pub mod fetch;
 pub mod latest;
-pub mod mend;
+pub mod repair;
 pub mod message;
 mod own;
 mod past;

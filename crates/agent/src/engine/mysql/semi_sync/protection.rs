@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn each_dangerous_change_is_a_reason_until_it_is_mended() {
+    fn each_dangerous_change_is_a_reason_until_it_is_fixed() {
         for (name, bad, good) in [
             ("rpl_semi_sync_master_enabled", "OFF", "ON"),
             ("rpl_semi_sync_master_status", "OFF", "ON"),
