@@ -19,7 +19,7 @@ use super::monitor::Monitor;
 use super::rejoin::RejoinParts;
 use super::rejoin::discarded::Discarded;
 use super::rejoin::held_tail::Slot;
-use super::seed::{SeedParts, basis};
+use super::seed::{SeedParts, before_repair};
 use super::semi_sync::SemiSyncParts;
 use super::snapshot::SnapshotParts;
 use super::snapshot::lease::Verifications;
@@ -37,7 +37,7 @@ pub(crate) struct MysqlParts {
     pub semi_sync: SemiSyncParts,
     pub eligibility: Eligibility,
     pub verifications: Verifications,
-    pub repair_basis: basis::Slot,
+    pub before_repair: before_repair::Slot,
     pub feeds: Feeds,
     busy_tables: BusyTables,
     lock_wait: Arc<Mutex<LockWait>>,
@@ -86,7 +86,7 @@ impl MysqlParts {
             eligibility: Eligibility::default(),
             verifications: Verifications::default(),
             busy_tables: BusyTables::default(),
-            repair_basis: basis::Slot::default(),
+            before_repair: before_repair::Slot::default(),
             lock_wait: Arc::default(),
             feeds: Feeds::new(&agent.config.data_dir.join("feeds"), stop.clone()),
             applier_stop: watch::Sender::default(),
@@ -115,7 +115,7 @@ impl MysqlParts {
             eligibility: self.eligibility.clone(),
             freshness: self.freshness.clone(),
             rejoin: self.rejoin.clone(),
-            basis: self.repair_basis.clone(),
+            before_repair: self.before_repair.clone(),
             requests: self.seed_requests.clone(),
         }
     }

@@ -23,7 +23,7 @@ use crate::engine::mysql::rejoin::binlog_backup::BinlogBackup;
 use crate::engine::mysql::rejoin::evidence::Evidence;
 use crate::engine::mysql::rejoin::saved_tail;
 use crate::engine::mysql::rejoin::source_marker::SourceMarker;
-use crate::engine::mysql::seed::basis::Basis;
+use crate::engine::mysql::seed::before_repair::BeforeRepair;
 use crate::engine::mysql::session::CONNECT;
 use crate::inquiry::{Inquiry, ask_once};
 use crate::replica::repair_limit;
@@ -183,8 +183,8 @@ fn begin(parts: &MysqlParts, cause: &str) -> anyhow::Result<bool> {
     repair_limit::begin(&parts.replica(), cause).map_err(anyhow::Error::msg)
 }
 
-fn seed(parts: &MysqlParts, basis: Basis, keeps_rows: bool) -> anyhow::Result<Next> {
-    parts.repair_basis.send_replace(Some(basis));
+fn seed(parts: &MysqlParts, before_repair: BeforeRepair, keeps_rows: bool) -> anyhow::Result<Next> {
+    parts.before_repair.send_replace(Some(before_repair));
     parts.seed_requests.repair(keeps_rows).map_err(anyhow::Error::msg)?;
     Ok(Next::Seed)
 }
@@ -228,7 +228,7 @@ async fn outdated_source(
         parts.log.reader().epochs().iter().rfind(|end| end.epoch < epoch).map(|end| end.lsn);
     let has_first_epoch = parts.log.reader().first_lsn() == Some(Lsn::FIRST);
     let applied = applied.or(has_first_epoch.then_some(Lsn::FIRST));
-    seed(parts, Basis { binlog_end, applied, tail: None, has_sound_rows: false }, true)
+    seed(parts, BeforeRepair { binlog_end, applied, tail: None, has_sound_rows: false }, true)
 }
 
 /// A former source with transactions that the log lacks: approves their undo if that is possible, or requests a seed.
@@ -268,7 +268,11 @@ async fn former_source(
     let applied =
         parts.log.reader().epochs().iter().rfind(|end| end.epoch <= epoch).map(|end| end.lsn);
     let (binlog_end, has_sound_rows) = (held.binlog_end.clone(), held.rest.obstacle.is_none());
-    seed(parts, Basis { binlog_end, applied, tail: Some(held.rest.clone()), has_sound_rows }, true)
+    seed(
+        parts,
+        BeforeRepair { binlog_end, applied, tail: Some(held.rest.clone()), has_sound_rows },
+        true,
+    )
 }
 
 /// Backs up a replica's binlog and requests a seed. Refuses if the replica has errant transactions.
@@ -296,5 +300,5 @@ async fn replica(
         findings.iter().all(|one| one.code != Code::NOT_SEEDED) && code == Code::SCHEMAS_MISSING;
     // The last attempt reloads every table, because no comparison of rows finds a corrupt index.
     let keeps_rows = !(is_last && code == Code::REPLICA_DIFFERS);
-    seed(parts, Basis { binlog_end, applied, tail: None, has_sound_rows }, keeps_rows)
+    seed(parts, BeforeRepair { binlog_end, applied, tail: None, has_sound_rows }, keeps_rows)
 }

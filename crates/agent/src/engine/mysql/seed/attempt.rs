@@ -16,7 +16,7 @@ use plimsoll_node::config::AgentServer;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::basis::Untouched;
+use super::before_repair::Untouched;
 use super::progress::Progress;
 use super::transfer::Transfer;
 use super::{SeedParts, coded};
@@ -122,7 +122,7 @@ impl Attempt<'_, '_> {
         parts.requests.start(self.request).map_err(unwritable)?;
         parts.rejoin.power.replaced();
         SourceMarker::end(&parts.config).map_err(unwritable)?;
-        parts.basis.send_replace(None);
+        parts.before_repair.send_replace(None);
         parts.rejoin.held_tail.send_replace(None);
         parts.shared.alarm(Topic::Applier, None);
         tracing::info!(%donor, lsn = %start.lsn, tables = start.catalog.tables.len(), "replacing the server's data with a snapshot");
@@ -187,9 +187,12 @@ impl Attempt<'_, '_> {
             }
             target.check_only(&confirmed).await.map_err(coded)?;
         }
-        let (basis, mut unchanged) = (parts.basis.borrow().clone(), BTreeSet::new());
-        if let Some(basis) = basis.filter(|_| self.request.repair && found != Found::Unfinished) {
-            let checking = basis.check(target, &start.catalog, parts.log.reader().clone());
+        let (before_repair, mut unchanged) =
+            (parts.before_repair.borrow().clone(), BTreeSet::new());
+        if let Some(before_repair) =
+            before_repair.filter(|_| self.request.repair && found != Found::Unfinished)
+        {
+            let checking = before_repair.check(target, &start.catalog, parts.log.reader().clone());
             let Untouched { tables, users } = Box::pin(checking).await.map_err(coded)?;
             parts
                 .requests
@@ -239,8 +242,10 @@ impl Attempt<'_, '_> {
     /// Whether an operator has put the server to use since the agent requested this itself.
     async fn is_obsolete(&self, target: &mut Target, found: Found) -> Result<bool, Coded> {
         if self.request.repair && !self.request.started && found != Found::Unfinished {
-            let Some(basis) = self.parts.basis.borrow().clone() else { return Ok(true) };
-            return Ok(!basis
+            let Some(before_repair) = self.parts.before_repair.borrow().clone() else {
+                return Ok(true);
+            };
+            return Ok(!before_repair
                 .holds(target.session())
                 .await
                 .map_err(|error| coded(error.into()))?);

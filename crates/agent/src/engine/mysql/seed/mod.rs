@@ -4,7 +4,7 @@
 //! server for the `transfer` of the rows, and `progress` reports how far it is.
 
 mod attempt;
-pub(crate) mod basis;
+pub(crate) mod before_repair;
 mod progress;
 pub(crate) mod supervise;
 mod transfer;
@@ -38,7 +38,7 @@ pub(crate) struct SeedParts {
     pub eligibility: Eligibility,
     pub freshness: Freshness,
     pub requests: Requests,
-    pub basis: basis::Slot,
+    pub before_repair: before_repair::Slot,
     pub rejoin: RejoinParts,
 }
 

@@ -11,10 +11,10 @@ use wal::{BinlogPosition, LogReader, Lsn};
 
 use crate::engine::mysql::capture::reader::Rest;
 
-pub(crate) type Slot = watch::Sender<Option<Basis>>;
+pub(crate) type Slot = watch::Sender<Option<BeforeRepair>>;
 
 #[derive(Clone)]
-pub(crate) struct Basis {
+pub(crate) struct BeforeRepair {
     /// The binlog is saved up to here.
     pub binlog_end: BinlogPosition,
     /// The server has at least the log's records up to this one.
@@ -34,7 +34,7 @@ pub(super) struct Untouched {
     pub users: BTreeSet<String>,
 }
 
-impl Basis {
+impl BeforeRepair {
     /// Whether nobody has written to the server or released it since.
     pub async fn holds(&self, session: &mut Session) -> Result<bool, server::Error> {
         Ok(server::binlog_end(session).await? == self.binlog_end
