@@ -51,7 +51,7 @@ pub(crate) struct Parts {
     /// Where the log goes on backwards; `None` where it does not.
     pub archived: Option<Archived>,
     /// Restarts a stopped applier, for example after `plimsoll adopt`, a retry or a log repair.
-    pub adopted: Arc<Notify>,
+    pub restart_applier: Arc<Notify>,
     pub seed_requests: Requests,
     /// Whether the server is ours, or its own replication's.
     pub attachment: AttachmentState,
@@ -93,7 +93,7 @@ impl Parts {
             committed: Committed::default(),
             held: HeldNow::default(),
             archived,
-            adopted: Arc::default(),
+            restart_applier: Arc::default(),
             acks: Arc::default(),
             hold: Hold::default(),
             freshness: Freshness::default(),
@@ -171,7 +171,7 @@ impl Parts {
             applied: self.applied.clone(),
             archived: self.archived.clone(),
             held: self.held.clone(),
-            adopted: self.adopted.clone(),
+            restart_applier: self.restart_applier.clone(),
         }
     }
 

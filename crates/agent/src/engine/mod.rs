@@ -185,7 +185,7 @@ impl Engine {
             view: parts.view.clone(),
             shared: parts.shared.clone(),
             applied: parts.applied.clone(),
-            adopted: parts.adopted.clone(),
+            restart_applier: parts.restart_applier.clone(),
             attachment: parts.attachment.clone(),
         }
     }

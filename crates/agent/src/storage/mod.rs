@@ -38,5 +38,5 @@ pub(crate) struct StorageParts {
     pub applied: AppliedWatch,
     pub archived: Option<Archived>,
     pub held: HeldNow,
-    pub adopted: Arc<Notify>,
+    pub restart_applier: Arc<Notify>,
 }

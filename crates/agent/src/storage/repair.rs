@@ -168,6 +168,6 @@ fn applier_goes_on(parts: &StorageParts) {
     let state = parts.shared.now();
     let applier = state.alarms.get(&Topic::Applier);
     if applier.is_some_and(|alarm| alarm.code == Code::LOG_DAMAGED) {
-        parts.adopted.notify_one();
+        parts.restart_applier.notify_one();
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct NativeParts {
     pub view: watch::Receiver<Option<View>>,
     pub shared: Shared,
     pub applied: AppliedWatch,
-    pub adopted: Arc<Notify>,
+    pub restart_applier: Arc<Notify>,
     pub attachment: AttachmentState,
     pub link: Handle,
 }

@@ -87,7 +87,7 @@ pub(crate) async fn adopt(
             match parts.applier_stop() {
                 Some(stop) => restart(&parts, &stop).await,
                 None => {
-                    parts.adopted.notify_one();
+                    parts.restart_applier.notify_one();
                     outcome(&parts).await;
                 }
             }

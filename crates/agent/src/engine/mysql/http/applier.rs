@@ -84,7 +84,7 @@ pub(super) async fn restart(parts: &MysqlParts, stop: &Arc<Stop>) {
         .applier_stop
         .send_if_modified(|now| now.take_if(|now| Arc::ptr_eq(now, stop)).is_some())
     {
-        parts.adopted.notify_one();
+        parts.restart_applier.notify_one();
     }
     outcome(parts).await;
 }

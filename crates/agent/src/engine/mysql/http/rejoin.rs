@@ -87,6 +87,6 @@ async fn approve(parts: &MysqlParts, tail: &Summary) -> Option<Response> {
         return Some(stored(Err::<(), _>(error)));
     }
     tracing::info!(up_to = %tail.up_to, "an operator has approved undoing the tail");
-    parts.adopted.notify_one();
+    parts.restart_applier.notify_one();
     None
 }

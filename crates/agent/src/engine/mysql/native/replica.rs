@@ -208,7 +208,7 @@ pub(super) async fn take(parts: &NativeParts, server: &AgentServer) -> Result<St
             Ok((lsn, place)) => {
                 server::withdraw(&mut session).await?;
                 session.close().await;
-                parts.adopted.notify_one();
+                parts.restart_applier.notify_one();
                 tracing::info!(%lsn, at = place, "taken over from native replication");
                 return Ok(format!(
                     "{name} follows from record {lsn} on, which matches its position {place}"

@@ -134,7 +134,7 @@ async fn follow(
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
-            () = parts.adopted.notified() => tracing::info!("restarting the applier"),
+            () = parts.restart_applier.notified() => tracing::info!("restarting the applier"),
             () = Box::pin(repair::run(parts, server, cause, wasted)) => {}
         }
         parts.applier_stop.send_replace(None);
