@@ -134,7 +134,7 @@ impl RouterSession {
                 parts
                     .freshness
                     .names
-                    .behind_while(self.named, NAMES_MAX, |named| Some(named.lsn) <= released);
+                    .after_while(self.named, NAMES_MAX, |named| Some(named.lsn) <= released);
             if named == self.named {
                 return Ok(());
             }

@@ -52,7 +52,7 @@ impl Source for Simulated {
         let (position, from, known) = match resume {
             Resume::First => (Server::beginning(), Server::beginning(), None),
             Resume::At(end) => (end.clone(), end, None),
-            Resume::Behind { from, known, end } => (end, from, known),
+            Resume::After { from, known, end } => (end, from, known),
         };
         let start = EpochStart {
             member: parts.config.name.to_string(),

@@ -158,7 +158,7 @@ fn would_be_no_better(
     }
     let applied = observed.live(member).and_then(|entry| Some(entry.report.applied?.lsn));
     let slow_us = health.map_or(0, |health| health.slow_commit_ms.saturating_mul(1000));
-    let is_faster = reports.behind_for(applied, observed.now) <= LAG_MAX
+    let is_faster = reports.lag(applied, observed.now) <= LAG_MAX
         && Delays::new(observed.snapshot, reports, observed.now)
             .commit_beside(member)
             .is_some_and(|expected| expected < slow_us / FASTER)

@@ -325,11 +325,11 @@ impl Reports {
     }
 
     fn within(&self, time: Duration, has: Option<Lsn>, now: Instant) -> bool {
-        has >= self.history.first() && self.behind_for(has, now) <= time
+        has >= self.history.first() && self.lag(has, now) <= time
     }
 
     /// How long ago the commit point passed `applied`: zero where nothing is missing.
-    pub(crate) fn behind_for(&self, applied: Option<Lsn>, now: Instant) -> Duration {
+    pub(crate) fn lag(&self, applied: Option<Lsn>, now: Instant) -> Duration {
         self.history.passed(applied).map_or(Duration::ZERO, |at| now.duration_since(at))
     }
 }

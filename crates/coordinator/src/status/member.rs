@@ -57,7 +57,7 @@ pub(super) fn status(
         applied_timestamp: applied.and_then(|mark| mark.timestamp).map(wal::Timestamp::bits),
         applied_timestamp_text: applied.and_then(|mark| Some(mark.timestamp?.to_string())),
         lag_records: lag,
-        lag_seconds: lag.map(|_| reports.behind_for(has, now).as_secs_f64()),
+        lag_seconds: lag.map(|_| reports.lag(has, now).as_secs_f64()),
         serving: live && report.serving,
         alarms: report.alarms,
         report_age_ms: age.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX)),

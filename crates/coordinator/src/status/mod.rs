@@ -131,7 +131,7 @@ fn consumer(known: &Consumer, reports: &Reports, now: Instant) -> ConsumerStatus
         token: known.token.clone(),
         since: Time::from_micros(known.since).to_string(),
         lag_records: lag,
-        lag_seconds: reports.behind_for(known.acknowledged, now).as_secs_f64(),
+        lag_seconds: reports.lag(known.acknowledged, now).as_secs_f64(),
     }
 }
 

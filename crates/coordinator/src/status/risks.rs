@@ -86,7 +86,7 @@ fn missing_without(observed: Observed<'_>, lost: Option<&MemberName>) -> Vec<Obs
     };
     let log_lags = |member: &MemberName| {
         let end = observed.live(member).and_then(|entry| Some(entry.report.flushed?.lsn));
-        member != observed.source() && observed.reports.behind_for(end, observed.now) > LOG_LAG_MAX
+        member != observed.source() && observed.reports.lag(end, observed.now) > LOG_LAG_MAX
     };
     let is_quorum = |one: &Obstacle| matches!(one, Obstacle::NoQuorum(_));
     // The timestamp server beside a lagging log still works.

@@ -111,7 +111,7 @@ pub fn routes(
                 name: member.name.to_string(),
                 applied_timestamp,
                 lag_records: committed.saturating_sub(lsn.map_or(0, wal::Lsn::get)),
-                lag_seconds: reports.behind_for(lsn, now).as_secs_f64(),
+                lag_seconds: reports.lag(lsn, now).as_secs_f64(),
             });
         }
     }

@@ -45,7 +45,7 @@ fn running(source: &MemberName, entry: &Entry, reports: &Reports, now: Instant) 
     let (records, (seconds, doubt)) =
         (reports.backlog(applied), duration::time_to_apply(reports, entry, applied));
     let doubt = doubt.map(|doubt| format!(" ({doubt})")).unwrap_or_default();
-    (reports.behind_for(applied, now) >= LAG_MIN).then(|| {
+    (reports.lag(applied, now) >= LAG_MIN).then(|| {
         format!("{source} is being promoted, and takes writes after {records} more records, in about {seconds:.0} s{doubt}")
     })
 }
@@ -59,7 +59,7 @@ fn expected(
     // The wall clock only breaks ties.
     let best =
         choose::rank(snapshot, reports, now, 0).into_iter().find(|one| one.why_not.is_none())?;
-    let lag = reports.behind_for(reports.has(&best.member, true), now);
+    let lag = reports.lag(reports.has(&best.member, true), now);
     (best.seconds > limit.as_secs_f64() && lag >= LAG_MIN).then(|| {
         format!(
             "a failover would take about {:.0} s, more than slow_failover ({}): the best replica, {}, has {} records to apply",

@@ -70,12 +70,12 @@ impl Names {
 
     /// Up to `most` transactions that were added after the first `seen` and are still kept. Also returns the next
     /// value of `seen`.
-    pub fn behind(&self, seen: u64, most: usize) -> (Vec<(Timestamp, Gtid)>, u64) {
-        self.behind_while(seen, most, |_| true)
+    pub fn after(&self, seen: u64, most: usize) -> (Vec<(Timestamp, Gtid)>, u64) {
+        self.after_while(seen, most, |_| true)
     }
 
-    /// As [`Names::behind`], up to the first transaction that is not `ready`.
-    pub fn behind_while(
+    /// As [`Names::after`], up to the first transaction that is not `ready`.
+    pub fn after_while(
         &self,
         seen: u64,
         most: usize,
@@ -136,36 +136,36 @@ mod tests {
     #[test]
     fn each_reader_gets_what_it_has_not_seen_in_portions() {
         let names = Names::default();
-        assert_eq!(names.behind(0, 10), (vec![], 0));
+        assert_eq!(names.after(0, 10), (vec![], 0));
         names.add((1..=5).map(named).collect());
-        let (first, seen) = names.behind(0, 3);
+        let (first, seen) = names.after(0, 3);
         assert_eq!((numbers(&first), seen), (vec![1, 2, 3], 3));
-        let (second, seen) = names.behind(seen, 3);
+        let (second, seen) = names.after(seen, 3);
         assert_eq!((numbers(&second), seen), (vec![4, 5], 5));
-        assert_eq!(names.behind(seen, 3).0, []);
+        assert_eq!(names.after(seen, 3).0, []);
     }
 
     #[test]
     fn uncommitted_transactions_are_held_back() {
         let names = Names::default();
         names.add((1..=5).map(named).collect());
-        let (first, seen) = names.behind_while(0, 9, |named| named.lsn.get() <= 4);
+        let (first, seen) = names.after_while(0, 9, |named| named.lsn.get() <= 4);
         assert_eq!((numbers(&first), seen), (vec![1, 2], 2));
-        assert_eq!(names.behind_while(seen, 9, |_| false), (vec![], 2));
-        assert_eq!(numbers(&names.behind(seen, 9).0), [3, 4, 5]);
+        assert_eq!(names.after_while(seen, 9, |_| false), (vec![], 2));
+        assert_eq!(numbers(&names.after(seen, 9).0), [3, 4, 5]);
     }
 
     #[test]
     fn the_oldest_are_dropped_and_the_last_before_a_record_is_found() {
         let names = Names::default();
         names.add((1..=KEPT as u64 + 10).map(named).collect());
-        let (all, seen) = names.behind(0, usize::MAX);
+        let (all, seen) = names.after(0, usize::MAX);
         assert_eq!((all.len(), numbers(&all)[0], seen), (KEPT, 11, KEPT as u64 + 10));
         let at = |lsn| names.last(Lsn::new(lsn).unwrap()).map(|named| named.timestamp.counter());
         assert_eq!((at(21), at(22), at(23), at(24)), (None, Some(11), Some(11), Some(12)));
         names.begin();
         assert_eq!(at(24), None);
         names.add(vec![named(1)]);
-        assert_eq!(numbers(&names.behind(seen, 9).0), [1]);
+        assert_eq!(numbers(&names.after(seen, 9).0), [1]);
     }
 }

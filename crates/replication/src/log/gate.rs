@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn an_append_behind_a_record_that_is_not_here_is_refused() {
+    fn an_append_after_a_record_that_is_not_here_is_refused() {
         let gate = Gate::new(None);
         let log = [point(1, 5), point(3, 8)];
         for (before, held) in [

@@ -41,7 +41,7 @@ pub(crate) struct From {
 
 impl From {
     /// After `last`.
-    pub fn behind(last: &Transaction) -> From {
+    pub fn after(last: &Transaction) -> From {
         let known = Known::of(last);
         From { start: StartAt::Position(last.start.clone()), known: Some(known) }
     }
@@ -160,27 +160,27 @@ impl Reader {
         end: Option<BinlogPosition>,
     ) -> Result<Proved, Error> {
         let mut from = match resume {
-            Resume::Behind { from, known: Some(known), .. } => {
+            Resume::After { from, known: Some(known), .. } => {
                 From { start: StartAt::Position(from.clone()), known: Some(known.clone()) }
             }
             // Nothing was read yet of what a GTID start leaves out: it must be left out again.
-            Resume::Behind { known: None, .. }
+            Resume::After { known: None, .. }
                 if matches!(self.server.start, ConfiguredStart::Gtid(_)) =>
             {
                 From { start: first(&self.server, session, end).await?, known: None }
             }
-            Resume::Behind { from, known: None, .. } => {
+            Resume::After { from, known: None, .. } => {
                 From { start: StartAt::Position(from.clone()), known: None }
             }
             Resume::First => From { start: first(&self.server, session, end).await?, known: None },
             Resume::At(end) => From { start: StartAt::Position(end.clone()), known: None },
         };
         let (tail, _) = match resume {
-            Resume::Behind { .. } => self.connect_past_purged(&mut from, false).await?,
+            Resume::After { .. } => self.connect_past_purged(&mut from, false).await?,
             Resume::First | Resume::At(_) => self.connect(&from, false).await?,
         };
         let position = match (resume, &from.start) {
-            (Resume::Behind { end, .. } | Resume::At(end), _) => end.clone(),
+            (Resume::After { end, .. } | Resume::At(end), _) => end.clone(),
             (Resume::First, StartAt::Position(position)) => position.clone(),
             (Resume::First, StartAt::Gtid(_)) => tail.position().clone(),
         };

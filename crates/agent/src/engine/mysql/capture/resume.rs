@@ -18,7 +18,7 @@ pub(crate) enum Resume {
     /// At the end of the binlog of a server that becomes the source.
     At(BinlogPosition),
     /// After this server's last record in the log.
-    Behind {
+    After {
         /// Start the dump here.
         from: BinlogPosition,
         /// The first transaction that comes must be this one, and is not logged again.
@@ -67,9 +67,9 @@ pub(crate) fn resume(
     Ok(match last {
         Some(last) => {
             let (from, known) = Known::at_log_end(context, last);
-            Resume::Behind { from, known: Some(known), end }
+            Resume::After { from, known: Some(known), end }
         }
-        None => Resume::Behind { from: end.clone(), known: None, end },
+        None => Resume::After { from: end.clone(), known: None, end },
     })
 }
 
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn the_last_transaction_is_read_again_and_must_be_the_same() {
-        let Ok(Resume::Behind { from, known: Some(known), .. }) =
+        let Ok(Resume::After { from, known: Some(known), .. }) =
             resume(Some(&context()), Some(&found()), "uuid-1")
         else {
             panic!("resumes behind the log")
@@ -183,7 +183,7 @@ mod tests {
         let end = BinlogPosition::new("bin.000003", 330);
         let context = SourceContext { position: end.clone(), end_crc: Some(7), ..context() };
         let known = Some(Known { end: end.clone(), gtid: found().gtid, end_crc: 7, header: true });
-        let expected = Resume::Behind { from: BinlogPosition::new("bin.000003", 4), known, end };
+        let expected = Resume::After { from: BinlogPosition::new("bin.000003", 4), known, end };
         assert_eq!(resume(Some(&context), Some(&found()), "uuid-1").unwrap(), expected);
     }
 

@@ -128,7 +128,7 @@ async fn position_of(
     })?;
     let (position, cursor) =
         if Cut::is_meant(from) { (from, None) } else { Cursor::split(from).map_err(bad)? };
-    Ok((behind(parts, position).await?, cursor))
+    Ok((start_after(parts, position).await?, cursor))
 }
 
 /// Creates the consumer at `behind`, or moves its offset back there. Only an acknowledgement moves it forward.
@@ -149,7 +149,7 @@ async fn store(
 }
 
 /// The record after which a feed begins.
-async fn behind(parts: &MysqlParts, from: &str) -> Result<Option<Lsn>, Refused> {
+async fn start_after(parts: &MysqlParts, from: &str) -> Result<Option<Lsn>, Refused> {
     match from {
         "earliest" => earliest(parts).await.map(|first| first.and_then(Lsn::previous)),
         "latest" => {

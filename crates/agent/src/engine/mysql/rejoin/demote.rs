@@ -108,7 +108,7 @@ pub(crate) async fn rejoin(
     let mut reader = Reader::new(server.clone(), identity.uuid, replica_uuid(&parts.log))
         .with_log(&parts.log, &parts.config.data_dir);
     if lost_power {
-        let rest = reader.rest(&behind(parts.log.reader(), &end.context)?).await;
+        let rest = reader.rest(&binlog_start(parts.log.reader(), &end.context)?).await;
         let judged = source_may_have_more(parts, server, &mut session, (began, position), rest);
         return Ok(Rejoined::LostPower { may_have_more: Box::pin(judged).await? });
     }
@@ -124,7 +124,7 @@ async fn remove_tail(
 ) -> Result<Rejoined, Error> {
     let (cluster, position) = (parts.log.cluster(), &end.context.position);
     if apply::undone_up_to(&mut session).await?.is_none() {
-        let from = behind(parts.log.reader(), &end.context)?;
+        let from = binlog_start(parts.log.reader(), &end.context)?;
         let rest = reader.rest(&from).await?;
         if !rest.is_empty() {
             Box::pin(undo(parts, server, (began, position), rest)).await?;
@@ -250,7 +250,7 @@ pub(crate) fn end_of(
 }
 
 /// Where to read the binlog, and what must come first there.
-fn behind(reader: &LogReader, context: &SourceContext) -> Result<From, Error> {
+fn binlog_start(reader: &LogReader, context: &SourceContext) -> Result<From, Error> {
     let here = || From { start: StartAt::Position(context.position.clone()), known: None };
     let Some((lsn, _)) = &context.last_transaction else { return Ok(here()) };
     let record = reader.record_at(*lsn)?;

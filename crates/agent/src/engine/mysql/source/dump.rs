@@ -143,12 +143,12 @@ impl Dump {
         }
         match tailed {
             Tailed::Transaction(transaction, _) => {
-                self.from = From::behind(&transaction);
+                self.from = From::after(&transaction);
                 Some((Body::Transaction(transaction), 1))
             }
             Tailed::Piece(events) => Some((Body::Chunk(events), 0)),
             Tailed::LastPiece(transaction, _) => {
-                self.from = From::behind(&transaction);
+                self.from = From::after(&transaction);
                 Some((Body::ChunkEnd(transaction), 1))
             }
             Tailed::FormatDescription { position, event } => {
